@@ -31,11 +31,13 @@ class TableOptions:
         schema: of the network; None drafts one from the file.
         target: the column to predict, by its name in the file; needed without a schema.
         answers: the site's file of answers; None takes the one beside the data, if there is one.
+        unit: the column that identifies the person (the privacy unit); empty takes `unit` from the answers file.
     """
 
     schema: Schema | None = None
     target: str = ""
     answers: Path | None = None
+    unit: str = ""
 
 
 UNKNOWN = TableOptions()
@@ -66,11 +68,13 @@ class SiteData:
         data: encoded.
         schema: by which.
         answers_text: the site's file of answers; empty if there is none.
+        unit: the column that identifies the person; empty if each row is its own privacy unit.
     """
 
     data: LabelledData
     schema: Schema
     answers_text: bytes
+    unit: str = ""
 
 
 class MisfitError(DatasetError):

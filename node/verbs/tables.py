@@ -33,6 +33,13 @@ answers_option = click.option(
     "--answers", type=FILE, help="What you know about the table; default: the file beside it, NAME.toml."
 )
 
+unit_option = click.option(
+    "--unit",
+    default="",
+    metavar="COLUMN",
+    help="For tables with several rows per person: the column that identifies the person (the privacy unit).",
+)
+
 
 def table_options(function: Function) -> Function:
     """`--schema`, `--target` and `--answers`, for verbs that take any kind of data; `known_table` reads them."""
@@ -45,7 +52,9 @@ def table_options(function: Function) -> Function:
     return schema(target(answers_option(function)))
 
 
-def known_table(is_table: bool, near: Path, schema: Path | None, target: str, answers: Path | None) -> "TableOptions":
+def known_table(
+    is_table: bool, near: Path, schema: Path | None, target: str, answers: Path | None, unit: str = ""
+) -> "TableOptions":
     """What somebody has said about a table.
 
     Args:
@@ -54,6 +63,7 @@ def known_table(is_table: bool, near: Path, schema: Path | None, target: str, an
         schema: what `--schema` says, as the next two.
         target: may be empty.
         answers: may be None.
+        unit: the column that identifies the person; may be empty.
     """
     from bflnode.fl.samples import DatasetError
     from bflnode.fl.tables.loading import TableOptions
@@ -62,12 +72,14 @@ def known_table(is_table: bool, near: Path, schema: Path | None, target: str, an
     if not is_table:
         if schema or target or answers:
             raise click.UsageError("--schema, --target and --answers are about tables: name yours as table:FILE.")
+        if unit:
+            raise click.UsageError("--unit names a column of a table: name your data as table:FILE.")
         return TableOptions()
     try:
         found = schema_beside(near) if schema is None else _schema(schema)
     except DatasetError as error:
         raise CommandError(str(error)) from error
-    return TableOptions(schema=found, target=target, answers=answers)
+    return TableOptions(schema=found, target=target, answers=answers, unit=unit)
 
 
 def table_of_task(home: "Home", schema: bytes, known: "TableOptions") -> "TableOptions":

@@ -12,27 +12,8 @@ import pytest
 
 ROOT = Path(__file__).parent.parent
 PACKAGES = ("node", "consensus", "fl", "storage")
-SUBPACKAGES = (
-    "consensus/economy",
-    "fl/methods",
-    "fl/tables",
-    *(
-        f"node/{name}"
-        for name in (
-            "diagnosis",
-            "experiments",
-            "founding",
-            "p2p",
-            "pages",
-            "rpc",
-            "signing",
-            "sync",
-            "testnets",
-            "verbs",
-            "workers",
-        )
-    ),
-)
+FOLDERS = {path.parent for name in PACKAGES for path in (ROOT / name).rglob("*.py")}
+PYPROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())
 
 PROGRAM = """\
 from bflnode.client import Learned, column, connect, read_runs
@@ -68,21 +49,20 @@ def test_each_package_is_loaded_from_the_checkout() -> None:
 
 def test_no_module_is_loaded_under_its_short_name() -> None:
     assert os.fspath(ROOT) in sys.path, "tests run where `import consensus` succeeds"
-    folders = {ROOT / package for package in (*PACKAGES, *SUBPACKAGES)}
-    for path in sorted(path for folder in folders for path in folder.glob("*.py") if path.stem != "__main__"):
+    for path in sorted(path for folder in FOLDERS for path in folder.glob("*.py") if path.stem != "__main__"):
         name = ".".join(("bflnode", *path.relative_to(ROOT).with_suffix("").parts))
         importlib.import_module(name.removesuffix(".__init__"))
 
     ours = {
-        name for name, module in sys.modules.items() if Path(getattr(module, "__file__", None) or "").parent in folders
+        name for name, module in sys.modules.items() if Path(getattr(module, "__file__", None) or "").parent in FOLDERS
     }
     assert [name for name in ours if not name.startswith("bflnode.")] == []
 
 
-def test_packages_are_flat_but_for_known_parts() -> None:
-    folders = {path.parent.relative_to(ROOT).as_posix() for name in PACKAGES for path in (ROOT / name).rglob("*.py")}
+def test_pyproject_lists_every_package_in_the_tree() -> None:
+    found = {".".join(("bflnode", *folder.relative_to(ROOT).parts)) for folder in FOLDERS}
 
-    assert folders == {*PACKAGES, *SUBPACKAGES}
+    assert set(PYPROJECT["tool"]["setuptools"]["packages"]) == {"bflnode", *found}
 
 
 @pytest.fixture(scope="module")
@@ -106,10 +86,14 @@ def test_wheel_adds_no_top_level_name_but_bflnode(wheel: Path) -> None:
     assert {name for name in top_level if not name.endswith(".dist-info")} == {"bflnode"}
 
 
-def test_wheel_holds_every_module(wheel: Path) -> None:
-    modules = {f"bflnode/{path.relative_to(ROOT)}" for name in PACKAGES for path in (ROOT / name).rglob("*.py")}
+def test_wheel_contains_every_tracked_file_of_the_packages(wheel: Path) -> None:
+    if not (ROOT / ".git").exists():
+        pytest.skip("this is not a git checkout")
+    tracked = subprocess.check_output(["git", "ls-files", *PACKAGES, "package"], cwd=ROOT, text=True).splitlines()
+    expected = {f"bflnode/{name.removeprefix('package/')}" for name in tracked if (ROOT / name).exists()}
 
-    assert modules <= set(zipfile.ZipFile(wheel).namelist())
+    assert "bflnode/node/pages/templates/base.html" in expected
+    assert expected - set(zipfile.ZipFile(wheel).namelist()) == set()
 
 
 def test_wheel_tells_its_version_and_that_it_has_types(wheel: Path, tmp_path: Path) -> None:
@@ -120,7 +104,7 @@ def test_wheel_tells_its_version_and_that_it_has_types(wheel: Path, tmp_path: Pa
     command = [sys.executable, "-S", "-P", "-c", script, str(tmp_path)]
     said = subprocess.run(command, capture_output=True, text=True, check=True).stdout
 
-    assert said.strip() == tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["version"]
+    assert said.strip() == PYPROJECT["project"]["version"]
     assert all((tmp_path / "bflnode" / name / "py.typed").is_file() for name in ("", *PACKAGES))
 
 
@@ -149,7 +133,7 @@ def test_wheel_carries_the_versions_that_it_was_tested_with(wheel: Path) -> None
 def test_constraints_pin_every_direct_dependency() -> None:
     lines = (ROOT / "constraints.txt").read_text().splitlines()
     pinned = {line.split("==")[0].lower().replace("_", "-") for line in lines if "==" in line}
-    project = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
+    project = PYPROJECT["project"]
     wanted = [*project["dependencies"], *(d for group in project["optional-dependencies"].values() for d in group)]
     names = {d.split("[")[0].split("=")[0].split(">")[0].strip().lower() for d in wanted} - {"bflnode"}
 

@@ -72,6 +72,8 @@ from .decided_votes import PATIENCE_MS, DecidedVotes
 from .gathering import SHARE_FOR_GONE, Gathering, is_in_vain
 from .mempool import Mempool
 from .outlets import Outlets as Outlets  # as released, importable from here
+from .reception import MAX_EARLY_PROPOSALS as MAX_EARLY_PROPOSALS  # released under this module
+from .reception import MAX_EARLY_VOTES as MAX_EARLY_VOTES
 from .reception import Judge, LatePrecommit, Reception
 from .recovery import WATCHED_PART, why_silent
 from .signing.messages import SignerAwayError, SignerError

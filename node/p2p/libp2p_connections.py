@@ -74,6 +74,7 @@ from .yamux import (
     YAMUX_HEADER_BYTES,
     WindowExceeded,
     YamuxConnection,
+    logger,
 )
 
 __all__ = [
@@ -94,20 +95,29 @@ __all__ = [
     "PING_TIMEOUT_S",
     "READ_SIZE",
     "WINDOW_PATIENCE_S",
+    "WINDOW_POLL_S",
     "WINDOW_SLACK",
     "WINDOW_UPDATE_BYTES",
     "YAMUX_HEADER_BYTES",
     "Gate",
     "PrivateConnection",
     "RepairedSwarm",
+    "RepairedYamux",
     "Upgrader",
     "WindowExceeded",
     "check_port_is_free",
+    "logger",
     "read_exactly",
     "reset_stream",
     "shielded",
     "write_fully",
 ]
+
+RepairedYamux = YamuxConnection
+"""Released name of the multiplexed connection that `Upgrader` creates."""
+
+WINDOW_POLL_S = 0.005
+"""Interval for callers that poll a stream's `send_window`. Released API; `write_fully` waits for an event."""
 
 
 class _NoAutoConnector(AutoConnector):

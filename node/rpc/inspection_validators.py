@@ -23,6 +23,7 @@ from bflnode.node.standing_advice import advice
 from bflnode.storage.chain_store import ChainStore
 
 from . import answers
+from .learning_answers import Json as Json  # released under this module
 
 AWAY_MS = 60_000
 """A validator is away when it has been in no commit for so long: proposers leave out whose vote comes late."""

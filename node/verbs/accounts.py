@@ -16,6 +16,9 @@ from .options import (
 )
 from .output import emit, facts, short, table
 from .sending import emit_sent, require_running, send, sending_options
+from .tasks import task as task  # released under this module
+from .tasks import task_list as task_list
+from .tasks import task_show as task_show
 
 if TYPE_CHECKING:
     from bflnode.node.home import Home

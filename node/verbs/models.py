@@ -22,6 +22,7 @@ from .options import (
 )
 from .output import emit, facts, percent, table
 from .predictions import SHOWN_PREDICTIONS as SHOWN_PREDICTIONS  # as released, importable from here
+from .predictions import model_predict as model_predict
 
 if TYPE_CHECKING:
     from bflnode.fl.model_file import ModelDescription

@@ -27,6 +27,9 @@ if TYPE_CHECKING:
     from bflnode.node.home import Home
     from bflnode.node.rpc.reader import Reader
 
+COPY_BYTES = 1024 * 1024
+"""Chunk size for hashing a model file as a stream. Released API; `proof check` reads the whole file."""
+
 DURATION_UNITS_MS = {"s": 1000, "m": 60_000, "h": 3_600_000, "d": 86_400_000}
 
 

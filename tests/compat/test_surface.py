@@ -21,10 +21,6 @@ RELEASED: Description = json.loads((Path(__file__).parent / "surface.json").read
 
 CHANGED = {
     "/python/fl.training.MAX_SAMPLE_LOSS": "one sample costs a log loss at most what it does in scikit-learn",
-    "/python/node.agreement_driver.MAX_EARLY_": "how many early messages a node keeps is said in node.reception",
-    "/python/node.p2p.libp2p_connections.RepairedYamux": "streams are carried by node.p2p.yamux, not by the library",
-    "/python/node.p2p.libp2p_connections.WINDOW_POLL_S": "a writer is told of an opened window",
-    "/python/node.verbs.proof.COPY_BYTES": "a model file is read as a whole, so that any program may have saved it",
 }
 """Beginnings of paths below which something of the released surface is no longer as it was, each with the reason."""
 

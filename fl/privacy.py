@@ -1,17 +1,17 @@
-"""Differential privacy of what a client sends: what its models tell, how much noise a bound takes, and the noise.
+"""Privacy accounting for full-batch DP-SGD with the Gaussian mechanism, and the noise itself.
 
-A private client takes each step on all of its samples at once. A sample moves the sum of their gradients by `CLIP` at
-most, and the sum gets Gaussian noise. What steps tell, of all learning rounds and tasks, is then one number that adds
-up, the *exposure*: `steps / noise^2`. Epsilon and the odds of whoever guesses follow from it exactly (Balle and Wang
-2018, "Improving the Gaussian mechanism for differential privacy", theorem 8; Dong, Roth and Su 2022, "Gaussian
-differential privacy", whose mu^2 it is).
+Neighbouring datasets differ by adding or removing one unit (a row, or a person). A unit changes the sum of clipped
+gradients by at most `CLIP` and the unit count by at most 1, and both get Gaussian noise. Privacy loss is then mu² of
+Gaussian differential privacy (Dong, Roth and Su 2022), called *exposure* in older names here. It is `steps / noise²`,
+and adds up over releases. Epsilon at a given delta follows exactly (Balle and Wang 2018, "Improving the Gaussian
+mechanism for differential privacy", theorem 8).
 
-Compared are the client's data and the same without one sample, where everybody knows how many there are. Models alone
-are private so, and nothing else that a client publishes. How it trains is in `private_training`. No torch: a node knows
-what learning costs before it trains. So no library does this, whose accountants need torch (Opacus) and give bounds.
+Training is in `private_training`. This module avoids torch, and hence Opacus, because a node prices tasks without it.
 """
 
 from collections.abc import Callable
+from dataclasses import dataclass
+from functools import lru_cache
 from hashlib import shake_256
 from math import erfc, exp, pi, sqrt
 
@@ -25,6 +25,18 @@ learnt slowly count too little, and longer needs more noise."""
 LEAST_COUNTED = 100
 """A client with fewer samples has the delta of so many: that of thirty would allow for one being published now and
 then."""
+
+DELTA = 1e-5
+"""The largest delta of a task on edition 4."""
+
+COUNT_COST = 0.01
+"""mu² of a published unit count: noise with standard deviation 10, and 4 % of a task with epsilon 2."""
+
+MAX_COUNT_SHARE = 0.1
+"""Largest share of a task's privacy loss that the count may take; with a small epsilon the count gets more noise."""
+
+MIN_COUNT = 10
+"""Smallest published count. It divides the gradient sum, so noise must not take it to zero."""
 
 MAX_EXPOSURE = 500.0
 """More counts as so much: whoever guesses is always right by then."""
@@ -48,14 +60,62 @@ def epsilon_of(exposure: float, samples: int) -> float:
         exposure: 0 or more.
         samples: 1 or more.
     """
-    known, delta = min(exposure, MAX_EXPOSURE), delta_of(samples)
+    return epsilon_at(exposure, delta_of(samples))
+
+
+@lru_cache(maxsize=1024)
+def epsilon_at(cost: float, delta: float) -> float:
+    """Epsilon of a privacy loss mu² at this delta."""
+    known = min(cost, MAX_EXPOSURE)
     return _largest(lambda epsilon: _delta(epsilon, known) > delta, known / 2 + 10 * sqrt(known))
 
 
 def exposure_of(epsilon: float, samples: int) -> float:
     """What may be told with this epsilon, by all steps together."""
-    delta = delta_of(samples)
+    return cost_at(epsilon, delta_of(samples))
+
+
+@lru_cache(maxsize=1024)
+def cost_at(epsilon: float, delta: float) -> float:
+    """The largest privacy loss mu² that satisfies (epsilon, delta)."""
     return _largest(lambda exposure: _delta(epsilon, exposure) <= delta, MAX_EXPOSURE)
+
+
+def delta_for(count: int, *, is_fixed: bool) -> float:
+    """Delta for a site with this published count: n^-1.1, and on edition 4 (`is_fixed`) at most `DELTA`."""
+    return min(DELTA, delta_of(count)) if is_fixed else delta_of(count)
+
+
+@dataclass(frozen=True, slots=True)
+class TaskCost:
+    """The privacy loss of a task at one site.
+
+    Attributes:
+        count: mu² of the published unit count.
+        models: mu² of the models of all rounds together.
+        delta: at which the task's epsilon holds.
+    """
+
+    count: float
+    models: float
+    delta: float
+
+
+def task_cost(epsilon: float, count: int, *, is_fixed: bool) -> TaskCost:
+    """Divide a task's epsilon between count and models.
+
+    Before edition 4 (not `is_fixed`) the models alone take all of it, and the count comes on top.
+    """
+    delta = delta_for(count, is_fixed=is_fixed)
+    whole = cost_at(epsilon, delta)
+    # The noise of the count must not depend on the count.
+    counting = min(COUNT_COST, MAX_COUNT_SHARE * cost_at(epsilon, DELTA))
+    return TaskCost(counting, max(0.0, whole - counting) if is_fixed else whole, delta)
+
+
+def noisy_count(units: int, cost: float, secret: bytes) -> int:
+    """A unit count by the Gaussian mechanism, with privacy loss mu² = `cost`."""
+    return max(MIN_COUNT, units + round(float(noise_from(secret, 1)[0]) / sqrt(cost)))
 
 
 def noise_of(epsilon: float, samples: int, steps: int) -> float:

@@ -8,6 +8,9 @@ HOME/config/admission.json     a credential that opens the account, where there 
 HOME/config/network.key        the key of a private network, where there is one, mode 0600
 HOME/config/names.toml         what its owner calls accounts (see `names`)
 HOME/config/network.toml       what this founder agreed to, where it founded the network (see `founding`)
+HOME/config/datasets.toml      the policies of the datasets (see `privacy.policy`)
+HOME/config/data.key           secret for train/test splits and data commitments, mode 0600
+HOME/data/privacy/             the privacy ledger, and fingerprints of datasets that were used
 HOME/data/chain/               LevelDB
 HOME/data/chain.joining/       that, in the making from a snapshot of a peer
 HOME/data/snapshots/           states after some blocks, for nodes that join
@@ -136,6 +139,21 @@ class Home:
         return self.root / "data" / "sets"
 
     @property
+    def policy_file(self) -> Path:
+        """The policies of the datasets, TOML."""
+        return self.root / "config" / "datasets.toml"
+
+    @property
+    def data_key_file(self) -> Path:
+        """Secret for train/test splits and data commitments, independent of the account key."""
+        return self.root / "config" / "data.key"
+
+    @property
+    def privacy_ledger(self) -> Path:
+        """Log of approvals and of releases derived from the datasets."""
+        return self.root / "data" / "privacy" / "ledger.log"
+
+    @property
     def seals(self) -> Path:
         """Directory of the keys of validation sets that this account's tasks have sealed."""
         return self.root / "data" / "seals"
@@ -201,7 +219,7 @@ class Home:
 
         In `data` are the own data, models trained on them, the journal and the signer's log; in `run` sockets and logs.
         """
-        keys = (self.account_key_file, self.peer_key_file, self.network_key_file)
+        keys = (self.account_key_file, self.peer_key_file, self.network_key_file, self.data_key_file)
         return (*keys, self.admission_file, self.root / "data", self.run)
 
     @property
@@ -382,7 +400,11 @@ def make_home(root: Path, *, account_seed: bytes | None = None, remote_key: Remo
         home.rounds.mkdir(exist_ok=True)
         if remote_key is not None and not home.account_key_file.exists():
             write_durably(home.account_key_file, remote_key.to_text().encode(), mode=KEY_MODE)
-        for path, seed in ((home.account_key_file, account_seed), (home.peer_key_file, None)):
+        for path, seed in (
+            (home.account_key_file, account_seed),
+            (home.peer_key_file, None),
+            (home.data_key_file, None),
+        ):
             if not path.exists():
                 write_seed(path, seed or secrets.token_bytes(32))
         given = remote_key if account_seed is None else SecretKey.from_seed(account_seed)

@@ -91,4 +91,4 @@ class Attack:
 
 
 def _flipped(data: LabelledData) -> LabelledData:
-    return LabelledData(data.inputs, data.classes - 1 - data.labels, data.class_names)
+    return LabelledData(data.inputs, data.classes - 1 - data.labels, data.class_names, units=data.units)

@@ -10,6 +10,7 @@ import gzip
 import warnings
 import zlib
 from collections.abc import Callable, Mapping
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import cache
 from importlib.metadata import distribution
@@ -24,12 +25,14 @@ from .file_tree import Progress, silent
 from .image_file import FAINT, IMAGE_SUFFIXES, UnreadableImage, decode
 from .image_folder import load_image_folder
 from .samples import (
+    EXPLICIT_SPLIT,
     DatasetError,
     Inputs,
     LabelledData,
     Labels,
     Shard,
     floats_of,
+    is_saved_shard,
     load_shard,
     naming,
     numbered_classes,
@@ -180,7 +183,8 @@ def load_idx(folder: Path, class_names: tuple[str, ...]) -> Shard:
     ]
     with naming(folder):
         return Shard(
-            *(LabelledData(images[:, np.newaxis], labels.astype(np.int64), class_names) for images, labels in arrays)
+            *(LabelledData(images[:, np.newaxis], labels.astype(np.int64), class_names) for images, labels in arrays),
+            split=EXPLICIT_SPLIT,
         )
 
 
@@ -214,7 +218,19 @@ def load_npz(path: Path, options: LoadOptions = DEFAULT_OPTIONS) -> Shard:
             LabelledData(_as_inputs(key, arrays[key]), values, class_names)
             for (key, _), values in zip(pairs, labels, strict=True)
         ]
-        return Shard(*parts) if len(parts) == 2 else split_off_tests(parts[0], options.seed, options.test_share)
+        if len(parts) == 1:
+            return split_off_tests(parts[0], options.seed, options.test_share)
+        return _with_split_and_units(Shard(*parts), path)
+
+
+def _with_split_and_units(shard: Shard, path: Path) -> Shard:
+    """Mark the split of a user's own .npz as explicit; a file that `save_shard` wrote keeps its mark and its units."""
+    if is_saved_shard(path):
+        with suppress(DatasetError):  # the same names with other shapes or types: a user wrote it
+            saved = load_shard(path)
+            train, test = replace(shard.train, units=saved.train.units), replace(shard.test, units=saved.test.units)
+            return Shard(train, test, unit=saved.unit, split=saved.split)
+    return replace(shard, split=EXPLICIT_SPLIT)
 
 
 def read_inputs(path: Path, input_shape: tuple[int, int, int]) -> Inputs:
@@ -250,8 +266,17 @@ def read_inputs(path: Path, input_shape: tuple[int, int, int]) -> Inputs:
 
 
 def split_off_tests(data: LabelledData, seed: int = 0, test_share: float = TEST_SHARE) -> Shard:
-    """Keep a share of each class for testing."""
-    train, test = split_by_class(data.labels, test_share, np.random.default_rng(seed))
+    """Keep a share of each class for testing; a unit stays on one side, and counts for the class of its first row.
+
+    One record can change the side of many others here. Private training needs `splitting.split_by_key`.
+    """
+    generator = np.random.default_rng(seed)
+    if data.units is None:
+        train, test = split_by_class(data.labels, test_share, generator)
+    else:
+        _, first_rows, units = np.unique(data.units, return_index=True, return_inverse=True)
+        is_test = np.isin(units, split_by_class(data.labels[first_rows], test_share, generator)[1])
+        train, test = np.flatnonzero(~is_test), np.flatnonzero(is_test)
     return Shard(data.take(train), data.take(test))
 
 
@@ -274,7 +299,7 @@ def load_cifar(dataset: "type[CIFAR10]", folder: Path, *, download: bool = False
             raise _no_published_files(dataset.__name__, folder, error) from error
         inputs = np.ascontiguousarray(data.data.transpose(0, 3, 1, 2))
         parts.append(LabelledData(inputs, np.array(data.targets, dtype=np.int64), tuple(data.classes)))
-    return Shard(*parts)
+    return Shard(*parts, split=EXPLICIT_SPLIT)
 
 
 def load_svhn(dataset: "type[SVHN]", folder: Path, *, download: bool = False) -> Shard:
@@ -286,7 +311,7 @@ def load_svhn(dataset: "type[SVHN]", folder: Path, *, download: bool = False) ->
         except (OSError, RuntimeError) as error:
             raise _no_published_files(dataset.__name__, folder, error) from error
         parts.append(LabelledData(data.data, data.labels.astype(np.int64), numbered_classes(10)))
-    return Shard(*parts)
+    return Shard(*parts, split=EXPLICIT_SPLIT)
 
 
 def _load_cifar10(path: Path, options: LoadOptions) -> Shard:
@@ -317,7 +342,7 @@ def _load_images(path: Path, options: LoadOptions) -> Shard:
     )
     with naming(path):
         if images.test is not None:
-            return Shard(images.train, images.test)
+            return Shard(images.train, images.test, split=EXPLICIT_SPLIT)
         return split_off_tests(images.train, options.seed, options.test_share)
 
 
@@ -325,7 +350,7 @@ def _load_table(path: Path, options: LoadOptions) -> Shard:
     site = load_table(path, options.table, options.progress)
     with naming(path):
         shard = split_off_tests(site.data, options.seed, options.test_share)
-        return replace(shard, schema=site.schema.to_bytes(), answers=site.answers_text)
+        return replace(shard, schema=site.schema.to_bytes(), answers=site.answers_text, unit=site.unit)
 
 
 _LOADERS: Mapping[str, Callable[[Path, LoadOptions], Shard]] = {

@@ -81,7 +81,7 @@ class Shift:
         if self.name == "none" or group == 0:
             return data
         change = _rotated if self.name == "rotation" else _restyled
-        return LabelledData(change(data.inputs, group), data.labels, data.class_names)
+        return LabelledData(change(data.inputs, group), data.labels, data.class_names, units=data.units)
 
     def mixture(self, data: LabelledData) -> LabelledData:
         """The samples as all groups together have them: sample i as group `i % groups` has it."""

@@ -51,10 +51,13 @@ class Privacy:
     Attributes:
         noise: standard deviation, as a multiple of `privacy.CLIP`; 0 hides nothing, for models that stay at home.
         secret: nobody else may know or guess it.
+        count: the published noisy number of units, which divides the gradient sum. With 0 the exact number does, and
+            the model reveals it.
     """
 
     noise: float
     secret: bytes = field(repr=False)
+    count: int = 0
 
 
 def train_privately(
@@ -118,7 +121,7 @@ def learn_privately(
     classifier, data = _trained_part(classifier, data)
     secret, losses = _secret_of(classifier, data, config, privacy), list[float]()
     for step in range(1, config.epochs + 1):
-        losses.append(_step(classifier, data, config, privacy.noise, secret + step.to_bytes(8, "big")))
+        losses.append(_step(classifier, data, config, privacy, secret + step.to_bytes(8, "big")))
         if on_progress is not None:
             on_progress(step, config.epochs, losses[-1])
     return tuple(losses)
@@ -142,15 +145,15 @@ def _secret_of(classifier: Classifier, data: LabelledData, config: TrainingConfi
     return digest.digest()
 
 
-def _step(classifier: Classifier, data: LabelledData, config: TrainingConfig, noise: float, secret: bytes) -> float:
+def _step(classifier: Classifier, data: LabelledData, config: TrainingConfig, privacy: Privacy, secret: bytes) -> float:
     """Move the model by one step; returns the mean loss before it, in nats."""
     total, loss = _sum_of_gradients(classifier, data)
     elements = sum(gradient.size for gradient in total.values())
-    drawn = CLIP * noise * noise_from(secret, elements)
+    drawn = CLIP * privacy.noise * noise_from(secret, elements)
     moved = get_tensors(classifier)
     for name, gradient in total.items():
         own, drawn = drawn[: gradient.size], drawn[gradient.size :]
-        step = config.learning_rate * (gradient + own.reshape(gradient.shape)) / len(data)
+        step = config.learning_rate * (gradient + own.reshape(gradient.shape)) / (privacy.count or len(data))
         moved[name] = (moved[name].astype(np.float64) - step).astype(np.float32)
     set_tensors(classifier, moved)
     return loss / len(data)

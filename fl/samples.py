@@ -8,7 +8,7 @@ import logging
 import tokenize
 import zipfile
 import zlib
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field, replace
 from pathlib import Path
@@ -36,6 +36,12 @@ MAX_CLASS_NAME = 100
 MAX_UNSCALED = 16.0
 """Floats up to this are taken as they are: scikit-learn's digits go from 0 to 16, standardised images not so far."""
 
+EXPLICIT_SPLIT = b"explicit"
+"""`Shard.split` of data whose own files say which records are test data."""
+
+_SHARD_ARRAYS = ("x_train", "y_train", "x_test", "y_test", "class_names")
+"""The arrays of every shard file, in the order in which they are written."""
+
 _log = logging.getLogger(__name__)
 
 
@@ -51,11 +57,14 @@ class LabelledData:
         inputs: (samples, channels, height, width) float32, finite, or uint8.
         labels: (samples,) int64, 0 to classes - 1.
         class_names: one name a class.
+        units: (samples,) uint64, a hash of each row's unit identifier, such as a patient number. Rows of one unit are
+            split and clipped together. None if each row is its own unit.
     """
 
     inputs: Inputs
     labels: Labels
     class_names: tuple[str, ...]
+    units: NDArray[np.uint64] | None = field(default=None, kw_only=True)
 
     def __post_init__(self) -> None:
         if self.inputs.ndim != 4 or self.inputs.dtype not in (np.float32, np.uint8):
@@ -67,6 +76,11 @@ class LabelledData:
             raise DatasetError(
                 f"labels are {self.labels.dtype} of shape {self.labels.shape} for {len(self.inputs)} samples: "
                 "give one int64 a sample"
+            )
+        if self.units is not None and (self.units.dtype != np.uint64 or self.units.shape != self.labels.shape):
+            raise DatasetError(
+                f"units are {self.units.dtype} of shape {self.units.shape} for {len(self.inputs)} samples: "
+                "give one uint64 per sample"
             )
         if not self.class_names or any(not name or len(name) > MAX_CLASS_NAME for name in self.class_names):
             raise DatasetError(f"class names must have 1 to {MAX_CLASS_NAME} characters, got {self.class_names[:5]}")
@@ -102,6 +116,7 @@ class LabelledData:
         parts = {"inputs": self.inputs[indices], "labels": self.labels[indices], "class_names": self.class_names}
         for name, value in parts.items():
             object.__setattr__(taken, name, value)
+        object.__setattr__(taken, "units", None if self.units is None else self.units[indices])
         return taken
 
 
@@ -114,12 +129,16 @@ class Shard:
         test: what the owner measures its accuracy on, never trained on; at least one sample.
         schema: canonical bytes of the schema by which a table was encoded; empty for other data.
         answers: what its owner said about that table, to read further ones alike: see `tables.answers`.
+        unit: name of the column that `LabelledData.units` comes from; empty if each row is its own unit.
+        split: fingerprint of the key that `splitting.split_by_key` used, or `EXPLICIT_SPLIT`; empty for other splits.
     """
 
     train: LabelledData
     test: LabelledData
     schema: bytes = field(default=b"", kw_only=True)
     answers: bytes = field(default=b"", kw_only=True)
+    unit: str = field(default="", kw_only=True)
+    split: bytes = field(default=b"", kw_only=True)
 
     def __post_init__(self) -> None:
         if not len(self.train) or not len(self.test):
@@ -187,17 +206,33 @@ def relabelled(shard: Shard, number: Mapping[int, int], class_names: tuple[str, 
         class_names: of the new labels.
     """
     table = np.array([number.get(label, 0) for label in range(shard.classes)], dtype=np.int64)
-    train, test = (LabelledData(data.inputs, table[data.labels], class_names) for data in (shard.train, shard.test))
+    train, test = (
+        replace(data, labels=table[data.labels], class_names=class_names) for data in (shard.train, shard.test)
+    )
     return replace(shard, train=train, test=test)
 
 
 def joined(one: LabelledData, other: LabelledData) -> LabelledData:
     """The samples of both, as models take them; their classes are those of the first."""
-    return LabelledData(
-        np.concatenate([as_float(one.inputs), as_float(other.inputs)]),
-        np.concatenate([one.labels, other.labels]),
-        one.class_names,
-    )
+    both = concatenated([one, other])
+    return replace(both, inputs=as_float(both.inputs))
+
+
+def concatenated(parts: Sequence[LabelledData]) -> LabelledData:
+    """The samples of all parts, with the classes of the first; uint8 only if all parts are.
+
+    If only some parts have units, each row of the others gets its position as its unit.
+    """
+    is_mixed = len({part.inputs.dtype for part in parts}) > 1
+    inputs = np.concatenate([as_float(part.inputs) if is_mixed else part.inputs for part in parts])
+    units = None
+    if any(part.units is not None for part in parts):
+        units, start = np.arange(len(inputs), dtype=np.uint64), 0
+        for part in parts:
+            if part.units is not None:
+                units[start : start + len(part)] = part.units
+            start += len(part)
+    return LabelledData(inputs, np.concatenate([part.labels for part in parts]), parts[0].class_names, units=units)
 
 
 def numbered_classes(classes: int) -> tuple[str, ...]:
@@ -238,8 +273,10 @@ def save_shard(path: Path, shard: Shard) -> None:
         "y_test": shard.test.labels,
         "class_names": np.array(shard.train.class_names, dtype=np.str_),
     }
-    texts = {"schema": shard.schema, "answers": shard.answers}
+    texts = {"schema": shard.schema, "answers": shard.answers, "unit": shard.unit.encode(), "split": shard.split}
     arrays |= {key: np.frombuffer(text, dtype=np.uint8) for key, text in texts.items() if text}
+    units = {"units_train": shard.train.units, "units_test": shard.test.units}
+    arrays |= {key: values for key, values in units.items() if values is not None}
     with path.open("wb") as file:
         np.savez_compressed(file, **arrays)
 
@@ -250,18 +287,26 @@ def load_shard(path: Path) -> Shard:
     Raises:
         DatasetError: the file is missing or isn't a shard.
     """
-    required = ("x_train", "y_train", "x_test", "y_test", "class_names")
-    arrays = read_npz(path, (*required, "schema", "answers"))
-    missing = [key for key in required if key not in arrays]
+    arrays = read_npz(path, (*_SHARD_ARRAYS, "schema", "answers", "unit", "split", "units_train", "units_test"))
+    missing = [key for key in _SHARD_ARRAYS if key not in arrays]
     if missing:
         raise DatasetError(f"{path} is no shard: it has no {', '.join(missing)}; write it anew or give another file")
     class_names = tuple(str(name) for name in arrays["class_names"].ravel())
     with naming(path):
         return Shard(
-            LabelledData(arrays["x_train"], arrays["y_train"], class_names),
-            LabelledData(arrays["x_test"], arrays["y_test"], class_names),
-            **{key: arrays[key].tobytes() for key in ("schema", "answers") if key in arrays},
+            LabelledData(arrays["x_train"], arrays["y_train"], class_names, units=arrays.get("units_train")),
+            LabelledData(arrays["x_test"], arrays["y_test"], class_names, units=arrays.get("units_test")),
+            unit=arrays["unit"].tobytes().decode(errors="replace") if "unit" in arrays else "",
+            **{key: arrays[key].tobytes() for key in ("schema", "answers", "split") if key in arrays},
         )
+
+
+def is_saved_shard(path: Path) -> bool:
+    """Whether a readable .npz has the layout that `save_shard` writes, so that bflnode may have chosen its split."""
+    with zipfile.ZipFile(path) as archive:
+        names = tuple(name.removesuffix(".npy") for name in archive.namelist())
+        is_compressed = all(entry.compress_type == zipfile.ZIP_DEFLATED for entry in archive.infolist())
+    return not {"schema", "split", "units_train"}.isdisjoint(names) or (is_compressed and names == _SHARD_ARRAYS)
 
 
 @contextmanager

@@ -4,7 +4,7 @@ What belongs here: from what `init` is given to a shard that fits. How classes a
 """
 
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 from bflnode.consensus.economy.terms import NO_BLOB, Terms
@@ -14,7 +14,7 @@ from bflnode.consensus.types import BlobId
 from bflnode.fl import datasets
 from bflnode.fl.architectures import Architecture, UnknownArchitecture, architecture
 from bflnode.fl.file_tree import Progress
-from bflnode.fl.samples import DatasetError, Shard
+from bflnode.fl.samples import EXPLICIT_SPLIT, DatasetError, Shard, is_saved_shard
 from bflnode.fl.tables.loading import UNKNOWN, TableOptions
 
 from .data_sets import OTHER_SCHEMA, schema_blob
@@ -132,7 +132,8 @@ def read_own_data(
 def read_shard(path: Path) -> Shard:
     """Read a shard; raises `HomeError`."""
     try:
-        return datasets.load_shard(path)
+        shard = datasets.load_shard(path)
+        return shard if is_saved_shard(path) else replace(shard, split=EXPLICIT_SPLIT)
     except DatasetError as error:
         raise HomeError(str(error)) from error
 

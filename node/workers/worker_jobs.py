@@ -140,7 +140,7 @@ def _train(job: TrainJob, report: Report, threads: int) -> TrainResult:
     predicts_with_start = job.ahead is None and job.memory is None
     with _model(job.base_path, job.ahead, chosen) as start, _model(job.base_path, job.memory, chosen) as before:
         if job.noise is not None:
-            privacy = Privacy(job.noise.size, job.noise.secret)
+            privacy = Privacy(job.noise.size, job.noise.secret, job.noise.count)
             trained = train_privately(chosen, bytes(start), shard, config, privacy, report_epoch)
         else:
             trained = train(

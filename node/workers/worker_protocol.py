@@ -57,10 +57,13 @@ class Noise:
     Attributes:
         size: as a multiple of the longest gradient; 0 for models that stay at home.
         secret: nobody else may know or guess it.
+        count: the published noisy number of units, which divides the gradient sum. With 0 the exact number does, and
+            the model reveals it.
     """
 
     size: float
     secret: bytes = field(repr=False)
+    count: int = 0
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,0 +1,156 @@
+"""Detecting records that two datasets share, from keyed fingerprints that hold no values.
+
+This catches mistakes in a declaration that datasets are disjoint; it cannot prove one. Without unit identifiers it
+misses rows that were encoded by another schema, and a proper subset of a table in which nearly every row has many
+equals: such a subset looks like a new sample from the same population.
+
+Fingerprints are a sequence of datasets, each in this little-endian layout:
+
+    u32 units | u32 distinct rows | u64 hash of each unit | (u64 hash, u32 count, u8 bits) of each distinct row
+"""
+
+import struct
+from collections.abc import Iterator
+from dataclasses import dataclass
+from math import log2
+from typing import Any
+
+import numpy as np
+from numpy.typing import NDArray
+
+from .samples import DatasetError, LabelledData, Shard
+from .splitting import all_records, input_hashes, subkey, unit_hashes
+
+PERMUTATIONS = 1999
+"""Draws of the permutation test: it mistakes at most one pair of independent samples in 2,000 for an overlap."""
+
+MAX_TESTED_ROWS = 1000
+"""Distinct repeated rows in the permutation test, which bounds its time. Hash order makes them a random sample."""
+
+MAX_COLUMNS = 256
+"""Inputs from which a row's information content is estimated; of an image, evenly spaced pixels."""
+
+MARGIN_BITS = 14
+"""A row identifies a record if a chance match among all pairs of rows has a probability below 2^-14."""
+
+_HEADER = struct.Struct("<II")
+_UNIT = np.dtype("<u8")
+_ROW = np.dtype([("hash", "<u8"), ("count", "<u4"), ("bits", "u1")])
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class _Dataset:
+    """The fingerprints of one dataset, in ascending order of hash."""
+
+    units: NDArray[np.uint64]
+    rows: NDArray[Any]
+
+    def to_bytes(self) -> bytes:
+        return _HEADER.pack(len(self.units), len(self.rows)) + self.units.astype(_UNIT).tobytes() + self.rows.tobytes()
+
+    def column(self, name: str, hashes: NDArray[np.uint64]) -> NDArray[np.int64]:
+        """The count or the bits of the rows with these hashes; 0 for rows that the dataset lacks."""
+        found = self.rows[np.searchsorted(self.rows["hash"], hashes).clip(max=len(self.rows) - 1)]
+        return np.where(found["hash"] == hashes, found[name], 0).astype(np.int64)
+
+    def contains(self, other: "_Dataset") -> bool:
+        has_rows = (self.column("count", other.rows["hash"]) >= other.rows["count"]).all()
+        return bool(has_rows and np.isin(other.units, self.units).all())
+
+
+def fingerprints(shard: Shard, key: bytes) -> bytes:
+    """Keyed hashes of a dataset's units (8 bytes each) and distinct rows (13 bytes each), whatever its split.
+
+    Labels are ignored: a record with a corrected label is still the same record.
+    """
+    data = all_records(shard)
+    hashes = input_hashes(data, subkey(key, "overlap inputs"))
+    distinct, first, counts = np.unique(hashes, return_index=True, return_counts=True)
+    rows = np.empty(len(distinct), dtype=_ROW)
+    rows["hash"], rows["count"], rows["bits"] = distinct, counts, _information_bits(data)[first].clip(max=255)
+    units = np.empty(0, dtype=np.uint64) if data.units is None else np.unique(data.units)
+    return _Dataset(np.unique(unit_hashes(units, subkey(key, "overlap units"))), rows).to_bytes()
+
+
+def merged(a: bytes, b: bytes) -> bytes:
+    """The fingerprints of the datasets of both; either may be empty.
+
+    Datasets stay separate, because chance is judged for each pair. A large one that another contains is dropped, so
+    appending or withdrawing rows does not store a table again.
+
+    Raises:
+        DatasetError: the fingerprints are damaged.
+    """
+    distinct = {dataset.to_bytes(): dataset for dataset in (*_parse(a), *_parse(b))}
+    kept: list[_Dataset] = []
+    for dataset in sorted(distinct.values(), key=lambda one: (-int(one.rows["count"].sum()), one.to_bytes())):
+        if len(dataset.rows) <= MAX_TESTED_ROWS or not any(other.contains(dataset) for other in kept):
+            kept.append(dataset)
+    return b"".join(dataset.to_bytes() for dataset in kept)
+
+
+def shared_records(new: bytes, known: bytes) -> int:
+    """The number of unit identifiers in both; if there is none, the number of equal rows that chance does not explain.
+
+    Args:
+        new: from `fingerprints` or `merged`, or empty.
+        known: likewise, under the same key.
+
+    Raises:
+        DatasetError: the fingerprints are damaged.
+    """
+    pairs = [(one, other) for one in _parse(new) for other in _parse(known)]
+    units = {unit for one, other in pairs for unit in np.intersect1d(one.units, other.units).tolist()}
+    if units:
+        return len(units)
+    rows: dict[int, int] = {}
+    for one, other in pairs:
+        for row, count in _shared_rows(one, other):
+            rows[row] = max(count, rows.get(row, 0))
+    return sum(rows.values())
+
+
+def _shared_rows(one: _Dataset, other: _Dataset) -> Iterator[tuple[int, int]]:
+    """Hash and count of the rows that are in both datasets, and not by chance."""
+    hashes = np.union1d(one.rows["hash"], other.rows["hash"])
+    first, second = one.column("count", hashes), other.column("count", hashes)
+    shared = np.minimum(first, second)
+    if shared.any() and not np.array_equal(first, second) and not _exceeds_chance(first, second):
+        bits = np.maximum(one.column("bits", hashes), other.column("bits", hashes))
+        # Correlated columns inflate the estimate. A row that repeats within one dataset shows by how much.
+        repeated_bits = bits[np.maximum(first, second) > 1].max(initial=0)
+        shared[bits < max(log2(int(first.sum()) * int(second.sum())), repeated_bits) + MARGIN_BITS] = 0
+    return zip(hashes[shared > 0].tolist(), shared[shared > 0].tolist(), strict=True)
+
+
+def _exceeds_chance(first: NDArray[np.int64], second: NDArray[np.int64]) -> bool:
+    """Permutation test on counts of distinct rows: do more match than in every random division of the pooled rows?"""
+    pooled = first + second
+    tested = np.flatnonzero(pooled > 1)[:MAX_TESTED_ROWS]
+    groups = np.append(pooled[tested], pooled.sum() - pooled[tested].sum())
+    drawn = np.random.default_rng(0).multivariate_hypergeometric(groups, int(first.sum()), PERMUTATIONS)[:, :-1]
+    by_chance = np.minimum(drawn, pooled[tested] - drawn).sum(axis=1).max()
+    return bool(np.minimum(first, second)[tested].sum() > by_chance)
+
+
+def _information_bits(data: LabelledData) -> NDArray[np.float64]:
+    """Minus log2 of each row's probability, if columns were independent with the frequencies in this data."""
+    columns, bits = data.inputs.reshape(len(data), -1).T, np.zeros(len(data))
+    for column in columns[:: -(-len(columns) // MAX_COLUMNS)]:
+        _, values, counts = np.unique(column, return_inverse=True, return_counts=True)
+        bits -= np.log2(counts[values] / len(data))
+    return bits
+
+
+def _parse(content: bytes) -> Iterator[_Dataset]:
+    end = 0
+    while end < len(content):
+        units_start = end + _HEADER.size
+        units, rows = _HEADER.unpack_from(content, end) if units_start <= len(content) else (0, 0)
+        rows_start = units_start + units * _UNIT.itemsize
+        end = rows_start + rows * _ROW.itemsize
+        if not rows or end > len(content):
+            raise DatasetError("the stored fingerprints of a dataset are damaged: restore them from a backup")
+        yield _Dataset(
+            np.frombuffer(content, _UNIT, units, units_start), np.frombuffer(content, _ROW, rows, rows_start)
+        )

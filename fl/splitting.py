@@ -1,0 +1,93 @@
+"""The keyed train/test split, in which adding or removing one unit moves no other.
+
+A unit is all rows with the same identifier, or a single row in data without identifiers. Differential privacy needs
+this split: under the stratified shuffle of `datasets.split_off_tests`, one record decides the side of many others.
+"""
+
+import logging
+from collections import Counter
+from dataclasses import replace
+from hashlib import blake2b, sha256
+
+import numpy as np
+from numpy.typing import NDArray
+
+from .samples import EXPLICIT_SPLIT, DatasetError, LabelledData, Shard, as_float, concatenated
+
+TEST_THRESHOLD = np.uint64(2**64 // 5)
+"""A unit with a lower 64-bit hash is test data: one in five, as in the seeded split."""
+
+_NO_TEST_ROWS = b"/no test rows"
+"""Ends `Shard.split` if the test side is only a copy of a training row, because a shard cannot have an empty side."""
+
+_log = logging.getLogger(__name__)
+
+
+def split_by_key(shard: Shard, key: bytes) -> Shard:
+    """Pool training and test data, and assign each unit to a side by a keyed hash.
+
+    The hash covers the unit identifier. Without identifiers it covers the row's inputs, its class and its occurrence
+    number, so equal rows are assigned independently. A shard for which `is_split_by` holds is returned unchanged.
+    If no unit falls on the test side, a copy of a training row stands in for it and a warning is logged.
+
+    Raises:
+        DatasetError: no unit falls on the training side, which has probability 0.2^units.
+    """
+    if is_split_by(shard.split, key):
+        return shard
+    data = all_records(shard)
+    hashes = _record_hashes(data, key) if data.units is None else unit_hashes(data.units, subkey(key, "split units"))
+    order = np.argsort(hashes, kind="stable")
+    is_test = hashes[order] < TEST_THRESHOLD
+    train, test, split = order[~is_test], order[is_test], subkey(key, "split fingerprint")
+    if not len(train):
+        raise DatasetError(f"the train/test split leaves none of the {len(data)} records for training: add more data")
+    if not len(test):
+        _log.warning("none of the %d records is test data, so local accuracy is meaningless: add more data", len(data))
+        test, split = train[:1], split + _NO_TEST_ROWS
+    return replace(shard, train=data.take(train), test=data.take(test), split=split)
+
+
+def is_split_by(split: bytes, key: bytes) -> bool:
+    """Whether a `Shard.split` marks a split by this key, or one that the owner's files give explicitly."""
+    return split.removesuffix(_NO_TEST_ROWS) in (EXPLICIT_SPLIT, subkey(key, "split fingerprint"))
+
+
+def unit_count(data: LabelledData) -> int:
+    """The number of distinct unit identifiers, or of rows in data without identifiers."""
+    return len(data) if data.units is None else len(np.unique(data.units))
+
+
+def all_records(shard: Shard) -> LabelledData:
+    """Training and test data together, each record once."""
+    return shard.train if shard.split.endswith(_NO_TEST_ROWS) else concatenated([shard.train, shard.test])
+
+
+def subkey(key: bytes, purpose: str) -> bytes:
+    """Derive an independent 32-byte key for one purpose from a key of any length."""
+    return blake2b(purpose.encode(), key=sha256(key).digest(), digest_size=32).digest()
+
+
+def unit_hashes(units: NDArray[np.uint64], key: bytes) -> NDArray[np.uint64]:
+    """A hash of each unit identifier under a `subkey`."""
+    return np.array([_hash(unit.to_bytes(8, "big"), key) for unit in units.tolist()], dtype=np.uint64)
+
+
+def input_hashes(data: LabelledData, key: bytes) -> NDArray[np.uint64]:
+    """A hash of each row's inputs under a `subkey`; independent of dtype, byte order and the sign of zero."""
+    rows = ((as_float(row) + np.float32(0)).astype("<f4", copy=False).tobytes() for row in data.inputs)
+    return np.array([_hash(row, key) for row in rows], dtype=np.uint64)
+
+
+def _record_hashes(data: LabelledData, key: bytes) -> NDArray[np.uint64]:
+    inputs, record_key = input_hashes(data, subkey(key, "split inputs")), subkey(key, "split records")
+    occurrences, hashes = Counter[str](), []
+    for row, label in zip(inputs.tolist(), data.labels.tolist(), strict=True):
+        record = f"{row} {data.class_names[label]!a}"
+        occurrences[record] += 1
+        hashes.append(_hash(f"{occurrences[record]} {record}".encode(), record_key))
+    return np.array(hashes, dtype=np.uint64)
+
+
+def _hash(content: bytes, key: bytes) -> int:
+    return int.from_bytes(blake2b(content, key=key, digest_size=8).digest(), "big")

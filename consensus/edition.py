@@ -15,7 +15,7 @@ from types import MappingProxyType
 FIRST_EDITION = 1
 """The released rules, which a genesis that names no edition has."""
 
-LATEST_EDITION = 3
+LATEST_EDITION = 4
 """What new networks begin with."""
 
 
@@ -71,6 +71,10 @@ class Rules:
     has_tables: bool = False
     """A contract may have a schema for tables, and a bound for what models tell of a sample. Else neither is known."""
 
+    has_fixed_delta: bool = False
+    """The epsilon of a new task holds at delta 1e-5 or less; earlier tasks keep their noise. Else delta depends on the
+    number of rows, and is up to 0.0063."""
+
 
 _SECOND = Rules(
     waits_by_heads=True,
@@ -87,9 +91,11 @@ _SECOND = Rules(
     has_contracts=True,
 )
 
-_RULES: Mapping[int, Rules] = MappingProxyType(
-    {FIRST_EDITION: Rules(), 2: _SECOND, 3: replace(_SECOND, has_tables=True)}
-)
+_THIRD = replace(_SECOND, has_tables=True)
+
+_FOURTH = replace(_THIRD, has_fixed_delta=True)
+
+_RULES: Mapping[int, Rules] = MappingProxyType({FIRST_EDITION: Rules(), 2: _SECOND, 3: _THIRD, 4: _FOURTH})
 
 
 def rules_of(edition: int) -> Rules:

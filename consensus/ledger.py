@@ -25,6 +25,7 @@ from .block import (
 )
 from .economy import valuation
 from .economy.aggregators import next_end_ms
+from .economy.terms import terms_in_force
 from .economy.turns import index_tasks
 from .edition import FIRST_EDITION, rules_of
 from .finality import verify_commit as verify_commit  # as released, importable from here
@@ -118,7 +119,7 @@ def genesis_state(genesis: Genesis) -> StateTree:
             task_id(number, entry),
             number,
             entry.specification,
-            entry.terms,
+            terms_in_force(entry.terms, rules_of(genesis.edition)),
             requester=entry.requester,
             status=TaskStatus.REGISTRATION,
             escrow=entry.escrow,

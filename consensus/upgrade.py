@@ -12,10 +12,15 @@ from .edition import LATEST_EDITION, rules_of
 from .encoding import encode
 from .keys import verify
 from .rejection import Reason, Rejection
+from .state import StateView
 from .tables import EDITION, Edition, current_edition, current_validators
 from .transaction import Approval, Upgrade
 from .types import ChainId
 from .workspace import EventKind, Workspace
+
+_REINDEXING_EDITION = 3
+"""An upgrade to exactly this edition rebuilds an existing task index, resetting its time and the order of ended tasks.
+Existing chains have the result in their state roots, so replay must repeat it."""
 
 
 def upgrade(work: Workspace, body: Upgrade) -> None:
@@ -41,9 +46,15 @@ def upgrade(work: Workspace, body: Upgrade) -> None:
         raise Rejection(Reason.NO_QUORUM, stake=weight, total=validators.total)
     verify_approvals(work.genesis.chain_id, body.edition, body.last_height, body.approvals)
     EDITION.put(work.view, Edition(body.edition))
-    if rules_of(body.edition).has_contracts:
-        index_tasks(work.view)
+    _migrate(work.view, present, body.edition)
     work.note(EventKind.UPGRADED, detail=f"edition {body.edition}")
+
+
+def _migrate(view: StateView, present: int, edition: int) -> None:
+    """Prepare the state for each rule that the upgrade turns on."""
+    before, after = rules_of(present), rules_of(edition)
+    if (after.has_contracts and not before.has_contracts) or edition == _REINDEXING_EDITION:
+        index_tasks(view)
 
 
 def verify_approvals(chain_id: ChainId, edition: int, last_height: int, approvals: Iterable[Approval]) -> None:

@@ -20,7 +20,7 @@ from bflnode.consensus.types import TOKEN, AccountId, Amount, Hash, TransactionI
 from bflnode.consensus.workspace import EventKind, Workspace
 
 from .tables import MAX_OPEN_TASKS
-from .terms import contract_faults
+from .terms import contract_faults, terms_in_force
 from .turns import enter_task, open_tasks, task_index
 
 MAX_TASKS_OF_REQUESTER = 4
@@ -52,6 +52,8 @@ def check_publish(work: Workspace, sender: AccountId, body: TaskPublish) -> None
     """
     if body.terms.is_of_tables and not work.rules.has_tables:
         raise Rejection(Reason.UNSUPPORTED, advice="a schema and epsilon need a later edition: `bflnode chain upgrade`")
+    if body.terms.has_fixed_delta and not work.rules.has_fixed_delta:
+        raise Rejection(Reason.UNSUPPORTED, advice="a fixed delta needs a later edition: `bflnode chain upgrade`")
     fault = next(contract_faults(body.specification, body.terms), None)
     if fault is not None:
         raise Rejection(Reason.MALFORMED, field=fault.field, fault=fault.text, advice=fault.remedy)
@@ -72,7 +74,7 @@ def publish(work: Workspace, sender: AccountId, body: TaskPublish, transaction: 
         Hash(transaction),
         task_index(work.view).published,
         body.specification,
-        body.terms,
+        terms_in_force(body.terms, work.rules),
         requester=sender,
         status=TaskStatus.PROPOSED,
         escrow=body.specification.rounds * body.specification.reward,

@@ -9,6 +9,7 @@ from dataclasses import dataclass, replace
 from enum import IntEnum
 from typing import Annotated
 
+from bflnode.consensus.edition import Rules
 from bflnode.consensus.hashing import tagged_hash
 from bflnode.consensus.records import Record
 from bflnode.consensus.specification import (
@@ -113,6 +114,8 @@ class Terms(Record):
     epsilon_milli: Annotated[int, Between(0, MAX_EPSILON_MILLI)] = 0
     """What all learning rounds together may tell of a single sample: epsilon of differential privacy in thousandths. 0
     is ordinary training. Advice, as all settings of training are."""
+    has_fixed_delta: bool = False
+    """Whether epsilon holds at delta 1e-5 or less. The chain sets it, not the requester: see `terms_in_force`."""
 
     @property
     def is_of_tables(self) -> bool:
@@ -139,6 +142,17 @@ BFLN_TERMS = Terms(
 
 SHAPLEY_TERMS = replace(BFLN_TERMS, pay=Pay.SHAPLEY, value=6_500, reputation=2_500, aggregator=500, centre=500)
 """Pay by what models were worth, with the usual split. The seal of a validation set is still to be filled in."""
+
+
+def terms_in_force(terms: Terms | None, rules: Rules) -> Terms | None:
+    """The terms that the chain stores for a task that is published, or is in the genesis, under these rules.
+
+    Use it for terms from a genesis or a draft. The terms of a task in the state are already in force, and an upgrade
+    does not change them.
+    """
+    if terms is None:
+        return None
+    return replace(terms, has_fixed_delta=rules.has_fixed_delta and terms.epsilon_milli > 0)
 
 
 def task_files(specification: TaskSpecification, terms: Terms | None) -> dict[str, BlobId]:

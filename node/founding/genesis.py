@@ -60,12 +60,14 @@ class Founded:
     schema: bytes
 
 
-def found(agreement: Agreement, given: Iterable[SignedMember]) -> Founded:
+def found(agreement: Agreement, given: Iterable[SignedMember], edition: int = LATEST_EDITION) -> Founded:
     """Make the genesis.
 
     Args:
         agreement: what the founders agree on.
         given: genuine members in any order; of several of one account the latest counts.
+        edition: consensus rules of the new chain. The result for a released edition must never change, because
+            `join` recomputes genesis files that earlier versions made.
 
     Raises:
         FoundingError: some are missing, contradict each other, or agreed to something else.
@@ -76,7 +78,7 @@ def found(agreement: Agreement, given: Iterable[SignedMember]) -> Founded:
         latest[signed.member.account] = signed
     members = tuple(latest[account] for account in sorted(latest))
     _check(agreement, sorted((signed.member for signed in members), key=lambda member: member.name))
-    return _founded(agreement, members, beacon_of(members))
+    return _founded(agreement, members, beacon_of(members), edition)
 
 
 def beacon_of(members: Sequence[SignedMember]) -> Hash:
@@ -88,7 +90,7 @@ def beacon_of(members: Sequence[SignedMember]) -> Hash:
     return tagged_hash("founding", *(tagged_hash("member", signed.to_bytes()) for signed in members))
 
 
-def _founded(agreement: Agreement, members: tuple[SignedMember, ...], beacon: Hash) -> Founded:
+def _founded(agreement: Agreement, members: tuple[SignedMember, ...], beacon: Hash, edition: int) -> Founded:
     network = agreement.network
     accounts = [signed.member.account for signed in members]
     participants = sum(signed.member.rows > 0 for signed in members)
@@ -112,7 +114,7 @@ def _founded(agreement: Agreement, members: tuple[SignedMember, ...], beacon: Ha
         admission_pool=pool,
         tasks=(GenesisTask(specification, treasury, escrow, task.body.terms),),
         beacon=beacon,
-        edition=LATEST_EDITION,
+        edition=edition,
     )
     if genesis.supply > MAX_SUPPLY:
         raise FoundingError(

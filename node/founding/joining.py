@@ -67,7 +67,7 @@ def check_genesis(home: Home, path: Path) -> Joining:
         raise HomeError(f"{home.root} has the chain of another network already: take another --home")
     own = _own_entry(home, path, file)
     agreement = read_agreement(home.network_file)
-    founded = found(agreement, file.members)
+    founded = found(agreement, file.members, file.genesis.edition)
     if founded.genesis.chain_id != file.genesis.chain_id:
         raise HomeError(
             f"{path} is not what follows from the founders' files, it differs in "

@@ -91,7 +91,7 @@ def test_contracts_about_tables_need_the_third_edition(changes: dict[str, Any]) 
     order = harness.sign(REQUESTER, TaskPublish(ORDER, terms), nonce=0)
     assert harness.rejection(order).reason is Reason.UNSUPPORTED
 
-    later = network()
+    later = network(edition=3)
     publish(later, terms)
     assert later.task.terms == terms
 

@@ -12,7 +12,6 @@ from itertools import accumulate
 from pathlib import Path
 
 import numpy as np
-from numpy.typing import NDArray
 
 from .architectures import Architecture, architecture
 from .attacks import Attack, AttackError
@@ -33,7 +32,7 @@ from .partition import (
     subset,
 )
 from .prototypes import MAX_SAMPLES
-from .samples import DatasetError, Inputs, LabelledData, Shard, as_float, printable, without_empty_numbers
+from .samples import DatasetError, Inputs, LabelledData, Shard, as_float, concatenated, printable, without_empty_numbers
 
 ENTRY_POINTS = "bflnode.datasets"
 """Entry points of other packages that read data: functions of a path (or None) and `LoadOptions` that give a Shard."""
@@ -317,18 +316,7 @@ def _part(data: LabelledData, samples: int, seed: int) -> LabelledData:
 
 
 def _joined(parts: Sequence[LabelledData]) -> LabelledData:
-    if len(parts) == 1:
-        return parts[0]
-    labels = np.concatenate([part.labels for part in parts])
-    return LabelledData(_stacked([part.inputs for part in parts]), labels, parts[0].class_names)
-
-
-def _stacked(parts: Sequence[Inputs]) -> Inputs:
-    """All samples; uint8 stays only where all of them are."""
-    if all(part.dtype == np.uint8 for part in parts):
-        joined: NDArray[np.uint8] = np.concatenate([part.astype(np.uint8, copy=False) for part in parts])
-        return joined
-    return np.concatenate([as_float(part) for part in parts])
+    return parts[0] if len(parts) == 1 else concatenated(parts)
 
 
 def _rotated(inputs: Inputs, group: int) -> Inputs:

@@ -1,6 +1,6 @@
-"""Training of which a client's models tell next to nothing about any single sample.
+"""Full-batch DP-SGD: training whose models are differentially private for each unit (a row, or a person's rows).
 
-In each step every sample's gradient is cut to `privacy.CLIP`, and their sum gets Gaussian noise (Abadi et al. 2016,
+In each step every unit's gradient is clipped (see `clipping`), and their sum gets Gaussian noise (Abadi et al. 2016,
 "Deep learning with differential privacy", algorithm 1). Deviations: a step takes all samples, not some by chance, and
 has a single pass over them; plain gradient descent moves the model. That suits a client with few samples, and what it
 tells is known exactly. Smaller steps on samples by chance, as many as go as far, add up to more noise by 2 to 7 % at
@@ -18,16 +18,16 @@ from hashlib import sha256
 from time import perf_counter
 
 import numpy as np
-import torch
-from numpy.typing import NDArray
 from torch import nn
 
+from . import clipping
 from .architectures import Architecture
-from .inference import repeatable_torch, representations
+from .inference import INFERENCE_BATCH, repeatable_torch, representations
 from .networks import Classifier, get_tensors, set_tensors
 from .own_model import own_model
 from .privacy import CLIP, noise_from
-from .samples import LabelledData, Shard, as_float
+from .samples import LabelledData, Shard
+from .splitting import unit_count
 from .training import (
     ProgressCallback,
     TrainingConfig,
@@ -37,8 +37,11 @@ from .training import (
     trainable,
 )
 
-CHUNK = 4096
-"""Samples whose gradients are in memory at once."""
+CHUNK = clipping.CHUNK
+"""Rows in a batch without padding."""
+
+LARGEST_WEIGHT = float(np.finfo(np.float32).max)
+"""Weights saturate here after the noise is added, so that no learning rate makes training fail."""
 
 LARGEST_CODE = 1e4
 """What a sound model makes of an image is below 100; codes of a hostile one are cut, so that they can be trained on."""
@@ -52,7 +55,7 @@ class Privacy:
         noise: standard deviation, as a multiple of `privacy.CLIP`; 0 hides nothing, for models that stay at home.
         secret: nobody else may know or guess it.
         count: the published noisy number of units, which divides the gradient sum. With 0 the exact number does, and
-            the model reveals it.
+            the model reveals it; batches are not padded then (see `clipping`).
     """
 
     noise: float
@@ -89,8 +92,8 @@ def train_privately(
     refuse_unfit_data(architecture, shard.train)
     with repeatable_torch(config.threads):
         classifier = architecture.load(trainable(architecture, base))
-        part, train = _trained_part(classifier, shard.train)
-        _, test = _trained_part(classifier, shard.test)
+        part, train = _trained_part(classifier, shard.train, is_padded=privacy.count > 0)
+        _, test = _trained_part(classifier, shard.test, is_padded=False)
         received = measure(own_model(part, train), test)
         losses = learn_privately(part, train, config, privacy, on_progress)
         post = measure(own_model(part, train), test)
@@ -118,7 +121,7 @@ def learn_privately(
     Returns:
         The mean loss before each step, in nats.
     """
-    classifier, data = _trained_part(classifier, data)
+    classifier, data = _trained_part(classifier, data, is_padded=privacy.count > 0)
     secret, losses = _secret_of(classifier, data, config, privacy), list[float]()
     for step in range(1, config.epochs + 1):
         losses.append(_step(classifier, data, config, privacy, secret + step.to_bytes(8, "big")))
@@ -127,12 +130,14 @@ def learn_privately(
     return tuple(losses)
 
 
-def _trained_part(classifier: Classifier, data: LabelledData) -> tuple[Classifier, LabelledData]:
+def _trained_part(classifier: Classifier, data: LabelledData, *, is_padded: bool) -> tuple[Classifier, LabelledData]:
     """What is trained of a classifier, which is all of dense layers, and the data as it sees them."""
     layers = [layer for layer in classifier.modules() if [*layer.parameters(recurse=False)]]
     if all(isinstance(layer, nn.Linear) for layer in layers):
         return classifier, data
-    codes = np.nan_to_num(representations(classifier, data.inputs)).clip(-LARGEST_CODE, LARGEST_CODE)
+    batches = (data.inputs[start : start + INFERENCE_BATCH] for start in range(0, len(data), INFERENCE_BATCH))
+    embeddings = [representations(classifier, clipping.padded(batch) if is_padded else batch) for batch in batches]
+    codes = np.nan_to_num(np.concatenate(embeddings)[: len(data)]).clip(-LARGEST_CODE, LARGEST_CODE)
     return Classifier(nn.Flatten(), classifier.decision), replace(data, inputs=codes.reshape(len(data), 1, 1, -1))
 
 
@@ -142,53 +147,23 @@ def _secret_of(classifier: Classifier, data: LabelledData, config: TrainingConfi
         digest.update(f"{tensor.dtype} {tensor.shape}".encode())
         digest.update(tensor.tobytes())
     digest.update(f"{config.learning_rate!r} {config.epochs} {privacy.noise!r}".encode())
+    if privacy.count:
+        digest.update(f" count {privacy.count}".encode())
+    if data.units is not None:
+        digest.update(b" units " + data.units.tobytes())
     return digest.digest()
 
 
 def _step(classifier: Classifier, data: LabelledData, config: TrainingConfig, privacy: Privacy, secret: bytes) -> float:
     """Move the model by one step; returns the mean loss before it, in nats."""
-    total, loss = _sum_of_gradients(classifier, data)
+    total, loss = clipping.clipped_sum(classifier, data, is_padded=privacy.count > 0)
+    divisor = privacy.count or unit_count(data)
     elements = sum(gradient.size for gradient in total.values())
     drawn = CLIP * privacy.noise * noise_from(secret, elements)
     moved = get_tensors(classifier)
     for name, gradient in total.items():
         own, drawn = drawn[: gradient.size], drawn[gradient.size :]
-        step = config.learning_rate * (gradient + own.reshape(gradient.shape)) / (privacy.count or len(data))
-        moved[name] = (moved[name].astype(np.float64) - step).astype(np.float32)
+        step = config.learning_rate * (gradient + own.reshape(gradient.shape)) / divisor
+        moved[name] = (moved[name].astype(np.float64) - step).clip(-LARGEST_WEIGHT, LARGEST_WEIGHT).astype(np.float32)
     set_tensors(classifier, moved)
     return loss / len(data)
-
-
-def _sum_of_gradients(classifier: Classifier, data: LabelledData) -> tuple[dict[str, NDArray[np.float64]], float]:
-    """The sum of the samples' gradients, each cut to `CLIP`, by names of parameters; and the sum of their losses.
-
-    A dense layer's gradient for one sample is the outer product of what went in and what came back, so its length is
-    the product of theirs, and no gradient has to be written down by itself (Goodfellow 2015, "Efficient per-example
-    gradient computations").
-    """
-    layers = {name: layer for name, layer in classifier.named_modules() if isinstance(layer, nn.Linear)}
-    total = {name: np.zeros(parameter.shape) for name, parameter in classifier.named_parameters()}
-    inputs: dict[nn.Module, torch.Tensor] = {}
-    outputs: dict[nn.Module, torch.Tensor] = {}
-
-    def look(layer: nn.Module, arguments: tuple[torch.Tensor, ...], output: torch.Tensor) -> None:
-        inputs[layer], outputs[layer] = arguments[0].detach().double(), output
-
-    hooks = [layer.register_forward_hook(look) for layer in layers.values()]
-    losses = 0.0
-    for start in range(0, len(data), CHUNK):
-        samples = torch.from_numpy(as_float(data.inputs[start : start + CHUNK]).copy())
-        labels = torch.from_numpy(data.labels[start : start + CHUNK].copy())
-        loss = nn.functional.cross_entropy(classifier(samples), labels, reduction="sum")
-        back = torch.autograd.grad(loss, [outputs[layer] for layer in layers.values()])
-        returned = {layer: own.double() for layer, own in zip(layers.values(), back, strict=True)}
-        lengths = sum(returned[layer].square().sum(1) * (inputs[layer].square().sum(1) + 1) for layer in returned)
-        shares = (CLIP / torch.as_tensor(lengths).sqrt()).clamp(max=1.0)[:, None]
-        for name, layer in layers.items():
-            cut = returned[layer] * shares
-            total[f"{name}.weight"] += (cut.T @ inputs[layer]).numpy()
-            total[f"{name}.bias"] += cut.sum(0).numpy()
-        losses += loss.item()
-    for hook in hooks:
-        hook.remove()
-    return total, losses

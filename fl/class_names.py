@@ -5,7 +5,7 @@ Here belongs which of a task's classes somebody means: labels are numbers, and e
 
 import re
 import unicodedata
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 
 _UMLAUT = "\N{COMBINING DIAERESIS}"
 
@@ -36,6 +36,27 @@ def number_of(name: str, class_names: Sequence[str]) -> int | None:
 def unknown(names: Iterable[str], class_names: Sequence[str]) -> list[str]:
     """Those names that mean none of the classes, in their order."""
     return [name for name in names if number_of(name, class_names) is None]
+
+
+def deciding_label(
+    counts: Mapping[int, int], translate: Callable[[list[int]], Mapping[int, object] | None]
+) -> int | None:
+    """A label with a single record whose removal would change how other labels are translated; None if there is none.
+
+    Differential privacy needs such data to be refused: one record must not change others.
+
+    Args:
+        counts: the number of records of each label that occurs.
+        translate: the translation for data with exactly these labels (ascending); None if such data is refused.
+    """
+    whole = translate(sorted(counts))
+    if whole is None or len(counts) < 2:
+        return None
+    for label in (label for label, count in counts.items() if count == 1):
+        rest = translate(sorted(counts.keys() - {label})) or {}
+        if any(whole[other] != translated for other, translated in rest.items()):
+            return label
+    return None
 
 
 def in_ascii(name: str) -> str:

@@ -20,7 +20,7 @@ from typing import IO, TYPE_CHECKING, Any
 import numpy as np
 from numpy.typing import NDArray
 
-from .class_names import number_of
+from .class_names import deciding_label, number_of
 from .file_tree import Progress, silent
 from .image_file import FAINT, IMAGE_SUFFIXES, UnreadableImage, decode
 from .image_folder import load_image_folder
@@ -39,6 +39,7 @@ from .samples import (
     printable,
     read_npz,
     save_shard,
+    scaled_together,
     split_by_class,
 )
 from .tables.loading import UNKNOWN, TableOptions, load_table
@@ -214,10 +215,9 @@ def load_npz(path: Path, options: LoadOptions = DEFAULT_OPTIONS) -> Shard:
             if highest >= MAX_CLASSES:
                 raise DatasetError(f"labels go up to {highest}: number the classes from 0 without gaps")
             class_names = numbered_classes(1 + highest)
-        parts = [
-            LabelledData(_as_inputs(key, arrays[key]), values, class_names)
-            for (key, _), values in zip(pairs, labels, strict=True)
-        ]
+        inputs = {key: _as_inputs(key, arrays[key]) for key, _ in pairs}
+        inputs |= scaled_together({key: array for key, array in inputs.items() if array.dtype != np.uint8})
+        parts = [LabelledData(inputs[key], values, class_names) for (key, _), values in zip(pairs, labels, strict=True)]
         if len(parts) == 1:
             return split_off_tests(parts[0], options.seed, options.test_share)
         return _with_split_and_units(Shard(*parts), path)
@@ -404,7 +404,7 @@ def _read_bounded(file: IO[bytes] | gzip.GzipFile) -> bytes:
     return bytes(content)
 
 
-def _as_inputs(key: str, array: NDArray[Any]) -> Inputs:
+def _as_inputs(key: str, array: NDArray[Any]) -> NDArray[Any]:
     if array.ndim == 3:
         array = array[:, np.newaxis]
     if array.ndim != 4:
@@ -415,7 +415,7 @@ def _as_inputs(key: str, array: NDArray[Any]) -> Inputs:
         return np.ascontiguousarray(array, dtype=np.uint8)
     if array.dtype.kind != "f":
         raise DatasetError(f"{key} is {array.dtype}: save uint8 from 0 to 255, or floats")
-    return floats_of(key, array)
+    return array
 
 
 def _as_labels(key: str, array: NDArray[Any]) -> Labels:
@@ -432,7 +432,7 @@ def _translated(labels: list[Labels], own: tuple[str, ...], wanted: tuple[str, .
         own: the names that the file has for them; empty, or numbers, where it has none.
         wanted: all classes; labels without names are their places, or else their numbers counted from 1.
     """
-    used = np.unique(np.concatenate(labels))
+    used, counts = np.unique(np.concatenate(labels), return_counts=True)
     if not len(used) or own == wanted:
         return labels
     has_names = own not in ((), numbered_classes(len(own)))
@@ -440,16 +440,31 @@ def _translated(labels: list[Labels], own: tuple[str, ...], wanted: tuple[str, .
         raise DatasetError(
             f"labels go from {used[0]} to {used[-1]}, and there are {len(own)} class_names: correct them"
         )
-    names = [own[label] if has_names else str(label) for label in used]
-    numbers = [number_of(name, wanted) for name in names]
-    if None in numbers:
-        if has_names:
-            others = ", ".join(name for name, number in zip(names, numbers, strict=True) if number is None)
-            raise DatasetError(
-                f"the class_names {printable(others)} are none of the classes {', '.join(wanted[:20])}: rename them"
-            )
-        numbers = list(used - 1 if used[0] == 1 and used[-1] == len(wanted) else used)
-    return [np.array(numbers, dtype=np.int64)[np.searchsorted(used, values)] for values in labels]
+    found = {label: number_of(own[label] if has_names else str(label), wanted) for label in used.tolist()}
+    by_name = {label: number for label, number in found.items() if number is not None}
+    if has_names and len(by_name) < len(found):
+        others = ", ".join(own[label] for label in found if label not in by_name)
+        raise DatasetError(
+            f"the class_names {printable(others)} are none of the classes {', '.join(wanted[:20])}: rename them"
+        )
+
+    def translate(present: list[int]) -> dict[int, int] | None:
+        if all(label in by_name for label in present):
+            return {label: by_name[label] for label in present}
+        if (present[0], present[-1]) == (1, len(wanted)):
+            return {label: label - 1 for label in present}
+        return {label: label for label in present} if 0 <= present[0] <= present[-1] < len(wanted) else None
+
+    deciding = deciding_label(dict(zip(found, counts.tolist(), strict=True)), translate)
+    if deciding is not None:
+        raise DatasetError(
+            f"the only sample with label {deciding} decides which classes the other labels mean: "
+            "number the labels from 0, and save the task's classes as class_names"
+        )
+    numbers = translate(list(found))
+    if numbers is None:
+        return labels  # LabelledData reports their range
+    return [np.array(list(numbers.values()), dtype=np.int64)[np.searchsorted(used, values)] for values in labels]
 
 
 def _no_published_files(name: str, folder: Path, error: Exception) -> DatasetError:

@@ -149,11 +149,24 @@ class _Reading:
         """Leave out "0 (1).png" and "Copy of 0.png" where they are the same file as "0.png" of the same class.
 
         Equal files with names of their own stay: somebody may show a rare class more often, or have many blank images.
+
+        Raises:
+            DatasetError: one file decides whether several others are used, which differential privacy does not allow.
         """
-        kept: dict[tuple[str, bytes], PurePosixPath] = {}
+        groups: dict[tuple[str, bytes], list[PurePosixPath]] = {}
         for name in sorted(self.pixels_of, key=lambda name: (len(name.name), name)):
-            first = kept.setdefault((name.parent.name.lower(), self.digest_of[name]), name)
-            if first != name and re.search(rf"(?<!\w){re.escape(first.stem)}(?!\w)", name.stem):
+            groups.setdefault((name.parent.name.lower(), self.digest_of[name]), []).append(name)
+        for first, *others in (group for group in groups.values() if len(group) > 1):
+            copies = _named_after(first, others)
+            # Only the first file matters to the others. Compare the images of each folder with and without it.
+            change = Counter(name.parent for name in copies)
+            change.subtract(name.parent for name in (first, *_named_after(others[0], others[1:])))
+            if any(abs(count) > 1 for count in change.values()):
+                raise DatasetError(
+                    f"{self.path}: {printable(str(first))} alone decides whether {len(others)} identical files, such "
+                    f"as {printable(str(others[-1]))}, count as copies: remove the duplicates"
+                )
+            for name in copies:
                 self.copies[name] = first
                 del self.pixels_of[name]
 
@@ -168,6 +181,12 @@ class _Reading:
                 more = f"; and {len(named) - MAX_NAMED} more" if len(named) > MAX_NAMED else ""
                 parts.append(f"{len(named)} {what}: {'; '.join(named[:MAX_NAMED])}{more}")
         return ", ".join(parts)
+
+
+def _named_after(original: PurePosixPath, names: Iterable[PurePosixPath]) -> list[PurePosixPath]:
+    """The names that contain the original's. Its own copy number is ignored, so "0 (2)" is named after "0 (1)"."""
+    stem = re.sub(r"(?<=\S) ?\(\d+\)$", "", original.stem)
+    return [name for name in names if re.search(rf"(?<!\w){re.escape(stem)}(?!\w)", name.stem)]
 
 
 def _remedy(kind: str) -> str:
@@ -212,8 +231,7 @@ def load_image_folder(
             raise
         input_shape = (0, MODEL_SIDE, MODEL_SIDE)
         reading = _read(path, input_shape, progress)
-    if reading.pixels_of and all(pixels.max() < FAINT for pixels in reading.pixels_of.values()):
-        reading = _read(path, input_shape, progress, grey_bits=12)
+    reading = _with_grey_depth(reading, input_shape, progress)
     if not reading.pixels_of:
         left_out = reading.left_out()
         if reading.broken:
@@ -284,6 +302,27 @@ def _read(
                 reading.add(*waiting.popleft())
         for found in waiting:
             reading.add(*found)
+    return reading
+
+
+def _with_grey_depth(reading: _Reading, input_shape: tuple[int, int, int] | None, progress: Progress) -> _Reading:
+    """Read 16-bit greys again as 12-bit if all images are faint.
+
+    Raises:
+        DatasetError: a single image decides the depth of the others, which differential privacy does not allow.
+    """
+    bright = {reading.digest_of[name]: name for name, pixels in reading.pixels_of.items() if pixels.max() >= FAINT}
+    faint = [name for name in reading.pixels_of if reading.digest_of[name] not in bright]
+    if len(bright) > 1 or not faint:
+        return reading
+    twelve_bit = _read(reading.path, input_shape, progress, grey_bits=12)
+    if not bright:
+        return twelve_bit
+    if any(not np.array_equal(reading.pixels_of[name], twelve_bit.pixels_of.get(name, ())) for name in faint):
+        raise DatasetError(
+            f"{reading.path}: {printable(str(*bright.values()))} alone decides that the other images have 16-bit "
+            "greys and not 12-bit: remove it, or save all images with 8 bits"
+        )
     return reading
 
 

@@ -42,6 +42,8 @@ EXPLICIT_SPLIT = b"explicit"
 _SHARD_ARRAYS = ("x_train", "y_train", "x_test", "y_test", "class_names")
 """The arrays of every shard file, in the order in which they are written."""
 
+_UNUSUAL_RANGE = "%s goes up to %g: divide it by its highest possible value, models expect 0 to 1"
+
 _log = logging.getLogger(__name__)
 
 
@@ -184,7 +186,38 @@ def floats_of(name: str, array: NDArray[Any]) -> NDArray[np.float32]:
     if MAX_UNSCALED < highest <= 255:
         return floats / np.float32(255.0)
     if 2 < highest < np.inf:
-        _log.warning("%s goes up to %g: divide it by its highest possible value, models expect 0 to 1", name, highest)
+        _log.warning(_UNUSUAL_RANGE, name, highest)
+    return floats
+
+
+def scaled_together(arrays: Mapping[str, NDArray[Any]]) -> dict[str, NDArray[np.float32]]:
+    """Apply `floats_of` with one scale to all float arrays of a dataset.
+
+    Args:
+        arrays: by name, each (samples, channels, height, width).
+
+    Raises:
+        DatasetError: a single sample decides the scale of the others, which differential privacy does not allow.
+    """
+    with np.errstate(over="ignore"):
+        floats = {name: np.ascontiguousarray(array, dtype=np.float32) for name, array in arrays.items()}
+    if not floats or not all(np.isfinite(array).all() for array in floats.values()):
+        return floats  # LabelledData refuses NaN and infinity
+    lowest = np.concatenate([array.min(axis=(1, 2, 3), initial=0) for array in floats.values()])
+    highest = np.concatenate([array.max(axis=(1, 2, 3), initial=0) for array in floats.values()])
+    is_outside = (lowest < 0) | (highest > 255)
+    is_bright = ~is_outside & (highest > MAX_UNSCALED)
+    deciding = np.flatnonzero(is_outside if is_outside.any() else is_bright)
+    if is_bright.any() and len(deciding) == 1 and np.delete(highest, deciding).any():
+        sample = [f"{name}[{row}]" for name, array in floats.items() for row in range(len(array))][deciding[0]]
+        raise DatasetError(
+            f"{sample} alone decides whether all samples are divided by 255: "
+            "correct that sample, or save uint8, or divide the floats by their highest possible value"
+        )
+    if is_bright.any() and not is_outside.any():
+        return {name: array / np.float32(255.0) for name, array in floats.items()}
+    if not lowest.any() and highest.max(initial=0) > 2:
+        _log.warning(_UNUSUAL_RANGE, " or ".join(floats), highest.max())
     return floats
 
 

@@ -4,14 +4,20 @@ Labels are numbers, and all nodes must mean the same by them. What belongs here:
 can be found, and what to do where somebody else's differ from them.
 """
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable, Sequence
+from functools import cache, partial
 from pathlib import Path
 
+import numpy as np
+
 from bflnode.fl.architectures import Architecture
-from bflnode.fl.class_names import number_of
-from bflnode.fl.samples import DatasetError, Shard, numbered_classes, relabelled
+from bflnode.fl.class_names import deciding_label, number_of
+from bflnode.fl.samples import DatasetError, Shard, numbered_classes, printable, relabelled
 
 from .data_sets import Summary, shown, summary
+
+_Match = tuple[dict[int, int], tuple[str, ...]]
+"""The new label of each label that occurs, and the new class names; no names if the data stays as it is."""
 
 
 def in_network_classes(
@@ -32,31 +38,43 @@ def in_network_classes(
         is_ordered: the person gave all classes in the network's order, maybe in another language.
 
     Raises:
-        DatasetError: names differ, and nobody can tell which class is which.
+        DatasetError: names differ, and nobody can tell which class is which; or a single record decides it.
     """
     tests = [found for path in test_sets if (found := _summary(path)) is not None]
-    others = []
+    candidates = []
     for chosen, in_terms in tasks:
         if chosen.input_shape != shard.input_shape:
             continue
         sources = [in_terms, *(test.class_names for test in tests if test.input_shape == chosen.input_shape)]
         names = next((names for names in sources if len(names) == chosen.classes), ())
-        if not names and chosen.classes == shard.classes:
-            return shard
-        if names:
-            matched = _matched(shard, names, is_ordered=is_ordered)
-            if matched is not None:
-                return matched
-            others.append(names)
-    if not others:
+        if names or chosen.classes == shard.classes:
+            candidates.append(names)
+    if not candidates:
         return shard
-    own = shown(shard.train.class_names)
+    own = shard.train.class_names
+    lookups = [(names, cache(partial(number_of, class_names=names))) for names in candidates]
+
+    def first_match(present: Sequence[int]) -> _Match | None:
+        matches = (_matched(own, present, names, lookup, is_ordered=is_ordered) for names, lookup in lookups)
+        return next((match for match in matches if match is not None), None)
+
+    counts = _units_per_label(shard)
+    deciding = deciding_label(counts, lambda present: match[0] if (match := first_match(present)) else None)
+    if deciding is not None:
+        raise DatasetError(
+            f"the only record of class {printable(own[deciding])} decides which of the network's classes the others "
+            f"are: name your classes as the network does ({shown(candidates[0])})"
+        )
+    matched = first_match(list(counts))
+    if matched is not None:
+        labels, names = matched
+        return relabelled(shard, labels, names) if names else shard
     remedy = (
         "give --classes in that order, or leave it out"
         if is_ordered
         else "name yours as the network does and remove what is none of them, or give yours in its order with --classes"
     )
-    raise DatasetError(f"the classes are {own}, and the network has {shown(others[0])}: {remedy}")
+    raise DatasetError(f"the classes are {shown(own)}, and the network has {shown(candidates[0])}: {remedy}")
 
 
 def own_names(read: Shard, matched: Shard) -> tuple[str, ...]:
@@ -80,19 +98,34 @@ def _summary(path: Path) -> Summary | None:
         return None
 
 
-def _matched(shard: Shard, names: tuple[str, ...], *, is_ordered: bool) -> Shard | None:
-    """The data with the labels that the names have; None where some class can't be told."""
-    own = shard.train.class_names
-    samples = map(sum, zip(shard.train.histogram(), shard.test.histogram(), strict=True))
-    number = {label: number_of(own[label], names) for label, count in enumerate(samples) if count}
-    found = {label: same for label, same in number.items() if same is not None}
-    if len(found) == len(number) and not (is_ordered and any(label != same for label, same in found.items())):
-        return relabelled(shard, found, names)
-    if own == numbered_classes(len(own)):
-        return shard
+def _units_per_label(shard: Shard) -> dict[int, int]:
+    """The number of units that have each label that occurs."""
+    labels = np.concatenate([shard.train.labels, shard.test.labels])
+    if shard.train.units is not None and shard.test.units is not None:
+        units = np.concatenate([shard.train.units, shard.test.units]).astype(np.int64)
+        labels = np.unique(np.stack([labels, units]), axis=1)[0]
+    return {label: count for label, count in enumerate(np.bincount(labels).tolist()) if count}
+
+
+def _matched(
+    own: tuple[str, ...],
+    present: Sequence[int],
+    names: tuple[str, ...],
+    lookup: Callable[[str], int | None],
+    *,
+    is_ordered: bool,
+) -> _Match | None:
+    """Match the labels that occur with a task's class names, which `lookup` searches; None if a class is ambiguous."""
+    unchanged = {label: label for label in present}
+    found = {label: same for label in present if (same := lookup(own[label])) is not None}
+    is_in_place = all(label == same for label, same in found.items())
+    if len(found) == len(present) and (is_in_place or not is_ordered):
+        return found, names
+    if not names or own == numbered_classes(len(own)):
+        return unchanged, ()
     if len(own) == len(names):
         if not found and names == numbered_classes(len(names)):
-            return shard
-        if is_ordered and all(label == same for label, same in found.items()):
-            return relabelled(shard, {label: label for label in number}, names)
+            return unchanged, ()
+        if is_ordered and is_in_place:
+            return unchanged, names
     return None

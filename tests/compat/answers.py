@@ -92,6 +92,28 @@ VERBS = (
 AT_REST = ("status", "chain check", "chain prune --dry-run", "chain export FOLDER/chain")
 """Verbs of a stopped node that print JSON."""
 
+METHODS_OF_FORMAT_3: tuple[tuple[str, dict[str, Any]], ...] = (
+    ("edition", {}),
+    ("audit", {}),
+    ("audit_progress", {}),
+    ("publishing", {"architecture": "mlp/1x8x8/10", "class_names": ""}),
+    ("result", {"task": "0", "number": ""}),
+    ("reputation", {"account": "", "requester": ""}),
+    ("reputation_history", {"account": "", "requester": ""}),
+    ("rounds", {"task": "0", "count": 1, "before": 2}),
+    ("journal", {"count": 1}),
+)
+
+VERBS_OF_FORMAT_3 = (
+    *("chain upgrade status", "data list", "keys show", "reputation show", "reputation history", "reward audit"),
+)
+
+ROUTES_OF_FORMAT_3 = (
+    *("/", "/me", "/rounds", "/rounds/1", "/tasks", "/tasks/0", "/validators", "/accounts/ACCOUNT", "/blocks"),
+    *("/blocks/1", "/blocks/999999", "/tx/TRANSACTION", "/search?q=1", "/page.css", "/page.js"),
+    *("/model", "/model?cluster=0&number=1&task=0", "/model?task=99"),
+)
+
 ANY = "*"
 """Stands for a key that names something of this network, such as a task or a protocol."""
 
@@ -99,7 +121,7 @@ Seen = dict[str, Counter[str]]
 """How often a value of each type was at a path."""
 
 
-def describe_answers(folder: Path) -> Description:
+def describe_answers(folder: Path, *, is_format_1: bool = False) -> Description:
     """The answers of a network that is made in an empty folder, and the exit codes that were met on the way."""
     answers: dict[str, Seen] = defaultdict(lambda: defaultdict(Counter))
     net, home = folder / "net", folder / "net" / "node0"
@@ -116,10 +138,10 @@ def describe_answers(folder: Path) -> Description:
                 "ACCOUNT": client.call("queue")["validators"][0]["account"],
                 "FOLDER": str(folder),
             }
-            for method, params in AFTERWARDS:
+            for method, params in AFTERWARDS if is_format_1 else (*AFTERWARDS, *METHODS_OF_FORMAT_3):
                 _ask(client, method, _filled(params, places), answers)
-        _look(url, answers)
-        _take_verbs(VERBS, home, places, answers)
+        _look(url, () if is_format_1 else ROUTES_OF_FORMAT_3, places, answers)
+        _take_verbs(VERBS if is_format_1 else (*VERBS, *VERBS_OF_FORMAT_3), home, places, answers)
         _note(answers["bflnode testnet status"], "", read("testnet", "status", net))
         codes = _exit_codes(net, home, folder)
     finally:
@@ -128,6 +150,14 @@ def describe_answers(folder: Path) -> Description:
     _take_verbs(AT_REST, home, places, answers)
     _note(answers["bflnode testnet report"], "", read("testnet", "report", net))
     return {"answers": {request: _kinds(seen) for request, seen in answers.items()}, "exit_codes": codes}
+
+
+def describe_outputs(outputs: Mapping[str, Any]) -> Description:
+    """The JSON outputs of some commands, in the form that `answer_changes` compares."""
+    answers: dict[str, Seen] = defaultdict(lambda: defaultdict(Counter))
+    for command, output in outputs.items():
+        _note(answers[command], "", output)
+    return {"answers": {command: _kinds(seen) for command, seen in answers.items()}, "exit_codes": {}}
 
 
 def answer_changes(released: Description, present: Description) -> dict[str, str]:
@@ -166,11 +196,13 @@ def _ask(client: RpcClient, method: str, params: Mapping[str, Any], answers: dic
         answers[f"{method} refused with {error.code}"][""][json.dumps(fault)] += 1
 
 
-def _look(url: str, answers: dict[str, Seen]) -> None:
+def _look(url: str, routes: tuple[str, ...], places: Mapping[str, str], answers: dict[str, Seen]) -> None:
     """What HTTP answers beside JSON-RPC."""
-    for path in ("/livez", "/readyz", "/metrics"):
-        found = httpx.get(url + path, trust_env=False)
-        answers[f"GET {path}"][""][f"{found.status_code} {found.headers['content-type']}"] += 1
+    for path in (*routes, "/livez", "/readyz", "/metrics"):
+        found = httpx.get(url + _placed(path, places), trust_env=False)
+        answers[f"GET {path}"][""][f"{found.status_code} {found.headers.get('content-type')}"] += 1
+    for name, kind in re.findall(r"^# TYPE (\w+) (\w+)", found.text, re.MULTILINE):
+        answers[f"metric {name}"][""][kind] += 1
     for name, labels in re.findall(r"^(\w+)(?:{(.*?)})? ", found.text, re.MULTILINE):
         answers["GET /metrics"][name][", ".join(re.findall(r'(\w+)="', labels)) or "no label"] += 1
 

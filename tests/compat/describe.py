@@ -1,6 +1,7 @@
 """Writes what a commit promises: `PYTHONPATH=. python -m tests.compat.describe COMMIT`, from the root.
 
 The commit's packages are described in a process of their own, by the code that the tests use on the present ones.
+The types in an answer depend on the moment, so each run adds to those already stored: run it a few times.
 """
 
 import argparse
@@ -12,36 +13,46 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any
 
-from .released import FORMAT_1, REPOSITORY, Released
-
-HERE = Path(__file__).parent
+from .released import FORMAT_1, RELEASES, REPOSITORY, Released
 
 
 def main() -> None:
     """Write the descriptions of the commit that the command line names."""
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("commit", nargs="?", default=FORMAT_1)
+    parser.add_argument("commit", choices=RELEASES)
     parser.add_argument("--imported", action="store_true", help="describe the packages that Python finds")
     arguments = parser.parse_args()
     if arguments.imported:
-        _write()
+        _write(arguments.commit)
         return
     with TemporaryDirectory(prefix="describe") as folder:
         version = Released(arguments.commit, Path(folder))
         paths = os.pathsep.join([str(REPOSITORY), str(version.folder)])
-        command = [sys.executable, "-m", "tests.compat.describe", "--imported"]
+        command = [sys.executable, "-m", "tests.compat.describe", arguments.commit, "--imported"]
         subprocess.run(command, env={**version.environment, "PYTHONPATH": paths}, check=True)
 
 
-def _write() -> None:
+def _write(commit: str) -> None:
     from .answers import describe_answers
     from .formats import describe_formats
+    from .promises import description_file, stored
     from .surface import describe_surface
 
     with TemporaryDirectory(prefix="d") as folder:
-        surface = describe_surface() | describe_answers(Path(folder))
+        surface = describe_surface() | describe_answers(Path(folder), is_format_1=commit == FORMAT_1)
+    for earlier in RELEASES[: RELEASES.index(commit) + 1]:
+        if description_file(earlier, "surface").exists():
+            _add_types(surface["answers"], stored(earlier, "surface")["answers"])
     for name, description in {"formats": describe_formats(), "surface": surface}.items():
-        (HERE / f"{name}.json").write_text(_text(description))
+        description_file(commit, name).parent.mkdir(exist_ok=True)
+        description_file(commit, name).write_text(_text(description), encoding="utf-8")
+
+
+def _add_types(answers: dict[str, dict[str, str]], earlier: dict[str, dict[str, str]]) -> None:
+    for request, paths in earlier.items():
+        known = answers.setdefault(request, {})
+        for path, kinds in paths.items():
+            known[path] = " or ".join(sorted({*kinds.split(" or "), *known.get(path, kinds).split(" or ")}))
 
 
 def _text(description: dict[str, dict[str, Any]]) -> str:

@@ -33,6 +33,11 @@ TAGGED = ("tagged_hash", "salts_hash", "derive_salt", "sign", "verify", "signed_
 KINDS = "consensus.transaction.Kind"
 """The one enum of what is signed that grows: a chain's edition says which kinds may enter."""
 
+LATEST_EDITION = "consensus.edition.LATEST_EDITION"
+
+PROSE = re.compile(r"[A-Za-z]{2,}[,:;.]? [a-z]+[,:;.]? [a-z]{2,}")
+"""Three words in a row: a text for people, whose wording is not frozen."""
+
 Description = dict[str, Any]
 """What JSON can hold."""
 
@@ -68,13 +73,18 @@ def format_changes(released: Description, present: Description) -> dict[str, str
     """What of the released formats is no longer so, by its path.
 
     What is signed, sent or written to a file is closed: an old node refuses whatever is new in it. Records that only
-    the genesis and the state hold may grow at the end by fields with a default, and their enums by members.
+    the genesis and the state hold may grow at the end by fields with a default, and their enums by members. So may
+    the fields of state records that a transaction brings in, since the chain's edition decides which transactions are
+    valid. A constant that lists kinds or protocols may gain new ones.
     """
     records = released["records"]
     tables = [text.split()[-1] for text in released["constants"].values() if text.startswith(("Table ", "Cell "))]
     held = _reached({*tables, "consensus.genesis.Genesis"}, records)
     closed = _reached(records.keys() - held, records)
     closed_enums = {field["kind"] for path in closed for field in records[path]} - {KINDS}
+    bodies = {transaction["body"] for transaction in released["transactions"].values()}
+    in_rounds = {one["body"] for one in released["transactions"].values() if one["is_of_round"]}
+    closed -= held - _reached((records.keys() - held - bodies) | in_rounds, records) - bodies
 
     def may_add(path: str, value: Any) -> bool:
         _, section, *place = f"{path}//".split("/")[:4]
@@ -82,7 +92,19 @@ def format_changes(released: Description, present: Description) -> dict[str, str
             return place[0] not in closed and not place[1] and "default" in value
         return section != "enums" or place[0] not in closed_enums
 
-    return dict(changes(released, present, may_add))
+    grown = {
+        path: text
+        for path, text in released["constants"].items()
+        if _has_only_new_members(text, present["constants"].get(path, ""), released)
+    }
+    return dict(changes(released, present | {"constants": present["constants"] | grown}, may_add))
+
+
+def _has_only_new_members(before: str, now: str, released: Description) -> bool:
+    """Whether a set or tuple differs only by added transaction kinds or protocols that the release did not have."""
+    old, new = (text.removeprefix("set of ").strip("()").split(", ") for text in (before, now))
+    known = {*old, *released["constants"].values(), *(f"Kind.{name}" for name in released["enums"][KINDS])}
+    return old != new and old == [item for item in new if item in known or not item.startswith(("Kind.", "'/bflnode/"))]
 
 
 def _reached(paths: Iterable[str], records: Description) -> set[str]:
@@ -113,13 +135,13 @@ def named(classes: Iterable[type], known: Iterable[str]) -> dict[str, Any]:
     return found | {f"{kind.__module__}.{kind.__qualname__}".removeprefix("bflnode."): kind for kind in others}
 
 
-def member_at(path: str) -> Any:
-    """What is imported by this path below `bflnode`, or None."""
-    module, _, name = path.rpartition(".")
+def member_at(path: str, missing: Any = None) -> Any:
+    """Import a name by its path below `bflnode`, as a program would: through aliases too, wherever its file is."""
+    module, _, name = f"bflnode.{path}".rpartition(".")
     try:
-        return getattr(importlib.import_module(f"bflnode.{module}"), name, None)
+        return getattr(importlib.import_module(module), name, missing)
     except ModuleNotFoundError:
-        return None
+        return missing
 
 
 @cache
@@ -159,6 +181,8 @@ def constant_text(value: Any, names: dict[Any, str]) -> str:
         return f"set of {', '.join(sorted(constant_text(item, names) for item in value))}"
     if isinstance(value, tuple):
         return f"({', '.join(constant_text(item, names) for item in value)})"
+    if isinstance(value, str) and PROSE.search(value):
+        return "prose"
     return repr(value) if isinstance(value, int | float | str | bytes) else ""
 
 

@@ -7,6 +7,8 @@
                         more tasks wait for a sixth client
     played.tar.xz       homes of chains that the version's test harness played (see `played`)
     odd.tar.xz          homes of chains with odd models, by each rule and combination (see `odd`)
+    tabular.tar.xz      two sites that have spent privacy budget on their tables, from format 3 on (see `make_tabular`)
+    founders.tar.xz     two founders' homes and their genesis.json before `join`, from format 3 on
     experiment.tar.xz   an experiment that was stopped in the middle
 
 Everything is made by the version's own command line, in its own processes. Their clock is late, so that the chains are
@@ -15,6 +17,7 @@ of the past wherever the tests run.
 
 import json
 import os
+import shutil
 import signal
 import subprocess
 import sys
@@ -85,6 +88,28 @@ name = "prior-rows"
 name = "fedavg"
 """
 
+SITES = ("north", "south")
+
+SCHEMA = """
+[schema]
+target = "state"
+[schema.classes]
+healthy = ["healthy"]
+ill = ["ill"]
+[schema.columns]
+age = { low = 0, high = 120, centre = 55, scale = 10 }
+pulse = { low = 0, high = 300, centre = 140, scale = 20 }
+"""
+
+NETWORK = f'name = "first"\nfounders = {json.dumps(SITES)}\nrounds = 2\n{SCHEMA}'
+
+RECORDED = (
+    *("status", "journal", "account", "chain head", "data list", "task list", "task show 0", "task show 2"),
+    *("rounds --task 0", "model list --task 0", "reward audit", "reputation show"),
+    "model predict FOLDER/sites/north.csv --task 0",
+)
+"""Commands whose JSON output is stored beside the stopped tabular homes."""
+
 
 def main(commit: str, target: Path, kinds: Sequence[str]) -> None:
     """Freeze a commit's formats, all kinds of files unless some are named."""
@@ -98,7 +123,9 @@ def main(commit: str, target: Path, kinds: Sequence[str]) -> None:
             "odd": partial(make_by, "odd.py"),
             "choices": make_choices,
             "demo": make_demo,
-            "valued": partial(make_demo, options=("--pay", "shapley", "--consensus", "race")),
+            "valued": make_valued,
+            "tabular": make_tabular,
+            "founders": make_founders,
         }
         for kind in kinds or makers:
             makers[kind](version, folder / kind)
@@ -134,11 +161,7 @@ def make_demo(version: Released, folder: Path, options: Sequence[str] = ()) -> N
     version.cli("testnet", "init", "-o", folder, "--learning-rate", "0.01", *options)
     version.cli("testnet", "up", folder)
     try:
-        nodes = json.loads(version.cli("testnet", "status", folder, "--json"))
-        journals = [folder / node["name"] / "data" / "rounds" for node in nodes]
-        wait_until("all are in the fourth round", lambda: all(any(path.glob("*-000004-?.json")) for path in journals))
-        for node in nodes:  # a command would take two rounds until it has begun
-            os.kill(node["pid"], signal.SIGTERM)
+        stop_in_round(version, folder, 4)
     finally:
         version.cli("testnet", "down", folder)
     home = ("--home", folder / "node0")
@@ -146,6 +169,99 @@ def make_demo(version: Released, folder: Path, options: Sequence[str] = ()) -> N
     version.cli("chain", "export", folder / "backup.chain", *home)
     version.cli("proof", "balance", "-o", folder / "balance.proof", *home)
     version.cli("proof", "model", "--round", "2", "-o", folder / "model.proof", *home)
+
+
+def stop_in_round(version: Released, folder: Path, number: int, begin: Callable[[], object] = lambda: None) -> None:
+    """Call `begin`, then stop all nodes as soon as each has trained for a round of this number."""
+    nodes = json.loads(version.cli("testnet", "status", folder, "--json"))
+    journals = [folder / node["name"] / "data" / "rounds" for node in nodes]
+    begin()
+    wait_until(f"round {number}", lambda: all(any(path.glob(f"*-{number:06}-?.json")) for path in journals))
+    for node in nodes:  # a command would take two rounds until it has begun
+        os.kill(node["pid"], signal.SIGTERM)
+
+
+def make_valued(version: Released, folder: Path) -> None:
+    """Three nodes in a task that pays by Shapley value, on the smallest model."""
+    points = folder.with_name("points.npz")
+    save_points(points)
+    data = ("--dataset", "npz", "--data", str(points), "--architecture", "mlp/1x2x2/2", "--psi", "4")
+    make_demo(version, folder, ("-v", "3", "--pay", "shapley", "--consensus", "race", *data))
+
+
+def save_table(path: Path, rows: int) -> None:
+    """Synthetic patients that fit `SCHEMA`; the number of rows is also the seed."""
+    patients = np.random.default_rng(rows).normal((55, 140, 55), (10, 20, 6), (rows, 3))
+    lines = (f"{age:.1f},{pulse:.1f},{'ill' if age > onset else 'healthy'}\n" for age, pulse, onset in patients)
+    path.write_text("age,pulse,state\n" + "".join(lines))
+
+
+def save_sites(folder: Path) -> None:
+    """The network file and a table per site: one above and one below the 100 training rows at which delta changes."""
+    folder.mkdir(parents=True)
+    (folder / "network.toml").write_text(NETWORK)
+    for name, rows in zip(SITES, (200, 100), strict=True):
+        save_table(folder / f"{name}.csv", rows)
+
+
+def make_founders(version: Released, folder: Path) -> None:
+    """Founders after `init` and `found`. `released.json` has the output of `join` on a copy of each home."""
+    save_sites(folder / "sites")
+    network, genesis = folder / "sites" / "network.toml", folder / "genesis.json"
+    for index, name in enumerate(SITES):
+        options = ("--data", f"table:{folder}/sites/{name}.csv", "--port", 26656 + index, "--rpc-port", 26666 + index)
+        version.cli("init", "--home", folder / name, "--network", network, "--name", name, *options)
+    version.cli("found", network, *(folder / name / f"{name}.member" for name in SITES), "-o", genesis)
+    copy = shutil.copytree(folder, folder.with_name("joined"))
+    joined = {
+        name: json.loads(version.cli("join", genesis, "--home", copy / name, "--yes", "--json")) for name in SITES
+    }
+    (folder / "released.json").write_text(json.dumps(joined))
+
+
+def make_tabular(version: Released, folder: Path) -> None:
+    """A founded network with three tasks. `released.json` has each home's output for the `RECORDED` commands.
+
+    0 "first"   the founding task: epsilon 2, two rounds, done
+    1 "plain"   published by south without schema or epsilon: one round on both tables without noise, done
+    2 "study"   published by south: epsilon 1, stopped in round 3 of 4; north registered its dataset "consented"
+    """
+    sites = folder.with_name("sites")
+    save_sites(sites)
+    version.cli("testnet", "init", "-o", folder, "--sites", sites)
+    sites = sites.rename(folder / "sites")
+    north, south = (("--home", folder / name) for name in SITES)
+
+    def publish(name: str, settings: str) -> None:
+        (sites / f"{name}.toml").write_text(f'name = "{name}"\nreward = 0.01\nparticipants = 2\n{settings}')
+        version.cli("task", "publish", sites / f"{name}.toml", "--yes", *south)
+
+    settings = folder / "north" / "config" / "config.toml"
+    original = settings.read_text()
+    version.cli("testnet", "up", folder)
+    try:
+        wait_until("the founding task is done", lambda: done(version, folder) == 1)
+        shape = json.loads(version.cli("task", "show", "0", *north, "--json"))["architecture"].partition("/")[2]
+        publish("plain", f'architecture = "mlp/{shape}"\nrounds = 1\n')
+        wait_until("the task without a schema is done", lambda: done(version, folder) == 2)
+        version.cli("testnet", "down", folder, "north")
+        save_table(sites / "consented.csv", 60)
+        version.cli("data", "add", "consented", f"table:{sites}/consented.csv", *north)
+        settings.write_text(f"{original}\n[tasks]\nautomatic = false\n")
+        version.cli("testnet", "up", folder, "north")
+        publish("study", f"epsilon = 1\nrounds = 4\n{SCHEMA}")
+        register = partial(version.cli, "task", "register", "study", "--data", "consented", "--no-wait", *north)
+        stop_in_round(version, folder, 3, register)
+    finally:
+        version.cli("testnet", "down", folder)
+    settings.write_text(original)
+
+    def output(name: str, command: str) -> Any:
+        words = command.replace("FOLDER", str(folder)).split()
+        return json.loads(version.cli(*words, "--home", folder / name, "--json"))
+
+    recorded = {name: {command: output(name, command) for command in RECORDED} for name in SITES}
+    (folder / "released.json").write_text(json.dumps(recorded))
 
 
 def make_choices(version: Released, folder: Path) -> None:
@@ -188,7 +304,7 @@ def task_of(task: dict[str, Any], number: int, choice: dict[str, Any]) -> dict[s
 
 def done(version: Released, folder: Path) -> int:
     """How many tasks are done at the node that has the fewest."""
-    homes = sorted(folder.glob("node*"))
+    homes = sorted(path.parent for path in folder.glob("*/config"))
     found = (json.loads(version.cli("task", "list", "--home", home, "--json")) for home in homes)
     return min(sum(task["status"] == "done" for task in tasks) for tasks in found)
 

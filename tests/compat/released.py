@@ -14,6 +14,12 @@ REPOSITORY = Path(__file__).parents[2]
 FORMAT_1 = "7672124"
 """The commit whose formats are the first."""
 
+FORMAT_3 = "3fb9324"
+"""Version 0.2.0, whose new chains have edition 3."""
+
+RELEASES = (FORMAT_1, FORMAT_3)
+"""Oldest first. Each has its formats and its surface in `releases/`."""
+
 PACKAGES = ("node", "consensus", "fl", "storage")
 
 CLOCK = """
@@ -47,11 +53,12 @@ class Released:
     def __init__(self, commit: str, folder: Path, *, late_s: int = 0) -> None:
         self.folder = folder
         self.interpreter = sys.executable
-        archive = subprocess.run(
-            ["git", "-C", str(REPOSITORY), "archive", commit, *PACKAGES, "tests"], capture_output=True, check=True
-        )
+        archive = subprocess.run(["git", "-C", str(REPOSITORY), "archive", commit], capture_output=True, check=True)
         with tarfile.open(fileobj=BytesIO(archive.stdout)) as files:
-            files.extractall(folder, filter="data")
+            wanted = [entry for entry in files if entry.name.partition("/")[0] in (*PACKAGES, "package", "tests")]
+            files.extractall(folder, wanted, filter="data")
+        if (folder / "package").exists():
+            (folder / "package").rename(folder / "bflnode")
         for package in PACKAGES:
             (folder / "bflnode").mkdir(exist_ok=True)
             (folder / package).rename(folder / "bflnode" / package)

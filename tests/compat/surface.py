@@ -3,11 +3,15 @@
 What a running node answers is in `answers`; what is hashed, signed, sent or stored in `formats`.
 """
 
+import ast
 import dis
+import importlib
 import inspect
+import pkgutil
 import re
+import symtable
 import types
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from enum import Enum
 from pathlib import Path
 from typing import Annotated, Any, NewType, get_args, get_origin
@@ -19,17 +23,19 @@ from bflnode.node.configuration import Configuration
 from bflnode.node.experiments.file import Experiment
 
 from .comparison import changes
-from .formats import Description, constant_paths, constant_text, loaded_modules, member_at, sources
+from .formats import Description, constant_text, loaded_modules, member_at, sources
 
 PACKAGES = ("consensus", "fl", "node", "storage")
 
 SECTIONS = ("commands", "settings", "environment", "python")
 
+MISSING = object()
+
 PLAIN = (int, float, bool, str, bytes, Path)
 """Types that are held by name; of others, which grow and are renamed, only that there is a value."""
 
 
-def describe_surface(released: Description | None = None) -> Description:
+def describe_surface(released: Iterable[str] | None = None) -> Description:
     """The surface of the `bflnode` that is imported; of its public names only those in `released`, if that is given."""
     variables = {name for source in sources() for name in re.findall(r'"(BFLNODE_[A-Z_]*[A-Z])"', source)}
     return {
@@ -98,21 +104,38 @@ def _model(facts: Mapping[str, Any]) -> str:
     return next((part["$ref"].rpartition("/")[2] for part in inner if "$ref" in part), "")
 
 
-def _public(released: Description | None) -> Iterator[tuple[str, Any]]:
-    if released is not None:
-        yield from ((path, member_at(path)) for path in released["python"] if member_at(path) is not None)
-        return
-    for module in loaded_modules(PACKAGES):
-        place = module.__name__.removeprefix("bflnode.")
-        own = (name for name, member in vars(module).items() if getattr(member, "__module__", "") == module.__name__)
-        declared = {*constant_paths(module), *(f"{place}.{name}" for name in own if not name.startswith("_"))}
-        yield from ((path, member_at(path)) for path in sorted(declared))
+def _public(released: Iterable[str] | None) -> Iterator[tuple[str, Any]]:
+    for path in _declared_paths() if released is None else released:
+        if (member := member_at(path, MISSING)) is not MISSING:
+            yield path, member
+
+
+def _declared_paths() -> Iterator[str]:
+    root = importlib.import_module("bflnode")
+    places = {*PACKAGES, *(found.name for found in pkgutil.iter_modules(root.__path__))}
+    for module in (root, *loaded_modules(sorted(places))):
+        if module.__file__ is not None:
+            names = public_names(Path(module.__file__).read_text()) | {*getattr(module, "__all__", ())}
+            yield from (f"{module.__name__}.{name}".removeprefix("bflnode.") for name in names)
+
+
+def public_names(source: str) -> set[str]:
+    """The public names that a module defines, or re-exports with `import x as x`.
+
+    They come from the source, because the `__module__` of a click command, a logger or an alias names another module.
+    """
+    names = {one.get_name() for one in symtable.symtable(source, "module", "exec").get_symbols() if one.is_assigned()}
+    names |= {one.name for one in ast.walk(ast.parse(source)) if isinstance(one, ast.alias) and one.asname == one.name}
+    return {name for name in names if not name.startswith("_") or name == "__version__"}
 
 
 def _described(path: str, member: Any, is_whole: bool) -> Any:
-    if isinstance(member, type):
+    if isinstance(member, click.Command):
+        return {"command": member.name}
+    is_ours = str(getattr(member, "__module__", "")).startswith("bflnode")
+    if is_ours and isinstance(member, type):
         return _class(member, is_whole)
-    if inspect.isroutine(member):
+    if is_ours and inspect.isroutine(member):
         return _signature(member)
     decides = path.startswith("fl.") and isinstance(member, int | float | str | bytes)
     return constant_text(member, {}) if decides else "value"

@@ -1,53 +1,25 @@
-"""What 7672124 hashed, signed, sent and stored is read and written the same way: `formats.json` says how it was."""
+"""What a release hashed, signed, sent and stored is read and written the same way: see its `formats.json`."""
 
-import json
 from collections.abc import Callable
 from copy import deepcopy
-from pathlib import Path
 from typing import Any
 
 import pytest
 
-from .formats import Description, describe_formats, format_changes
-
-RELEASED: Description = json.loads((Path(__file__).parent / "formats.json").read_text())
-
-MAY_CHANGE = {
-    "consensus.genesis.DEFAULT_HOSTILE_PERMILLE": "a number that new networks begin with",
-    "consensus.genesis.DEFAULT_RULE": "a number that new networks begin with",
-    "consensus.keys.MAX_REMEMBERED_BYTES": "a cache",
-    "consensus.keys.VERDICTS_KEPT": "a cache",
-    "consensus.light.DEFAULT_TRUSTING_PERIOD_MS": "for how long a light client believes a block",
-    "consensus.state.LARGE_RECORDS_KEPT": "a cache",
-    "consensus.state.SMALL_RECORDS_KEPT": "a cache",
-    "consensus.state.SMALL_RECORD_BYTES": "a cache",
-    "consensus.transaction.FREE_KINDS": "new kinds may be among them; of each old kind it is compared with the kind",
-    "node.p2p.messages.PROTOCOL_VERSION": "raised with each edition; the oldest that is understood stays",
-    "node.p2p.messages.PUSHES": "new ones may be among them; each old one is compared by its name",
-    "node.p2p.messages.REQUESTS": "new ones may be among them; each old one is compared by its name",
-    "storage.blob_store.COPY_BYTES": "a buffer",
-    "storage.blob_store.MANIFESTS_KEPT": "a cache",
-    "storage.blob_store.PARTIAL_KEPT_S": "how long unfinished files are kept",
-    "storage.home_lock.ATTEMPTS": "how long a lock is waited for",
-    "storage.home_lock.ATTEMPT_INTERVAL_S": "how long a lock is waited for",
-}
-"""Constants that decide neither about a block nor about bytes, each with what it is."""
+from .comparison import changes
+from .formats import LATEST_EDITION, Description, describe_formats, format_changes
+from .promises import promised, stored, version_counters, with_latest_versions
+from .released import FORMAT_3, RELEASES
 
 
-def broken(present: Description) -> dict[str, str]:
-    """What of the released formats no longer holds."""
-    free = {f"/constants/{path}" for path in MAY_CHANGE}
-    return {path: what for path, what in format_changes(RELEASED, present).items() if path not in free}
+@pytest.fixture(scope="module", params=RELEASES)
+def released(request: pytest.FixtureRequest) -> Description:
+    return promised(request.param, "formats")
 
 
-@pytest.fixture(scope="module")
-def present() -> Description:
-    return describe_formats(RELEASED)
-
-
-def test_released_formats_are_as_they_were(present: Description) -> None:
+def test_released_formats_are_as_they_were(released: Description) -> None:
     # Whoever has to change one of these gives the new meaning a new name, number or edition.
-    assert broken(present) == {}
+    assert format_changes(released, describe_formats(released)) == {}
 
 
 def rename(values: dict[str, Any], old: str, new: str) -> None:
@@ -84,26 +56,62 @@ PLANTED: dict[str, tuple[Callable[[Description], object], str]] = {
         "/records/consensus.block.Header/13",
     ),
     "a field without a default in an open record": (
-        lambda formats: formats["records"]["consensus.genesis.Genesis"][-1].pop("default"),
-        "/records/consensus.genesis.Genesis/11",
+        lambda formats: formats["records"]["consensus.tables.Account"].append({"name": "x", "kind": "bool"}),
+        "/records/consensus.tables.Account/",
+    ),
+    "a field more in a transaction": (
+        lambda formats: formats["records"]["consensus.transaction.TaskRegister"].append({"name": "x", "default": "0"}),
+        "/records/consensus.transaction.TaskRegister/",
+    ),
+    "an old kind more in a set": (
+        lambda formats: add_free_kind(formats, "TRANSFER"),
+        "/constants/consensus.transaction.FREE_KINDS",
     ),
 }
 
 
+def add_free_kind(formats: Description, name: str) -> None:
+    formats["constants"]["consensus.transaction.FREE_KINDS"] += f", Kind.{name}"
+
+
 @pytest.mark.parametrize("name", PLANTED)
-def test_planted_change_is_found(name: str, present: Description) -> None:
+def test_planted_change_is_found(name: str, released: Description) -> None:
     plant, path = PLANTED[name]
-    changed = deepcopy(present)
+    changed = deepcopy(released)
 
     plant(changed)
 
-    assert path in broken(changed)
+    assert any(found.startswith(path) for found in format_changes(released, changed))
 
 
-def test_open_record_may_grow_by_a_default(present: Description) -> None:
-    changed = deepcopy(present)
+def test_open_record_may_grow_by_a_default(released: Description) -> None:
+    changed = deepcopy(released)
     changed["records"]["consensus.task.Task"].append({"name": "terms", "kind": "32 bytes or nothing", "default": ""})
     changed["transactions"]["99"] = {"name": "GREET"}
     changed["enums"]["consensus.transaction.Kind"]["GREET"] = 99
+    add_free_kind(changed, "GREET")
 
-    assert broken(changed) == broken(present)
+    assert format_changes(released, changed) == {}
+
+
+def test_only_values_that_mean_the_latest_version_follow_it_and_only_upwards() -> None:
+    release = stored(FORMAT_3, "formats") | stored(FORMAT_3, "surface")
+
+    def moved(version: int) -> set[str]:
+        today = dict.fromkeys(version_counters(release["constants"]), version)
+        expected = with_latest_versions(release, release["constants"], today)
+        return {path for path, _ in changes(release, expected, lambda _path, _value: False)}
+
+    assert moved(2) == set()
+    assert moved(9) == {
+        f"/constants/{LATEST_EDITION}",
+        "/constants/node.p2p.messages.PROTOCOL_VERSION",
+        "/records/consensus.genesis.Genesis/11/kind",
+        "/records/consensus.tables.Edition/0/kind",
+        *(f"/python/node.testnets.{module}.TestnetOptions/()/edition" for module in ("folder", "homes")),
+        *(
+            f"/commands/bflnode testnet {verb}/options/--edition/{key}"
+            for verb in ("init", "run")
+            for key in ("default", "max")
+        ),
+    }

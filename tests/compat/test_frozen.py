@@ -3,8 +3,6 @@
 A change that fails here breaks what people have. Where a rule was wrong, it is corrected from an edition on.
 """
 
-import re
-import tarfile
 from pathlib import Path
 
 import pytest
@@ -12,16 +10,11 @@ import pytest
 from bflnode.consensus.tables import SETTLED, settled_key
 from bflnode.node.home import Home
 from bflnode.node.stored_chain import open_store
-from bflnode.node.testnets.folder import free_ports
+from tests.compat.archives import FROZEN, awake, unpack
 from tests.compat.played import ACTORS, Played
 from tests.consensus.setups import make_setup
 from tests.e2e.network import Network, checks, eventually
 from tests.node.command_line import read, run
-
-FROZEN = Path(__file__).with_name("frozen")
-"""A folder for each version of the formats; docs/operations.md says which commits they are of."""
-
-PORT = re.compile(r"(?<=port = )\d+|(?<=/tcp/)\d+")
 
 MOST_BLOCKS = 20
 """Of a learning round in which everybody does what it owes."""
@@ -30,10 +23,7 @@ MOST_BLOCKS = 20
 @pytest.fixture(scope="module")
 def frozen(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Path:
     """What a version of the formats has of one kind, such as 1/demo."""
-    folder = tmp_path_factory.mktemp(str(request.param).replace("/", "-"))
-    with tarfile.open(FROZEN / f"{request.param}.tar.xz") as files:
-        files.extractall(folder, filter="data")
-    return folder
+    return unpack(request.param, tmp_path_factory.mktemp(str(request.param).replace("/", "-")))
 
 
 def of_kinds(*kinds: str) -> pytest.MarkDecorator:
@@ -41,16 +31,6 @@ def of_kinds(*kinds: str) -> pytest.MarkDecorator:
     found = sorted(path.relative_to(FROZEN) for kind in kinds for path in FROZEN.glob(f"*/{kind}.tar.xz"))
     names = [str(path).removesuffix(".tar.xz") for path in found]
     return pytest.mark.parametrize("frozen", names, indirect=True, scope="module")
-
-
-def awake(directory: Path) -> Network:
-    """A frozen network with free ports: its own may be somebody's by now."""
-    settings = {path: path.read_text() for path in directory.glob("node*/config/config.toml")}
-    ports = sorted({int(port) for text in settings.values() for port in PORT.findall(text)})
-    moved = dict(zip(ports, free_ports(0, len(ports)), strict=True))
-    for path, text in settings.items():
-        path.write_text(PORT.sub(lambda found: str(moved[int(found.group())]), text))
-    return Network(directory)
 
 
 def go_on(network: Network, *, rounds: int) -> None:

@@ -1,4 +1,4 @@
-"""Nodes of the first release and of this version in one network: same blocks, and each side verifies the other's."""
+"""Nodes of a release and of this version in one network: same blocks, and each side verifies the other's."""
 
 import json
 import os
@@ -11,8 +11,9 @@ from click.testing import Result
 
 from bflnode.node.home import Home
 from bflnode.node.testnets import homes, processes
+from tests.compat.archives import awake, unpack
 from tests.compat.conftest import Launch
-from tests.compat.released import FORMAT_1, REPOSITORY, Released, has
+from tests.compat.released import FORMAT_1, FORMAT_3, REPOSITORY, Released, has
 from tests.e2e.network import DEADLINE_S, eventually
 from tests.fork_server import fork_launcher
 from tests.node.command_line import complaint, read, run
@@ -95,6 +96,33 @@ def test_an_old_node_stops_at_an_upgrade_says_why_and_catches_up_after_its_updat
     processes.up(whole, [name])
     eventually("it catches up", lambda: height_of(whole.home(name)) > upgraded)
     processes.down(whole)
+
+
+def test_a_node_of_format_3_and_an_updated_one_finish_a_private_task_and_run_a_new_one(
+    tmp_path: Path, short_path: Path, launch: Launch
+) -> None:
+    release = Released(FORMAT_3, tmp_path)
+    theirs, ours = awake(unpack("3/tabular", short_path / "old")).directory, short_path / "new"
+    starting = launch(theirs, release)
+    fork_launcher(ours / "run")
+    networks = split(theirs, ours, stay=1)
+    [outdated], [updated] = (network.homes for network in networks)
+    order = theirs / "sites" / "study.toml"
+    order.write_text(order.read_text().replace('"study"', '"next"').replace("rounds = 4", "rounds = 1"))
+    starting.wait()
+
+    try:
+        release.cli("testnet", "up", theirs)
+        processes.up(networks[1])
+        eventually("the frozen task is done", lambda: rounds_of(outdated) == rounds_of(updated) == 7)
+        read("task", "publish", order, "--yes", "--home", updated.root)
+        eventually("the new task is done", lambda: rounds_of(outdated) == rounds_of(updated) == 8)
+    finally:
+        for network in networks:
+            processes.down(network)
+
+    assert read("chain", "head", "--home", outdated.root) == read("chain", "head", "--home", updated.root)
+    assert [one["included"] for one in read("task", "show", "next", "--home", updated.root)["participants"]] == [1, 1]
 
 
 def update(home: Home, old: Released, folder: Path) -> None:

@@ -1,6 +1,6 @@
-"""A program written against 7672124 finds what it used: `surface.json` says what there was."""
+"""A program written against a release finds what it used: its `surface.json` says what there was."""
 
-import json
+import sys
 import tempfile
 from collections.abc import Callable
 from copy import deepcopy
@@ -9,30 +9,23 @@ from typing import Any, get_type_hints
 
 import pytest
 
+from bflnode.node import amounts
 from bflnode.node.rpc.client import RpcClient
 from bflnode.node.rpc.reader import Reader
 from tests.answer_types import faults
 
 from .answers import answer_changes, describe_answers
 from .formats import Description
-from .surface import describe_surface, surface_changes
+from .promises import promised, stored, with_newer_constants
+from .released import FORMAT_3, RELEASES
+from .surface import describe_surface, public_names, surface_changes
 
-RELEASED: Description = json.loads((Path(__file__).parent / "surface.json").read_text())
-
-CHANGED = {
-    "/python/fl.training.MAX_SAMPLE_LOSS": "one sample costs a log loss at most what it does in scikit-learn",
-}
-"""Beginnings of paths below which something of the released surface is no longer as it was, each with the reason."""
-
-
-def broken(found: dict[str, str]) -> dict[str, str]:
-    """Changes that have no reason."""
-    return {path: what for path, what in found.items() if not path.startswith(tuple(CHANGED))}
+RELEASED = stored(FORMAT_3, "surface")
 
 
 @pytest.fixture(scope="module")
 def present() -> Description:
-    return describe_surface(RELEASED)
+    return describe_surface({path for commit in RELEASES for path in stored(commit, "surface")["python"]})
 
 
 @pytest.fixture(scope="module")
@@ -59,12 +52,14 @@ def answers(mistyped: list[str]) -> Description:
         return describe_answers(Path(folder))
 
 
-def test_released_verbs_settings_and_names_are_as_they_were(present: Description) -> None:
-    assert broken(surface_changes(RELEASED, present)) == {}
+@pytest.mark.parametrize("commit", RELEASES)
+def test_released_verbs_settings_and_names_are_as_they_were(commit: str, present: Description) -> None:
+    assert surface_changes(promised(commit, "surface"), present) == {}
 
 
-def test_a_real_network_answers_as_the_released_one_did(answers: Description) -> None:
-    assert broken(answer_changes(RELEASED, answers)) == {}
+@pytest.mark.parametrize("commit", RELEASES)
+def test_a_real_network_answers_as_the_released_one_did(commit: str, answers: Description) -> None:
+    assert answer_changes(stored(commit, "surface"), answers) == {}
 
 
 @pytest.mark.usefixtures("answers")
@@ -91,6 +86,19 @@ PLANTED: dict[str, tuple[Callable[[Description], object], str]] = {
         ),
         "/answers/status/.height",
     ),
+    "a command that left its module": (
+        lambda surface: surface["python"].pop("node.verbs.tasks.task_list"),
+        "/python/node.verbs.tasks.task_list",
+    ),
+    "a removed client function": (lambda surface: surface["python"].pop("client.connect"), "/python/client.connect"),
+    "a removed metric": (
+        lambda surface: surface["answers"].pop("metric bflnode_height"),
+        "/answers/metric bflnode_height/",
+    ),
+    "a removed route": (
+        lambda surface: surface["answers"]["GET /me"].update({"": "404 text/plain"}),
+        "/answers/GET /me/",
+    ),
     "a changed exit code": (
         lambda surface: surface["exit_codes"].update({"not ready": 1}),
         "/exit_codes/not ready",
@@ -108,10 +116,31 @@ def test_planted_change_is_found(name: str) -> None:
     assert [*surface_changes(RELEASED, changed), *answer_changes(RELEASED, changed)] == [path]
 
 
+def test_commands_loggers_aliases_and_reexports_are_public_names() -> None:
+    source = "from a import used, moved as moved\nlogger = used()\nJson = dict\n_own = 1\n@used\ndef task(): local = 1"
+
+    assert public_names(source) == {"moved", "logger", "Json", "task"}
+
+
+def test_a_name_is_found_through_an_import_alias(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setitem(sys.modules, "bflnode.node.moved", amounts)
+
+    found = describe_surface(["node.moved.plain_tokens", "node.moved.gone", "node.gone.plain_tokens"])
+
+    assert list(found["python"]) == ["node.moved.plain_tokens"]
+
+
+def test_a_newer_release_decides_the_value_of_a_constant_and_nothing_else() -> None:
+    older = {"python": {"LIMIT": "1", "DROPPED": "2", "function": {"size": "0 = 1"}}}
+    newer = {"python": {"LIMIT": "5", "function": {"size": "0 = 5"}}}
+
+    assert with_newer_constants(older, [newer]) == {"python": older["python"] | {"LIMIT": "5"}}
+
+
 def test_surface_may_grow() -> None:
     changed = deepcopy(RELEASED)
     changed["commands"]["bflnode status"]["options"]["--long"] = {"name": "boolean", "default": False}
     changed["python"]["fl.robust.krum"]["clip"] = "named float = 1.0"
-    changed["answers"]["status"][".edition"] = "int"
+    changed["answers"]["status"][".new_key"] = "int"
 
     assert surface_changes(RELEASED, changed) | answer_changes(RELEASED, changed) == {}

@@ -1,0 +1,38 @@
+"""Unpacks the archives that `freeze.py` made, for any test that needs the files of a released version."""
+
+import json
+import re
+import tarfile
+from pathlib import Path
+from typing import Any
+
+from bflnode.node.testnets.folder import free_ports
+from tests.e2e.network import Network
+
+FROZEN = Path(__file__).with_name("frozen")
+"""A folder for each version of the formats; docs/operations.md says which commits they are of."""
+
+PORT = re.compile(r"(?<=port = )\d+|(?<=/tcp/)\d+")
+
+
+def unpack(name: str, folder: Path) -> Path:
+    """Extract an archive such as "3/tabular" into a folder, and return the folder."""
+    with tarfile.open(FROZEN / f"{name}.tar.xz") as files:
+        files.extractall(folder, filter="data")
+    return folder
+
+
+def recorded(folder: Path, home: str) -> Any:
+    """The release's own JSON output for a home of an unpacked "tabular" or "founders" archive."""
+    return json.loads((folder / "released.json").read_text())[home]
+
+
+def awake(directory: Path) -> Network:
+    """An unpacked network, moved to free ports: its original ports may be in use."""
+    paths = (*directory.glob("*/config/config.toml"), *directory.glob("*/data/peers.json"))
+    settings = {path: path.read_text() for path in paths}
+    ports = sorted({int(port) for text in settings.values() for port in PORT.findall(text)})
+    moved = dict(zip(ports, free_ports(0, len(ports)), strict=True))
+    for path, text in settings.items():
+        path.write_text(PORT.sub(lambda found: str(moved[int(found.group())]), text))
+    return Network(directory)

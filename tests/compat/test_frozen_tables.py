@@ -1,0 +1,78 @@
+"""Tabular networks that version 0.2.0 founded keep their data, models and privacy budget, and go on learning."""
+
+from pathlib import Path
+
+import pytest
+
+from bflnode.node.testnets import folder as testnets
+from tests.node.command_line import read
+
+from .answers import answer_changes, describe_outputs
+from .archives import awake, recorded, unpack
+
+SITES = ("north", "south")
+
+
+@pytest.fixture
+def tabular(short_path: Path) -> Path:
+    return unpack("3/tabular", short_path)
+
+
+@pytest.mark.parametrize("site", SITES)
+def test_spent_and_remaining_privacy_budget_are_reported_as_before(site: str, tabular: Path) -> None:
+    before = recorded(tabular, site)["status"]["privacy"]
+
+    now = read("status", "--home", tabular / site)["privacy"]
+
+    assert {key: now[key] for key in before} == pytest.approx(before)
+
+
+def test_a_home_opens_with_its_datasets_journal_chain_and_model(tabular: Path) -> None:
+    before = recorded(tabular, "north")
+
+    now = {line: read(*line.replace("FOLDER", str(tabular)).split(), "--home", tabular / "north") for line in before}
+
+    assert answer_changes(describe_outputs(before), describe_outputs(now)) == {}
+    assert {one["name"]: one["train"] + one["test"] for one in now["data list"]} == {"shard": 200, "consented": 60}
+    assert [(one["model"], one.get("exposure")) for one in now["journal"]] == [
+        (one["model"], one.get("exposure")) for one in before["journal"]
+    ]
+    assert now["chain head"].items() >= before["chain head"].items()
+    predict = "model predict FOLDER/sites/north.csv --task 0"
+    assert now[predict]["id"] == before[predict]["id"]
+
+
+def test_a_private_task_in_progress_finishes_at_the_agreed_epsilon(tabular: Path) -> None:
+    network = awake(tabular)
+
+    network.up()
+    try:
+        network.wait_until_done(rounds=7)
+    finally:
+        network.down()
+
+    for site in SITES:
+        agreed = recorded(tabular, site)["status"]["privacy"]["agreed_epsilon"]
+        assert read("status", "--home", tabular / site)["privacy"]["epsilon"] == pytest.approx(agreed)
+    verified = read("chain", "verify", "--reexecute", "--home", tabular / "north")
+    assert verified["is_valid"], verified["fault"]
+    assert [task["reexecuted"] for task in verified["reexecution"]] == [2, 1, 4]
+
+
+def test_founders_join_a_genesis_of_the_release_and_learn(short_path: Path) -> None:
+    folder = unpack("3/founders", short_path)
+
+    for site in SITES:
+        before, now = recorded(folder, site), read("join", folder / "genesis.json", "--yes", "--home", folder / site)
+
+        assert (now["chain_id"], now["code"]) == (before["chain_id"], before["code"])
+        assert answer_changes(describe_outputs({"join": before}), describe_outputs({"join": now})) == {}
+
+    testnets.save_testnet(testnets.Testnet(folder, testnets.TestnetOptions(), SITES))
+    network = awake(folder)
+    network.up()
+    try:
+        network.wait_until_done(rounds=2)
+    finally:
+        network.down()
+    assert [one["included"] for one in read("task", "show", "--home", folder / "north")["participants"]] == [2, 2]

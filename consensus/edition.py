@@ -75,6 +75,10 @@ class Rules:
     """The epsilon of a new task holds at delta 1e-5 or less; earlier tasks keep their noise. Else delta depends on the
     number of rows, and is up to 0.0063."""
 
+    waits_for_approvals: bool = False
+    """A new task waits seven days, or as long as it says, for its minimum of participants, without extra blocks. Else
+    it is cancelled after twice its registration time, by default twenty minutes."""
+
 
 _SECOND = Rules(
     waits_by_heads=True,
@@ -93,7 +97,7 @@ _SECOND = Rules(
 
 _THIRD = replace(_SECOND, has_tables=True)
 
-_FOURTH = replace(_THIRD, has_fixed_delta=True)
+_FOURTH = replace(_THIRD, has_fixed_delta=True, waits_for_approvals=True)
 
 _RULES: Mapping[int, Rules] = MappingProxyType({FIRST_EDITION: Rules(), 2: _SECOND, 3: _THIRD, 4: _FOURTH})
 

@@ -12,7 +12,7 @@ from types import MappingProxyType
 from typing import Annotated, TypedDict
 
 from .block import Validator
-from .economy.terms import Terms, contract_faults
+from .economy.terms import Terms, contract_faults, unsupported_term
 from .edition import FIRST_EDITION, LATEST_EDITION, rules_of
 from .encoding import encode
 from .hashing import tagged_hash
@@ -254,9 +254,9 @@ def validate_genesis(genesis: Genesis) -> None:
         is_allowed = task.terms is None or not task.terms.is_of_tables or rules_of(genesis.edition).has_tables
         fault = f"have a schema or an epsilon, which edition {genesis.edition} doesn't know"
         _require(is_allowed, f"tasks[{index}].terms", fault, "remove them, or name a later edition")
-        is_allowed = task.terms is None or not task.terms.has_fixed_delta or rules_of(genesis.edition).has_fixed_delta
+        term = unsupported_term(task.terms, rules_of(genesis.edition))
         fault = f"is not supported by edition {genesis.edition}"
-        _require(is_allowed, f"tasks[{index}].terms.has_fixed_delta", fault, "remove it, or name a later edition")
+        _require(not term, f"tasks[{index}].terms.{term}", fault, "remove it, or name a later edition")
         _validate_task(f"tasks[{index}]", task)
     _require(
         genesis.supply <= MAX_SUPPLY,

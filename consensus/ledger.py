@@ -25,7 +25,7 @@ from .block import (
 )
 from .economy import valuation
 from .economy.aggregators import next_end_ms
-from .economy.terms import terms_in_force
+from .economy.terms import approval_time_ms, terms_in_force
 from .economy.turns import index_tasks
 from .edition import FIRST_EDITION, rules_of
 from .finality import verify_commit as verify_commit  # as released, importable from here
@@ -124,6 +124,7 @@ def genesis_state(genesis: Genesis) -> StateTree:
             status=TaskStatus.REGISTRATION,
             escrow=entry.escrow,
             time_ms=genesis.time_ms,
+            approval_ms=approval_time_ms(entry.specification, entry.terms, rules_of(genesis.edition)),
         )
         TASKS.put(view, task.id, task)
     if rules_of(genesis.edition).has_contracts:
@@ -236,14 +237,17 @@ def next_deadline_ms(genesis: Genesis, reader: StateReader) -> int | None:
     """The header time at which a block is needed because of a deadline, or None while nothing runs or waits.
 
     A block moves the clocks by at most `max_step_ms`, so a deadline further away than that needs blocks in between:
-    then it is the time of the first of them.
+    then it is the time of the first of them. Long waits for participants need only the heartbeat.
     """
     current, has_contracts = current_round(reader), current_rules(reader).has_contracts
     waits = [] if current is None else [(current.header_ms, next_end_ms(reader, current) - current.clock_ms)]
+    due: list[int] = []
     if current is None or has_contracts:
-        waits += (*registration.waits(reader), *valuation.waits(reader))
+        waits += valuation.waits(reader)
+        due += registration.block_times_ms(genesis.parameters, reader)
     step_ms = genesis.parameters.max_step_ms
-    return min((header_ms + max(1, min(wait_ms, step_ms)) for header_ms, wait_ms in waits), default=None)
+    due += (header_ms + max(1, min(wait_ms, step_ms)) for header_ms, wait_ms in waits)
+    return min(due, default=None)
 
 
 def _begin(work: Workspace, last_commit: BlockCommit) -> None:

@@ -4,13 +4,15 @@ What happens inside a learning round is in `learning_round`, how one ends in `se
 """
 
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
 from .economy import valuation
 from .economy.aggregators import draw_places
 from .economy.book import is_barred, note_task
 from .economy.turns import begin_turn, by_turn, leave_task, open_tasks
+from .edition import Rules
+from .genesis import Parameters
 from .rejection import Reason, Rejection
 from .state import StateReader
 from .tables import (
@@ -19,6 +21,7 @@ from .tables import (
     SETTLED,
     TASKS,
     SeenModel,
+    current_rules,
     current_validators,
     model_key,
     participant_key,
@@ -45,6 +48,9 @@ BROKEN_TO_LEAVE = -3
 
 LEAST_STEPS = 10
 """Clocks of waiting contracts move in steps of at least `max_step_ms` by this: else each block would write them all."""
+
+LONG_WAIT_STEPS = 100
+"""A step above `max_step_ms` is at most the whole wait divided by this, so a halt cannot use up a short wait."""
 
 NO_HASH = Hash(bytes(32))
 """Stands for a hash that isn't known yet."""
@@ -141,8 +147,9 @@ def tick(work: Workspace) -> None:
     """
     if work.round is not None and not work.rules.has_contracts:
         return
-    now_ms, max_step_ms = work.context.time_ms, work.genesis.parameters.max_step_ms
+    now_ms = work.context.time_ms
     for task in _waiting(work.view):
+        max_step_ms = _max_step_ms(work.genesis.parameters, work.rules, task)
         step_ms = min(now_ms - task.header_ms, max_step_ms)
         is_due = task.clock_ms + step_ms >= task.registration_deadline_ms
         can_wait = _has_enough(task) or not (is_due or step_ms >= max_step_ms // LEAST_STEPS)
@@ -193,6 +200,23 @@ def waits(reader: StateReader) -> tuple[tuple[int, int], ...]:
         for task in _waiting(reader)
         if not _has_enough(task)
     )
+
+
+def block_times_ms(parameters: Parameters, reader: StateReader) -> Iterator[int]:
+    """For each task that waits for somebody, the header time at which its deadline or its clock needs a block."""
+    rules = current_rules(reader)
+    for task in _waiting(reader):
+        if not _has_enough(task):
+            left_ms = task.registration_deadline_ms - task.clock_ms
+            yield task.header_ms + max(1, min(left_ms, _max_step_ms(parameters, rules, task)))
+
+
+def _max_step_ms(parameters: Parameters, rules: Rules, task: Task) -> int:
+    """How far one block may move a waiting task's clock. In a long wait, heartbeat blocks alone keep it on time."""
+    if not rules.waits_for_approvals:
+        return parameters.max_step_ms
+    whole_ms = task.registration_deadline_ms - task.opened_ms
+    return max(parameters.max_step_ms, min(2 * parameters.heartbeat_ms, whole_ms // LONG_WAIT_STEPS))
 
 
 def _waiting(reader: StateReader) -> list[Task]:

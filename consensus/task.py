@@ -128,7 +128,7 @@ class Task(Record):
     opened_ms: Milliseconds
     """When that waiting began, on its clock."""
     is_extended: bool
-    """Whether too few had registered at the first deadline, so that it waits twice as long."""
+    """Whether too few had registered at the first deadline, so that it waits longer."""
     clients: Annotated[int, Between(0, MAX_CLIENTS)]
     """Participants that take part in the next learning round."""
     round: Annotated[int, Between(1, 1_000_000)]
@@ -143,6 +143,8 @@ class Task(Record):
     """The part of the escrow that settled learning rounds have earned, and that is paid at the end."""
     is_cancelled: bool = False
     """Whether the learning round that runs is its last."""
+    approval_ms: Milliseconds = 0
+    """How long its first learning round waits for `clients_min`; 0 for twice `registration_ms`."""
 
     @classmethod
     def begin(
@@ -156,6 +158,7 @@ class Task(Record):
         status: TaskStatus,
         escrow: Amount,
         time_ms: int,
+        approval_ms: int = 0,
     ) -> Self:
         """A task that nobody takes part in yet, and that waits from now on."""
         return cls(
@@ -173,6 +176,7 @@ class Task(Record):
             round=1,
             attempt=0,
             terms=terms,
+            approval_ms=approval_ms,
         )
 
     @property
@@ -186,6 +190,8 @@ class Task(Record):
         registration_ms = self.specification.deadlines.registration_ms
         if self.status is TaskStatus.PROPOSED:
             return self.opened_ms + min(registration_ms, MAX_PROPOSED_MS)
+        if self.is_extended and self.approval_ms and (self.round, self.attempt) == (1, 0):
+            return self.opened_ms + self.approval_ms
         return self.opened_ms + registration_ms * (2 if self.is_extended else 1)
 
 

@@ -63,9 +63,17 @@ class Times(Section):
     """Longest times in seconds; a phase ends as soon as everybody has acted."""
 
     registration: Seconds = 600
-    """For validators to accept the task, and then for participants to register."""
+    """For validators to accept the task, and then for all expected participants; after it the minimum is enough."""
     training: Seconds = 600
     """For one learning round's training."""
+    approval: Seconds | None = None
+    """For the minimum of participants, before the task is cancelled; seven days by default. Needs edition 4."""
+
+    @model_validator(mode="after")
+    def _ordered(self) -> Self:
+        if self.approval is not None and self.approval < self.registration:
+            raise ValueError(f"approval includes the {self.registration} s of registration: make it at least as long")
+        return self
 
 
 class Split(Section):
@@ -157,6 +165,14 @@ class Order(Learning):
     centres: Annotated[tuple[Centre, ...], Field(strict=False, max_length=MAX_CENTRES)] = ()
     """Accounts that value models, in this order, before validators stand in for them."""
     split: Split = Split()
+    min_participants: Annotated[int, Field(ge=1, le=MAX_CLIENTS)] | None = None
+    """No learning round takes place with fewer; by default more than two thirds of `participants`."""
+
+    @model_validator(mode="after")
+    def _minimum(self) -> Self:
+        if self.min_participants is not None and self.min_participants > self.participants:
+            raise ValueError(f"min_participants is above participants, {self.participants}: change one of them")
+        return self
 
 
 def read_order(path: Path) -> Order:

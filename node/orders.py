@@ -21,9 +21,11 @@ from bflnode.consensus.economy.terms import (
     SHAPLEY_TERMS,
     Election,
     Terms,
+    approval_time_ms,
     contract_faults,
     seal_of,
 )
+from bflnode.consensus.edition import Rules
 from bflnode.consensus.genesis import DEFAULTS_BY_RULE, default_deadlines, default_task
 from bflnode.consensus.keys import parse_account
 from bflnode.consensus.specification import PERMILLE, Deadlines, Rule, Similarity, TaskSpecification, Weighting
@@ -45,6 +47,7 @@ from .data_sets import MAX_SAMPLE_FILES_BYTES, read_data
 from .home import HomeError, expanded
 from .order_file import MILLI, PERCENT, Order, Times
 from .sealing import seal
+from .times import duration
 
 MOST_PROBE_SAMPLES = 640
 """A learning round draws some tens of one class of them."""
@@ -133,6 +136,18 @@ def draft(order: Order, folder: Path, progress: Progress = silent) -> Draft:
     if fault is not None:
         raise OrderError(f"{fault.field.partition('.')[2]} {fault.text}; {fault.remedy}")
     return Draft(TaskPublish(specification, terms), tuple(filter(None, (initial, probe, validation, schema))), key)
+
+
+def waiting_text(body: TaskPublish, rules: Rules) -> str:
+    """When a task would start or be cancelled, with the settings of the task file that change it."""
+    task, registration_ms = body.specification, body.specification.deadlines.registration_ms
+    start = f"starts once {task.clients_start} have registered"
+    if task.clients_min < task.clients_start:
+        start += f", or after {duration(registration_ms)} (times.registration) with {task.clients_min}"
+        start += " (min_participants)"
+    approval_ms = approval_time_ms(task, body.terms, rules)
+    setting = "times.approval" if approval_ms else "twice times.registration"
+    return f"{start}; with fewer it is cancelled after {duration(approval_ms or 2 * registration_ms)} ({setting})"
 
 
 def _read_samples(order: Order, folder: Path, progress: Progress = silent) -> _Samples:
@@ -277,7 +292,7 @@ def _specification(order: Order, model: Architecture, files: tuple[BlobId, ...])
         rounds=order.rounds,
         reward=round(order.reward * TOKEN),
         clients_start=order.participants,
-        clients_min=2 * order.participants // 3 + 1,
+        clients_min=order.min_participants or 2 * order.participants // 3 + 1,
         clients_max=max(MOST_PARTICIPANTS, order.participants),
         rule=rule,
         **settings,
@@ -300,6 +315,7 @@ def _terms(order: Order, key: Hash | None, names: tuple[str, ...], schema: BlobI
         class_names=names,
         schema=schema,
         epsilon_milli=round(order.epsilon * MILLI),
+        approval_ms=1000 * (order.times.approval or 0),
     )
 
 

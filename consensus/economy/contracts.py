@@ -20,7 +20,7 @@ from bflnode.consensus.types import TOKEN, AccountId, Amount, Hash, TransactionI
 from bflnode.consensus.workspace import EventKind, Workspace
 
 from .tables import MAX_OPEN_TASKS
-from .terms import contract_faults, terms_in_force
+from .terms import approval_time_ms, contract_faults, terms_in_force, unsupported_term
 from .turns import enter_task, open_tasks, task_index
 
 MAX_TASKS_OF_REQUESTER = 4
@@ -52,8 +52,8 @@ def check_publish(work: Workspace, sender: AccountId, body: TaskPublish) -> None
     """
     if body.terms.is_of_tables and not work.rules.has_tables:
         raise Rejection(Reason.UNSUPPORTED, advice="a schema and epsilon need a later edition: `bflnode chain upgrade`")
-    if body.terms.has_fixed_delta and not work.rules.has_fixed_delta:
-        raise Rejection(Reason.UNSUPPORTED, advice="a fixed delta needs a later edition: `bflnode chain upgrade`")
+    if term := unsupported_term(body.terms, work.rules):
+        raise Rejection(Reason.UNSUPPORTED, advice=f"{term} needs a later edition: `bflnode chain upgrade`")
     fault = next(contract_faults(body.specification, body.terms), None)
     if fault is not None:
         raise Rejection(Reason.MALFORMED, field=fault.field, fault=fault.text, advice=fault.remedy)
@@ -79,6 +79,7 @@ def publish(work: Workspace, sender: AccountId, body: TaskPublish, transaction: 
         status=TaskStatus.PROPOSED,
         escrow=body.specification.rounds * body.specification.reward,
         time_ms=work.context.time_ms,
+        approval_ms=approval_time_ms(body.specification, body.terms, work.rules),
     )
     enter_task(work, task)
     work.put_task(task)

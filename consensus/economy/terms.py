@@ -57,6 +57,9 @@ INITIAL_MODEL = "initial model"
 MAX_EPSILON_MILLI = 100_000
 """Privacy that bounds nothing any more."""
 
+DEFAULT_APPROVAL_MS = 7 * 86_400_000
+"""How long a task waits for its minimum of participants: people who approve by hand need several working days."""
+
 BasisPoints = Annotated[int, Between(0, WHOLE)]
 
 
@@ -116,6 +119,8 @@ class Terms(Record):
     is ordinary training. Advice, as all settings of training are."""
     has_fixed_delta: bool = False
     """Whether epsilon holds at delta 1e-5 or less. The chain sets it, not the requester: see `terms_in_force`."""
+    approval_ms: Annotated[int, Between(0, MAX_PHASE_MS)] = 0
+    """How long the first learning round waits for `clients_min` before the task is cancelled; 0 for the default."""
 
     @property
     def is_of_tables(self) -> bool:
@@ -155,6 +160,19 @@ def terms_in_force(terms: Terms | None, rules: Rules) -> Terms | None:
     return replace(terms, has_fixed_delta=rules.has_fixed_delta and terms.epsilon_milli > 0)
 
 
+def approval_time_ms(specification: TaskSpecification, terms: Terms | None, rules: Rules) -> int:
+    """The `Task.approval_ms` of a task that is published, or is in the genesis, under these rules."""
+    if terms is None or not rules.waits_for_approvals:
+        return 0
+    return terms.approval_ms or max(DEFAULT_APPROVAL_MS, 2 * specification.deadlines.registration_ms)
+
+
+def unsupported_term(terms: Terms | None, rules: Rules) -> str:
+    """The name of a field that is set although the rules do not have it; empty if there is none."""
+    supported = {"has_fixed_delta": rules.has_fixed_delta, "approval_ms": rules.waits_for_approvals}
+    return next((name for name, is_known in supported.items() if terms and getattr(terms, name) and not is_known), "")
+
+
 def task_files(specification: TaskSpecification, terms: Terms | None) -> dict[str, BlobId]:
     """The files that a task has from its beginning, by their names for people."""
     files = {
@@ -186,6 +204,9 @@ def contract_faults(specification: TaskSpecification, terms: Terms) -> Iterator[
         fault = "is aggregator: an aggregator that keeps its probe could void rounds whose models are known"
         yield FieldFault("specification.probe_mode", fault, "use public")
     deadlines = specification.deadlines
+    if 0 < terms.approval_ms < deadlines.registration_ms:
+        fault = f"is {terms.approval_ms}, less than registration_ms"
+        yield FieldFault("terms.approval_ms", fault, f"make it {deadlines.registration_ms} or more")
     available_ms = LEAST_AVAILABLE_MS + specification.model_bytes // FETCHED_BYTES_PER_MS
     for phase, least_ms in (("reveal_ms", LEAST_REVEAL_MS), ("available_ms", available_ms)):
         if getattr(deadlines, phase) < least_ms:

@@ -97,5 +97,6 @@ def test_a_client_that_leaves_ends_no_task_that_has_long_waited_for_its_turn() -
     assert (harness.task.status, harness.task.is_extended) == (TaskStatus.REGISTRATION, False)
     harness.wait(1)
     assert harness.task.is_extended
-    harness.wait(DEADLINES.registration_ms)
+    for _ in range(harness.task.approval_ms // harness.genesis.parameters.max_step_ms + 1):
+        harness.wait(harness.genesis.parameters.max_step_ms)
     assert harness.task.status is TaskStatus.CANCELLED

@@ -245,3 +245,24 @@ def test_a_newcomer_gets_peers_with_the_genesis_and_the_network_key_with_its_adm
     assert str(load_network_key(north, load_configuration(north))) not in credential.read_text()
     assert len(load_configuration(home).p2p.persistent_peers) == 3
     assert home.load_credential() is not None
+
+
+@pytest.mark.parametrize(
+    ("text", "chain_id"),
+    [
+        (NETWORK, "d1b30fde225de2a374ad7df7c600c175f8121fae0d4928d0d1f160a4598aac89"),
+        (TABLES, "f5b4b2cd512083ad5445b9a72e9d4df8049e15342f86d3a4eec402281b74655b"),
+    ],
+    ids=["images", "tables"],
+)
+def test_edition_3_gives_the_genesis_that_version_0_2_made(tmp_path: Path, text: str, chain_id: str) -> None:
+    agreed = agreement(tmp_path, text)
+    assert found(agreed, [member(agreed.hash, name) for name in FOUNDERS], 3).genesis.chain_id.hex() == chain_id
+
+
+def test_a_genesis_is_recomputed_with_its_own_edition(folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    with monkeypatch.context() as earlier:
+        earlier.setattr(found, "__defaults__", (3,))
+        (folder / "genesis.json").unlink()
+        assert made(folder).exit_code == 0
+    assert check_genesis(Home(folder / "north"), folder / "genesis.json").founded.genesis.edition == 3

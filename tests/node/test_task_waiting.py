@@ -1,0 +1,32 @@
+"""A task file says how long its task waits, and for how many participants."""
+
+from pathlib import Path
+
+import pytest
+
+from bflnode.consensus.edition import rules_of
+from bflnode.consensus.transaction import TaskPublish
+from bflnode.node.order_file import read_order
+from bflnode.node.orders import draft, waiting_text
+from bflnode.node.toml_file import TomlFileError
+
+
+def published(folder: Path, settings: str = "") -> TaskPublish:
+    (folder / "task.toml").write_text(f'name = "t"\narchitecture = "mlp/1x2x2/2"\nreward = 1\n{settings}')
+    return draft(read_order(folder / "task.toml"), folder).body
+
+
+def test_settings_reach_the_chain_and_defaults_suit_every_edition(tmp_path: Path) -> None:
+    plain, patient = published(tmp_path), published(tmp_path, "min_participants = 5\ntimes.approval = 259200")
+    assert (plain.specification.clients_min, plain.terms.approval_ms) == (4, 0)
+    assert (patient.specification.clients_min, patient.terms.approval_ms) == (5, 259_200_000)
+    assert "cancelled after 7.0 days" in waiting_text(plain, rules_of(4))
+    assert "cancelled after 20.0 min" in waiting_text(plain, rules_of(3))
+
+
+@pytest.mark.parametrize(
+    ("settings", "fault"), [("min_participants = 6", "above participants"), ("times.approval = 7", "at least as long")]
+)
+def test_contradictory_settings_are_refused(tmp_path: Path, settings: str, fault: str) -> None:
+    with pytest.raises(TomlFileError, match=fault):
+        published(tmp_path, settings)

@@ -12,7 +12,7 @@ state, so this may run at any time, again and again, and after a crash.
                    may be on its way into the chain
 
 Of a contract that has ended nothing is kept once as many others have ended as the chain remembers, or if it has never
-learned: anybody can publish one.
+learned: anybody can publish one. The task whose model this node serves is exempt.
 
 All else may go: with `keep_rounds` as soon as a learning round is settled, without it when a quota asks for room, what
 was needed longest ago first. Which files there are is the stores' business, when this runs is the node's.
@@ -39,12 +39,14 @@ from bflnode.consensus.tables import (
     settled_key,
 )
 from bflnode.consensus.task import Aggregation, RoundClient, SettledClient, Task
-from bflnode.consensus.types import BlobId
+from bflnode.consensus.types import BlobId, Hash
 from bflnode.storage.blob_store import BlobStore, StoredBlob
 from bflnode.storage.chain_store import ChainStore
 
 from .chain import Chain
+from .home import Home, HomeError
 from .journal import Journal, RoundEntry
+from .served_task import served_task
 
 _log = logging.getLogger(__name__)
 
@@ -92,6 +94,7 @@ class Retention:
         entries: Iterable[RoundEntry],
         pins: Iterable[BlobId],
         rounds: int,
+        served: Iterable[Hash] = (),
     ) -> None:
         """Read what is needed.
 
@@ -100,11 +103,12 @@ class Retention:
             entries: of the journal.
             pins: ids that stay in any case.
             rounds: settled learning rounds of each task of which everything stays, at least `NEEDED_ROUNDS`.
+            served: tasks that are kept however many others have ended since.
         """
         assert rounds >= NEEDED_ROUNDS, rounds
         self._reader = reader
         self._tasks = all_tasks(reader)
-        self._forgotten = frozenset(task.id for task in self._tasks if _is_forgotten(reader, task))
+        self._forgotten = frozenset(task.id for task in self._tasks if _is_forgotten(reader, task)).difference(served)
         self.kept_from = {task.id.hex(): self._first_kept(task, rounds) for task in self._tasks}
         self._latest = _latest_task(reader, self._tasks)
         self._kept = frozenset((*pins, *self._needed(), *self._of_journal(entries)))
@@ -243,11 +247,24 @@ class Pruner:
         keep_rounds: settled learning rounds of each task whose models stay; 0 for all of them.
     """
 
-    def __init__(self, store: ChainStore, blobs: BlobStore, journal: Journal, keep_rounds: int) -> None:
+    def __init__(
+        self, store: ChainStore, blobs: BlobStore, journal: Journal, keep_rounds: int, home: Home | None = None
+    ) -> None:
         self.keep_rounds = keep_rounds
         self._store = store
         self._blobs = blobs
         self._journal = journal
+        self._home = home
+
+    def _served(self, reader: StateReader) -> tuple[Hash, ...]:
+        """The served task; all tasks if it cannot be determined, because a deletion is final."""
+        if self._home is None:
+            return ()
+        try:
+            task = served_task(self._store.genesis, reader, self._home.load_account(), self._home)
+        except HomeError:
+            return tuple(task.id for task in all_tasks(reader))
+        return () if task is None else (task.id,)
 
     async def run(self, chain: Chain) -> None:
         """Prune whenever a learning round is settled, in a thread, until cancelled."""
@@ -276,7 +293,7 @@ class Pruner:
             return Pruned((), 0, 0, {})
         entries = self._journal.entries()
         with self._store.freeze() as reader:
-            retention = Retention(reader, entries, self._blobs.pins.all(), self.keep_rounds)
+            retention = Retention(reader, entries, self._blobs.pins.all(), self.keep_rounds, self._served(reader))
             removable = retention.removable(self._blobs.stored())
         over = [entry for entry in entries if retention.is_over(entry)]
         if not is_dry_run:
@@ -299,7 +316,7 @@ class Pruner:
             return
         with self._store.freeze() as reader:
             rounds = max(NEEDED_ROUNDS, self.keep_rounds)
-            retention = Retention(reader, self._journal.entries(), self._blobs.pins.all(), rounds)
+            retention = Retention(reader, self._journal.entries(), self._blobs.pins.all(), rounds, self._served(reader))
             removable = retention.removable(self._blobs.stored())
         freed_bytes = 0
         for blob in removable:

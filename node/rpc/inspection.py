@@ -37,8 +37,10 @@ from bflnode.consensus.tables import (
 )
 from bflnode.consensus.task import LearningRound, SettledRound, Task, TaskStatus
 from bflnode.consensus.types import AccountId, BlockId, TransactionId
+from bflnode.node.home import Home, HomeError
 from bflnode.node.journal import Journal
 from bflnode.node.privacy_budget import Exposure, epsilons_told, exposure, public_json
+from bflnode.node.served_task import served_task
 from bflnode.node.standing_advice import advice
 from bflnode.storage.blob_store import BlobStore
 from bflnode.storage.chain_store import ChainStore
@@ -51,7 +53,7 @@ from .inspection_validators import offences_json, validator_json, validators_awa
 from .inspection_worth import prospect_json
 from .learning_answers import Json as Json  # as released, importable from here
 from .references import MIN_PREFIX as MIN_PREFIX  # as released, importable from here
-from .references import by_prefix, digest
+from .references import by_prefix, digest, find_task
 from .refusals import InspectionError
 
 MAX_LISTED = 100
@@ -78,6 +80,7 @@ class Sources:
         blobs: models and probe sets.
         journal: what this node did.
         account: this node's own.
+        home: holds the owner's approvals and choice of model; without it there are none.
     """
 
     store: ChainStore
@@ -85,6 +88,7 @@ class Sources:
     blobs: BlobStore
     journal: Journal
     account: AccountId
+    home: Home | None = None
 
 
 class Inspector:
@@ -329,10 +333,11 @@ class Inspector:
         Raises:
             InspectionError: there is none.
         """
-        owner = self.resolve_task(task)
+        owner = self.result_task(task)
         name, last = owner.specification.name, settled_rounds(self._state, owner)
         if last == 0:
-            raise InspectionError(f"no learning round of task {name} is settled yet: see `bflnode task show {name}`")
+            remedy = f"see `bflnode task show {owner.number}`"
+            raise InspectionError(f"no learning round of task {name} is settled yet: {remedy}")
         settled, _ = self.find_round(number or str(last), owner.id.hex())
         if isinstance(settled, LearningRound):
             raise InspectionError(f"learning round {number} of task {name} still runs: {last} are settled")
@@ -348,7 +353,7 @@ class Inspector:
     def resolve_task(self, reference: str = "") -> Task:
         """A task by its number, name or the first digits of its id; by default the one that runs, else the latest.
 
-        Of several with one name it is the latest that this node's account has ordered, else the first.
+        Other members can move this default, so requests for a model use `model_task`.
 
         Raises:
             InspectionError: unknown or ambiguous.
@@ -358,11 +363,28 @@ class Inspector:
             raise InspectionError("this chain has no tasks yet: publish one with `bflnode task publish`")
         if not reference:
             return min(tasks, key=lambda task: (MOST_WANTED.index(task.status), -task.number))
-        named = [task for task in tasks if reference in (str(task.number), task.specification.name)]
-        if named:
-            return next((task for task in reversed(named) if task.requester == self.account_id), named[0])
-        identifier = by_prefix(reference.lower(), [task.id for task in tasks], "task", ", its name or its number")
-        return next(task for task in tasks if task.id == identifier)
+        return find_task(reference, tasks, self.account_id)
+
+    def model_task(self, reference: str = "") -> Task:
+        """A task as in `resolve_task`, but by default the one whose model this node serves.
+
+        Raises:
+            InspectionError: unknown or ambiguous, or no task is served.
+        """
+        if reference or not all_tasks(self._state):
+            return self.resolve_task(reference)
+        try:
+            served = served_task(self._store.genesis, self._state, self.account_id, self._sources.home)
+        except HomeError as error:
+            raise InspectionError(str(error)) from error
+        if served is None:
+            raise InspectionError("you have published or approved no task: choose one with `bflnode model use TASK`")
+        return served
+
+    def result_task(self, reference: str = "") -> Task:
+        """A task as in `model_task`. Only tasks with terms have a result: if there is just one, it is the default."""
+        contracts = [] if reference else [task for task in all_tasks(self._state) if task.terms is not None]
+        return contracts[0] if len(contracts) == 1 else self.model_task(reference)
 
     def queue(self) -> answers.Queue:
         """The packing queue, who aggregates now, who follows, and all validators."""
@@ -502,13 +524,13 @@ class Inspector:
 
     def models(self, *, number: str = "", task: str = "") -> list[learning_answers.ModelLine]:
         """The models and sample files of a task, in all rounds or in one, and whether they are here."""
-        owner = self.resolve_task(task)
+        owner = self.model_task(task)
         settled = [record for _, record in SETTLED.scan(self._state, owner.id)]
         current = current_round(self._state)
         running = current if current is not None and current.slot.task == owner.id else None
         rounds: list[LearningRound | SettledRound] = [*settled, *([running] if running else [])]
         if number:
-            rounds = [self.find_round(number, task)[0]]
+            rounds = [self.find_round(number, owner.id.hex())[0]]
         return inspection_models.models_json(self._sources.blobs, owner, rounds, with_task=not number)
 
     def model(
@@ -521,27 +543,40 @@ class Inspector:
         Raises:
             InspectionError: no such model.
         """
-        owner, remembered = self.resolve_task(task), None
+        remembered = None
         if identifier:
-            known = self.models(task=task)
-            ids = [bytes.fromhex(model["id"]) for model in known]
-            found = by_prefix(identifier.lower(), ids, "model").hex()
-            origin = next(model["origin"] for model in known if model["id"] == found)
+            owner, line = self._model_by_id(identifier.lower(), task)
+            found, origin, made_in = line["id"], line["origin"], line["round"] or 0
         elif client or cluster is not None:
-            record, _ = self.find_round(number or "latest", task)
+            record, owner = self.find_round(number or "latest", self.model_task(task).id.hex())
             account = self.resolve_account(client) if client else None
             chosen = inspection_models.choose(record, account, cluster)
             if chosen is None:
                 raise InspectionError(inspection_models.why_not(record, account, cluster))
-            found, origin = chosen
+            (found, origin), made_in = chosen, record.slot.number
         else:
+            owner = self.model_task(task)
             participant = PARTICIPANTS.get(self._state, participant_key(owner.id, self.account_id))
             reached = replace(owner, round=settled_rounds(self._state, owner) + 1)  # also where there is no next one
             base = newcomers_base(self._state, reached) if participant is None else participant.base
             found, origin = base.hex(), "model that this node trains from next"
+            made_in = inspection_models.output_round(self._state, owner, base)
             last = last_part(self._state, owner, self.account_id)
             remembered = None if last is None or last.revealed is None else last.revealed.model
-        return inspection_models.model_json(self._sources.blobs, owner, found, origin, remembered)
+        return inspection_models.model_json(self._sources.blobs, owner, found, origin, remembered, number=made_in)
+
+    def _model_by_id(self, prefix: str, task: str) -> tuple[Task, learning_answers.ModelLine]:
+        """A model of the named task; without one, of the served task, or else of the oldest task that has it."""
+
+        def matching(*owners: Task) -> list[tuple[Task, learning_answers.ModelLine]]:
+            lines = ((owner, line) for owner in owners for line in self.models(task=owner.id.hex()))
+            return [(owner, line) for owner, line in lines if line["id"].startswith(prefix)]
+
+        found = matching(self.model_task(task))
+        if not found and not task:
+            found = matching(*all_tasks(self._state))
+        by_prefix(prefix, [bytes.fromhex(line["id"]) for _, line in found], "model")  # refuses none and several
+        return found[0]
 
     def journal(self, count: int | None = None) -> list[learning_answers.JournalEntry]:
         """What this node measured in each learning round, or in so many last ones, oldest first."""

@@ -5,6 +5,8 @@ from collections.abc import Iterable
 from bflnode.consensus.economy.terms import INITIAL_MODEL, task_files
 from bflnode.consensus.economy.terms import NO_BLOB as NO_BLOB  # as released, importable from here
 from bflnode.consensus.keys import account_text
+from bflnode.consensus.state import StateReader
+from bflnode.consensus.tables import SETTLED, settled_key
 from bflnode.consensus.task import LearningRound, SettledRound, Task
 from bflnode.consensus.types import AccountId, BlobId
 from bflnode.fl.interpolation import MEMORY
@@ -57,7 +59,18 @@ def why_not(found: LearningRound | SettledRound, account: AccountId | None, clus
     return f"learning round {number} has clusters 0 to {len(found.aggregation.outputs) - 1}, not {cluster}"
 
 
-def model_json(blobs: BlobStore, task: Task, identifier: str, origin: str, remembered: BlobId | None = None) -> Model:
+def output_round(state: StateReader, task: Task, model: BlobId) -> int:
+    """The last learning round that has a model among its outputs; 0 for the initial model."""
+    for number in range(task.round, 0, -1):
+        settled = SETTLED.get(state, settled_key(task.id, number))
+        if settled is not None and settled.aggregation is not None and model in settled.aggregation.outputs:
+            return number
+    return 0
+
+
+def model_json(
+    blobs: BlobStore, task: Task, identifier: str, origin: str, remembered: BlobId | None = None, *, number: int = 0
+) -> Model:
     """One model; `path` is its checked file, or None if it isn't here, and `schema_path` that of its tables' schema.
 
     `is_initial` says that it is what the task started from: no learning round has changed it.
@@ -69,6 +82,7 @@ def model_json(blobs: BlobStore, task: Task, identifier: str, origin: str, remem
         origin: who made it, and when.
         remembered: what the node's client trained before it received this one, if it has just received it. `memory`
             says what to predict with for that: clients of `prior-rows` do, others may.
+        number: the learning round that produced the model; 0 for the initial model.
     """
     is_private = epsilon_asked(task.terms) > 0
     schema = NO_BLOB if task.terms is None else task.terms.schema
@@ -80,6 +94,7 @@ def model_json(blobs: BlobStore, task: Task, identifier: str, origin: str, remem
         "id": identifier,
         "task": task.id.hex(),
         "task_name": task.specification.name,
+        "round": number,
         "architecture": task.specification.architecture,
         "class_names": [] if task.terms is None else list(task.terms.class_names),
         "schema": "" if schema == NO_BLOB else schema.hex(),

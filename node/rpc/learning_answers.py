@@ -546,10 +546,11 @@ class Model(TypedDict):
     is_stored: bool
     path: str | None
     size_bytes: int | None
+    round: int
+    """The learning round that produced it; 0 for the initial model."""
 
 
 class Result(Model):
     """The common model of a published task after a learning round."""
 
-    round: int
     rounds: int

@@ -68,7 +68,7 @@ class RpcMethods:
     def __init__(self, node: Node, address: str) -> None:
         self._node = node
         self._address = address
-        sources = Sources(node.chain.store, node.chain.tree, node.blobs, node.journal, node.key.account)
+        sources = Sources(node.chain.store, node.chain.tree, node.blobs, node.journal, node.key.account, node.home)
         self._inspector = Inspector(sources)
         self._verifying = trio.CapacityLimiter(1)
         self._reading = trio.CapacityLimiter(READING_THREADS)

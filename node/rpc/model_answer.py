@@ -16,6 +16,7 @@ from bflnode.fl.architectures import architecture
 from bflnode.fl.model_file import described_header, header_size
 from bflnode.fl.weights import SIZE_PREFIX
 from bflnode.node.model_files import description_of
+from bflnode.node.model_identity import identity_headers
 
 from .learning_answers import Model
 from .refusals import InspectionError
@@ -32,11 +33,13 @@ class ModelAnswer:
         header: what stands in the place of the stored file's.
         file: the stored file, at its data.
         size_bytes: of all that is sent.
+        http_headers: name the task, the learning round and the model.
     """
 
     header: bytes
     file: BinaryIO
     size_bytes: int
+    http_headers: tuple[tuple[str, str], ...] = ()
 
     async def pieces(self) -> AsyncIterator[bytes]:
         """What is sent, in order."""
@@ -68,4 +71,4 @@ def open_model(found: Model, data: tuple[Path, ...]) -> ModelAnswer:
     start = file.read(SIZE_PREFIX)
     stored = start + file.read(header_size(start) - SIZE_PREFIX)
     header = described_header(stored, description)
-    return ModelAnswer(header, file, size - len(stored) + len(header))
+    return ModelAnswer(header, file, size - len(stored) + len(header), identity_headers(found))

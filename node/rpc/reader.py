@@ -351,7 +351,7 @@ class HomeReader(Reader):
         self._store = stack.enter_context(store_to_read(home, is_state_checked=is_state_checked))
         self._blobs = BlobStore(home.blobs, is_shared=is_read_only(home.root))
         account = home.load_account()
-        sources = Sources(self._store, self._store.load_state(), self._blobs, Journal(home.rounds), account)
+        sources = Sources(self._store, self._store.load_state(), self._blobs, Journal(home.rounds), account, home)
         self._inspector: Inspector = Inspector(sources)
 
     def call(self, method: str, **params: Any) -> Any:

@@ -2,12 +2,16 @@
 
 from collections.abc import Sequence
 
-from bflnode.consensus.types import Hash
+from bflnode.consensus.task import Task
+from bflnode.consensus.types import AccountId, Hash
 
 from .refusals import InspectionError
 
 MIN_PREFIX = 4
 """Fewest digits of an abbreviated id: fewer are a typing mistake."""
+
+MAX_LISTED_TASKS = 4
+"""Tasks that the one-line error about an ambiguous reference lists."""
 
 
 def digest(text: str, wanted: str) -> Hash:
@@ -30,6 +34,36 @@ def by_prefix(text: str, known: Sequence[bytes], what: str, other_names: str = "
         some = ", ".join(identifier.hex()[: len(text) + 4] for identifier in found[:4])
         raise InspectionError(f"{len(found)} ids of a {what} begin with {text} ({some}): give more digits")
     return found[0]
+
+
+def find_task(reference: str, tasks: Sequence[Task], account: AccountId) -> Task:
+    """The task with this number, name or id prefix, among tasks in ascending order.
+
+    Any member can give a task any name, including another task's name, number or id. A whole id always means its task,
+    and a shared name means the newest task if `account` published it. Every other collision is an error.
+
+    Raises:
+        InspectionError: unknown or ambiguous.
+    """
+    digits = reference.lower()
+    by_id = {task.id.hex(): task for task in tasks}
+    if digits in by_id:
+        return by_id[digits]
+    found = [
+        task
+        for task in tasks
+        if reference in (str(task.number), task.specification.name)
+        or (len(digits) >= MIN_PREFIX and task.id.hex().startswith(digits))
+    ]
+    if not found:
+        return by_id[by_prefix(digits, [task.id for task in tasks], "task", ", its name or its number").hex()]
+    is_name = all(task.specification.name == reference for task in found)
+    if len(found) == 1 or (is_name and found[-1].requester == account):
+        return found[-1]
+    newest = ", ".join(
+        f"{task.id.hex()} (number {task.number}, {task.status.name.lower()})" for task in found[-MAX_LISTED_TASKS:]
+    )
+    raise InspectionError(f"{_shown(reference)} matches {len(found)} tasks: give an id, such as {newest}")
 
 
 def _shown(text: str) -> str:

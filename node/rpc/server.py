@@ -234,8 +234,8 @@ def make_application(methods: RpcMethods, token: str | None = None) -> Starlette
             found = await _called(lambda _, params: methods.model_file(params), "model", choice)
         except RequestError as error:
             return PlainTextResponse(f"{error}\n", status_code=HTTP_STATUS.get(error.code, 500))
-        length = {"content-length": str(found.size_bytes)}
-        return StreamingResponse(found.pieces(), headers=length, media_type="application/octet-stream")
+        headers = {"content-length": str(found.size_bytes), **dict(found.http_headers)}
+        return StreamingResponse(found.pieces(), headers=headers, media_type="application/octet-stream")
 
     async def call(request: Request) -> Response:
         if request.headers.get("content-type", "").partition(";")[0].strip() != "application/json":

@@ -6,7 +6,10 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from bflnode.node.model_identity import identity_text
+
 from .options import CommandError, Function, reading
+from .output import printable
 
 if TYPE_CHECKING:
     from bflnode.fl.model_file import ModelDescription
@@ -34,6 +37,18 @@ def choice_options(function: Function) -> Function:
     return function
 
 
+def model_task_option(function: Function) -> Function:
+    """`--task` for commands whose default is the served task."""
+    text = "Number, name or first digits of the task's id; default: see `bflnode model use`."
+    return click.option("--task", default="", metavar="TASK", help=text)(function)
+
+
+def announce_model(found: "learning_answers.Model", as_json: bool) -> None:
+    """Name the model on standard error, since scripts parse standard output. JSON output names it already."""
+    if not as_json:
+        click.echo(f"using {identity_text(found)}", err=True)
+
+
 def find_model(home: "Home", **choice: Any) -> "learning_answers.Model":
     """The chosen model; it must be on this disk, or on its way there."""
     is_next = not choice["identifier"] and not choice["client"] and choice["cluster"] is None
@@ -45,7 +60,7 @@ def find_model(home: "Home", **choice: Any) -> "learning_answers.Model":
             time.sleep(POLL_S)
     path_of(found)
     if found.get("is_initial"):  # nodes of version 0.1 don't say
-        click.echo(f"? task {found['task_name']} {UNTRAINED}", err=True)
+        click.echo(f"? task {printable(found['task_name'])} {UNTRAINED}", err=True)
     return found
 
 
@@ -73,12 +88,16 @@ def memory_of(found: "learning_answers.Model", *, is_wanted: bool | None) -> "Me
 
 
 def own_data(home: "Home", found: "learning_answers.Model") -> Path:
-    """The data set that fits a model's task; the first one, which may be missing, where none does."""
+    """The dataset bound to a model's task; without a binding, one that fits, or the first. The file may be missing."""
     from bflnode.fl.architectures import UnknownArchitecture
     from bflnode.fl.samples import DatasetError
+    from bflnode.node.data_sets import SUFFIX
+    from bflnode.node.privacy.ledger import bound_dataset
 
-    from .data import data_sets, fitting_data
+    from .data import FIRST, data_sets, fitting_data
 
+    if name := bound_dataset(home, found["task"]):
+        return data_sets(home).files()[0] if name == FIRST else home.data_sets / f"{name}{SUFFIX}"
     with reading(home) as reader:
         task = reader.task(reference=found["task"])
     try:

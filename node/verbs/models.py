@@ -6,8 +6,19 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from .chosen_model import choice_options, class_names, description, find_model, memory_of, own_data, path_of
+from .chosen_model import (
+    announce_model,
+    choice_options,
+    class_names,
+    description,
+    find_model,
+    memory_of,
+    model_task_option,
+    own_data,
+    path_of,
+)
 from .measures import area, recalls
+from .model_use import model_use
 from .options import (
     CommandError,
     OwnPath,
@@ -18,9 +29,8 @@ from .options import (
     reading_options,
     require_free,
     rpc_url,
-    task_option,
 )
-from .output import emit, facts, percent, table
+from .output import emit, facts, percent, printable, table
 from .predictions import SHOWN_PREDICTIONS as SHOWN_PREDICTIONS  # as released, importable from here
 from .predictions import model_predict as model_predict
 
@@ -37,6 +47,7 @@ SHOWN_MODELS = 100
 @click.group(
     epilog=examples(
         "bflnode model list",
+        "bflnode model use heart",
         "bflnode model get --cluster 0 --round 3 -o model.safetensors",
         "bflnode model eval --on own",
     )
@@ -45,10 +56,13 @@ def model() -> None:
     """List, export, measure and use models. Also works while the node is stopped."""
 
 
+model.add_command(model_use)
+
+
 @model.command("list", epilog=examples("bflnode model list", "bflnode model list --round 3 --json"))
 @click.option("--round", "number", default="", metavar="N", help="Only of this learning round.")
 @reading_options
-@task_option
+@model_task_option
 def model_list(number: str, home: "Home", as_json: bool, task: str) -> None:
     """List the models and sample files of a task, and which of them are on this disk."""
     with reading(home) as reader:
@@ -95,7 +109,7 @@ def _show_models(rows: "list[learning_answers.ModelLine]") -> None:
     help="Fit that program to this node's own data, as the node predicts; then keep it at home.",
 )
 @reading_options
-@task_option
+@model_task_option
 def model_get(
     output: Path, force: bool, described: bool, form: str, prior: bool, home: "Home", as_json: bool, **choice: Any
 ) -> None:
@@ -114,11 +128,12 @@ def model_get(
         require_free(output, force)
         content = _fetched(url, found, is_described)
     _write(output, content if form == "safetensors" else _program(home, found, content, form, prior))
+    announce_model(found, as_json)
     answer = {**found, "output": str(output)}
     emit(
         answer,
         as_json,
-        lambda shown: click.echo(f"wrote {shown['output']}: {shown['origin']} ({shown['architecture']})"),
+        lambda shown: click.echo(f"wrote {shown['output']}: {printable(shown['origin'])} ({shown['architecture']})"),
     )
 
 
@@ -200,7 +215,7 @@ def _write(output: Path, content: bytes) -> None:
 )
 @home_option
 @json_option
-@task_option
+@model_task_option
 def model_eval(data: str, prior: bool | None, memory: bool | None, home: "Home", as_json: bool, **choice: Any) -> None:
     """Measure a model on the test part of this node's own data, or on the global test set."""
     from bflnode.fl.evaluation import margin
@@ -229,6 +244,7 @@ def model_eval(data: str, prior: bool | None, memory: bool | None, home: "Home",
     names = class_names(path)
     measured["class_names"] = [names.get(label, str(label)) for label in range(len(measured["class_accuracies"]))]
     answer = {**found, "has_prior": has_prior, "has_memory": remembered is not None, "on": data, **measured}
+    announce_model(found, as_json)
     emit(answer, as_json, _render_evaluation)
 
 

@@ -7,8 +7,17 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from .chosen_model import choice_options, description, find_model, memory_of, own_data, path_of
-from .options import CommandError, OwnPath, examples, home_option, json_option, require_free, task_option
+from .chosen_model import (
+    announce_model,
+    choice_options,
+    description,
+    find_model,
+    memory_of,
+    model_task_option,
+    own_data,
+    path_of,
+)
+from .options import CommandError, OwnPath, examples, home_option, json_option, require_free
 from .output import emit, percent, printable, reading_bar, table
 from .tables import show_findings, table_of_task
 
@@ -45,7 +54,7 @@ SHOWN_PREDICTIONS = 50
 @choice_options
 @home_option
 @json_option
-@task_option
+@model_task_option
 def model_predict(
     path: Path,
     output: Path | None,
@@ -66,6 +75,7 @@ def model_predict(
     """
     from bflnode.fl.predictions import SUFFIXES
     from bflnode.fl.tables.loading import MisfitError
+    from bflnode.node.prediction_file import PredictionFile
 
     if output is not None:
         require_free(output, force)
@@ -78,7 +88,8 @@ def model_predict(
     try:
         predictions, has_prior = _predictions(home, path, found, keep, is_prior_wanted=is_wanted, has_memory=memory)
         if output is not None:
-            predictions.write(output)
+            parts = (predictions.samples, predictions.prediction, predictions.class_names, predictions.kept)
+            PredictionFile(*parts, model=found).write(output)
     except MisfitError as error:
         show_findings([asdict(finding) for finding in error.findings], is_error=True)
         raise CommandError(str(error)) from error
@@ -88,6 +99,7 @@ def model_predict(
         raise CommandError(f"{error.filename or output}: {error.strerror}") from error
     for remark in () if predictions.samples.rows is None else predictions.samples.rows.remarks:
         click.echo(f"? {printable(remark)}", err=True)
+    announce_model(found, as_json)
     answer = {**found, "has_prior": has_prior}
     if output is not None:
         emit(
@@ -115,6 +127,7 @@ def _predictions(
     from bflnode.fl.predictions import Predictions
     from bflnode.fl.samples import load_shard
     from bflnode.fl.unlabelled import read_unlabelled
+    from bflnode.node.privacy.ledger import bound_dataset
     from bflnode.node.workers.worker_jobs import predict_inputs
     from bflnode.node.workers.worker_protocol import PredictJob
 
@@ -130,6 +143,8 @@ def _predictions(
         has_prior = schema is not None and shard is not None and shard.schema == schema.to_bytes()
     if has_prior and shard is None:
         raise CommandError(f"this home has no own data to take a prior from: {own} is missing; leave out --prior")
+    if shard is None and schema is not None and (name := bound_dataset(home, found["task"])):
+        click.echo(f"? the task's dataset {name} is gone: predicting without its column mapping and prior", err=True)
     remembered = memory_of(found, is_wanted=True) if has_memory else None
     job = PredictJob(
         *(found["architecture"], path_of(found), str(path), str(own) if has_prior else "", remembered),

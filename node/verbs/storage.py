@@ -139,7 +139,7 @@ def chain_prune(keep_rounds: int | None, dry_run: bool, home: "Home", as_json: b
     with stopped(home), suppress(MissingError):  # a node that never ran has nothing to remove
         rounds = load_configuration(home).storage.keep_rounds if keep_rounds is None else keep_rounds
         with read_only_store(home) as store:
-            pruner = Pruner(store, BlobStore(home.blobs), Journal(home.rounds), rounds)
+            pruner = Pruner(store, BlobStore(home.blobs), Journal(home.rounds), rounds, home)
             pruned = pruner.prune(is_dry_run=dry_run)
     answer = {
         "is_dry_run": dry_run,

@@ -311,6 +311,8 @@ def test_of_a_contract_that_the_chain_has_forgotten_nothing_stays() -> None:
     for _ in range(MAX_REMEMBERED_TASKS):
         leave_task(work, never)
     assert gone() == files
+    served = Retention(work.view, (), (), 50, served=[learned.id])
+    assert served.removable(StoredBlob(found, 1000, OLD_MS) for found in files) == ()
     assert gone(START_MS + DOUBT_MS) == files - {blob("sealed")}, "it may be published again"
 
 

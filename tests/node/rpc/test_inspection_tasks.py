@@ -55,12 +55,13 @@ def test_a_task_that_is_named_by_nobody_is_the_one_that_runs(tmp_path: Path) -> 
         assert [task["pay"] for task in asked.tasks()] == [None, "bfln"]
 
 
-def test_a_name_stands_for_the_latest_order_of_the_own_account_else_for_the_first(tmp_path: Path) -> None:
+def test_a_name_stands_for_the_latest_order_of_the_own_account_else_is_ambiguous(tmp_path: Path) -> None:
     harness = network()
     first, again = publish(harness), publish(harness)
-    for actor, wanted in ((REQUESTER, again), (1, first)):
-        with inspector(tmp_path / str(actor), harness, actor) as asked:
-            assert asked.task("order")["id"] == wanted.hex()
+    with inspector(tmp_path / "own", harness, REQUESTER) as asked:
+        assert asked.task("order")["id"] == again.hex()
+    with inspector(tmp_path, harness) as asked, pytest.raises(InspectionError, match=f"{first.hex()}.*{again.hex()}"):
+        asked.task("order")
 
 
 def test_the_result_is_the_common_model_of_the_last_settled_round(tmp_path: Path) -> None:

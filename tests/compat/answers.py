@@ -171,7 +171,7 @@ def answer_changes(released: Description, present: Description) -> dict[str, str
         for path, kinds in paths.items():
             parent, _, name = path.rpartition(".")
             known = set(kinds.split(" or "))
-            is_gone = path not in now and _is_key(name) and "object" in now.get(parent, "object")
+            is_gone = not now or (path not in now and _is_key(name) and "object" in now.get(parent, ""))
             seen = {"absent"} if is_gone else set(now.get(path, "").split(" or ")) - {""}
             if seen - known and known != {"null"}:
                 found[f"/answers/{request}/{path}"] = f"{kinds} is now {now.get(path, 'absent')}"

@@ -14,7 +14,7 @@ from bflnode.node.rpc.client import RpcClient
 from bflnode.node.rpc.reader import Reader
 from tests.answer_types import faults
 
-from .answers import answer_changes, describe_answers
+from .answers import answer_changes, describe_answers, describe_outputs
 from .formats import Description
 from .promises import promised, stored, with_newer_constants
 from .released import FORMAT_3, RELEASES
@@ -135,6 +135,13 @@ def test_a_newer_release_decides_the_value_of_a_constant_and_nothing_else() -> N
     newer = {"python": {"LIMIT": "5", "function": {"size": "0 = 5"}}}
 
     assert with_newer_constants(older, [newer]) == {"python": older["python"] | {"LIMIT": "5"}}
+
+
+def test_an_empty_list_is_no_change_but_an_item_that_lost_a_key_is() -> None:
+    released = describe_outputs({"health": [{"cause": "disk"}]})
+
+    assert answer_changes(released, describe_outputs({"health": []})) == {}
+    assert list(answer_changes(released, describe_outputs({"health": [{}]}))) == ["/answers/health/[].cause"]
 
 
 def test_surface_may_grow() -> None:

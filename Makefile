@@ -23,7 +23,7 @@ export PIP_DISABLE_PIP_VERSION_CHECK := 1
 # Tests start hundreds of processes, each of which would compile the sources anew.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: help demo test lint check bench simulate reliability fuzz interop pictures view install install-dev system-check clean
+.PHONY: help demo test test-lowest lint check bench simulate reliability fuzz interop pictures view install install-dev system-check clean
 
 help:  ## list the targets
 	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/^([a-z-]+):.*## */\1\t/' | expand -t 14
@@ -34,13 +34,16 @@ demo: $(VENV)/.installed  ## install, then run a network of five real nodes that
 test: $(VENV)/.installed-dev  ## install, then run all tests
 	@files=$$(mktemp -d $(or $(MEMORY),/tmp)/bfl-XXXX); chmod 755 "$$files"; trap 'rm -rf "$$files"' EXIT; TMPDIR="$$files" $(PYTEST) --basetemp="$$files/t"
 
+test-lowest: $(VENV)/.installed-dev  ## test the wheel with the lowest declared dependencies; QUICK=1 as in CI, or TESTS=files
+	PYTHONPATH=. $(BIN)/python -m tests.lowest_versions $(if $(QUICK),--quick) $(TESTS)
+
 lint: $(VENV)/.installed-dev view  ## ruff (lint, formatting), mypy, import contracts
 	$(BIN)/ruff check .
 	$(BIN)/ruff format --check .
 	$(BIN)/mypy
 	PYTHONPATH=build/view $(BIN)/lint-imports
 
-check: lint test  ## all that CI runs
+check: lint test  ## lint and all tests
 
 bench: $(VENV)/.installed-dev  ## run the benchmarks (minutes)
 	$(BIN)/python benchmarks/clustering.py

@@ -13,6 +13,9 @@ import pytest
 from hypothesis import HealthCheck, settings
 
 from tests import fork_server
+from tests.installation import Installation, build_wheel, install_wheel
+
+pytest_plugins = ["tests.required_tools"]
 
 SHORT_NAMES = ("node", "consensus", "fl", "storage")
 
@@ -80,6 +83,18 @@ def short_path() -> Iterator[Path]:
     """A folder of its own whose path is short enough for the sockets of a testnet below it, wherever tests run."""
     with tempfile.TemporaryDirectory(prefix="t") as folder:
         yield Path(folder)
+
+
+@pytest.fixture(scope="session")
+def wheel(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """The wheel file, built from the checkout."""
+    return build_wheel(tmp_path_factory.mktemp("wheel"))
+
+
+@pytest.fixture(scope="session")
+def installed_wheel(wheel: Path, tmp_path_factory: pytest.TempPathFactory) -> Installation:
+    """The wheel in its own virtual environment: `installed_wheel.run("bflnode", "status", "--home", home)`."""
+    return install_wheel(wheel, tmp_path_factory.mktemp("installed"))
 
 
 @pytest.fixture(autouse=True)

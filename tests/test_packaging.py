@@ -4,16 +4,14 @@ import importlib
 import os
 import subprocess
 import sys
-import tomllib
 import zipfile
 from pathlib import Path
 
 import pytest
 
-ROOT = Path(__file__).parent.parent
-PACKAGES = ("node", "consensus", "fl", "storage")
+from tests.installation import PACKAGES, PYPROJECT, ROOT
+
 FOLDERS = {path.parent for name in PACKAGES for path in (ROOT / name).rglob("*.py")}
-PYPROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())
 
 PROGRAM = """\
 from bflnode.client import Learned, column, connect, read_runs
@@ -63,20 +61,6 @@ def test_pyproject_lists_every_package_in_the_tree() -> None:
     found = {".".join(("bflnode", *folder.relative_to(ROOT).parts)) for folder in FOLDERS}
 
     assert set(PYPROJECT["tool"]["setuptools"]["packages"]) == {"bflnode", *found}
-
-
-@pytest.fixture(scope="module")
-def wheel(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """A wheel built from the checkout with the setuptools at hand, so without a download."""
-    directory = tmp_path_factory.mktemp("wheel")
-    source = directory / "source"
-    source.mkdir()
-    for name in (*PACKAGES, "package", "constraints.txt", "pyproject.toml", "README.md"):
-        (source / name).symlink_to(ROOT / name)
-    code = f"from setuptools.build_meta import build_wheel; build_wheel({str(directory)!r})"
-    completed = subprocess.run([sys.executable, "-c", code], cwd=source, capture_output=True, text=True, check=False)
-    assert completed.returncode == 0, completed.stderr
-    return next(directory.glob("*.whl"))
 
 
 def test_wheel_adds_no_top_level_name_but_bflnode(wheel: Path) -> None:

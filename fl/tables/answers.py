@@ -5,6 +5,7 @@ They stand in a flat TOML file beside the data, one line each, so that a line ca
     decimal = ","                       how the file is to be read: the fields of `Reading`
     missing.age = ["999"]               by the file's names of columns
     leave_out.consent = ["no"]          rows that are never used
+    unit = "patient_id"                 the column that identifies the person
     column.chol = "Cholesterin"         by the schema's names: what the column is called here; "" if it isn't here
     factor.chol = 38.67                 its values times this are in the schema's unit
     offset.temperature = -17.78         and this is added
@@ -47,6 +48,7 @@ class Answers:
         offset: by a column of the schema, what is added then.
         value: by a column of the schema, what values from here are called there.
         leave_out: by a column from here, values whose rows are never used.
+        unit: the column that identifies the person (the privacy unit); empty if each row is its own unit.
     """
 
     reading: Reading = field(default_factory=Reading)
@@ -55,6 +57,7 @@ class Answers:
     offset: Mapping[str, float] = field(default_factory=dict)
     value: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
     leave_out: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
+    unit: str = ""
 
     def after(self, earlier: "Answers") -> "Answers":
         """These, and where they say nothing, what was said about an earlier file of the same site.
@@ -71,6 +74,7 @@ class Answers:
                 for name in {**earlier.value, **self.value}
             },
             leave_out={**earlier.leave_out, **self.leave_out},
+            unit=self.unit or earlier.unit,
         )
 
 
@@ -116,24 +120,32 @@ def parse_answers(content: bytes, path: Path) -> Answers:
         raise DatasetError(f"{path} {error}") from error
     except (ValueError, RecursionError) as error:
         raise DatasetError(f"{path} is no TOML ({printable(str(error))}): correct that place") from error
-    how_to_read, about_columns = {}, {}
+    how_to_read, about_columns, unit = {}, {}, ""
     for key, value in document.items():
         try:
             if key in _READING:
                 how_to_read[key] = _READING[key](value)
             elif key in _COLUMNS:
                 about_columns[key] = {name: _COLUMNS[key](one) for name, one in _table(value).items()}
+            elif key == "unit":
+                unit = _text(value)
             else:
-                raise DatasetError(f"there are {', '.join([*_READING, *_COLUMNS])}")
+                raise DatasetError(f"there are {', '.join([*_READING, *_COLUMNS, 'unit'])}")
         except DatasetError as error:
             raise DatasetError(f"{path}: {printable(key)}: {error}") from error
-    return Answers(Reading(**how_to_read), **about_columns)
+    return Answers(Reading(**how_to_read), **about_columns, unit=unit)
 
 
 def _text(value: object) -> str:
     if isinstance(value, str):
         return value
     raise DatasetError(f"{printable(repr(value))} should be text in quotes")
+
+
+def _mark(value: object) -> str:
+    if _text(value) in (".", ",", ""):
+        return _text(value)
+    raise DatasetError(f'{printable(repr(value))} should be "." or ","')
 
 
 def _value(value: object) -> str:
@@ -184,10 +196,13 @@ _READING: Mapping[str, Callable[[object], Any]] = {
     "separator": _text,
     "header": _row,
     "names": _values,
-    "decimal": _text,
+    "decimal": _mark,
     "day_first": _flag,
     "sheet": _text,
     "missing": lambda value: {name: _values(codes) for name, codes in _table(value).items()},
+    "decimal_in": lambda value: {name: _mark(mark) for name, mark in _table(value).items()},
+    "suffix": lambda value: {name: _text(suffix) for name, suffix in _table(value).items()},
+    "keep_all_rows": _flag,
 }
 """Fields of `Reading`."""
 

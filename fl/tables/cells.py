@@ -41,6 +41,11 @@ def as_text(cell: Cell) -> str:
     return " ".join(unicodedata.normalize("NFC", str(cell)).replace("\0", "").split())
 
 
+def match_key(cell: Cell) -> str:
+    """Normalise a cell for comparison: letter case, Unicode forms and a final full stop are ignored."""
+    return plain(as_text(cell)).casefold().rstrip(".")
+
+
 def is_missing(cell: Cell) -> bool:
     """Whether a cell says that there is no value."""
     if not isinstance(cell, str):

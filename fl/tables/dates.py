@@ -89,6 +89,13 @@ def day_first_of(dates: Iterable[Written]) -> bool | None:
     return orders.pop() if len(orders) == 1 else None
 
 
+def days_since_epoch(value: datetime.date) -> float:
+    """Convert a date or a time to days since 1970-01-01."""
+    if isinstance(value, datetime.datetime):
+        return (value.replace(tzinfo=None) - EPOCH) / datetime.timedelta(days=1)
+    return float((value - EPOCH.date()).days)
+
+
 def _year(digits: str) -> tuple[int, bool]:
     if len(digits) == 4:
         return int(digits), False

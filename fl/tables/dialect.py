@@ -65,6 +65,15 @@ def separator_of(head: str) -> str:
     return SPACES if not regularity(best) and _has_columns_of_words(whole) else best
 
 
+def has_rival(head: str, separator: str, width: int) -> bool:
+    """Whether another separator also splits a quarter of the rows or more into `width` cells."""
+    for other in SEPARATORS:
+        widths = [len(cells) for cells in _parsed(io.StringIO(head, newline=""), other) if any(cells)]
+        if other != separator and 4 * widths.count(width) >= len(widths):
+            return True
+    return False
+
+
 def _parsed(lines: Iterable[str], separator: str, *, strict: bool = False) -> Iterator[list[str]]:
     return csv.reader(lines, delimiter=separator, skipinitialspace=separator != "\t", strict=strict)
 

@@ -1,7 +1,7 @@
 """A first schema from one site's own table, for its person to correct and all sites to share.
 
-Nothing in it is anybody's value: centres, scales and ranges are round numbers near quantiles, and levels and classes
-are values that several rows have.
+A draft is computed without noise, so it is outside the differential privacy guarantee. To limit what it reveals,
+numbers are rounded, identifiers are left out, and levels and classes are values that several persons have.
 """
 
 import math
@@ -16,6 +16,7 @@ from numpy.typing import NDArray
 from bflnode.fl.samples import DatasetError, printable
 
 from .columns import CategoryColumn, NumberColumn, SchemaColumn, TargetClass, text_of
+from .persons import MAX_CATEGORY_VALUES, is_personal, likely_persons
 from .schema import Schema
 from .schema_text import schema_text
 from .spread import centre_and_spread, stray_zeros
@@ -24,7 +25,7 @@ from .translation import OTHER, distinct
 from .units import CONVERSIONS
 
 MIN_ROWS = 5
-"""Rows that must have a value before the schema names it: the usual least count of a cell in published statistics."""
+"""Persons who must have a value before the schema names it: the usual minimum cell size in published statistics."""
 
 MAX_CODES = 5
 """Up to so many different whole numbers are taken for codes, such as 1 to 4 for kinds of pain, not for a quantity."""
@@ -41,10 +42,21 @@ GAP_SHARE = 0.05
 LIMIT_SCALES = 10
 """How far from the centre numbers are believed."""
 
+MAX_VISITS = 20
+"""Many values that look like names or record numbers are taken for persons up to this median number of rows each."""
+
+DRAFT_WARNING = (
+    "A drafted schema is outside the differential privacy guarantee: its levels and ranges come from the table "
+    "without noise. Review it before you share it"
+)
+
+_NAME_OR_NUMBER = re.compile(r"[A-ZÀ-Þ][^\W\d]*(?:[-,.' ]+[A-ZÀ-Þ][^\W\d]*)+|\S*\d{4}\S*|\S+@\S+")
+
 _TITLE = f"""\
 # What all sites have in common. Correct it, then give every site the same file.
-# Drafted from one site's table, but it holds nobody's values: numbers are rounded, and values that fewer than
-# {MIN_ROWS} rows have aren't named.
+# Drafted from one site's table without noise: this file is outside the differential privacy guarantee.
+# Numbers are rounded, and values that fewer than {MIN_ROWS} persons have are not named (rows, if no column identifies
+# the person). Review every level and range before you share it.
 # - Classes have the values that mean them: ill = [1, 2, 3], or no = ["no", "nein"], or high = {{ at_least = 7 }}.
 # - Levels that are numbers were taken for codes. For a quantity write centre and scale instead, as for the others.
 # - Add units where numbers have one, such as unit = "mg/dl": other sites are then told if theirs differ.
@@ -88,9 +100,12 @@ def drafted(table: Table, target: str, cuts: Sequence[float] = (), names: Sequen
         DatasetError: there is no such column, or it can't be cut into classes.
     """
     wanted = table.column(target)
+    if wanted.name == table.unit:
+        raise DatasetError(f"{wanted.name} is the target: give --unit the column that identifies the person")
+    persons = likely_persons(table)
     remarks: dict[str, str] = {}
     left_out: dict[str, str] = {}
-    classes = _cut(table, wanted, sorted(set(cuts))) if cuts else _classes(table, wanted, remarks)
+    classes = _cut(table, wanted, sorted(set(cuts))) if cuts else _classes(table, wanted, remarks, persons)
     if names:
         if len(names) != len(classes):
             found = ", ".join(one.name for one in classes)
@@ -100,7 +115,9 @@ def drafted(table: Table, target: str, cuts: Sequence[float] = (), names: Sequen
     for own in table.columns:
         if own is wanted:
             continue
-        column = drafted_column(own, remarks)
+        column = drafted_column(own, remarks, persons)
+        if own.name == table.unit or (not isinstance(column, str) and is_personal(own)):
+            column = "identifies a person"
         if isinstance(column, str):
             left_out[own.name] = column
         else:
@@ -110,16 +127,18 @@ def drafted(table: Table, target: str, cuts: Sequence[float] = (), names: Sequen
     return Draft(Schema(target=wanted.name, classes=classes, columns=tuple(columns)), remarks, left_out)
 
 
-def drafted_column(own: Column, remarks: dict[str, str] | None = None) -> SchemaColumn | str:
+def drafted_column(
+    own: Column, remarks: dict[str, str] | None = None, persons: NDArray[np.uint64] | None = None
+) -> SchemaColumn | str:
     """The schema's column, or why there is none.
 
     Args:
         own: a site's.
         remarks: get what was guessed, by column.
+        persons: (rows,) keys that are equal within a person; None counts each row as a person.
     """
     remarks = {} if remarks is None else remarks
     texts, places = distinct(own)
-    counts = np.bincount(places[places >= 0], minlength=len(texts))
     if not len(texts):
         return "is empty here"
     if len(texts) == 1:
@@ -129,18 +148,39 @@ def drafted_column(own: Column, remarks: dict[str, str] | None = None) -> Schema
     gaps = int((places < 0).sum())
     has_indicator = gaps >= max(MIN_ROWS, GAP_SHARE * len(places))
     if own.numbers is None or (len(texts) <= MAX_CODES and not np.any(own.numbers % 1 > 0)):
-        return _category(own, texts, counts, has_indicator=has_indicator)
+        counts = _count_persons(places, persons)
+        category = _category(own, texts, counts, has_indicator=has_indicator)
+        if not isinstance(category, str) and _look_personal(texts, counts):
+            return "looks like names or record numbers"
+        return category
+    if persons is not None and len(np.unique(persons[places >= 0])) < MIN_ROWS:
+        return f"has values for fewer than {MIN_ROWS} persons"
     numbers = own.numbers[~np.isnan(own.numbers)]
     if len(texts) == len(numbers) and _IDENTIFIER.fullmatch(own.name) and not np.any(numbers % 1 > 0):
         return "looks like the number of a record"
     return _number(own.name, numbers, remarks, has_indicator=has_indicator)
 
 
+def _count_persons(places: NDArray[np.int64], persons: NDArray[np.uint64] | None) -> NDArray[np.int64]:
+    """For each distinct value, the number of persons who have it."""
+    present = places[places >= 0]
+    if persons is not None:
+        indices = np.unique(persons[places >= 0], return_inverse=True)[1]
+        present = np.unique(present * len(places) + indices) // len(places)
+    return np.bincount(present)
+
+
+def _look_personal(texts: list[str], counts: NDArray[np.int64]) -> bool:
+    if len(texts) <= MAX_CATEGORY_VALUES or np.median(counts) > MAX_VISITS:
+        return False
+    return sum(_NAME_OR_NUMBER.fullmatch(text) is not None for text in texts) >= 0.9 * len(texts)
+
+
 def _category(own: Column, texts: list[str], counts: NDArray[np.int64], *, has_indicator: bool) -> CategoryColumn | str:
     frequent = sorted((place for place in range(len(texts)) if counts[place] >= MIN_ROWS), key=lambda x: -counts[x])
     kept = frequent[:MAX_LEVELS]
     if not kept or counts[kept].sum() < counts.sum() / 2:
-        return f"has mostly values that fewer than {MIN_ROWS} rows share"
+        return f"has mostly values that fewer than {MIN_ROWS} persons share"
     # In an order that tells nothing of how frequent they are: numbers come sorted, texts are sorted here.
     levels = [
         texts[place] for place in (sorted(kept) if own.numbers is not None else sorted(kept, key=texts.__getitem__))
@@ -194,10 +234,12 @@ def _tidy(number: float) -> float:
     return float(f"{number:.9g}")
 
 
-def _classes(table: Table, target: Column, remarks: dict[str, str]) -> tuple[TargetClass, ...]:
-    """A class for each value that several rows have."""
+def _classes(
+    table: Table, target: Column, remarks: dict[str, str], persons: NDArray[np.uint64]
+) -> tuple[TargetClass, ...]:
+    """A class for each value that several persons have."""
     texts, places = distinct(target)
-    counts = np.bincount(places[places >= 0], minlength=len(texts))
+    counts = _count_persons(places, persons)
     names = [text for text, count in zip(texts, counts, strict=True) if count >= MIN_ROWS]
     if target.numbers is not None and len(texts) > MAX_CLASSES:
         raise DatasetError(
@@ -206,7 +248,7 @@ def _classes(table: Table, target: Column, remarks: dict[str, str]) -> tuple[Tar
         )
     if len(names) < 2 or len(names) > MAX_CLASSES:
         raise DatasetError(
-            f"{table.path}: {target.name} has {len(names)} values with {MIN_ROWS} or more rows each, and 2 to "
+            f"{table.path}: {target.name} has {len(names)} values with {MIN_ROWS} or more persons each, and 2 to "
             f"{MAX_CLASSES} can be classes: name another --target, or draft from a site that has all classes"
         )
     if len(names) < len(texts):

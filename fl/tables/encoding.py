@@ -24,7 +24,10 @@ def encoded(table: Table, schema: Schema, answers: Answers = NOTHING_ANSWERED) -
     """
     labels, _ = translated_labels(table, schema, answers)
     is_labelled = labels != NOTHING
-    return LabelledData(encoded_inputs(table, schema, answers)[is_labelled], labels[is_labelled], schema.class_names)
+    units = None if table.units is None else table.units[is_labelled]
+    return LabelledData(
+        encoded_inputs(table, schema, answers)[is_labelled], labels[is_labelled], schema.class_names, units=units
+    )
 
 
 def encoded_inputs(table: Table, schema: Schema, answers: Answers = NOTHING_ANSWERED) -> NDArray[np.float32]:

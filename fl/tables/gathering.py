@@ -52,6 +52,7 @@ class GatheredColumn:
         places: else, the distinct cells,
         codes: and which of these each cell is, in chunks.
         is_broken: whether other cells came after plain numbers: the column must be gathered again.
+        chunks: the text of the plain numbers, joined by semicolons.
     """
 
     is_plain: bool = True
@@ -61,6 +62,7 @@ class GatheredColumn:
     places: _Places = field(default_factory=_Places)
     codes: list[NDArray[np.int32]] = field(default_factory=list)
     is_broken: bool = False
+    chunks: list[str] = field(default_factory=list)
 
     def add(self, cells: Sequence[Cell]) -> None:
         """Take the cells of some more rows."""
@@ -70,6 +72,7 @@ class GatheredColumn:
         self.is_broken = bool(self.numbers)
         if self.is_broken:
             self.numbers.clear()
+            self.chunks.clear()
         else:
             self.codes.append(np.fromiter(map(self.places.__getitem__, cells), np.int32, len(cells)))
 
@@ -79,6 +82,7 @@ class GatheredColumn:
             text = f";{';'.join(cells)};"  # type: ignore[arg-type]
         except TypeError:
             return False
+        written = text[1:-1]
         mark = "," if "," in text else "." if "." in text else self.mark
         if self.mark not in ("", mark) or text.count(";") != len(cells) + 1:
             return False
@@ -101,6 +105,7 @@ class GatheredColumn:
         self.mark = mark
         self.is_proven = self.is_proven or (mark != "" and _PROOF.search(text) is not None)
         self.numbers.append(numbers)
+        self.chunks.append(written)
         return True
 
 

@@ -103,6 +103,11 @@ def values(strange: Iterable[str], levels: Iterable[str]) -> Mapping[str, str]:
     return {}
 
 
+def are_synonyms(one: str, other: str) -> bool:
+    """Whether both values are known spellings of the same word, such as "no" and "N"."""
+    return any({comparable(one), comparable(other)} <= side for sides in _OPPOSITES for side in sides)
+
+
 def are_alike(one: str, other: str) -> bool:
     """Whether two names mean the same, begin alike, as chol and cholesterol do, or differ in few letters."""
     first, second = sorted((name_key(one), name_key(other)), key=len)

@@ -8,17 +8,18 @@ import datetime
 import math
 from collections import Counter
 from collections.abc import Iterable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field, replace
 from itertools import islice
 
 import numpy as np
 from numpy.typing import NDArray
 
 from .cells import Cell, as_text, is_missing, is_missing_word, plain
-from .dates import EPOCH, Written, day_first_of, written_date
+from .dates import Written, day_first_of, days_since_epoch, written_date
 from .gaps import ask_about_gaps, codes_among, missing_line
 from .numerals import UNSURE, Numeral, is_limit, numeral
-from .table import Column, Doubt, Kind, Remarks
+from .raw import IndexedCells
+from .table import Column, Doubt, Kind, Reading, Remarks, setting_for
 
 MAX_STRAY = 0.1
 """Share of cells among numbers or dates that may be something else and count as missing."""
@@ -44,11 +45,13 @@ class Habits:
         decimal: its decimal mark, `.` or `,`, or None if that isn't told.
         likely_decimal: the likelier mark where it isn't told.
         day_first: whether days stand before months, or None.
+        stated: the answers, whose settings for single columns override the inference.
     """
 
     decimal: str | None = None
     likely_decimal: str = "."
     day_first: bool | None = None
+    stated: Reading = field(default_factory=Reading)
 
 
 @dataclass(frozen=True, slots=True)
@@ -88,10 +91,11 @@ def date_order(values: Iterable[Cell]) -> bool | None:
 
 def column_of(cells: Cells, habits: Habits, remarks: Remarks) -> Column:
     """The column, as what most of its cells are."""
+    raw = IndexedCells(cells.values, cells.codes)
     if _are_identifiers(cells.values):
         texts = [None if len(text) < MAX_SIGN and is_missing(text) else text for text in map(as_text, cells.values)]
-        return Column(cells.name, Kind.CATEGORY, texts=np.array(texts, dtype=np.object_)[cells.codes])
-    return _Judge(cells, habits, remarks).column()
+        return Column(cells.name, Kind.CATEGORY, texts=np.array(texts, dtype=np.object_)[cells.codes], raw=raw)
+    return replace(_Judge(cells, habits, remarks).column(), raw=raw)
 
 
 def _are_identifiers(values: Sequence[Cell]) -> bool:
@@ -170,6 +174,8 @@ class _Judge:
         for place, found in written.items():
             units[found.unit] += self.counts[place]
         unit = max((unit for unit in units if unit), key=units.__getitem__, default="")
+        if (stated := setting_for(self.cells.name, self.habits.stated.suffix)) is not None:
+            unit = plain(stated)
         written = {place: found for place, found in written.items() if found.unit in ("", unit)}
         if not own and not written:
             # Of a column without values nobody can tell its kind: it is the same, however they are spelled.
@@ -193,6 +199,8 @@ class _Judge:
 
     def _decimal_mark(self, written: dict[int, Numeral]) -> str:
         """What unsure marks are."""
+        if stated := setting_for(self.cells.name, self.habits.stated.decimal_in):
+            return stated
         unsure = [place for place, found in written.items() if found.mark == UNSURE]
         proven = {found.mark for found in written.values()} - {"", UNSURE}
         if len(proven) == 1:
@@ -206,7 +214,11 @@ class _Judge:
         return mark
 
     def _dates(self) -> Column | None:
-        own = {place: _days(value) for place, value in enumerate(self.cells.values) if isinstance(value, datetime.date)}
+        own = {
+            place: days_since_epoch(value)
+            for place, value in enumerate(self.cells.values)
+            if isinstance(value, datetime.date)
+        }
         written = {
             place: found
             for place, text in self.texts.items()
@@ -279,9 +291,3 @@ def _code_among(written: dict[int, Numeral]) -> int | None:
         if found.is_long or are_powers or (found.is_padded and len(found.digits) <= shortest):
             return place
     return None
-
-
-def _days(value: datetime.date) -> float:
-    if isinstance(value, datetime.datetime):
-        return (value.replace(tzinfo=None) - EPOCH) / datetime.timedelta(days=1)
-    return float((value - EPOCH.date()).days)

@@ -52,7 +52,8 @@ def laid_out(rows: Iterable[Sequence[Cell]], reading: Reading, remarks: Remarks)
     usual_cells = Counter(filled_cells(row) for _, row in head).most_common(1)[0][0]
     ends = Counter(end_of(row) for _, row in head).most_common()
     width = max(end for end, count in ends if count == ends[0][1])
-    first = _header_index(head, width, header)
+    keep_all = reading.keep_all_rows
+    first = 0 if keep_all and header == 0 else _header_index(head, width, header)
     if first:
         remarks.notes.append(f"Left out above the table: {shown(chain.from_iterable(row for _, row in head[:first]))}")
     number, top = head[first]
@@ -64,14 +65,16 @@ def laid_out(rows: Iterable[Sequence[Cell]], reading: Reading, remarks: Remarks)
             question = f"Row {number} has values instead of names ({shown(top)}). Has the table no header?"
             remedy = 'names = ["age", …] with a name for each column; or header = 3 if the names stand in row 3'
             remarks.doubts.append(Doubt(None, question, remedy))
+        remarks.structure.skipped += head[:first]
         width = max(width, used)
         layout = Layout(_named(reading, ("",) * width))
-        return layout, records_among(chain(head[first:], filled), (), width, usual_cells, remarks)
+        return layout, records_among(chain(head[first:], filled), (), width, usual_cells, remarks, keep_all=keep_all)
     top = top[: max(end_of(top), used)]
     layout = Layout(_named(reading, tuple(map(as_text, top))))
-    if body and _has_units([row for _, row in body[:4]]):
+    if body and not keep_all and _has_units([row for _, row in body[:4]]):
+        remarks.structure.skipped.append(body[0])
         remarks.notes.append(f"Left out the row of units below the names: {shown(body.pop(0)[1])}")
-    return layout, records_among(chain(body, filled), top, layout.width, usual_cells, remarks)
+    return layout, records_among(chain(body, filled), top, layout.width, usual_cells, remarks, keep_all=keep_all)
 
 
 def _named(reading: Reading, names: tuple[str, ...]) -> tuple[str, ...]:

@@ -1,6 +1,7 @@
 """A site's file as data to learn from, or to predict from: read, held against the schema, encoded."""
 
 import logging
+from collections.abc import Iterator
 from dataclasses import dataclass, replace
 from pathlib import Path
 
@@ -11,14 +12,18 @@ from bflnode.fl.file_tree import Progress, silent
 from bflnode.fl.samples import DatasetError, LabelledData
 from bflnode.fl.text_file import TextFileError, read_text
 
-from .answers import MAX_BYTES, NOTHING_ANSWERED, Answers, answers_beside, parse_answers
-from .checking import Finding, checked
-from .drafting import drafted
+from .answers import MAX_BYTES, Answers, answers_beside, parse_answers
+from .checking import Checked, Finding, checked
+from .drafting import DRAFT_WARNING, drafted
 from .encoding import encoded, encoded_inputs
+from .parsing import parse_table
+from .persons import BLANK, hash_identifiers, repetition_warning
 from .reading import read_table
+from .rules import check_column_rules, check_row_rules
 from .schema import Schema
+from .schema_text import toml_key
 from .table import Table
-from .translation import Translated, translated, without_left_out
+from .translation import NOTHING, Translated, translated, translated_labels, without_left_out
 
 _log = logging.getLogger(__name__)
 
@@ -52,12 +57,20 @@ class SiteTable:
         left_out: how many these are.
         answers: what the site says about it.
         answers_text: the file of these; empty if there is none.
+        findings: warnings and questions about the answers, the privacy unit and the way the file was read.
     """
 
     table: Table
     left_out: int
     answers: Answers
     answers_text: bytes
+    findings: tuple[Finding, ...] = ()
+
+    def check(self, schema: Schema) -> Checked:
+        """Validate the table against the schema with which it was read, including the findings from reading."""
+        result = checked(self.table, schema, self.answers)
+        findings = sorted([*self.findings, *result.findings], key=lambda finding: not finding.is_serious)
+        return replace(result, findings=tuple(findings))
 
 
 @dataclass(frozen=True, slots=True)
@@ -124,6 +137,8 @@ def load_rows(path: Path, schema: Schema, answers: bytes = b"", progress: Progre
     here = {name: column for name, column in earlier.column.items() if not column or table.has(column)}
     site = own.after(replace(earlier, column=here))
     site = replace(site, column={**site.column, schema.target: ""})
+    # Predictions stay at the site, so guesses that depend on one row need no answer.
+    table, _ = parse_table(table, schema, replace(site, leave_out={}))
     findings = checked(table, schema, site).findings
     faults = tuple(finding for finding in findings if finding.is_serious)
     if faults:
@@ -139,14 +154,57 @@ def read_site(path: Path, options: TableOptions = UNKNOWN, progress: Progress = 
     Raises:
         DatasetError: it can't be read, or there is something wrong with the answers.
     """
+    return _select_rows(_read_whole(path, options, progress), options.schema)
+
+
+def _read_whole(path: Path, options: TableOptions, progress: Progress) -> SiteTable:
+    """Read the answers and all rows, with the hashes of the privacy unit."""
     place = options.answers or answers_beside(path)
     text = _answers(place, is_needed=options.answers is not None)
     answers = parse_answers(text, place)
     if options.schema is not None and options.target:
         answers = replace(answers, column={**answers.column, options.schema.target: options.target})
     whole = read_table(path, answers.reading, progress)
+    if unit := options.unit or answers.unit:
+        try:
+            column = whole.column(unit)
+        except DatasetError as error:
+            raise DatasetError(f"{error}. Correct --unit, or `unit` in {place}") from error
+        units = hash_identifiers(column, answers.reading.missing_in(column.name) or ())
+        whole = replace(whole, unit=column.name, units=units)
+    return SiteTable(whole, 0, answers, text)
+
+
+def _select_rows(site: SiteTable, schema: Schema | None) -> SiteTable:
+    """Parse the whole table by the schema, if there is one, and apply `leave_out`."""
+    whole, answers = site.table, site.answers
+    findings = [*check_row_rules(whole, answers)]
+    if schema is not None:
+        whole, questions = parse_table(whole, schema, answers)
+        findings += [*questions, *check_column_rules(whole, schema, answers)]
     used = without_left_out(whole, answers)
-    return SiteTable(used, whole.rows - used.rows, answers, text)
+    findings += _check_unit(used, schema, answers)
+    return replace(site, table=used, left_out=whole.rows - used.rows, findings=tuple(findings))
+
+
+def _check_unit(table: Table, schema: Schema | None, answers: Answers) -> Iterator[Finding]:
+    if table.units is None:
+        if warning := repetition_warning(table):
+            yield Finding("", warning)
+        return
+    is_blank = table.units == BLANK
+    if schema is not None and schema.target in table.parsed:
+        is_blank &= translated_labels(table, schema, answers)[0] != NOTHING
+    for name, column in table.parsed.items():
+        if column.name != table.unit:
+            continue
+        text = f'is the privacy unit and cannot be an input: name another --unit, or write column.{toml_key(name)} = ""'
+        if schema is not None and name == schema.target:
+            text = "is the target and cannot be the privacy unit: give --unit the column that identifies the person"
+        yield Finding(name, text, is_serious=True)
+    if is_blank.any():
+        text = f"is the privacy unit, but is missing in {is_blank.sum()} of {table.rows} rows: fill it in"
+        yield Finding(table.unit, f'{text}, or write leave_out.{toml_key(table.unit)} = [""]', is_serious=True)
 
 
 def load_table(path: Path, options: TableOptions, progress: Progress = silent) -> SiteData:
@@ -157,27 +215,32 @@ def load_table(path: Path, options: TableOptions, progress: Progress = silent) -
     """
     if options.schema is None and not options.target:
         raise DatasetError(f"{path}: give the network's --schema, or without one the column to predict as --target")
-    site = read_site(path, options, progress)
-    if options.schema is None:
-        # What else the answers say is about a schema that others share.
-        schema, answers = drafted(site.table, options.target).schema, NOTHING_ANSWERED
-    else:
-        schema, answers = options.schema, site.answers
-    serious = [finding for finding in checked(site.table, schema, answers).findings if finding.is_serious]
+    site, schema = _read_whole(path, options, progress), options.schema
+    if schema is None:
+        schema = drafted(without_left_out(site.table, site.answers), options.target).schema
+        _log.warning("%s: %s", path, DRAFT_WARNING)
+        own = replace(site.answers, column={}, factor={}, offset={}, value={})
+        if own != site.answers:
+            _log.warning("%s: the answers column, factor, offset and value have no effect without --schema", path)
+        site = replace(site, answers=own)
+    site = _select_rows(site, schema)
+    serious = [finding for finding in site.check(schema).findings if finding.is_serious]
     if serious:
         questions = "this" if len(serious) == 1 else f"this and {len(serious) - 1} more"
         raise DatasetError(
             f"{path} doesn't fit the schema: {f'{serious[0].column} {serious[0].text}'.strip()} "
             f"(`bflnode data check` asks {questions}, and keeps your answers)"
         )
-    data = encoded(site.table, schema, answers)
+    for finding in site.findings:
+        _log.warning("%s: %s", path, finding.text)
+    data = encoded(site.table, schema, site.answers)
     unlabelled = site.table.rows - len(data)
     if unlabelled or site.left_out:
         _log.warning(
             "%s: %d rows; left out: %d without %s, %d by your answers",
             *(path, len(data), unlabelled, schema.target, site.left_out),
         )
-    return SiteData(data, schema, site.answers_text)
+    return SiteData(data, schema, site.answers_text, site.table.unit)
 
 
 def _answers(place: Path, *, is_needed: bool) -> bytes:

@@ -1,5 +1,6 @@
 """Parquet files, which say themselves what each column is."""
 
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -10,6 +11,7 @@ from bflnode.fl.file_tree import Progress
 from .gaps import column_of_numbers
 from .kinds import Cells, Habits, column_of
 from .numerals import MAX_DIGITS
+from .raw import NumericCells
 from .table import Column, Kind, Reading, Remarks, UnreadableTable
 
 START = b"PAR1"
@@ -54,13 +56,16 @@ def _column(name: str, cells: Any, reading: Reading, remarks: Remarks) -> Column
         days = cells.cast(pa.timestamp("us")).cast(pa.int64()).cast(pa.float64(), safe=False)
         return Column(name, Kind.NUMBER, days.to_numpy() / 86_400e6, is_date=True)
     is_number = types.is_floating(kind) or types.is_integer(kind) or types.is_decimal(kind)
-    if types.is_integer(kind) and (compute.max(cells).as_py() or 0) >= 10**MAX_DIGITS:
+    if types.is_integer(kind) and any(
+        abs(end or 0) >= 10**MAX_DIGITS for end in compute.min_max(cells).as_py().values()
+    ):
         is_number = False
     if is_number:
         numbers = cells.cast(pa.float64(), safe=False).to_numpy().astype(np.float64)
-        return column_of_numbers(name, numbers, reading.missing.get(name), remarks)
+        return replace(column_of_numbers(name, numbers, reading.missing_in(name), remarks), raw=NumericCells(numbers))
     encoded = cells.cast(pa.string()).fill_null("").combine_chunks().dictionary_encode()
     values = encoded.dictionary.to_pylist()
     codes = encoded.indices.to_numpy().astype(np.int32)
     rows = np.arange(1, len(codes) + 1)
-    return column_of(Cells(name, values, codes, rows, reading.missing.get(name)), Habits(), remarks)
+    habits = Habits(decimal=reading.decimal, day_first=reading.day_first, stated=reading)
+    return column_of(Cells(name, values, codes, rows, reading.missing_in(name)), habits, remarks)

@@ -8,6 +8,7 @@ import io
 import re
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from dataclasses import replace
 from pathlib import Path
 
 import numpy as np
@@ -17,14 +18,15 @@ from bflnode.fl.samples import DatasetError
 
 from .cells import Cell
 from .decoding import encoding_of
-from .dialect import rows_of, separator_of
+from .dialect import has_rival, rows_of, separator_of
 from .gaps import ask_about_days, column_of_numbers
 from .gathering import GatheredColumn, gathered
 from .kinds import Cells, Habits, column_of, date_order, decimal_marks
 from .layout import Layout, laid_out
 from .parquet import START as PARQUET_START
 from .parquet import parquet_columns
-from .table import Column, Doubt, Reading, Remarks, Table, UnreadableTable, name_key
+from .raw import PackedCells
+from .table import Column, Doubt, Reading, Remarks, Table, UnreadableTable, Vote, setting_for
 from .workbook import STARTS as WORKBOOK_STARTS
 from .workbook import rows_of_workbook
 
@@ -53,35 +55,45 @@ def read_table(path: Path, reading: Reading = NOTHING_SAID, progress: Progress =
         with path.open("rb") as file:
             start = file.read(4)
         if start == PARQUET_START:
+            _note_unused(reading, ("encoding", "separator", "header", "names", "sheet"), remarks)
             columns = parquet_columns(path, reading, remarks, progress)
         elif start in WORKBOOK_STARTS:
+            _note_unused(reading, ("encoding", "separator"), remarks)
             with path.open("rb") as file:
                 rows = rows_of_workbook(file, reading.sheet, remarks)
             columns = _columns(lambda: rows, reading, remarks, likely_decimal=".", is_plain=False)
         else:
+            _note_unused(reading, ("sheet",), remarks)
             columns = _text_columns(path, reading, remarks, progress)
     except OSError as error:
         raise DatasetError(f"{path} can't be read ({error.strerror}): check the path") from error
     except UnreadableTable as error:
         raise DatasetError(f"{path} {error}") from error
-    columns = tuple(_finished(column, _missing(column.name, reading), remarks) for column in columns)
+    columns = tuple(_finished(column, reading.missing_in(column.name), remarks) for column in columns)
     first = columns[0].numbers if columns[0].numbers is not None else columns[0].texts
     assert first is not None, "a column has numbers or texts"
-    table = Table(path, columns, len(first), tuple(remarks.notes), tuple(remarks.doubts))
-    for name in reading.missing:
+    table = Table(path, columns, len(first), tuple(remarks.notes), tuple(remarks.doubts), remarks.structure)
+    for name in (*reading.missing, *reading.decimal_in, *reading.suffix):
         table.column(name)
     return table
+
+
+def _note_unused(reading: Reading, settings: Sequence[str], remarks: Remarks) -> None:
+    remarks.notes.extend(f"`{name}` has no effect on this file format." for name in settings if getattr(reading, name))
 
 
 def _text_columns(path: Path, reading: Reading, remarks: Remarks, progress: Progress) -> tuple[Column, ...]:
     size_bytes = path.stat().st_size
     with path.open("rb") as file:
-        encoding = encoding_of(file, reading.encoding, remarks)
+        encoding = encoding_of(file, reading.encoding, remarks, has_header=not reading.names)
     with path.open(encoding=encoding, newline="") as text:
         beginning = text.read(2**16)
     if _JSON_START.match(beginning):
         raise UnreadableTable("is JSON, and no table: save it as .csv or .xlsx")
     separator = reading.separator or separator_of(beginning)
+    # With a header, another separator would not give the schema's column names.
+    if reading.names and not reading.separator and has_rival(beginning, separator, len(reading.names)):
+        remarks.structure.votes.append(Vote("separator", separator, 0))
 
     def rows() -> Iterator[list[str]]:
         with path.open("rb") as file, io.TextIOWrapper(file, encoding, newline="") as text:
@@ -106,7 +118,9 @@ def _columns(
     again = [
         place
         for place, column in enumerate(columns)
-        if column.is_broken or (column.mark and not column.is_proven and column.mark != habits.decimal)
+        if column.is_broken
+        or (column.mark and not column.is_proven and column.mark != habits.decimal)
+        or setting_for(layout.names[place], reading.decimal_in) is not None
     ]
     if again:
         _, records = laid_out(rows(), reading, Remarks())
@@ -114,12 +128,15 @@ def _columns(
             columns[place] = column
         habits = _habits(columns, reading, likely_decimal)
     found = []
+    remarks.structure.likely_decimal = likely_decimal
     for place, name in _names(layout, columns, remarks).items():
+        remarks.structure.places[name] = place
         column, columns[place] = columns[place], GatheredColumn()
         if column.numbers:
-            found.append(column_of_numbers(name, np.concatenate(column.numbers), _missing(name, reading), remarks))
+            parsed = column_of_numbers(name, np.concatenate(column.numbers), reading.missing_in(name), remarks)
+            found.append(replace(parsed, raw=PackedCells(column.chunks, column.mark)))
         else:
-            cells = Cells(name, list(column.places), np.concatenate(column.codes), numbers, _missing(name, reading))
+            cells = Cells(name, list(column.places), np.concatenate(column.codes), numbers, reading.missing_in(name))
             found.append(column_of(cells, habits, remarks))
     return tuple(found)
 
@@ -137,6 +154,7 @@ def _habits(columns: Sequence[GatheredColumn], reading: Reading, likely_decimal:
         decimal=reading.decimal or (marks.pop() if len(marks) == 1 else None) or usual.decimal,
         likely_decimal=likely_decimal,
         day_first=next((order for order in days_first if order is not None), None),
+        stated=reading,
     )
 
 
@@ -163,13 +181,6 @@ def _is_empty(column: GatheredColumn) -> bool:
     return set(column.places) <= {""}
 
 
-def _missing(name: str, reading: Reading) -> tuple[str, ...] | None:
-    """What was said about a column, which may be spelled a little differently."""
-    found = {name_key(key): values for key, values in reading.missing.items()}
-    said = reading.missing.get(name, found.get(name_key(name)))
-    return _missing(name, reading.usual) if said is None and reading.usual is not None else said
-
-
 def _finished(column: Column, missing: tuple[str, ...] | None, remarks: Remarks) -> Column:
     """The column without the numbers of which a person said that they mean "missing"."""
     if column.numbers is None or column.is_date:
@@ -177,9 +188,10 @@ def _finished(column: Column, missing: tuple[str, ...] | None, remarks: Remarks)
     if missing is None:
         ask_about_days(column, remarks)
         return column
+    numbers = column.numbers.copy()
     for value in missing:
         try:
-            column.numbers[column.numbers == float(value)] = np.nan
+            numbers[numbers == float(value)] = np.nan
         except ValueError:
             continue
-    return column
+    return replace(column, numbers=numbers)

@@ -32,6 +32,9 @@ SUMMARIES = frozenset(
 )
 """First words of a last row that may sum up the table: a department can be called "media"."""
 
+_SUMMARY_WORDS = TOTALS | {"mean", "durchschnitt", "mittelwert", "somme", "suma"}
+"""First cells that are unlikely to start a record, unlike "Max" or "average"."""
+
 Row = tuple[int, Sequence[Cell]]
 """The number that a spreadsheet shows, and the cells."""
 
@@ -52,8 +55,20 @@ def shown(cells: Iterable[Cell]) -> str:
     return repr(text if len(text) <= MAX_SHOWN else text[:MAX_SHOWN] + "…")
 
 
+def summary_word(cells: Sequence[Cell]) -> str:
+    """Return the row's first filled cell if it is a word such as "Total"; otherwise an empty string."""
+    first = cells[0] or next((cell for cell in cells if cell != ""), "")
+    return first if isinstance(first, str) and first.strip().casefold().rstrip(":") in _SUMMARY_WORDS else ""
+
+
 def records_among(
-    rows: Iterable[Row], header: Sequence[Cell], width: int, usual_cells: int, remarks: Remarks
+    rows: Iterable[Row],
+    header: Sequence[Cell],
+    width: int,
+    usual_cells: int,
+    remarks: Remarks,
+    *,
+    keep_all: bool = False,
 ) -> Iterator[Row]:
     """The records, each with as many cells as there are columns.
 
@@ -63,6 +78,7 @@ def records_among(
         width: number of columns.
         usual_cells: how many cells of a row mostly have something.
         remarks: get what was left out, once all records were taken.
+        keep_all: whether rows that look like totals or footers are records too.
 
     Raises:
         UnreadableTable: a row has more cells than there are columns.
@@ -80,9 +96,13 @@ def records_among(
         if header and first == header[0] and list(cells) == header:
             repeated += 1
             continue
-        if isinstance(first, str) and first.casefold().rstrip(":") in TOTALS and filled_cells(cells) < usual_cells:
+        is_total = isinstance(first, str) and first.casefold().rstrip(":") in TOTALS
+        if is_total and not keep_all and filled_cells(cells) < usual_cells:
+            remarks.structure.skipped.append((number, cells))
             sums.append(number)
             continue
+        if not keep_all and summary_word(cells):
+            remarks.structure.summaries[records + len(tail)] = (number, cells)
         tail.append((number, cells))
         if len(tail) > FOOT_ROWS:
             records += 1
@@ -91,8 +111,11 @@ def records_among(
         remarks.notes.append(f"Left out {repeated} repeated rows of names.")
     if sums:
         remarks.notes.append(f"Left out {len(sums)} rows of sums, the first in row {sums[0]}.")
-    while size := _foot_size(tail, usual_cells, remarks):
+    while not keep_all and (size := _foot_size(tail, usual_cells, remarks)):
         foot = [tail.pop() for _ in range(size)]
+        remarks.structure.skipped += foot
+        for index in range(size):
+            remarks.structure.summaries.pop(records + len(tail) + index, None)
         remarks.notes.append(f"Left out row {foot[-1][0]} below the table: {shown(foot[-1][1])}")
     if tail:
         short = [number for number in short if number <= tail[-1][0] and number not in sums]

@@ -12,6 +12,7 @@ from bflnode.fl.samples import DatasetError
 
 from .columns import NumberColumn, SchemaColumn
 from .drafting import drafted, drafted_column
+from .persons import likely_persons
 from .schema import Schema
 from .table import Column, Kind, Table
 from .translation import distinct
@@ -29,7 +30,10 @@ def common_schema(tables: Sequence[Table], target: str, cuts: Sequence[float] = 
     largest = max(tables, key=lambda table: table.rows)
     found = ([_own(table, column.name) for table in tables] for column in largest.columns)
     columns = tuple(_stacked(own) for own in found if any(len(distinct(column)[0]) > 1 for column in own))
-    schema = drafted(replace(largest, columns=columns, rows=sum(table.rows for table in tables)), target, cuts).schema
+    # Equal identifiers at different sites are different persons.
+    indices = [np.unique(likely_persons(table), return_inverse=True)[1] for table in tables]
+    units = np.concatenate([own * len(tables) + site for site, own in enumerate(indices, 1)]).astype(np.uint64)
+    schema = drafted(replace(largest, columns=columns, rows=len(units), units=units), target, cuts).schema
     usual = (
         _with_usual_numbers(column, largest, [_own(table, column.name) for table in tables])
         for column in schema.columns

@@ -5,14 +5,20 @@ Here belong the types that everything about tables takes and gives. How a file b
 
 import enum
 import unicodedata
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from pathlib import Path
+from typing import TypeVar
 
 import numpy as np
 from numpy.typing import NDArray
 
 from bflnode.fl.samples import DatasetError, printable
+
+from .cells import Cell
+from .raw import Distinct, IndexedCells, NumericCells, RawCells
+
+_Setting = TypeVar("_Setting")
 
 MAX_NAMED_COLUMNS = 30
 """Columns that a message names one by one."""
@@ -42,6 +48,7 @@ class Column:
         numbers: (rows,) float64, NaN where missing; None for categories.
         texts: (rows,) str objects, None where missing; None for numbers.
         is_date: whether the numbers are days since 1970-01-01.
+        raw: the cells as the file has them; None if the values above are all that is known.
     """
 
     name: str
@@ -49,6 +56,27 @@ class Column:
     numbers: NDArray[np.float64] | None = None
     texts: NDArray[np.object_] | None = None
     is_date: bool = False
+    raw: RawCells | None = field(default=None, repr=False, compare=False)
+
+    def cells(self) -> Distinct:
+        """Return the distinct cells, uninterpreted if possible, and each row's index into them."""
+        if self.raw is not None:
+            return self.raw.distinct()
+        if self.numbers is not None:
+            return NumericCells(self.numbers).distinct()
+        assert self.texts is not None, "a column has numbers or texts"
+        indices: dict[str, int] = {}
+        codes = np.fromiter((indices.setdefault(text or "", len(indices)) for text in self.texts), np.int32)
+        return list(indices), codes
+
+    def take(self, rows: NDArray[np.bool_] | NDArray[np.integer]) -> "Column":
+        """Select rows by mask or index. The text of numbers that were parsed in bulk is not kept."""
+        return replace(
+            self,
+            numbers=None if self.numbers is None else self.numbers[rows],
+            texts=None if self.texts is None else self.texts[rows],
+            raw=IndexedCells(self.raw.values, self.raw.codes[rows]) if isinstance(self.raw, IndexedCells) else None,
+        )
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,11 +95,46 @@ class Doubt:
 
 
 @dataclass(frozen=True, slots=True)
+class Vote:
+    """A setting for the whole file that was chosen by counting rows.
+
+    Attributes:
+        setting: the field of `Reading` that would fix the choice.
+        value: the choice.
+        margin: a lower bound on the rows that must be removed to change the choice.
+    """
+
+    setting: str
+    value: str
+    margin: int
+
+
+@dataclass(slots=True)
+class Structure:
+    """The reader's guesses about a file's structure, which `parsing` verifies before training.
+
+    Attributes:
+        votes: settings that were chosen by counting rows.
+        skipped: number and cells of each row that was taken for a title, units, a total or a footer.
+        summaries: rows that were kept although they start like a total, by their index in the table.
+        places: each column's index among a row's cells.
+        likely_decimal: the decimal mark that usually goes with the file's separator.
+    """
+
+    votes: list[Vote] = field(default_factory=list)
+    skipped: list[tuple[int, Sequence[Cell]]] = field(default_factory=list)
+    summaries: dict[int, tuple[int, Sequence[Cell]]] = field(default_factory=dict)
+    places: dict[str, int] = field(default_factory=dict)
+    likely_decimal: str = "."
+
+
+@dataclass(frozen=True, slots=True)
 class Remarks:
     """What is said about a file while it is read; see `Table`."""
 
     notes: list[str] = field(default_factory=list)
     doubts: list[Doubt] = field(default_factory=list)
+    structure: Structure = field(default_factory=Structure)
 
 
 @dataclass(frozen=True, slots=True)
@@ -88,6 +151,9 @@ class Reading:
         missing: by a column's name, what means "missing" there; an empty list if only empty cells do.
         sheet: a workbook's.
         usual: what was said about an earlier file, which counts where this one leaves it open.
+        decimal_in: by column, the decimal mark of ambiguous numbers, whatever other cells suggest.
+        suffix: by column, the unit of measurement beside its numbers; numbers with another one are missing.
+        keep_all_rows: whether to turn off the search for titles, units, totals and footers among the records.
     """
 
     encoding: str | None = None
@@ -99,6 +165,14 @@ class Reading:
     missing: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
     sheet: str | None = None
     usual: "Reading | None" = None
+    decimal_in: Mapping[str, str] = field(default_factory=dict)
+    suffix: Mapping[str, str] = field(default_factory=dict)
+    keep_all_rows: bool = False
+
+    def missing_in(self, name: str) -> tuple[str, ...] | None:
+        """Return the missing-value codes stated for a column, here or for an earlier file."""
+        stated = setting_for(name, self.missing)
+        return self.usual.missing_in(name) if stated is None and self.usual is not None else stated
 
 
 @dataclass(frozen=True, slots=True)
@@ -111,6 +185,10 @@ class Table:
         rows: how many records.
         notes: what was left out or changed, one sentence each.
         doubts: what a person should answer before the table is used.
+        structure: the reader's guesses about the whole file.
+        parsed: by name in a schema, the column parsed as the schema's type; filled by `parsing`.
+        unit: the column that identifies the person; empty if none is declared.
+        units: (rows,) hashes of that column.
     """
 
     path: Path
@@ -118,18 +196,22 @@ class Table:
     rows: int
     notes: tuple[str, ...] = ()
     doubts: tuple[Doubt, ...] = ()
+    structure: Structure = field(default_factory=Structure, repr=False, compare=False)
+    parsed: Mapping[str, Column] = field(default_factory=dict, repr=False)
+    unit: str = ""
+    units: NDArray[np.uint64] | None = field(default=None, repr=False)
 
     def rows_where(self, is_kept: NDArray[np.bool_]) -> "Table":
         """The same table with some of its rows only."""
-        columns = (
-            replace(
-                column,
-                numbers=None if column.numbers is None else column.numbers[is_kept],
-                texts=None if column.texts is None else column.texts[is_kept],
-            )
-            for column in self.columns
+        # A parsed column is often the file's column itself, and is copied only once.
+        taken = {id(column): column.take(is_kept) for column in self.columns}
+        return replace(
+            self,
+            columns=tuple(taken[id(column)] for column in self.columns),
+            rows=int(is_kept.sum()),
+            parsed={name: taken.get(id(column)) or column.take(is_kept) for name, column in self.parsed.items()},
+            units=None if self.units is None else self.units[is_kept],
         )
-        return replace(self, columns=tuple(columns), rows=int(is_kept.sum()))
 
     def has(self, name: str) -> bool:
         """Whether a column has that name, or one that `column` takes for it."""
@@ -152,6 +234,11 @@ class Table:
         named = ", ".join(printable(column.name) for column in self.columns[:MAX_NAMED_COLUMNS])
         more = f" and {len(self.columns) - MAX_NAMED_COLUMNS} more" if len(self.columns) > MAX_NAMED_COLUMNS else ""
         raise DatasetError(f"{self.path} has no column {name!r}: it has {named}{more}")
+
+
+def setting_for(name: str, settings: Mapping[str, _Setting]) -> _Setting | None:
+    """Look up a column's setting by its exact name, or else by `name_key`."""
+    return settings.get(name, {name_key(key): value for key, value in settings.items()}.get(name_key(name)))
 
 
 def name_key(name: str) -> str:

@@ -5,7 +5,7 @@ Judging that is `checking`'s, and making inputs of it `encoding`'s.
 """
 
 import math
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 
 import numpy as np
@@ -14,7 +14,10 @@ from numpy.typing import NDArray
 from bflnode.fl.samples import DatasetError, Labels
 
 from .answers import Answers
+from .cells import Cell, as_text, is_missing, is_missing_word, plain
 from .columns import CategoryColumn, SchemaColumn, TargetClass, comparable, text_of
+from .numerals import numeral
+from .persons import identifier_key
 from .schema import Schema
 from .table import Column, Table
 
@@ -54,7 +57,7 @@ def own_column(table: Table, name: str, answers: Answers) -> Column | None:
         DatasetError: there is none, or more than one, and no answer says which.
     """
     own = answers.column.get(name, name)
-    return table.column(own) if own else None
+    return (table.parsed.get(name) or table.column(own)) if own else None
 
 
 def without_left_out(table: Table, answers: Answers) -> Table:
@@ -63,13 +66,35 @@ def without_left_out(table: Table, answers: Answers) -> Table:
     Raises:
         DatasetError: the answers name a column that isn't there.
     """
-    kept = np.ones(table.rows, dtype=np.bool_)
-    for name, values in answers.leave_out.items():
-        unwanted = set(map(comparable, values))
-        texts, places = distinct(table.column(name))
-        is_unwanted = np.array([*(comparable(text) in unwanted for text in texts), False])  # the last is for gaps
-        kept &= ~is_unwanted[places]
+    kept = ~left_out_rows(table, answers)
     return table if kept.all() else table.rows_where(kept)
+
+
+def left_out_rows(table: Table, answers: Answers) -> NDArray[np.bool_]:
+    """Return the mask of rows that a `leave_out` rule matches, by their cells as the file has them."""
+    is_left_out = np.zeros(table.rows, dtype=np.bool_)
+    for name, values in answers.leave_out.items():
+        cells, codes = table.column(name).cells()
+        is_left_out |= matching_cells(cells, values, answers.reading.missing_in(name) or ())[codes]
+    return is_left_out
+
+
+def matching_cells(cells: Sequence[Cell], values: Sequence[str], missing: Sequence[str] = ()) -> NDArray[np.bool_]:
+    """Return the mask of cells that spell one of the values; "" matches all missing values and the `missing` codes."""
+    has_blank = "" in values
+    keys = set(map(identifier_key, [*values, *(missing if has_blank else ())]))
+
+    def matches(cell: Cell) -> bool:
+        text = plain(as_text(cell))
+        if identifier_key(cell) in keys or (has_blank and (is_missing(text) or is_missing_word(text))):
+            return True
+        found = numeral(text)
+        # A single letter is part of a code, as in ward 1a, rather than a unit of measurement.
+        if found is None or found.is_long or (len(found.unit) == 1 and found.unit.isalpha()):
+            return False
+        return any(identifier_key(found.value(mark)) in keys for mark in ".,")
+
+    return np.fromiter(map(matches, cells), np.bool_, len(cells))
 
 
 def translated(table: Table, column: SchemaColumn, answers: Answers) -> Translated:

@@ -4,7 +4,7 @@ import datetime
 from typing import Any, BinaryIO
 
 from .cells import Cell
-from .table import Remarks, UnreadableTable
+from .table import Remarks, UnreadableTable, Vote
 
 STARTS = (b"PK\x03\x04", b"\xd0\xcf\x11\xe0")
 """First bytes of such files."""
@@ -39,7 +39,10 @@ def rows_of_workbook(file: BinaryIO, sheet: str | None, remarks: Remarks) -> lis
         raise UnreadableTable(f"can't be read as a workbook ({error}): save it as {why}") from error
     if not rows:
         raise UnreadableTable("has no sheet with cells: is this the right file?")
-    name = max(rows, key=lambda name: sum(sum(cell != "" for cell in row) > 1 for row in rows[name]))
+    sizes = {name: sum(sum(cell != "" for cell in row) > 1 for row in rows[name]) for name in rows}
+    name = max(sizes, key=sizes.__getitem__)
+    if rivals := [size for other, size in sizes.items() if other != name and size]:
+        remarks.structure.votes.append(Vote("sheet", name, sizes[name] - max(rivals)))
     others = [other for other in rows if other != name and any(any(cell != "" for cell in row) for row in rows[other])]
     if others:
         remarks.notes.append(f"Read the sheet {name!r}, not {', '.join(map(repr, others))}.")

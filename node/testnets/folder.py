@@ -73,6 +73,7 @@ class TestnetOptions:
         target: the column that they predict, where their data are tables and nobody has written a schema.
         cuts: numbers at which that column is cut into classes.
         agreed: what is said otherwise of such a network, as in its file.
+        unit: the column that identifies the person in the sites' tables.
     """
 
     validators: int = 5
@@ -109,6 +110,7 @@ class TestnetOptions:
     target: str = ""
     cuts: Sequence[float] = field(default_factory=list)
     agreed: Mapping[str, Any] = field(default_factory=dict)
+    unit: str = ""
 
     @property
     def clients_min(self) -> int:

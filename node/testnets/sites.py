@@ -3,6 +3,7 @@
 What belongs here: the steps of `founding` for all sites at once.
 """
 
+import logging
 import secrets
 from collections.abc import Sequence
 from dataclasses import replace
@@ -11,7 +12,12 @@ from pathlib import Path
 import tomli_w
 
 from bflnode.fl.file_tree import Progress
+from bflnode.fl.tables.drafting import DRAFT_WARNING
+from bflnode.fl.tables.loading import TableOptions, read_site
+from bflnode.fl.tables.schema_text import schema_beside
+from bflnode.fl.tables.sites import common_schema
 from bflnode.node.configuration import change_settings
+from bflnode.node.data_sets import TABLE
 from bflnode.node.founding.founding_file import founding_text
 from bflnode.node.founding.genesis import found
 from bflnode.node.founding.introducing import NewFounder, introduce
@@ -33,6 +39,8 @@ from .folder import (
     settings_to_look_at,
 )
 
+_log = logging.getLogger(__name__)
+
 
 def make_of_sites(directory: Path, options: TestnetOptions, progress: Progress) -> Testnet:
     """Make a testnet with a node for each site's data.
@@ -42,6 +50,9 @@ def make_of_sites(directory: Path, options: TestnetOptions, progress: Progress) 
     """
     folder = expanded(options.sites)
     sites = sites_in(folder)
+    if options.unit and any(site.kind != TABLE for site in sites):
+        raise HomeError(f"--unit names a column, but not all sites in {folder} are tables: leave it out")
+    known = TableOptions(unit=options.unit)
     ports = free_ports(options.base_port, 2 * len(sites))
     try:
         with nothing_half_made(directory):
@@ -49,8 +60,13 @@ def make_of_sites(directory: Path, options: TestnetOptions, progress: Progress) 
             network = directory / NETWORK_FILE
             wish = Wish(target=options.target, cuts=options.cuts, settings=options.agreed)
             agreed, sites = agreed_by(folder, sites, wish, progress)
+            if "schema" in agreed and schema_beside(folder / NETWORK_FILE) is None:
+                _log.warning("%s: %s", network, DRAFT_WARNING)
+                if options.unit:
+                    tables = [read_site(site.path, known, progress).table for site in sites]
+                    agreed = {**agreed, "schema": common_schema(tables, wish.target, wish.cuts).to_document()}
             network.write_text(tomli_w.dumps(agreed), encoding="utf-8")
-            genesis = _found(directory, sites, network, ports, progress)
+            genesis = _found(directory, sites, known, ports, progress)
             homes = [Home(directory / site.name) for site in sites]
             for home in homes:
                 join(check_genesis(home, genesis))
@@ -64,15 +80,18 @@ def make_of_sites(directory: Path, options: TestnetOptions, progress: Progress) 
         raise HomeError(f"cannot make a testnet in {directory}: {error.strerror}: {error.filename}") from error
 
 
-def _found(directory: Path, sites: Sequence[Site], network: Path, ports: Sequence[int], progress: Progress) -> Path:
+def _found(
+    directory: Path, sites: Sequence[Site], known: TableOptions, ports: Sequence[int], progress: Progress
+) -> Path:
     """Make a home for each site, and the genesis of all; its path."""
+    network = directory / NETWORK_FILE
     members: list[SignedMember] = []
     for number, site in enumerate(sites):
         wanted = NewFounder(
             root=directory / site.name,
             network=network,
             name=site.name,
-            source=site.source,
+            source=replace(site.source, table=known),
             port=ports[2 * number],
             rpc_port=ports[2 * number + 1],
         )

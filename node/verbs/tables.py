@@ -113,6 +113,7 @@ def table_of_task(home: "Home", schema: bytes, known: "TableOptions") -> "TableO
     "schema",
     epilog=examples(
         "bflnode data schema patients.csv --target diagnosis -o schema.toml",
+        "bflnode data schema visits.csv --target diagnosis --unit patient_id",
         "bflnode data schema patients.csv --target glucose --cut 100 --cut 126 --classes normal,raised,high",
     ),
 )
@@ -125,17 +126,19 @@ def table_of_task(home: "Home", schema: bytes, known: "TableOptions") -> "TableO
 @click.option("-o", "--output", type=FILE, help="File to write; default: standard output.")
 @click.option("--force", is_flag=True, help="Replace the file.")
 @answers_option
+@unit_option
 @json_option
 def data_schema(
     file: Path, target: str, cuts: tuple[float, ...], classes: str | None, as_json: bool, **given: Any
 ) -> None:
     """Draft what all sites of a network must have in common about their tables, from your own.
 
-    It says which columns there are, their units, ranges and levels, and what the classes are. It holds nobody's
-    values: numbers are rounded, and values that few rows have aren't named. Correct it, then give all sites that file.
+    It says which columns there are, their units, ranges and levels, and what the classes are. The draft is outside
+    the differential privacy guarantee: it has rounded statistics, and values that at least five persons have, without
+    noise. Review and correct it, then give all sites that file.
     """
     from bflnode.fl.samples import DatasetError
-    from bflnode.fl.tables.drafting import drafted
+    from bflnode.fl.tables.drafting import DRAFT_WARNING, drafted
     from bflnode.fl.tables.loading import TableOptions, read_site
 
     output: Path | None = given["output"]
@@ -143,9 +146,10 @@ def data_schema(
         require_free(output, given["force"])
     try:
         with reading_bar() as progress:
-            table = read_site(file, TableOptions(answers=given["answers"]), progress).table
+            site = read_site(file, TableOptions(answers=given["answers"], unit=given["unit"]), progress)
     except DatasetError as error:
         raise CommandError(str(error)) from error
+    table = site.table
     try:
         names = () if classes is None else tuple(name.strip() for name in classes.split(","))
         draft = drafted(table, target, cuts, names)
@@ -163,6 +167,8 @@ def data_schema(
         "schema": draft.schema.to_document(),
         "features": draft.schema.features,
         "left_out": dict(draft.left_out),
+        "unit": table.unit,
+        "warnings": [*(f"{one.column} {one.text}".strip() for one in site.findings), DRAFT_WARNING],
         **_remarks(table),
     }
     emit(answer, as_json, lambda shown: _render_draft(shown, draft))
@@ -170,6 +176,8 @@ def data_schema(
 
 def _render_draft(answer: dict[str, Any], draft: "Draft") -> None:
     _render_remarks(answer)
+    for warning in answer["warnings"]:
+        click.echo(f"Warning: {printable(warning)}.", err=True)
     if answer["path"] is None:
         click.echo(draft.to_text(), nl=False)
         return
@@ -194,8 +202,11 @@ def _render_draft(answer: dict[str, Any], draft: "Draft") -> None:
 )
 @click.option("--accept", is_flag=True, help="Write down every answer that is suggested.")
 @answers_option
+@unit_option
 @json_option
-def data_check(file: Path, place: Path | None, accept: bool, answers: Path | None, as_json: bool) -> None:
+def data_check(
+    file: Path, place: Path | None, accept: bool, answers: Path | None, as_json: bool, *, unit: str = ""
+) -> None:
     """Hold your table against the schema of a network, and say what to do where it doesn't fit.
 
     Columns may have other names here, units and words may differ. Your answers are kept in a file beside the table,
@@ -204,7 +215,6 @@ def data_check(file: Path, place: Path | None, accept: bool, answers: Path | Non
     """
     from bflnode.fl.samples import DatasetError
     from bflnode.fl.tables.answers import add_answers, answers_beside
-    from bflnode.fl.tables.checking import checked
     from bflnode.fl.tables.loading import TableOptions, read_site
 
     kept = answers or answers_beside(file)
@@ -213,8 +223,8 @@ def data_check(file: Path, place: Path | None, accept: bool, answers: Path | Non
         schema = _schema(place)
         while True:  # an answer can lead to the next question
             with reading_bar() as progress:
-                site = read_site(file, TableOptions(answers=answers), progress)
-            found = checked(site.table, schema, site.answers)
+                site = read_site(file, TableOptions(schema=schema, answers=answers, unit=unit), progress)
+            found = site.check(schema)
             suggested = [finding for finding in found.findings if finding.answers and finding.answers not in asked]
             asked |= {finding.answers for finding in suggested}
             lines = [line for one in suggested if accept or (not as_json and _is_right(one)) for line in one.answers]
@@ -238,6 +248,7 @@ def data_check(file: Path, place: Path | None, accept: bool, answers: Path | Non
             }
             for finding in found.findings
         ],
+        "unit": site.table.unit,
         "answers_file": str(kept),
         "accepted": accepted,
         **_remarks(site.table),

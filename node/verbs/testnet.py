@@ -16,6 +16,7 @@ from bflnode.consensus.edition import FIRST_EDITION, LATEST_EDITION
 
 from .options import VERIFICATION_FAILED, CommandError, FiniteRange, OwnPath, examples, json_option
 from .output import emit, percent, reading_bar, table
+from .tables import unit_option
 
 if TYPE_CHECKING:
     from bflnode.node.testnets.homes import Testnet, TestnetOptions
@@ -49,10 +50,14 @@ def _options(function: Function) -> Function:
         sites, target, cuts, epsilon = (values.pop(name) for name in ("sites", "target", "cuts", "epsilon"))
         if sites is None and (target or cuts or epsilon is not None):
             raise click.UsageError("--target, --cut and --epsilon are for --sites.")
+        unit = values.pop("unit")
+        if sites is None and unit:
+            raise click.UsageError("--unit is for --sites.")
         if sites is not None:
             networks = TestnetOptions(
                 sites=str(sites.absolute()),
                 target=target,
+                unit=unit,
                 cuts=list(cuts),
                 agreed=_agreed(chosen) | ({} if epsilon is None else {"epsilon": epsilon}),
                 base_port=chosen["base_port"],
@@ -114,6 +119,7 @@ _OPTIONS = (
         "found a network as organisations do.",
     ),
     click.option("--target", default="", metavar="COLUMN", help="For sites with tables: the column to predict."),
+    unit_option,
     click.option(
         "--cut",
         "cuts",

@@ -80,8 +80,8 @@ def test_a_numeric_target_is_cut_into_classes() -> None:
     ("target", "cuts", "message"),
     [
         ("chol", [], "different numbers: cut it into classes, for example with --cut 200"),
-        ("same", [], "has 1 values with 5 or more rows each"),
-        ("name", [], "has 0 values with 5 or more rows each"),
+        ("same", [], "has 1 values with 5 or more persons each"),
+        ("name", [], "has 0 values with 5 or more persons each"),
         ("ward", [3.0], "has texts, which --cut can't divide"),
         ("il", [], "has no column 'il'"),
     ],

@@ -95,3 +95,19 @@ def test_a_table_becomes_a_data_set_by_the_schema(schema: Path, tmp_path: Path) 
     BlobStore(home.blobs).put(content)
     read(*own, "--force", "--task", "patients")
     assert load_shard(home.data_sets / "own.npz").schema == content
+
+
+def test_unit_reaches_the_draft_the_check_and_a_testnet(tmp_path: Path) -> None:
+    for name in ("north", "south"):
+        site = write_site(tmp_path / "sites" / f"{name}.csv")
+        header, *rows = site.read_text().splitlines()
+        site.write_text("\n".join([f"{header},who", *(f"{row},{index // 3}" for index, row in enumerate(rows))]))
+    draft = read("data", "schema", site, "--target", "ill", "--unit", "who", "-o", tmp_path / "draft.toml")
+    assert draft["left_out"] == {"who": "identifies a person"}
+    assert "outside the differential privacy guarantee" in draft["warnings"][0]
+    assert read("data", "check", site, "--schema", tmp_path / "draft.toml", "--unit", "who")["unit"] == "who"
+    made = run("testnet", "init", "--sites", site.parent, "--target", "ill", "--unit", "who", "-o", tmp_path / "net")
+    assert made.exit_code == 0, made.output
+    shard = load_shard(tmp_path / "net" / "south" / "data" / "shard.npz")
+    assert len(set(shard.train.units)) + len(set(shard.test.units)) == ROWS // 3
+    assert b"who" not in shard.schema

@@ -1,0 +1,164 @@
+"""Parse a table by its schema, so that no person's rows change how other rows are read.
+
+Differential privacy compares a file with the same file less one person. `reading` infers column types from all rows,
+which suits drafting a schema but would let one row change all others. Here the schema gives the types and each cell is
+parsed alone. Whatever must still be inferred has to survive the removal of any one person; otherwise the table gets a
+serious finding that a line in the answers file settles.
+"""
+
+import math
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import replace
+
+import numpy as np
+
+from bflnode.fl.samples import DatasetError
+
+from .answers import Answers
+from .cell_parser import CellParser, Notation, Value, possible_notations
+from .checking import Finding
+from .columns import SchemaColumn, TargetClass, text_of
+from .notation import NotationInference
+from .persons import unit_keys
+from .raw import NumericCells, PackedCells
+from .records import shown, summary_word
+from .schema import Schema
+from .schema_text import toml_key, toml_value
+from .table import Column, Kind, Table
+from .translation import NOTHING, left_out_rows, number_in, own_column, translated_labels
+
+
+def parse_table(table: Table, schema: Schema, answers: Answers) -> tuple[Table, tuple[Finding, ...]]:
+    """Parse the schema's columns, before any row is left out.
+
+    Returns:
+        The table with `Table.parsed`, and the questions that must be answered before training.
+    """
+    entries: dict[str, SchemaColumn | tuple[TargetClass, ...]] = {column.name: column for column in schema.columns}
+    entries[schema.target] = schema.classes
+    inference = NotationInference(table, answers.reading)
+    parsed, parsers, questions = dict[str, Column](), dict[str, CellParser](), list[Finding]()
+    for name, entry in entries.items():
+        try:
+            own = own_column(table, name, answers)
+        except DatasetError:
+            continue  # `checking` reports columns that are not found.
+        if own is None or own.raw is None:
+            continue
+        renamed, missing = answers.value.get(name, {}), answers.reading.missing_in(own.name)
+        parser = parsers[name] = CellParser(entry, renamed, missing)
+        if parser.is_number and not (parser.is_date or renamed or missing) and _is_parsed(own, inference):
+            parsed[name] = own
+        else:
+            parsed[name], found = _parse_column(own, parser, inference)
+            questions += [replace(finding, column=name) for finding in found]
+    table = replace(table, parsed=parsed)
+    questions += _close_votes(table, answers)
+    if schema.target in parsed:
+        questions += _doubtful_rows(table, schema, answers, parsers)
+    # Several date columns can ask for the same line, which TOML allows only once.
+    return table, tuple({finding.answers: finding for finding in questions}.values())
+
+
+def _is_parsed(own: Column, inference: NotationInference) -> bool:
+    """Whether the numbers that were read in bulk are those that parsing each cell would give."""
+    if not isinstance(own.raw, PackedCells):
+        return isinstance(own.raw, NumericCells)
+    if own.raw.mark and ((mark := inference.decimal_mark(own)).without or mark.value != own.raw.mark):
+        return False
+    return own.raw.is_simple()
+
+
+def _parse_column(own: Column, parser: CellParser, inference: NotationInference) -> tuple[Column, list[Finding]]:
+    cells, codes = own.cells()
+    inferred = inference.open_settings(own)
+    notation = Notation(**{setting: found.value for setting, found in inferred.items()})
+    values = [parser.parse(cell, notation) for cell in cells]
+    questions = []
+    for setting, found in inferred.items():
+        for option in sorted(set(found.without.values())):
+            other = replace(notation, **{setting: option})
+            differs = np.array([parser.parse(cell, other) != value for cell, value in zip(cells, values, strict=True)])
+            affected = inference.persons[differs[codes]]
+            if any(result == option and (affected != person).any() for person, result in found.without.items()):
+                questions.append(_question(own.name, shown([cells[int(differs.argmax())]]), setting, found.value))
+    if parser.is_number:
+        # Other texts are missing values in any case. They are kept for `checking` if the column is mostly text.
+        values = [
+            None
+            if isinstance(value, str)
+            and parser.known(value) is None
+            and (own.numbers is not None or not math.isnan(number_in(value)))
+            else value
+            for value in values
+        ]
+    return _column(own, values).take(codes), questions
+
+
+def _question(name: str, example: str, setting: str, value: str) -> Finding:
+    question, line = {
+        "decimal": (f"Is the decimal mark {value!r}?", f"decimal_in.{toml_key(name)} = {toml_value(value)}"),
+        "day_first": (f"Does the {'day' if value == 'true' else 'month'} come first?", f"day_first = {value}"),
+        "suffix": (f"Do only numbers in {value!r} count?", f"suffix.{toml_key(name)} = {toml_value(value)}"),
+    }[setting]
+    text = f"has values such as {example} whose meaning depends on a single other row or person. {question}"
+    return Finding(name, text, (line,), is_serious=True)
+
+
+def _column(own: Column, values: Sequence[Value]) -> Column:
+    """Store parsed values; `translation` treats a number and its text alike."""
+    if not any(isinstance(value, str) for value in values):
+        return Column(own.name, Kind.NUMBER, np.array(values, dtype=np.float64), is_date=own.is_date)
+    texts = [text_of(value) if isinstance(value, float) else value for value in values]
+    return Column(own.name, Kind.CATEGORY, texts=np.array(texts, dtype=np.object_), is_date=own.is_date)
+
+
+def _close_votes(table: Table, answers: Answers) -> Iterator[Finding]:
+    """Ask about an encoding, separator or sheet that one person's rows could overturn."""
+    for vote in table.structure.votes:
+        if vote.margin > np.unique(unit_keys(table.units, table.rows), return_counts=True)[1].max():
+            continue
+        if vote.setting == "encoding" and _uses_only_ascii(table, answers):
+            continue
+        text = f"The choice of the {vote.setting} depends on a single row or person. Is it {vote.value!r}?"
+        yield Finding("", text, (f"{vote.setting} = {toml_value(vote.value)}",), is_serious=True)
+
+
+def _uses_only_ascii(table: Table, answers: Answers) -> bool:
+    names = [*(column.name for column in table.parsed.values()), *answers.leave_out, table.unit]
+    return all(str(cell).isascii() for name in names if name for cell in table.column(name).cells()[0])
+
+
+def _doubtful_rows(
+    table: Table, schema: Schema, answers: Answers, parsers: Mapping[str, CellParser]
+) -> Iterator[Finding]:
+    """Ask if the search for titles, totals and footers disagrees with a rule that looks at one row only.
+
+    The rule: a row with a class is a record, unless it starts with a word such as "Total" that is not a level.
+    """
+    structure, target = table.structure, table.parsed[schema.target]
+    if not structure.skipped and not structure.summaries:
+        return
+
+    def is_summary(word: str) -> bool:
+        return bool(word) and all(parser.known(word) is None for parser in parsers.values())
+
+    place = structure.places[target.name]
+    doubtful = []
+    for number, cells in structure.skipped:
+        if place < len(cells) and not is_summary(summary_word(cells)):
+            values = [parsers[schema.target].parse(cells[place], one) for one in possible_notations(cells[place])]
+            alone = replace(table, parsed={schema.target: _column(target, values)})
+            if (translated_labels(alone, schema, answers)[0] != NOTHING).any():
+                doubtful.append((number, cells))
+    is_used = (translated_labels(table, schema, answers)[0] != NOTHING) & ~left_out_rows(table, answers)
+    doubtful += [
+        row for index, row in structure.summaries.items() if is_used[index] and is_summary(summary_word(row[1]))
+    ]
+    if doubtful:
+        number, cells = doubtful[0]
+        text = (
+            f"Row {number} ({shown(cells)}) has a class, but looks like a title, total or footer. Write "
+            "keep_all_rows = true, and remove rows that are not records with leave_out or from the file"
+        )
+        yield Finding("", text, is_serious=True)

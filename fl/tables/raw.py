@@ -1,0 +1,70 @@
+"""The cells of a column as the file has them, before any type is inferred from other rows."""
+
+import math
+import re
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+
+import numpy as np
+from numpy.typing import NDArray
+
+from .cells import Cell
+
+_SIMPLE_CHUNK = re.compile(r"(?:(?:-?[0-9]++(?:[.,][0-9]++)?+(?:e[-+][0-9]{2})?+|NaN|NA|NULL|\?|);)*+")
+
+Distinct = tuple[Sequence[Cell], NDArray[np.integer]]
+"""The distinct cells of a column, and each row's index into them."""
+
+
+@dataclass(frozen=True, slots=True)
+class IndexedCells:
+    """Arbitrary cells, dictionary-encoded."""
+
+    values: Sequence[Cell]
+    codes: NDArray[np.integer]
+
+    def distinct(self) -> Distinct:
+        """Return the distinct cells and each row's index."""
+        return self.values, self.codes
+
+
+@dataclass(frozen=True, slots=True)
+class NumericCells:
+    """Cells that the file format itself declares as numbers; NaN is an empty cell."""
+
+    numbers: NDArray[np.float64]
+
+    def distinct(self) -> Distinct:
+        """Return the distinct cells and each row's index."""
+        values, codes = np.unique(self.numbers, return_inverse=True)
+        return ["" if math.isnan(value) else value for value in values.tolist()], codes
+
+
+@dataclass(frozen=True, slots=True)
+class PackedCells:
+    """The text of numbers that were parsed in bulk.
+
+    Attributes:
+        chunks: consecutive cells, joined by semicolons.
+        mark: the only decimal mark among the cells; empty if there is none.
+    """
+
+    chunks: Sequence[str]
+    mark: str
+
+    def __iter__(self) -> Iterator[str]:
+        for chunk in self.chunks:
+            yield from chunk.split(";")
+
+    def is_simple(self) -> bool:
+        """Whether every cell has a notation on which the bulk parser and the cell parser agree."""
+        return all(_SIMPLE_CHUNK.fullmatch(f"{chunk};") for chunk in self.chunks)
+
+    def distinct(self) -> Distinct:
+        """Return the distinct cells and each row's index."""
+        indices: dict[str, int] = {}
+        codes = np.fromiter((indices.setdefault(cell, len(indices)) for cell in self), np.int32)
+        return list(indices), codes
+
+
+RawCells = IndexedCells | NumericCells | PackedCells

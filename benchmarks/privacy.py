@@ -30,9 +30,10 @@ from torch.nn.functional import cross_entropy
 from bflnode.fl import aggregation
 from bflnode.fl.architectures import Architecture, architecture
 from bflnode.fl.inference import repeatable_torch
+from bflnode.fl.methods.private import FIXED_DELTA_EDITION, noise_multiplier
 from bflnode.fl.optimisers import EPSILON, FIRST_DECAY, SECOND_DECAY
 from bflnode.fl.partition import subset
-from bflnode.fl.privacy import CLIP, exposure_of, noise_of, right_picks
+from bflnode.fl.privacy import CLIP, cost_at, delta_for, right_picks
 from bflnode.fl.private_training import Privacy, train_privately
 from bflnode.fl.samples import LabelledData, Shard, split_by_class
 from bflnode.fl.tables.encoding import encoded
@@ -104,6 +105,10 @@ class Way:
 
     kind: str
     epsilon: float | None
+    edition: int = 3
+
+    def delta(self, samples: int) -> float:
+        return delta_for(samples, is_fixed=self.edition >= FIXED_DELTA_EDITION)
 
     @property
     def name(self) -> str:
@@ -178,7 +183,7 @@ def _architecture(kind: str, shard: Shard) -> Architecture:
 def _trained(way: Way, chosen: Architecture, base: bytes, shard: Shard, private: TrainingConfig) -> bytes:
     if way.epsilon is None:
         return train(chosen, base, shard, replace(ORDINARY, seed=private.seed), has_prior=True).model
-    noise = noise_of(way.epsilon, len(shard.train), ROUNDS * private.epochs)
+    noise = noise_multiplier(way.epsilon, len(shard.train), ROUNDS * private.epochs, way.edition)
     return train_privately(chosen, base, shard, private, Privacy(noise, private.seed.to_bytes(8, "big"))).model
 
 
@@ -230,7 +235,7 @@ class Shadows:
             gradients = self._gradients(each, self._inputs[:, None], self._labels[:, None], torch.zeros(1, 1))
             gradients *= (CLIP / gradients.norm(dim=1, keepdim=True)).clamp(max=1)
             alike += (gradients @ gradients.T).double()
-        noise = CLIP * noise_of(self._way.epsilon, size, ROUNDS * PRIVATE.epochs)
+        noise = CLIP * noise_multiplier(self._way.epsilon, size, ROUNDS * PRIVATE.epochs, self._way.edition)
         sizes, directions = torch.linalg.eigh(alike)
         drawn = torch.randn(count, len(sizes), generator=self._generator, dtype=torch.float64)
         along = self._is_member.double() @ alike + noise * drawn @ (directions * sizes.clamp(min=0).sqrt()).T
@@ -334,17 +339,22 @@ def _right_by_row(ratios: NDArray[np.float64], is_member: NDArray[np.bool_]) -> 
 @click.argument("data", type=click.Path(exists=True, file_okay=False, path_type=Path))
 @click.option("--repetitions", default=20, show_default=True, help="Splits into training and test patients.")
 @click.option("--attacks", default=1, show_default=True, help="In how many of them hospitals are attacked.")
-def main(data: Path, repetitions: int, attacks: int) -> None:
+@click.option("--edition", default=4, show_default=True, help="Consensus edition whose noise and delta are used.")
+@click.option("--private-only", is_flag=True, help="Skip ordinary training, whose attacks take longest.")
+def main(data: Path, repetitions: int, attacks: int, edition: int, private_only: bool) -> None:
     """Print the table of docs/results.md."""
     hospitals, started = read_hospitals(data), process_time()
     splits = [[split(own, np.random.default_rng(seed)) for own in hospitals] for seed in range(repetitions)]
     sizes = [len(shard.train) for shard in splits[0]]
-    click.echo(f"Hospitals train on {', '.join(map(str, sizes))} patients.\n")
+    deltas = ", ".join(f"{Way('linear', None, edition).delta(size):.2g}" for size in sizes)
+    click.echo(f"Hospitals train on {', '.join(map(str, sizes))} patients, with delta {deltas}.\n")
     click.echo("| | accuracy | log loss | right in 100 cases | most exposed tenth | at most |")
     click.echo("|---|---|---|---|---|---|")
     show("linear, each hospital alone", [learnt_alone(own, seed) for seed, own in enumerate(splits)], "")
-    kinds = ((kind, epsilon) for kind in LAYERS for epsilon in (None, *reversed(EPSILONS)))
-    for way in (Way(kind, epsilon) for kind, epsilon in kinds if kind == "linear" or epsilon in (None, 2)):
+    kinds = (
+        (kind, epsilon) for kind in LAYERS for epsilon in (None, *reversed(EPSILONS)) if epsilon or not private_only
+    )
+    for way in (Way(kind, epsilon, edition) for kind, epsilon in kinds if kind == "linear" or epsilon in (None, 2)):
         count = SHADOWS[way.kind] if way.epsilon is None else PRIVATE_SHADOWS
         found = [learnt(way, own, seed, count if seed < attacks else 0) for seed, own in enumerate(splits)]
         show(way.name, found, most_right(way, min(sizes)))
@@ -353,7 +363,7 @@ def main(data: Path, repetitions: int, attacks: int) -> None:
 
 def most_right(way: Way, samples: int) -> str:
     """In how many of 100 cases any attacker can be right."""
-    return "" if way.epsilon is None else str(ceil(100 * right_picks(exposure_of(way.epsilon, samples))))
+    return "" if way.epsilon is None else str(ceil(100 * right_picks(cost_at(way.epsilon, way.delta(samples)))))
 
 
 def show(name: str, found: Sequence[Outcome], most: str) -> None:

@@ -72,14 +72,16 @@ def clients_of(data: LabelledData, seed: int) -> list[Shard]:
 @click.argument("images", type=click.Path(exists=True, file_okay=False, path_type=Path))
 @click.argument("model", type=click.Path(exists=True, dir_okay=False, path_type=Path))
 @click.option("--repetitions", default=3, show_default=True, help="In the first one a client is attacked.")
-def main(images: Path, model: Path, repetitions: int) -> None:
+@click.option("--edition", default=4, show_default=True, help="Consensus edition whose noise and delta are used.")
+def main(images: Path, model: Path, repetitions: int, edition: int) -> None:
     """Print the table of photographs in docs/results.md."""
     started, small = process_time(), read_images(images, SMALL)
     codes = seen(read_images(images, SEEN), model)
+    click.echo(f"Delta is {Way('linear', None, edition).delta(TRAINED):.2g}.\n")
     click.echo("| | accuracy | log loss | right in 100 cases | most exposed tenth | at most |")
     click.echo("|---|---|---|---|---|---|")
-    ways = [(codes, "resnet18", Way("linear", epsilon)) for epsilon in (8, 2, 1, None)]
-    for data, name, way in (*ways, (small, "linear", Way("linear", 2)), (small, "cnn", Way("cnn", None))):
+    ways = [(codes, "resnet18", Way("linear", epsilon, edition)) for epsilon in (8, 2, 1, None)]
+    for data, name, way in (*ways, (small, "linear", Way("linear", 2, edition)), (small, "cnn", Way("cnn", None))):
         shadows = 0 if data is small else ORDINARY_SHADOWS if way.epsilon is None else PRIVATE_SHADOWS
         found = [
             learnt(way, clients_of(data, seed), seed, 0 if seed else shadows, private=STEP, attacked=1)

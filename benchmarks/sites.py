@@ -6,7 +6,7 @@
     python benchmarks/sites.py penguins FILE       penguins.csv of the R package palmerpenguins
 
 Prints each site by itself; docs/results.md has the means over sites. Mean ± standard deviation over random splits, a
-third of each class for testing.
+third of each class for testing. "The network" has the noise of edition 4: epsilon 2 at delta 1e-5.
 """
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -76,7 +76,7 @@ class Way:
 NETWORK, ALONE, FREQUENT = "the network", "training alone", "most frequent class"
 
 WAYS = {
-    NETWORK: Way("private"),
+    NETWORK: Way("private", {"edition": 4}),
     "the network, without privacy": Way("private", NO_NOISE),
     "the network, `prior-rows`": Way("prior-rows"),
     ALONE: Way("private", NO_NOISE, is_alone=True),

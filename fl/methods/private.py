@@ -1,27 +1,42 @@
 """What nodes do with tables: one model for all, trained so that it tells next to nothing about any single sample."""
 
 from dataclasses import dataclass
+from math import sqrt
 
 from torch import nn
 
 from bflnode.fl.aggregation import mean
 from bflnode.fl.networks import get_tensors
 from bflnode.fl.own_model import own_model
-from bflnode.fl.privacy import noise_of
+from bflnode.fl.privacy import task_cost
 from bflnode.fl.private_training import Privacy, learn_privately
+from bflnode.fl.splitting import unit_count
 from bflnode.fl.training import TrainingConfig
 
 from .method import NOTHING, Gathered, Given, Local, Method, MethodError, Update, same_for_all
+
+FIXED_DELTA_EDITION = 4
+"""The first edition in which delta is at most 1e-5, and epsilon also pays for the published count."""
+
+
+def noise_multiplier(epsilon: float, units: int, steps: int, edition: int) -> float:
+    """The noise multiplier of a node with so many training units, for a task of this edition and total steps."""
+    return sqrt(steps / task_cost(epsilon, units, is_fixed=edition >= FIXED_DELTA_EDITION).models)
 
 
 @dataclass(frozen=True, kw_only=True)
 class Private(Method):
     """Federated averaging by samples, with differential privacy; see `fl.private_training`.
 
+    This simulates the effect of the noise on learning and protects nothing: noise and split follow from public seeds,
+    and counts are exact.
+
     Attributes:
         epsilon: what the models of all learning rounds together may tell of a sample.
         steps: in a learning round, each on all samples.
         learning_rate: of these steps, instead of the experiment's.
+        edition: consensus edition whose noise is added. For n training units, delta is max(n, 100)^-1.1 up to
+            edition 3, and min(1e-5, n^-1.1) from edition 4.
     """
 
     name = "private"
@@ -29,10 +44,13 @@ class Private(Method):
     epsilon: float = 2.0
     steps: int = 1
     learning_rate: float = 0.3
+    edition: int = 3
 
     def __post_init__(self) -> None:
         if not self.epsilon > 0:
             raise MethodError(f"epsilon is {self.epsilon}: give more than 0, or take fedavg for ordinary training")
+        if self.edition < 1:
+            raise MethodError(f"edition is {self.edition}: give 4 for delta 1e-5, or 3 for the noise of older networks")
         if self.steps < 1:
             raise MethodError(f"steps is {self.steps}: give at least 1")
         if not self.learning_rate > 0:
@@ -41,7 +59,7 @@ class Private(Method):
     def train(self, local: Local) -> Update:
         """Take the steps; the own model is fitted afterwards, and stays."""
         data, classifier = local.shard.train, local.classifier().cpu()
-        noise = noise_of(self.epsilon, len(data), self.steps * local.rounds)
+        noise = noise_multiplier(self.epsilon, unit_count(data), self.steps * local.rounds, self.edition)
         config = TrainingConfig(epochs=self.steps, learning_rate=self.learning_rate)
         losses = learn_privately(classifier, data, config, Privacy(noise, local.config.seed.to_bytes(8, "big")))
         return Update(sent=get_tensors(classifier), kept=NOTHING, model=own_model(classifier, data), loss=losses[-1])

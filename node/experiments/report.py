@@ -132,6 +132,11 @@ def _sentence(folder: ExperimentFolder, described: dict[str, Any]) -> str:
     if experiment.attack is not None:
         attack = experiment.attack
         parts.append(f"{attack.share:.0%} of the clients do {attack.name}, strength {attack.strength:g}.")
+    for entry in experiment.methods:
+        if entry.name == "private":
+            is_fixed = entry.settings.get("edition", 3) >= 4
+            delta = "min(1e-5, n^-1.1)" if is_fixed else "max(n, 100)^-1.1 (up to 0.0063)"
+            parts.append(f"The epsilon of {entry.title} is at delta {delta} for a client with n training samples.")
     parts.append(f"{described['finished']} of {len(described['runs'])} runs are done. Made with {used}.")
     return " ".join(parts)
 

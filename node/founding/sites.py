@@ -155,7 +155,7 @@ def _tell_of_lone_classes(sites: Sequence[Site], shards: Sequence[Shard], classe
 
 
 def data_of_all(place: Path, column: str, wish: Wish, progress: Progress) -> Mapping[str, Shard]:
-    """Everybody's data, by site, as their nodes would have them.
+    """Everybody's data, by site, encoded as by their nodes, with the seeded split that makes experiments repeatable.
 
     Args:
         place: a folder of sites, or one table.

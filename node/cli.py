@@ -6,10 +6,13 @@ Importing this must stay quick: what a verb needs beyond click is imported when 
 import click
 
 from bflnode.node.verbs.accounts import account, keys, queue, transfer
+from bflnode.node.verbs.approval import task_approve, task_pending, task_reject
 from bflnode.node.verbs.blobs import model_pin, model_unpin
 from bflnode.node.verbs.chain import block, chain, clusters, learning_round, learning_rounds, tx
 from bflnode.node.verbs.completion import completion
 from bflnode.node.verbs.data import data
+from bflnode.node.verbs.data_policy import data_policy
+from bflnode.node.verbs.data_report import data_report
 from bflnode.node.verbs.debug import debug
 from bflnode.node.verbs.doctor import doctor
 from bflnode.node.verbs.experiment import experiment
@@ -68,8 +71,10 @@ for _command in (keys_protect, keys_unprotect):
     keys.add_command(_command)
 for _command in (model_pin, model_predict, model_unpin):
     model.add_command(_command)
-for _command in (data_schema, data_check):
+for _command in (data_schema, data_check, data_policy, data_report):
     data.add_command(_command)
+for _command in (task_pending, task_approve, task_reject):
+    task.add_command(_command)
 evidence.add_command(evidence_extract)
 
 

@@ -5,6 +5,7 @@ A model that was trained before is found in the blob store and the journal.
 
 import logging
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 
 import trio
@@ -22,11 +23,11 @@ from bflnode.node.workers.worker_protocol import LookAhead, Memory, Noise, Train
 from bflnode.storage.errors import MissingError, QuotaError
 
 from .aggregation import has_prior
-from .data_sets import data_salt, registration, summary
 from .duty_tools import Tools, Work
 from .journal import RoundEntry
 from .obstacle import CannotFulfilError
-from .privacy_budget import epsilon_asked
+from .privacy.enrolment import register_by_node, registered_dataset
+from .privacy.ledger import Event
 
 _log = logging.getLogger(__name__)
 
@@ -44,20 +45,14 @@ class ClientWork(Work):
     """Does what an account owes as a client."""
 
     async def register(self, duty: Register) -> TaskRegister:
-        """Summarise the first data set that fits: samples, labels, and a commitment to the file.
+        """Register with the approved dataset, or else the first one that fits and whose policy allows the task.
 
         Raises:
             CannotFulfilError: there is none.
         """
-        specification = duty.specification
-
-        def summarise() -> TaskRegister:
-            salt = data_salt(self._tools.key, self._tools.chain_id, duty.task)
-            path = self.data.fitting(specification, duty.terms)
-            is_private = epsilon_asked(duty.terms) > 0
-            return registration(path, duty.task, specification.classes, salt, is_private=is_private)
-
-        return await self._look_at_data(specification, summarise)
+        context, task = self._task(duty.task, duty.specification, duty.terms)
+        enrol = partial(register_by_node, self._gate, context, task, self._old_salt(task.id))
+        return await self._look_at_data(duty.specification, enrol)
 
     async def new_data(self) -> None:
         """Return once a data set has come or changed: a command may add one while the node runs."""
@@ -66,18 +61,14 @@ class ClientWork(Work):
             await trio.sleep(NEW_DATA_S)
 
     async def data_of(self, duty: Train) -> Path:
-        """The data set that this node has registered with, or another that fits if that isn't there any more.
+        """The dataset that is registered for the task.
 
         Raises:
-            CannotFulfilError: there is none.
+            CannotFulfilError: it is missing, or may not be used.
         """
-        specification = duty.specification
-
-        def find() -> Path:
-            salt = data_salt(self._tools.key, self._tools.chain_id, duty.slot.task)
-            return self.data.registered(duty.data, salt, specification, duty.terms)
-
-        return await self._look_at_data(specification, find)
+        context, task = self._task(duty.slot.task, duty.specification, duty.terms)
+        find = partial(registered_dataset, self._gate, context, task, self._old_salt(task.id))
+        return self._gate.store.path(await self._look_at_data(duty.specification, find))
 
     async def train(self, duty: Train, last: SettledClient | None) -> Commit:
         """Train from the base model, or find what was trained before; commit to it.
@@ -86,12 +77,35 @@ class ClientWork(Work):
             duty: what is to be trained.
             last: the part in the settled learning round before, for momentum and memory.
         """
+        await self.data_of(duty)
         model = self._find_trained(duty)
-        if model is None:
+        if model is None or not await self._is_released(duty.slot, model):
             model = await self._train_anew(duty, last)
         salt = await self.derive_salt("commit", duty.slot)
         commitment = model_commitment(self._tools.chain_id, duty.slot, self._tools.key.account, model, salt)
         return Commit(duty.slot, commitment)
+
+    async def _is_released(self, slot: Slot, model: BlobId) -> bool:
+        """Whether the gate has released a model; raises `CannotFulfilError` if the policy forbids it by now."""
+        context = self._tools.context()
+        task = context.task(slot.task.hex())
+        if task is None:
+            return any(entry.blob == model.hex() for entry in self._gate.ledger.entries(slot.task.hex()))
+        return await self._look_at_data(task.specification, partial(self._gate.is_released, context, task, model))
+
+    async def _release_foreign(self, slot: Slot, model: BlobId) -> None:
+        """Release a model that the gate did not plan, such as a subclass's: it counts as trained without noise."""
+        context = self._tools.context()
+        task = context.task(slot.task.hex())
+        if task is None:
+            raise CannotFulfilError(f"the privacy ledger does not have the model of learning round {slot.number}")
+
+        def release() -> None:
+            name = registered_dataset(self._gate, context, task, self._old_salt(task.id))
+            entry = self._gate.store.describe(Event.MODEL, name)
+            self._gate.release(context, task, replace(entry, round=slot.number, blob=model.hex(), cost=None))
+
+        await self._look_at_data(task.specification, release)
 
     def _find_trained(self, duty: Train) -> BlobId | None:
         """The model of this attempt, or of a void one of the same learning round from the same base.
@@ -107,6 +121,11 @@ class ClientWork(Work):
                     measured = {name: getattr(entry, name) for name in MEASURED}
                     self._tools.journal.update(slot, base=base, model=entry.model, **measured)
                 return model
+        for charged in reversed(self._gate.ledger.entries(slot.task.hex())):  # after a crash before the journal had it
+            model = BlobId(bytes.fromhex(charged.blob))
+            if charged.cost and (charged.round, charged.base) == (slot.number, base) and self._tools.blobs.has(model):
+                self._tools.journal.update(slot, base=base, model=charged.blob, exposure=charged.cost)
+                return model
         return None
 
     def _kept_model(self, entry: RoundEntry) -> BlobId | None:
@@ -120,20 +139,17 @@ class ClientWork(Work):
         await tools.exchange.fetch(duty.base, max_bytes=duty.specification.model_bytes)
         output = tools.scratch / f"trained-{slot.number}-{slot.attempt}.safetensors"
         _log.info("learning round %d: training from %s", slot.number, duty.base.hex()[:12])
-        base, data = await self._path(duty.base), await self.data_of(duty)
-        job = training_job(duty.specification, tools, base=base, output=output, slot=slot, data=data)
-        job = replace(job, ahead=await self._ahead(duty, last))
-        exposure = None
-        if epsilon := epsilon_asked(duty.terms):
-            # The same for all attempts at a learning round: one that has lost the model trains it once more.
-            secret = await self.derive_salt("noise", Slot(slot.task, slot.number, 0))
-            noise = private_noise(duty.specification, epsilon, sum(summary(data).histogram), secret)
-            job, exposure = replace(job, noise=noise), duty.specification.epochs / noise.size**2
-        elif has_prior(duty.specification):
+        base, ahead = await self._path(duty.base), await self._ahead(duty, last)
+        context, task = self._task(slot.task, duty.specification, duty.terms)
+        plan = await self._look_at_data(duty.specification, partial(self._gate.plan_model, context, task, slot.number))
+        plan = replace(plan, entry=replace(plan.entry, base=duty.base.hex()))
+        job = training_job(duty.specification, tools, base=base, output=output, slot=slot, data=plan.path)
+        job = replace(job, ahead=ahead, noise=plan.noise)
+        if plan.noise is None and has_prior(duty.specification):
             share = share_of_training(INTERPOLATION, slot.number)
             job = replace(job, has_prior=True, memory=await self._memory(last), share=share)
         result = await tools.trainer.run(job)
-        model = await self._keep(output)
+        model = await self._release(task, plan, output)
         tools.journal.update(
             slot,
             base=duty.base.hex(),
@@ -142,7 +158,7 @@ class ClientWork(Work):
             post_accuracy=result.post_accuracy,
             loss=result.loss,
             training_s=result.seconds,
-            exposure=exposure,
+            exposure=plan.entry.cost,
             received=result.received,
             post=result.post,
         )
@@ -188,6 +204,8 @@ class ClientWork(Work):
             raise CannotFulfilError(f"the model of learning round {duty.slot.number} is not in this home any more")
         if model_commitment(self._tools.chain_id, duty.slot, self._tools.key.account, model, salt) != duty.commitment:
             raise CannotFulfilError(f"the commitment of learning round {duty.slot.number} is to another model")
+        if not await self._is_released(duty.slot, model):
+            await self._release_foreign(duty.slot, model)
         await self._tools.exchange.bundles.offer(model)
         return Reveal(duty.slot, model, self._tools.blobs.size(model), salt)
 

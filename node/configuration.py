@@ -83,8 +83,10 @@ class Training(_Section):
     control: bool = True
     """Also train a model on the own data alone each round, to compare with what the network gives."""
     epsilon: Annotated[float, Field(ge=0, allow_inf_nan=False)] = 4.0
-    """Most that the models of all private tasks together may tell of a single sample, as epsilon of differential
-    privacy: a task of tables asks for 2. Without a limit, which is 0, tables are learnt without privacy too."""
+    """The limit of each privacy budget, over all tasks; a tabular task asks for 2 by default. 0 sets no limit, and lets
+    datasets with the default policy be used without noise."""
+    delta: Annotated[float, Field(ge=0, le=0.01, allow_inf_nan=False)] = 0.0
+    """The delta at which that limit holds; 0 for the delta of the edition with which the chain began."""
 
 
 class Tasks(_Section):
@@ -95,7 +97,7 @@ class Tasks(_Section):
     """
 
     automatic: bool = True
-    """Register for every task that own data fits. Without it, of the genesis' too, `bflnode task register` does."""
+    """Register for every task that a dataset fits and its policy allows. Otherwise each task needs approval."""
     requesters: tuple[Annotated[str, AfterValidator(_checked_account)], ...] = ()
     """Accounts for which this node works; for everybody when empty."""
     least_reward: Annotated[float, Field(ge=0, allow_inf_nan=False)] = 0.0

@@ -8,7 +8,7 @@ is in them is `fl.samples`'s.
 """
 
 from collections.abc import Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import lru_cache
 from pathlib import Path
 
@@ -22,6 +22,7 @@ from bflnode.consensus.types import BlobId, ChainId, Hash
 from bflnode.fl.architectures import architecture
 from bflnode.fl.datasets import KINDS, LoadOptions, load
 from bflnode.fl.samples import DatasetError, Shard, load_shard
+from bflnode.fl.splitting import unit_count
 
 from .home import expanded
 
@@ -58,6 +59,9 @@ class Summary:
         histogram: training samples of each class.
         tests: test samples.
         schema: by which a table was encoded; `NO_BLOB` for other data.
+        split: identifies the key of the train/test split; see `fl.splitting`.
+        unit: column that identifies a person; empty if the privacy unit is the row.
+        units: number of privacy units in the training data.
     """
 
     input_shape: tuple[int, int, int]
@@ -65,6 +69,9 @@ class Summary:
     histogram: tuple[int, ...]
     tests: int
     schema: BlobId = NO_BLOB
+    split: bytes = field(default=b"", compare=False)
+    unit: str = ""
+    units: int = field(default=0, compare=False)
 
     def misfit(self, specification: TaskSpecification, terms: Terms | None) -> str:
         """Why a task can't be learnt with this data; empty where it can.
@@ -129,15 +136,17 @@ class DataSets:
     def registered(
         self, commitment: Hash | None, salt: Hash, specification: TaskSpecification, terms: Terms | None = None
     ) -> Path:
-        """The data set that a registration commits to; the first that fits where that has changed or is unknown.
+        """The data set that a registration commits to; without a commitment, the first that fits.
 
         Raises:
-            DatasetError: there is neither.
+            DatasetError: there is none.
             UnknownArchitecture: this version doesn't know the task's model.
         """
         for path in self._there():
             if path.is_file() and commitment is not None and data_commitment(path, salt) == commitment:
                 return path
+        if commitment is not None:
+            raise DatasetError("the registered dataset was changed or removed: register again")
         return self.fitting(specification, terms)
 
     def _there(self) -> Iterator[Path]:
@@ -204,7 +213,16 @@ def summary(path: Path) -> Summary:
 def _summary(path: Path, _written_ns: int, _size_bytes: int) -> Summary:
     shard = load_shard(path)
     schema = schema_blob(shard.schema)
-    return Summary(shard.input_shape, shard.train.class_names, shard.train.histogram(), len(shard.test), schema)
+    return Summary(
+        shard.input_shape,
+        shard.train.class_names,
+        shard.train.histogram(),
+        len(shard.test),
+        schema,
+        shard.split,
+        shard.unit,
+        unit_count(shard.train),
+    )
 
 
 def schema_blob(schema: bytes) -> BlobId:
@@ -239,7 +257,8 @@ def _commitment(path: Path, _written_ns: int, _size_bytes: int, salt: Hash) -> H
 def registration(path: Path, task: Hash, classes: int, salt: Hash, *, is_private: bool = False) -> TaskRegister:
     """Summarise a data set for a task with so many classes: samples, labels, and a commitment to the file.
 
-    A private task's says nothing of labels: it spreads the samples evenly.
+    With `is_private` the samples are spread evenly over the classes, but their number is exact. The node does not use
+    this function: its registrations pass the privacy gate (`privacy.enrolment.register`).
 
     Raises:
         DatasetError: it can't be read.

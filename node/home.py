@@ -10,6 +10,7 @@ HOME/config/names.toml         what its owner calls accounts (see `names`)
 HOME/config/network.toml       what this founder agreed to, where it founded the network (see `founding`)
 HOME/config/datasets.toml      the policies of the datasets (see `privacy.policy`)
 HOME/config/data.key           secret for train/test splits and data commitments, mode 0600
+HOME/config/served-task        the task whose model is served (see `served_task`)
 HOME/data/privacy/             the privacy ledger, and fingerprints of datasets that were used
 HOME/data/chain/               LevelDB
 HOME/data/chain.joining/       that, in the making from a snapshot of a peer

@@ -19,7 +19,6 @@ from bflnode.consensus.genesis import Genesis
 from bflnode.consensus.keys import AccountKey, account_text
 from bflnode.consensus.ledger import genesis_state
 from bflnode.consensus.types import AccountId
-from bflnode.fl import datasets
 from bflnode.fl.file_tree import Progress, silent
 from bflnode.fl.samples import Shard
 from bflnode.fl.tables.loading import UNKNOWN, TableOptions
@@ -33,6 +32,10 @@ from bflnode.storage.errors import MissingError
 from .admission import check_credential, sign_credential, take_network_key, write_credential
 from .home import Home, HomeError, make_home, read_account_key, read_genesis, write_seed
 from .own_data import FOR_LATER_TASKS, Source, fitting_task, read_own_data, read_shard, tasks_of
+from .privacy.ledger import Approval
+from .privacy.setup import approve_founding_tasks, set_approval
+from .privacy.store import FIRST, DatasetStore
+from .privacy_budget import epsilon_asked
 from .signing.remote_key import RemoteKey
 
 _PEER = re.compile(
@@ -66,6 +69,7 @@ class NewHome:
         host: address to listen on for peers.
         port: for peers.
         rpc_port: for RPC.
+        approval: "manual" or "automatic", for tasks that are published later.
     """
 
     root: Path
@@ -88,6 +92,7 @@ class NewHome:
     host: str | None = None
     port: int | None = None
     rpc_port: int | None = None
+    approval: str | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -145,11 +150,18 @@ def initialise(wanted: NewHome, progress: Progress = silent) -> Initialised:
     )
     own = home.load_account_key()
     try:
-        _write(wanted, home, own, genesis, shard, blobs)
+        _write(wanted, home, own, genesis, blobs)
+        if shard is not None:
+            is_private = any(one.specification.name == task and epsilon_asked(one.terms) for one in genesis.tasks)
+            shard = DatasetStore(home).add(FIRST, shard, is_private=is_private)
         if network_key is not None:
             write_seed(home.network_key_file, network_key)
         settings = _settings(wanted, home, own.account, founding)
         write_durably(home.configuration_file, tomli_w.dumps(settings).encode())
+        if wanted.approval is not None:
+            set_approval(home, Approval(wanted.approval))
+        if wanted.approval == Approval.MANUAL:
+            approve_founding_tasks(home, genesis)
         sync_tree(home.root)
         write_durably(home.genesis_file, wanted.genesis.read_bytes())  # last: until then `init` can be run again
     except OSError as error:
@@ -220,17 +232,13 @@ def _founders_network_key(wanted: NewHome, founding: FoundingFile | None, key: A
         raise HomeError(f"{wanted.genesis}: the network's key can't be opened ({error}): have it sent again") from error
 
 
-def _write(
-    wanted: NewHome, home: Home, key: AccountKey, genesis: Genesis, shard: Shard | None, blobs: tuple[Path, ...]
-) -> None:
+def _write(wanted: NewHome, home: Home, key: AccountKey, genesis: Genesis, blobs: tuple[Path, ...]) -> None:
     """Put what was given into a home."""
     if wanted.admission is not None:
         write_credential(home, key.account, check_credential(wanted.admission, genesis, key.account))
         take_network_key(wanted.admission, home)
     elif wanted.admission_key is not None:
         write_credential(home, key.account, sign_credential(wanted.admission_key, genesis, key.account))
-    if shard is not None:
-        datasets.save_shard(home.shard, shard)
     if wanted.test_set is not None:
         shutil.copy(wanted.test_set, home.test_set)
     store = BlobStore(home.blobs)

@@ -103,7 +103,7 @@ class Node:
         self.blobs = BlobStore(home.blobs)
         self.journal = Journal(home.rounds)
         self.journal.entries()  # which takes a second for ten thousand rounds: while nobody waits for a vote
-        self.pruner = Pruner(store, self.blobs, self.journal, configuration.storage.keep_rounds)
+        self.pruner = Pruner(store, self.blobs, self.journal, configuration.storage.keep_rounds, home)
         if configuration.storage.blob_quota > 0:
             self.blobs.quota = Quota(configuration.storage.blob_quota, self.pruner.make_room)
         self._wal = stack.enter_context(SignerWal(home.signer_wal, self.key, genesis.chain_id))
@@ -214,6 +214,7 @@ class Node:
             tasks=self.configuration.tasks,
             seals=SealKeys(self.home.seals),
             epsilon=training.epsilon,
+            delta=training.delta,
             is_far_behind=lambda: self.synchroniser.is_far_behind,
         )
 

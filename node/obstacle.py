@@ -3,3 +3,7 @@
 
 class CannotFulfilError(Exception):
     """A duty that this node can't do, and why. It isn't tried again."""
+
+
+class DatasetUnusableError(CannotFulfilError):
+    """No dataset may be used for a duty now. That can change with the data, the policies or the privacy budget."""

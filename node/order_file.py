@@ -145,6 +145,12 @@ class Learning(Section):
             said["training"] = {**(PRIVATE_TRAINING if "schema" in values else PRIVATE_IMAGES), **training}
         return said
 
+    @model_validator(mode="after")
+    def _epsilon(self) -> Self:
+        if self.epsilon and not round(self.epsilon * MILLI):
+            raise ValueError("epsilon would be rounded to 0, which means no noise at all: use 0.001 or more")
+        return self
+
 
 class Order(Learning):
     """A task as its requester writes it."""

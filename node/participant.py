@@ -7,7 +7,9 @@ How each duty is done is in `duty_work` and `valuing`.
 
 import contextlib
 import logging
+import math
 from collections.abc import Callable
+from dataclasses import replace
 from typing import assert_never
 
 import trio
@@ -33,7 +35,7 @@ from bflnode.consensus.duties import (
 from bflnode.consensus.economy.tables import VALUATIONS
 from bflnode.consensus.economy.valuation import valued_rounds
 from bflnode.consensus.rejection import Rejection
-from bflnode.consensus.tables import ACCOUNTS, PARTICIPANTS, TASKS, current_validators, participant_key
+from bflnode.consensus.tables import ACCOUNTS, TASKS, current_validators
 from bflnode.consensus.task import SettledRound
 from bflnode.consensus.transaction import FREE_KINDS, Body, Transaction, sign_transaction
 from bflnode.consensus.types import Hash, Signature
@@ -47,8 +49,11 @@ from .configuration import Tasks
 from .controls import Controls, Trained
 from .duty_tools import Tools
 from .duty_work import DutyWork
-from .obstacle import CannotFulfilError
-from .privacy_budget import epsilon_asked, exposure, reason_against
+from .home import HomeError
+from .obstacle import CannotFulfilError, DatasetUnusableError
+from .privacy.context import Context, ContextReader
+from .privacy.history import import_history
+from .privacy_budget import epsilon_asked
 from .requester import SealKeys
 from .signing.asking import asked
 from .signing.messages import SignerError
@@ -70,6 +75,12 @@ OWNER_FIRST_S = 30.0
 LOOK_AGAIN_S = 0.5
 """How often a node that is far behind looks whether it still is, if no block comes."""
 
+DECISION_POLL_S = 1.0
+"""How often the privacy ledger is checked for an approval while a task is not taken."""
+
+RECONSIDER_S = 5.0
+"""How often a refused use of a dataset is tried again: a policy may change, or another task may free its budget."""
+
 RETRY_MAX_S = 30.0
 """Each further failure in a row doubles the pause up to this: training in vain keeps a machine busy."""
 
@@ -80,7 +91,9 @@ class DutyRunner:
     Attributes:
         credential: opens the account, where it isn't open yet.
         is_client: whether the node trains; what it owes as a validator it owes anyway.
-        epsilon: its owner's limit for what models tell of a sample; see `privacy_budget`.
+        epsilon: the limit of each privacy budget; 0 for none.
+        delta: at which that limit holds; see `training.delta`.
+        gate: releases everything that is derived from a dataset.
         is_far_behind: whether the state is that of long ago: nothing is begun then, since it has been done.
     """
 
@@ -97,6 +110,7 @@ class DutyRunner:
         seals: SealKeys | None = None,
         epsilon: float = 0.0,
         is_far_behind: Callable[[], bool] = lambda: False,
+        delta: float = 0.0,
     ) -> None:
         self.credential = credential
         self.is_client = is_client
@@ -107,22 +121,40 @@ class DutyRunner:
         self._key = tools.key
         self._trainer = tools.trainer
         self._blobs = tools.blobs
-        self._journal = tools.journal
+        self.delta = delta
+        self.gate = tools.open_gate()
+        self._settings = tasks or Tasks()
+        self._contexts = ContextReader(chain.genesis, tools.key.account)
+        try:
+            import_history(self.gate.store, self.context(), tools.journal)
+        except HomeError as error:  # the node still validates
+            _log.error("%s", error)
+        tools = replace(tools, gate=self.gate, context=self.context)
         self._work = DutyWork(tools)
         self._valuer = Valuer(tools)
         self._acceptance = Acceptance(tools)
-        self._policy = TaskPolicy(tasks or Tasks(), tools.key.account)
+        self._policy = TaskPolicy(self._settings, tools.key.account, self.gate.ledger, len(chain.genesis.tasks))
         self._seals = seals
         self._controls = controls
         self._running: dict[Duty, trio.CancelScope] = {}
         self._obstacles: dict[Duty, str] = {}
-        self._joining: dict[Hash, int] = {}
+        self._unusable: dict[Hash, str] = {}
         self._nonces = trio.Lock()
 
     @property
     def activity(self) -> tuple[str, ...]:
         """Names of the duties in progress."""
         return tuple(type(duty).__name__ for duty in self._running)
+
+    def context(self) -> Context:
+        """The chain facts and settings for the gate, as of the last block."""
+        return replace(
+            self._contexts.read(self._chain.tree),
+            limit=self.epsilon,
+            delta=self.delta,
+            is_automatic=self._settings.automatic,
+            is_client=self.is_client,
+        )
 
     def reason_against(self, task: Hash) -> str:
         """Why this node hasn't registered for a task, or accepted it, although it could; empty if nothing is known."""
@@ -131,7 +163,7 @@ class DutyRunner:
                 is_fetching = isinstance(duty, AcceptTask)
                 missing = missing_files(self._blobs, duty.specification, duty.terms) if is_fetching else ""
                 return self._obstacles.get(duty) or (missing and f"not here yet: {missing}")
-        return self._policy.reasons.get(task, "")
+        return self._policy.reasons.get(task) or self._unusable.get(task, "")
 
     async def run(self) -> None:
         """Fulfil duties until cancelled."""
@@ -156,7 +188,9 @@ class DutyRunner:
                     if duty not in self._running:
                         self._running[duty] = trio.CancelScope()
                         nursery.start_soon(self._fulfil, duty, self._running[duty])
-                await changed.wait()
+                # Approvals arrive without a block.
+                with trio.move_on_after(DECISION_POLL_S if self._policy.reasons else math.inf):
+                    await changed.wait()
 
     async def _warm_up(self) -> None:
         """Have the trainer import torch before anything with a deadline needs it.
@@ -188,12 +222,14 @@ class DutyRunner:
                 try:
                     await self._submit_until_included(name, await self._do(duty))
                 except CannotFulfilError as reason:
-                    # Few nodes have data for every task.
-                    _log.log(logging.INFO if isinstance(duty, Register) else logging.WARNING, "%s: %s", name, reason)
+                    if self._obstacles.get(duty) != str(reason):
+                        level = logging.INFO if isinstance(duty, Register) else logging.WARNING  # few fit every task
+                        _log.log(level, "%s: %s", name, reason)
                     self._obstacles[duty] = str(reason)
-                    if not isinstance(duty, Register):
+                    if not isinstance(duty, Register) and not isinstance(reason, DatasetUnusableError):
                         await trio.sleep_forever()
-                    await self._work.new_data()
+                    with trio.move_on_after(RECONSIDER_S):
+                        await self._work.new_data()
                 except (TrainerError, MissingError, QuotaError, SignerError) as error:
                     _log.error("%s failed, trying again in %g s: %s", name, pause_s, error)
                     self._obstacles[duty] = str(error)
@@ -206,9 +242,7 @@ class DutyRunner:
                 assert self.credential is not None, "only an account with a credential owes ADMIT"
                 return bodies.AdmitBody(self.credential)
             case Register():
-                body = await self._work.register(duty)
-                self._require_privacy(duty.task, body.samples)
-                return body
+                return await self._work.register(duty)
             case AcceptTask():
                 return await self._acceptance.accept(duty)
             case UnsealData():
@@ -240,33 +274,15 @@ class DutyRunner:
         assert record is not None, "what is valued is a task"
         return valued_rounds(self._chain.tree, record)
 
-    def _require_privacy(self, identifier: Hash, samples: int) -> None:
-        """Refuse a task by which models would tell more of a sample than the owner allows.
-
-        Tasks that it is registering for count: several may come in one block.
-        """
-        reader, account = self._chain.tree, self._key.account
-        task = TASKS.get(reader, identifier)
-        assert task is not None, "what is learnt is a task"
-        waiting = {
-            other: count
-            for other, count in self._joining.items()
-            if PARTICIPANTS.get(reader, participant_key(other, account)) is None
-        }
-        self._joining = waiting | {identifier: samples}
-        told = exposure(reader, account, self._journal.entries(), self._joining)
-        reason = reason_against(task.terms, told, self.epsilon)
-        if reason:
-            self._joining = waiting
-            raise CannotFulfilError(f"can't take part in task {task.specification.name!r}: {reason}")
-
     async def _train(self, duty: Train) -> bodies.Commit:
         task = TASKS.get(self._chain.tree, duty.slot.task)
         assert task is not None, "a learning round has a task"
-        client = PARTICIPANTS.get(self._chain.tree, participant_key(task.id, self._key.account))
-        assert client is not None, "who trains has registered"
-        self._require_privacy(task.id, client.samples)
-        body = await self._work.train(duty, last_part(self._chain.tree, task, self._key.account))
+        try:
+            body = await self._work.train(duty, last_part(self._chain.tree, task, self._key.account))
+        except DatasetUnusableError as error:
+            self._unusable[task.id] = str(error)
+            raise
+        self._unusable.pop(task.id, None)
         if self._controls is not None:
             data, is_private = await self._work.data_of(duty), epsilon_asked(duty.terms) > 0
             self._controls.note(Trained(duty.slot, duty.base, duty.specification, data, is_private))

@@ -18,6 +18,8 @@ from bflnode.consensus.types import TOKEN, AccountId, Hash
 
 from .amounts import tokens_text
 from .configuration import Tasks
+from .home import HomeError
+from .privacy.ledger import Event, Ledger
 
 _log = logging.getLogger(__name__)
 
@@ -29,7 +31,11 @@ class TaskPolicy:
         reasons: why it doesn't take a task, by the task's id, of all that it could take now.
     """
 
-    def __init__(self, settings: Tasks, account: AccountId) -> None:
+    def __init__(
+        self, settings: Tasks, account: AccountId, ledger: Ledger | None = None, founding_tasks: int = 0
+    ) -> None:
+        self._ledger = ledger
+        self._founding_tasks = founding_tasks
         self.reasons: dict[Hash, str] = {}
         self._settings = settings
         self._account = account
@@ -49,11 +55,17 @@ class TaskPolicy:
         reasons = costs_against(self._settings, duty.specification)
         if isinstance(duty, AcceptTask):
             return next(reasons, "")
+        try:
+            decision = None if self._ledger is None else self._ledger.decision(duty.task.hex())
+        except HomeError as error:
+            return str(error)
+        if decision is not None:
+            return "" if decision is Event.APPROVED else "the owner has rejected it"
         if not self._settings.automatic:
-            return "tasks.automatic is off: register with `bflnode task register`"
+            return "it waits for your approval: run `bflnode task approve`, or register with `bflnode task register`"
         task = TASKS.get(reader, duty.task)
         assert task is not None, "a duty's task is there"
-        if task.terms is None:
+        if task.terms is None or task.number < self._founding_tasks:
             return ""
         return next(reasons, "") or next(self._terms_against(reader, task), "")
 

@@ -39,6 +39,8 @@ from bflnode.storage.errors import MissingError, QuotaError
 from .aggregation import AggregationFiles, aggregate_job, needs_bases, needs_probe, without_unsettled
 from .duty_tools import Tools, Work
 from .obstacle import CannotFulfilError
+from .privacy.enrolment import registered_dataset, usable_datasets
+from .privacy.gate import Plan
 
 _log = logging.getLogger(__name__)
 
@@ -86,9 +88,18 @@ class ValidatorWork(Work):
         """The own probe of a slot: derived from the key, so the same after a restart."""
         output = self._tools.scratch / f"probe-{slot.number}-{slot.attempt}.safetensors"
         seed = await self.derive_salt("probe-samples", slot)
-        data = await self._look_at_data(specification, lambda: self.data.fitting(specification))
-        await self._tools.trainer.run(OwnProbeJob(str(data), seed, specification.psi, str(output)))
-        return await self._keep(output)
+        context, task = self._task(slot.task, specification, None)
+
+        def prepare() -> Plan:
+            if task.participant is None and self._gate.ledger.binding(task.key) is None:
+                name = usable_datasets(self._gate, context, task)[0]  # a validator that is no client
+            else:
+                name = registered_dataset(self._gate, context, task, self._old_salt(task.id))
+            return self._gate.plan_probe(context, task, name, slot.number)
+
+        plan = await self._look_at_data(specification, prepare)
+        await self._tools.trainer.run(OwnProbeJob(str(plan.path), seed, specification.psi, str(output)))
+        return await self._release(task, plan, output)
 
     async def fetch_and_vote(self, duty: FetchAndVote) -> Available:
         """Fetch the revealed models and say which are here and well-formed.

@@ -15,7 +15,7 @@ import tomli_w
 
 from bflnode.consensus.types import Hash
 from bflnode.fl.file_tree import Progress, silent
-from bflnode.fl.samples import Shard, numbered_classes, save_shard
+from bflnode.fl.samples import Shard, numbered_classes
 from bflnode.node.configuration import PeerToPeer
 from bflnode.node.data_sets import shown
 from bflnode.node.figures import listed
@@ -25,6 +25,9 @@ from bflnode.node.own_classes import own_names
 from bflnode.node.own_data import Learnt, Source, fitting_task, learnt_by, read_own_data, read_shard
 from bflnode.node.p2p.hosts import NOBODY, host_to_listen_on, is_wildcard
 from bflnode.node.p2p.peer_identity import public_key
+from bflnode.node.privacy.ledger import Approval
+from bflnode.node.privacy.setup import member_rows, set_approval
+from bflnode.node.privacy.store import FIRST, DatasetStore
 from bflnode.node.toml_file import parse_table
 from bflnode.storage.blob_store import BlobStore
 from bflnode.storage.durable import sync_tree, write_durably
@@ -48,6 +51,7 @@ class NewFounder:
         port: for peers.
         rpc_port: for RPC.
         mdns: whether to look for nodes on the local network.
+        approval: "manual" or "automatic", for tasks that are published later.
     """
 
     root: Path
@@ -60,6 +64,7 @@ class NewFounder:
     port: int | None = None
     rpc_port: int | None = None
     mdns: bool = False
+    approval: str | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -112,6 +117,8 @@ def introduce(wanted: NewFounder, now_ms: int, progress: Progress = silent) -> I
     _begin_again(Home(wanted.root))
     home = make_home(wanted.root, account_seed=None if key is None else key.seed)
     own = home.load_account_key()
+    if shard is not None:
+        shard = DatasetStore(home).add(FIRST, shard, is_private=agreement.task.body.terms.epsilon_milli > 0)
     member = Member(
         agreed=agreement.hash,
         name=wanted.name,
@@ -119,18 +126,18 @@ def introduce(wanted: NewFounder, now_ms: int, progress: Progress = silent) -> I
         peer_key=Hash(public_key(home.load_peer_seed())),
         host=address,
         port=listening["port"] if address else 0,
-        rows=0 if shard is None else len(shard.train) + len(shard.test),
+        rows=0 if shard is None else member_rows(home, agreement.task.body),
         time_ms=now_ms,
     )
     file = member_file(home, wanted.name)
     member = _as_sent(file, member)
     try:
-        if shard is not None:
-            save_shard(home.shard, shard)
         settings: dict[str, Any] = {"name": wanted.name, "p2p": listening}
         if wanted.rpc_port is not None:
             settings["rpc"] = {"port": wanted.rpc_port}
         write_durably(home.configuration_file, tomli_w.dumps(settings).encode())
+        if wanted.approval is not None:
+            set_approval(home, Approval(wanted.approval))
         write_durably(home.network_file, _kept(wanted.network, agreement, home))
         write_durably(file, SignedMember.sign(member, own).to_text().encode())
         sync_tree(home.root)

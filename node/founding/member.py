@@ -66,7 +66,7 @@ class Member(Record):
     """Where others reach its node; empty if nobody can, and it calls the others."""
     port: Annotated[int, Between(0, 65_535)]
     rows: Unsigned
-    """Samples of its own data."""
+    """Size of its dataset; with noise if the founding task is private."""
     time_ms: HeaderTime
     """When it was signed: of two files of one organisation the later one counts."""
 

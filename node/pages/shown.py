@@ -9,6 +9,7 @@ from markupsafe import Markup, escape
 from bflnode.fl.evaluation import Evaluation, margin
 from bflnode.node.amounts import plain_tokens
 from bflnode.node.figures import percent, short
+from bflnode.node.privacy_budget import budget_text, cost_text, told_text
 from bflnode.node.rpc.learning_answers import OPEN, Clusters, JournalEntry, TaskLine
 from bflnode.node.times import duration
 
@@ -106,6 +107,9 @@ def heat_map(found: Clusters, said: Callable[[str], str]) -> Markup:
 
 
 FILTERS: Mapping[str, Callable[..., str]] = {
+    "budget": budget_text,
+    "privacy_cost": cost_text,
+    "spent": told_text,
     "moment": moment,
     "duration": duration,
     "percent": percent,

@@ -30,6 +30,8 @@ class Event(StrEnum):
     ADDED = "added"
     REMOVED = "removed"
     POLICY = "policy"
+    MODE = "mode"
+    """The owner chose manual or automatic approval."""
     APPROVED = "approved"
     REJECTED = "rejected"
     IMPORTED = "imported"
@@ -70,6 +72,7 @@ class Entry:
         count: the published number of training units.
         round: learning round of a model or probe.
         blob: hexadecimal id of a model or probe.
+        base: hexadecimal id of the model that training started from.
     """
 
     event: Event
@@ -87,6 +90,7 @@ class Entry:
     count: int = 0
     round: int = 0
     blob: str = ""
+    base: str = ""
     note: str = ""
 
 

@@ -50,6 +50,8 @@ class PrivacyTold(TypedDict):
     epsilon: float
     agreed_epsilon: float
     """Once the tasks that it takes part in have ended."""
+    delta: NotRequired[float]
+    """At which the epsilons hold; nodes before 0.3 leave it out."""
     right_picks: float
 
 
@@ -58,6 +60,52 @@ class PrivacyBudget(PrivacyTold):
 
     limit: float | None
     left_epsilon: float | None
+    tasks_without_noise: NotRequired[list[str]]
+    """Ids of tasks that used data of this budget without differential privacy; the epsilons do not cover them."""
+
+
+class PendingTask(TypedDict):
+    """A task that waits for the owner's approval."""
+
+    task: str
+    name: str
+    requester: str
+    dataset: str
+    epsilon: float | None
+    """The task's privacy cost; None, like the next two, if it trains without noise."""
+    delta: float | None
+    epsilon_after: float | None
+    """The dataset's budget once this task and all others have ended."""
+    limit: float | None
+    net_pay: int
+    """Estimated micro-tokens for all remaining rounds, after fees."""
+    obstacle: str
+    """Why the policy or the budget forbids the task; empty if it can be approved."""
+
+
+class PrivacyStatus(TypedDict):
+    """The privacy part of a status. Nodes before 0.3 give only `privacy`."""
+
+    privacy: PrivacyBudget | None
+    """The home's budget; None while nothing is spent or reserved."""
+    separate_budgets: NotRequired[dict[str, PrivacyBudget]]
+    approval: NotRequired[str]
+    """Either `manual` or `automatic`."""
+    pending_tasks: NotRequired[list[PendingTask]]
+    privacy_fault: NotRequired[str]
+    """Why the privacy ledger or the policies cannot be read; empty if they can."""
+
+
+class PrivacyContext(TypedDict):
+    """The chain facts and settings that privacy decisions depend on; see `node.privacy.context.Context`."""
+
+    tasks: list[Json]
+    limit: float
+    delta: float
+    began_with_fixed_delta: bool
+    has_fixed_delta: bool
+    is_automatic: bool
+    is_client: bool
 
 
 class Finding(TypedDict):
@@ -119,7 +167,7 @@ class ChainStatus(RoundProgress):
     """What this node measured last."""
 
 
-class Status(ChainStatus):
+class Status(ChainStatus, PrivacyStatus):
     """A node and its chain at a glance; of a stopped node `pid`, `rpc`, `trainer` and `network` are None."""
 
     running: bool
@@ -137,8 +185,6 @@ class Status(ChainStatus):
     trainer: Trainer | None
     mempool: int
     network: Traffic | None
-    privacy: PrivacyBudget | None
-    """None where its models were in no private task."""
 
 
 class Health(TypedDict):

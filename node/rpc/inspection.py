@@ -113,16 +113,11 @@ class Inspector:
 
     def status(self) -> answers.ChainStatus:
         """Where the chain is, and this account in it."""
-        return self.status_and_exposure()[0]
-
-    def status_and_exposure(self) -> tuple[answers.ChainStatus, Exposure]:
-        """The same, and what this account's models have told of any of its samples: both are in the journal."""
         tip = self._store.tip()
         record = ACCOUNTS.get(self._state, self.account_id)
         validators = current_validators(self._state)
-        entries = self._sources.journal.entries()
-        latest = latest_entry(self._state, entries)
-        known: answers.ChainStatus = {
+        latest = latest_entry(self._state, self._sources.journal.entries())
+        return {
             "chain": self._store.genesis.name,
             "chain_id": self._store.genesis.chain_id.hex(),
             "height": tip.height,
@@ -143,7 +138,10 @@ class Inspector:
             "verification": inspection_rounds.verification_text(len(validators)),
             "accuracy": None if latest is None else inspection_rounds.entry_json(latest),
         }
-        return known, exposure(self._state, self.account_id, entries)
+
+    def status_and_exposure(self) -> tuple[answers.ChainStatus, Exposure]:
+        """The status, and this account's privacy loss by the journal and the chain."""
+        return self.status(), exposure(self._state, self.account_id, self._sources.journal.entries())
 
     def head(self) -> answers.Head:
         """The last block; height 0 is the genesis. Of a block that the chain starts from only the state is here."""

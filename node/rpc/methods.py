@@ -23,7 +23,7 @@ from bflnode.node.diagnosis.task_dump import task_dump
 from bflnode.node.names import Names
 from bflnode.node.node import Node
 from bflnode.node.node_clock import now_ms
-from bflnode.node.privacy_budget import exposure_json
+from bflnode.node.privacy.overview import privacy_status
 from bflnode.node.sync.snapshots import base_state, delete_snapshot, describe
 
 from . import answers, learning_answers
@@ -72,6 +72,7 @@ class RpcMethods:
         self._inspector = Inspector(sources)
         self._verifying = trio.CapacityLimiter(1)
         self._reading = trio.CapacityLimiter(READING_THREADS)
+        self._pricing = trio.CapacityLimiter(1)
         self._looking = trio.Lock()
         self.names = Names(node.home.names_file)
         self._rested_s = -math.inf
@@ -80,6 +81,7 @@ class RpcMethods:
         self._disk_use: dict[str, dict[str, int]] = {}
         self._own: dict[str, Callable[..., Awaitable[Any]]] = {
             "status": self.status,
+            "privacy_context": self.privacy_context,
             "health": self.health,
             "net_info": self.net_info,
             "ban": self.ban,
@@ -124,6 +126,25 @@ class RpcMethods:
             return await trio.to_thread.run_sync(lambda: inspection(self._inspector, **values), limiter=self._reading)
         return await self._in_turn(lambda: inspection(self._inspector, **values))
 
+    async def call_for_others(self, method: str, params: dict[str, Any]) -> Any:
+        """`call` for somebody who is not the owner: without the journal entries that the privacy gate withholds."""
+        answer = await self.call(method, params)
+        if method == "journal":
+            return await self._shareable(answer)
+        if method == "round":
+            return {**answer, "own": await self._shareable(answer["own"])}
+        if method == "status" and answer["accuracy"] and not await self._shareable([answer["accuracy"]]):
+            return {**answer, "accuracy": None}
+        return answer
+
+    async def _shareable(self, entries: list[learning_answers.JournalEntry]) -> list[learning_answers.JournalEntry]:
+        gate, context = self._node.participant.gate, self._node.participant.context()
+        tasks = {entry["task"] for entry in entries}
+        allowed = await trio.to_thread.run_sync(
+            lambda: {task for task in tasks if gate.allows_metrics(context, task)}, limiter=self._pricing
+        )
+        return [entry for entry in entries if entry["task"] in allowed]
+
     async def _in_turn(self, look: Callable[[], Answer], *, reads_chain: bool = True) -> Answer:
         """Look at what only the node's own thread may see: callers one after the other have half of its time.
 
@@ -148,12 +169,19 @@ class RpcMethods:
 
     async def status(self) -> answers.Status:
         """The node and its chain at a glance."""
-        return self.summary()
+        runner = self._node.participant
+        # In a thread: finding the datasets for pending tasks may read large files.
+        return self.summary(
+            await trio.to_thread.run_sync(privacy_status, runner.gate, runner.context(), limiter=self._pricing)
+        )
 
-    def summary(self) -> answers.Status:
+    async def privacy_context(self) -> answers.PrivacyContext:
+        """The tasks, this account's part in them, and the settings that privacy decisions depend on."""
+        return await self._in_turn(lambda: self._node.participant.context().to_json())
+
+    def summary(self, privacy: answers.PrivacyStatus | None = None) -> answers.Status:
         """What `status` answers."""
-        node = self._node
-        known, told = self._inspector.status_and_exposure()
+        node, known = self._node, self._inspector.status()
         return {
             **known,
             "advice": "; ".join(filter(None, (known["advice"], *self.unready_reasons()))),
@@ -172,15 +200,16 @@ class RpcMethods:
             "trainer": cast(answers.Trainer, asdict(node.trainer.status())),
             "mempool": len(node.mempool),
             "network": cast(answers.Traffic, node.network.statistics()),
-            "privacy": exposure_json(told, node.configuration.training.epsilon),
+            **(privacy or privacy_status(node.participant.gate, node.participant.context())),
         }
 
-    async def metrics(self) -> bytes:
+    async def metrics(self, *, is_owner: bool = True) -> bytes:
         """All figures for Prometheus."""
         if trio.current_time() >= self._measured_s + MEASURE_S:
             self._disk_use = await trio.to_thread.run_sync(disk_use, self._node.home, limiter=self._reading)
             self._measured_s = trio.current_time()
-        return metrics_text(self.summary(), vital_signs(self._node, self._disk_use))
+        status = await (self.status() if is_owner else self.call_for_others("status", {}))
+        return metrics_text(status, vital_signs(self._node, self._disk_use))
 
     async def health(self) -> answers.Health:
         """Whether the node takes part as it should, and if not, why: in sentences, and each of them in its parts."""

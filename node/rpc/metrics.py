@@ -62,6 +62,22 @@ class StatusCollector(Collector):
         )
         yield GaugeMetricFamily("bflnode_trainer_waiting", "Jobs that wait for the trainer", float(trainer["waiting"]))
         yield self._accuracy(status["accuracy"] or {})
+        yield from self._privacy(status)
+
+    def _privacy(self, status: Mapping[str, Any]) -> Iterator[Metric]:
+        pending = status.get("pending_tasks", ())
+        yield GaugeMetricFamily("bflnode_tasks_pending", "Tasks that wait for the owner's approval", len(pending))
+        labels = ["task", "requester", "dataset"]
+        cost = GaugeMetricFamily("bflnode_pending_task_epsilon", "Privacy cost; +Inf without noise", labels=labels)
+        pay = GaugeMetricFamily("bflnode_pending_task_pay_microtokens", "Estimated net pay", labels=labels)
+        for task in pending:
+            cost.add_metric([task[label] for label in labels], task["epsilon"] or float("inf"))
+            pay.add_metric([task[label] for label in labels], task["net_pay"])
+        spent = GaugeMetricFamily("bflnode_privacy_epsilon", "Privacy budget spent", labels=["budget", "delta"])
+        for name, budget in {"": status.get("privacy"), **status.get("separate_budgets", {})}.items():
+            if budget and "delta" in budget:
+                spent.add_metric([name, f"{budget['delta']:.2g}"], budget["epsilon"])
+        yield from (cost, pay, spent)
 
     def _traffic(self, network: dict[str, Any]) -> Iterator[Metric]:
         bytes_total = CounterMetricFamily("bflnode_network_bytes", "Bytes of messages with peers", labels=["direction"])

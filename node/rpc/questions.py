@@ -20,6 +20,7 @@ from .answers import (
     Health,
     Network,
     Offence,
+    PrivacyContext,
     Proof,
     Queue,
     Sent,
@@ -66,6 +67,10 @@ class Questions(Protocol):
     def status(self) -> Status:
         """The node and its chain at a glance."""
         return self.call("status")
+
+    def privacy_context(self) -> PrivacyContext:
+        """The tasks, this account's part in them, and the settings that privacy decisions depend on."""
+        return self.call("privacy_context")
 
     def health(self) -> Health:
         """Whether a running node takes part as it should."""

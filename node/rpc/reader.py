@@ -14,7 +14,7 @@ from pathlib import Path
 from threading import Event, Thread
 from typing import TYPE_CHECKING, Any, Protocol, Self, TypeVar
 
-from bflnode.node.home import Home, expanded
+from bflnode.node.home import Home, HomeError, expanded
 from bflnode.storage.errors import InUseError
 from bflnode.storage.home_lock import find_holder, is_node, is_read_only, lock_to_read, running_pid
 from bflnode.storage.known_process import KnownProcess
@@ -25,6 +25,8 @@ from .questions import Questions
 from .refusals import ElsewhereError, RpcError, UnreachableError
 
 if TYPE_CHECKING:
+    from bflnode.node.privacy.context import Context
+
     from .client import RpcClient
 
 PATIENCE_S = 10.0
@@ -353,11 +355,14 @@ class HomeReader(Reader):
         account = home.load_account()
         sources = Sources(self._store, self._store.load_state(), self._blobs, Journal(home.rounds), account, home)
         self._inspector: Inspector = Inspector(sources)
+        self._sources = sources
 
     def call(self, method: str, **params: Any) -> Any:
         """Answer from the files; raises `InspectionError`, or `UnreachableError` for what only a running node knows."""
         from .calls import INSPECTIONS, bind
 
+        if method == "privacy_context":
+            return self._context().to_json()
         function = INSPECTIONS.get(method)
         if function is None:
             raise UnreachableError(f"no node runs on {self._home.root}: {self._home.how_to_start}")
@@ -386,18 +391,30 @@ class HomeReader(Reader):
         start = base_state(self._store, SnapshotStore(self._home.snapshots))
         return audit_payouts(self._store, progress=progress, start=start).to_json()
 
+    def _context(self) -> "Context":
+        from bflnode.node.configuration import load_configuration
+        from bflnode.node.privacy.context import ContextReader
+
+        reader = ContextReader(self._store.genesis, self._sources.account)
+        return reader.read(self._sources.state, load_configuration(self._home))
+
     def _status(self) -> Status:
         """The status with what a running node adds to it, as it is while it is stopped."""
         from importlib.metadata import version
 
         from bflnode.node.configuration import load_configuration
         from bflnode.node.p2p.peer_identity import peer_id_text
-        from bflnode.node.privacy_budget import exposure_json
+        from bflnode.node.privacy.gate import Gate
+        from bflnode.node.privacy.history import import_history
+        from bflnode.node.privacy.overview import privacy_status
+        from bflnode.node.privacy.store import DatasetStore
 
         configuration = load_configuration(self._home)
-        known, told = self._inspector.status_and_exposure()
+        store, context = DatasetStore.of(self._home), self._context()
+        with suppress(HomeError):  # the status reports a damaged ledger
+            import_history(store, context, self._sources.journal, is_durable=False)
         return {
-            **known,
+            **self._inspector.status(),
             "running": False,
             "name": configuration.name,
             "home": str(self._home.root.absolute()),
@@ -413,5 +430,5 @@ class HomeReader(Reader):
             "trainer": None,
             "mempool": 0,
             "network": None,
-            "privacy": exposure_json(told, configuration.training.epsilon),
+            **privacy_status(Gate(store), context),
         }

@@ -12,6 +12,7 @@ import json
 import logging
 import socket
 from collections.abc import Awaitable, Callable
+from functools import partial
 from typing import Any
 from urllib.parse import urlsplit
 
@@ -216,6 +217,12 @@ def _listen(host: str, port: int) -> socket.socket:
 def make_application(methods: RpcMethods, token: str | None = None) -> Starlette:
     """The web application: JSON-RPC, probes and metrics."""
 
+    def is_owner(request: Request) -> bool:
+        return is_trusted("" if request.client is None else request.client.host, request.headers, token)
+
+    async def page(path: str, request: Request) -> Response:
+        return await (pages if is_owner(request) else public_pages)[path](request)
+
     async def live(_: Request) -> Response:
         return PlainTextResponse("ok\n")
 
@@ -223,8 +230,8 @@ def make_application(methods: RpcMethods, token: str | None = None) -> Starlette
         reasons = methods.unready_reasons()
         return PlainTextResponse("\n".join(reasons or ["ok"]) + "\n", status_code=503 if reasons else 200)
 
-    async def metrics(_: Request) -> Response:
-        return Response(await methods.metrics(), media_type=CONTENT_TYPE)
+    async def metrics(request: Request) -> Response:
+        return Response(await methods.metrics(is_owner=is_owner(request)), media_type=CONTENT_TYPE)
 
     async def model(request: Request) -> Response:
         choice: dict[str, Any] = dict(request.query_params)
@@ -249,16 +256,16 @@ def make_application(methods: RpcMethods, token: str | None = None) -> Starlette
             return Response(status_code=400)
         if body is None:
             return PlainTextResponse(f"a request has at most {MAX_REQUEST_BYTES} bytes\n", status_code=413)
-        caller = "" if request.client is None else request.client.host
-        allowed = methods.call if is_trusted(caller, request.headers, token) else without_writes(methods.call)
+        allowed = methods.call if is_owner(request) else without_writes(methods.call_for_others)
         answer = await answer_request(allowed, body)
         return Response(status_code=204) if answer is None else Response(encoded(answer), media_type="application/json")
 
     pages = Pages(methods.call, methods.names.accounts).routes()
+    public_pages = Pages(methods.call_for_others, methods.names.accounts).routes()
     return Starlette(
         routes=[
             Route("/", _guarded(call), methods=["POST"]),
-            *(Route(path, _guarded(page), methods=["GET"]) for path, page in pages.items()),
+            *(Route(path, _guarded(partial(page, path)), methods=["GET"]) for path in pages),
             Route("/model", _guarded(model)),
             Route("/livez", _guarded(live)),
             Route("/readyz", _guarded(ready)),

@@ -17,7 +17,7 @@ from bflnode.consensus.keys import SecretKey
 from bflnode.consensus.records import Record
 from bflnode.consensus.rejection import Reason, Rejection
 from bflnode.consensus.transaction import Kind, Transaction
-from bflnode.consensus.types import AccountId, AtMost, ChainId, Unsigned
+from bflnode.consensus.types import AccountId, AtMost, ChainId, Hash, Unsigned
 from bflnode.storage.signer_wal import DoubleSignError, SignerWal
 
 from .messages import MAX_PART_BYTES, MAX_REQUEST_BYTES, Answer, Outcome, Question, Request
@@ -66,6 +66,13 @@ class _Admission(Record):
     """See `admission_payload`."""
 
     account: AccountId
+
+
+@dataclass(frozen=True, slots=True)
+class _Report(Record):
+    """See `privacy.report`."""
+
+    digest: Hash
 
 
 class Refusal(Exception):
@@ -145,6 +152,8 @@ class Guard:
             case "admit":
                 _Admission.from_value(values)
                 self._require(Act.ADMIT, "an admission")
+            case "report":
+                _Report.from_value(values)
             case _:
                 raise Refusal(f"{kind!r} is no message that an account signs")
         return self._key.sign(kind, self._chain_id, payload)

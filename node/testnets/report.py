@@ -34,7 +34,7 @@ from bflnode.consensus.types import AccountId, Amount, BlobId
 from bflnode.fl.evaluation import Means, means_of
 from bflnode.node.home import Home
 from bflnode.node.journal import EVALUATIONS, Journal, RoundEntry
-from bflnode.node.privacy_budget import privacy_text
+from bflnode.node.privacy_budget import founding_privacy_text
 from bflnode.node.stored_chain import open_store
 from bflnode.node.verify import verify_chain
 from bflnode.storage.blob_store import BlobStore
@@ -266,7 +266,7 @@ class _Reporter:
                 "transactions": transactions,
                 "supply": self._genesis.supply,
                 "nodes": len(self._nodes),
-                "privacy": next((privacy_text(task.terms) for task in self._genesis.tasks), ""),
+                "privacy": founding_privacy_text(self._genesis),
             },
             options=asdict(self._testnet.options),
             checks=(

@@ -160,7 +160,7 @@ def _render_account(answer: "answers.Account") -> None:
                 (f"task {task['name']}", f"{task['samples']} samples, reputation {task['reputation']}")
                 for task in answer["tasks"]
             ),
-            *([("its models", told_text(told))] if told else []),
+            *([("privacy budget", told_text(told))] if told else []),
         ]
     )
     table(

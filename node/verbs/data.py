@@ -7,9 +7,11 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from .approval import open_gate
+from .data_policy import POLICY_OPTIONS, changed_policy, policy_facts, policy_options
 from .options import CommandError, examples, local_options, reading, require_options_after_verb
 from .output import emit, facts, reading_bar, size_text, table
-from .tables import known_table, table_of_task, table_options
+from .tables import known_table, table_of_task, table_options, unit_option
 
 if TYPE_CHECKING:
     from bflnode.fl.architectures import Architecture
@@ -17,7 +19,9 @@ if TYPE_CHECKING:
     from bflnode.fl.tables.loading import TableOptions
     from bflnode.node.data_sets import DataSets, Summary
     from bflnode.node.home import Home
-    from bflnode.node.rpc import answers, learning_answers
+    from bflnode.node.privacy.context import Context
+    from bflnode.node.privacy.store import DatasetStore
+    from bflnode.node.rpc import learning_answers
 
 FIRST = "shard"
 """What the first data set is called, which `init` made."""
@@ -42,20 +46,26 @@ def data(context: click.Context, home: "Home", as_json: bool) -> None:
 @data.command("list", epilog=examples("bflnode data list", "bflnode data list --json"))
 @local_options
 def data_list(home: "Home", as_json: bool) -> None:
-    """List the data sets: shape, classes and samples; and what this node's models have told of any of them."""
+    """List the datasets with shape, classes, samples, policy and privacy budget."""
     _list_data(home, as_json)
 
 
 def _list_data(home: "Home", as_json: bool) -> None:
     from bflnode.fl.samples import DatasetError
     from bflnode.node.data_sets import summary
+    from bflnode.node.privacy.report import policy_json
 
-    rows, told = [], _told(home)
-    for path in data_sets(home).files():
+    sets = data_sets(home)
+    with reading(home) as reader:
+        status = reader.status()
+        opened = open_gate(home, reader, is_writing=False) if "approval" in status else None
+    rows = []
+    for path in sets.files():
         if not path.is_file():
             continue
         row: dict[str, Any] = {"name": _name_of(home, path), "path": str(path), "size_bytes": path.stat().st_size}
-        row["privacy"] = told
+        row["policy"] = opened and policy_json(*opened, row["name"])
+        row["privacy"] = status.get("separate_budgets", {}).get(_budget_of(row), status["privacy"])
         try:
             rows.append({**row, **_summary_json(summary(path)), "fault": None})
         except DatasetError as error:
@@ -63,19 +73,15 @@ def _list_data(home: "Home", as_json: bool) -> None:
     emit(rows, as_json, _render_list)
 
 
-def _told(home: "Home") -> "answers.PrivacyBudget | None":
-    """What `status` says of privacy: one budget for all data sets, since they may have the same people in them."""
-    if not home.genesis_file.is_file():
-        return None
-    with reading(home) as reader:
-        return reader.status()["privacy"]
+def _budget_of(row: dict[str, Any]) -> str:
+    return str(row["policy"]["budget"]) if row["policy"] else ""
 
 
 def _render_list(rows: list[dict[str, Any]]) -> None:
     from bflnode.node.privacy_budget import budget_text
 
     table(
-        ["name", "shape", "classes", "training samples", "test samples", "size"],
+        ["name", "shape", "classes", "training samples", "test samples", "size", "privacy required", "budget"],
         [
             (
                 row["name"],
@@ -84,13 +90,15 @@ def _render_list(rows: list[dict[str, Any]]) -> None:
                 row["train"],
                 row["test"],
                 size_text(row["size_bytes"]),
+                row["policy"] and row["policy"]["requires_privacy"],
+                _budget_of(row) or "shared",
             )
             for row in rows
         ],
         empty="this node has no data: add some with `bflnode data add`",
     )
-    if rows and rows[0]["privacy"]:
-        click.echo(f"{budget_text(rows[0]['privacy'])}.")
+    for name, budget in {_budget_of(row): row["privacy"] for row in rows if row["privacy"]}.items():
+        click.echo(f"Privacy budget ({name or 'shared'}): {budget_text(budget)}.")
 
 
 @data.command(
@@ -100,6 +108,7 @@ def _render_list(rows: list[dict[str, Any]]) -> None:
         "bflnode data add letters letters.npz",
         "bflnode data add shard patients.csv --force",
         "bflnode data add patients table:patients.csv --schema schema.toml",
+        "bflnode data add march visits.csv --unit patient_id --disjoint",
         "bflnode data add clothes fashion-mnist --json",
     ),
 )
@@ -108,6 +117,8 @@ def _render_list(rows: list[dict[str, Any]]) -> None:
 @click.option("--classes", metavar="NAME,NAME", help="All classes of the task in its order, if your data lack some.")
 @click.option("--task", default="", metavar="TASK", help="Take classes and image size from this task.")
 @table_options
+@unit_option
+@policy_options
 @click.option("--force", is_flag=True, help="Replace a data set of that name.")
 @local_options
 def data_add(
@@ -118,11 +129,12 @@ def data_add(
     It is an .npz with arrays x and y, a folder or archive with a folder of images for each class, a table, or a kind
     such as digits or mnist:FOLDER.
     """
-    from bflnode.fl.samples import DatasetError, save_shard
+    from bflnode.fl.samples import DatasetError
     from bflnode.node.configuration import load_configuration
     from bflnode.node.data_sets import TABLE, kind_and_place, read_data, summary
     from bflnode.node.own_classes import in_network_classes
-    from bflnode.node.private_files import make_private_folder
+    from bflnode.node.privacy.gate import Gate
+    from bflnode.node.privacy.report import policy_json
 
     if not _NAME.fullmatch(name):
         fault = f"{name!r} can't name a data set: use letters, digits, dots and dashes"
@@ -132,52 +144,98 @@ def data_add(
     target = _file_of(home.require(), name)
     if target.exists() and not force:
         raise CommandError(f"there is a data set {name} already: choose another name, or give --force")
+    policy = changed_policy(home, name, **{option: table.pop(option) for option in POLICY_OPTIONS if option in table})
+    store, context = _open_store(home)
     try:
-        known = known_table(kind_and_place(source)[0] == TABLE, home.network_file, **table)
+        is_table = kind_and_place(source)[0] == TABLE
+        unit, answers = _stored_table(target) if is_table else ("", b"")
+        table["unit"] = table.get("unit") or unit
+        known = known_table(is_table, home.network_file, **table)
         with reading_bar() as progress:
-            options, model = _options(home, classes, task, known)
+            options, model, is_private = _options(home, classes, task, known)
             shard = read_data(source, replace(options, progress=progress))
         if model is not None:
             shard = in_network_classes(shard, [(model, options.class_names or ())], [home.test_set])
-        make_private_folder(target.parent)
-        partial = target.with_suffix(".partial")
-        save_shard(partial, shard)
-        partial.replace(target)
+        if is_private and context.limit and policy.privacy == "default" and not shard.schema:
+            policy = policy.model_copy(update={"privacy": "required"})
+        store.add(name, shard, policy, is_private=policy.privacy == "required")
+        _warn_of_lost_rules(answers, shard.answers, target)
         found = _summary_json(summary(target))
     except DatasetError as error:
         raise CommandError(str(error)) from error
-    except OSError as error:
-        raise CommandError(f"cannot write {target}: {error.strerror}") from error
     answer = {"name": name, "path": str(target), **found, "is_enabled": load_configuration(home).training.enabled}
-    emit(answer, as_json, _render_added)
+    answer["policy"] = policy_json(Gate(store), context, name)
+    emit(answer, as_json, lambda _: _render_added(answer, home))
+
+
+def _open_store(home: "Home") -> "tuple[DatasetStore, Context]":
+    """The datasets to change. A person can be withdrawn even while the node does not answer or its chain is damaged."""
+    from bflnode.node.privacy.setup import genesis_context
+    from bflnode.node.privacy.store import DatasetStore
+    from bflnode.node.rpc.refusals import UnreachableError
+    from bflnode.storage.errors import StorageError
+
+    if home.chain.exists():
+        try:
+            with reading(home) as reader:
+                gate, context = open_gate(home, reader)
+            return gate.store, context
+        except (UnreachableError, StorageError, CommandError) as error:
+            click.echo(f"warning: {error}", err=True)
+    return DatasetStore.of(home), genesis_context(home, home.load_genesis())
+
+
+def _stored_table(path: Path) -> tuple[str, bytes]:
+    """The privacy unit and the answers of a dataset that is being replaced: reading it again must not weaken them."""
+    from bflnode.fl.samples import DatasetError, load_shard
+
+    try:
+        shard = load_shard(path)
+    except DatasetError:
+        return "", b""
+    return shard.unit, shard.answers
+
+
+def _warn_of_lost_rules(before: bytes, now: bytes, path: Path) -> None:
+    from bflnode.fl.tables.answers import parse_answers
+
+    old, new = (set(parse_answers(text, path).leave_out) for text in (before, now))
+    if old - new:
+        click.echo(
+            f"warning: the replaced dataset left out rows by {', '.join(sorted(old - new))}, and this one does not: "
+            "if the file still has such rows, add it again with --answers FILE",
+            err=True,
+        )
 
 
 def _options(
     home: "Home", classes: str | None, task: str, table: "TableOptions"
-) -> "tuple[LoadOptions, Architecture | None]":
-    """How the data are to be read: with the classes in the order of a task, and in the size of its model."""
+) -> "tuple[LoadOptions, Architecture | None, bool]":
+    """How to read the data for a task, the task's model, and whether the task is private."""
     from bflnode.fl.architectures import architecture
     from bflnode.fl.datasets import LoadOptions
 
     if not task:
         names = None if classes is None else tuple(name.strip() for name in classes.split(","))
-        return LoadOptions(class_names=names, table=table), None
+        return LoadOptions(class_names=names, table=table), None, False
     with reading(home) as reader:
         found = reader.task(reference=task)
     terms = found["terms"] or {}
     names = tuple(terms.get("class_names", ()))
     model = architecture(found["architecture"])
     table = table_of_task(home, bytes.fromhex(terms.get("schema", "")), table)
-    return LoadOptions(class_names=names or None, input_shape=model.input_shape, table=table), model
+    options = LoadOptions(class_names=names or None, input_shape=model.input_shape, table=table)
+    return options, model, bool(terms.get("epsilon_milli"))
 
 
-def _render_added(answer: dict[str, Any]) -> None:
+def _render_added(answer: dict[str, Any], home: "Home") -> None:
     facts(
         [
             ("data set", answer["name"]),
             ("shape", "x".join(map(str, answer["input_shape"]))),
             ("classes", ", ".join(answer["class_names"])),
             ("samples", f"{answer['train']} to train on, {answer['test']} to test"),
+            *policy_facts(home, answer["policy"]),
         ]
     )
     if not answer["is_enabled"]:
@@ -188,13 +246,10 @@ def _render_added(answer: dict[str, Any]) -> None:
 @click.argument("name")
 @local_options
 def data_remove(name: str, home: "Home", as_json: bool) -> None:
-    """Remove a data set. Where the node takes part with it, it goes on with another that fits."""
+    """Remove a dataset. Tasks that are bound to it stop training; its policy and spent budget stay."""
     named(data_sets(home), name)
     path = _file_of(home, name)
-    try:
-        path.unlink()
-    except OSError as error:
-        raise CommandError(f"cannot remove {path}: {error.strerror}") from error
+    _open_store(home)[0].remove(name)
     emit({"name": name, "path": str(path)}, as_json, lambda shown: click.echo(f"removed {shown['path']}"))
 
 

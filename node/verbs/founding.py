@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from .approval import approval_facts, approval_json, approval_option
 from .options import CommandError, OwnPath, examples, home_option, json_option, require_free, require_terminal
 from .output import emit, facts, printable, reading_bar, short, table
 
@@ -95,7 +96,7 @@ def _draft(data: str, founders: str | None) -> str:
 
 def _described(founded: "Founded", code: str) -> dict[str, Any]:
     from bflnode.consensus.keys import account_text
-    from bflnode.node.privacy_budget import privacy_text
+    from bflnode.node.privacy_budget import founding_privacy_text
 
     genesis = founded.genesis
     return {
@@ -111,7 +112,7 @@ def _described(founded: "Founded", code: str) -> dict[str, Any]:
             }
             for signed in sorted(founded.members, key=lambda signed: signed.member.name)
         ],
-        "privacy": privacy_text(genesis.tasks[0].terms),
+        "privacy": founding_privacy_text(genesis),
     }
 
 
@@ -132,12 +133,17 @@ def _show_founders(founders: Sequence[dict[str, Any]]) -> None:
     )
 
 
-@click.command(epilog=examples("bflnode join genesis.json --home mine", "bflnode join genesis.json --home mine --yes"))
+@click.command(
+    epilog=examples(
+        "bflnode join genesis.json --home mine", "bflnode join genesis.json --home mine --yes --approval manual"
+    )
+)
 @click.argument("genesis", type=FILE)
-@click.option("--yes", is_flag=True, help="Don't ask.")
+@click.option("--yes", is_flag=True, help="Don't ask. Approval is then automatic, unless --approval says otherwise.")
+@approval_option
 @home_option
 @json_option
-def join(genesis: Path, yes: bool, home: "Home", as_json: bool) -> None:
+def join(genesis: Path, yes: bool, home: "Home", as_json: bool, approval: str | None = None) -> None:
     """Join the network that you founded with others: check its genesis, show what it is, and take it.
 
     Your node computes the genesis again from what you agreed to and from what all founders have signed.
@@ -145,17 +151,29 @@ def join(genesis: Path, yes: bool, home: "Home", as_json: bool) -> None:
     from bflnode.node.founding.founding_file import comparison_code
     from bflnode.node.founding.joining import check_genesis
     from bflnode.node.founding.joining import join as take
+    from bflnode.node.privacy.ledger import Approval
+    from bflnode.node.privacy.setup import approve_founding_tasks, chosen_approval, set_approval
 
     joining = check_genesis(home, genesis)
     answer = _described(joining.founded, comparison_code(joining.founded.genesis, joining.network_key))
     answer |= _terms(joining)
     if not as_json:
         _show_network(answer)
+    approval = approval or chosen_approval(home)
     if not yes:
         require_terminal("look at it here, and give --yes")
         click.confirm("Join it?", abort=True)
+        approval = approval or click.prompt(
+            "Approve each later task yourself (manual), or let the node take tasks up to its privacy limit",
+            type=click.Choice(["manual", "automatic"]),
+            default="manual",
+        )
+    if approval:
+        set_approval(home, Approval(approval))  # before the genesis makes the home startable
     take(joining)
-    emit(answer | {"home": str(home.root)}, as_json, _show_joined)
+    if approval == Approval.MANUAL:
+        approve_founding_tasks(home, joining.founded.genesis)
+    emit(answer | {"home": str(home.root)} | approval_json(home), as_json, _show_joined)
 
 
 def _terms(joining: "Joining") -> dict[str, Any]:
@@ -163,6 +181,7 @@ def _terms(joining: "Joining") -> dict[str, Any]:
     genesis, network = joining.founded.genesis, joining.agreement.network
     task = genesis.tasks[0].specification
     return {
+        "edition": genesis.edition,
         "own": joining.own.name,
         "architecture": task.architecture,
         "target": network.columns.target if network.columns else None,
@@ -192,6 +211,7 @@ def _show_network(answer: dict[str, Any]) -> None:
             ("network", answer["name"]),
             ("chain", answer["chain_id"]),
             ("compare", f"{answer['code']}: the other founders must see the same, ask them by phone"),
+            ("edition", answer["edition"]),
             ("you are", answer["own"]),
             ("learns", f"{learnt}{answer['architecture']}: {classes}; {answer['rounds']} learning rounds{start}"),
             ("pays", f"{tokens_text(answer['reward'])} a learning round, to all together"),
@@ -208,4 +228,5 @@ def _privacy(answer: dict[str, Any]) -> list[tuple[str, str]]:
 
 
 def _show_joined(answer: dict[str, Any]) -> None:
+    facts(approval_facts(answer))
     click.echo(f"joined: start the node with `bflnode start --home {answer['home']}`")

@@ -5,9 +5,10 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from .approval import approval_facts, approval_json, approval_option
 from .options import CommandError, OwnPath, examples, home_option, json_option
 from .output import emit, facts, reading_bar, short
-from .tables import known_table, table_options
+from .tables import known_table, table_options, unit_option
 
 if TYPE_CHECKING:
     from bflnode.node.home import Home
@@ -36,6 +37,8 @@ FILE = OwnPath()
 )
 @click.option("--classes", metavar="NAME,NAME", help="All classes of the task in order, if your data lacks some.")
 @table_options
+@unit_option
+@approval_option
 @click.option("--test-set", type=FILE, help="Global test data as .npz, for `model eval --on global`.")
 @click.option("--blobs", type=FILE, help="Folder with initial model and probe set; else they are fetched from peers.")
 @click.option("--peer", "peers", multiple=True, metavar="MULTIADDR", help="Peer to connect to; may be repeated.")
@@ -55,7 +58,7 @@ def init(home: "Home", as_json: bool, data: str | None, classes: str | None, **g
     from bflnode.fl.samples import DatasetError
     from bflnode.node.data_sets import TABLE, kind_and_place
     from bflnode.node.initialisation import NewHome, initialise
-    from bflnode.node.privacy_budget import privacy_text
+    from bflnode.node.privacy_budget import founding_privacy_text
     from bflnode.storage import failpoints
 
     failpoints.arm()
@@ -70,7 +73,7 @@ def init(home: "Home", as_json: bool, data: str | None, classes: str | None, **g
         kind_and_path = None if data is None else kind_and_place(data)
     except DatasetError as error:
         raise CommandError(f"--data: {error}") from error
-    about = {name: given.pop(name) for name in ("schema", "target", "answers")}
+    about = {name: given.pop(name) for name in ("schema", "target", "answers", "unit") if name in given}
     is_table = kind_and_path is not None and kind_and_path[0] == TABLE
     own: dict[str, Any] = {
         "data": kind_and_path,
@@ -94,7 +97,8 @@ def init(home: "Home", as_json: bool, data: str | None, classes: str | None, **g
         "class_names": list(done.class_names),
         "own_names": list(done.own_names),
         "admits": done.admits,
-        "privacy": next((privacy_text(task.terms) for task in done.home.load_genesis().tasks), ""),
+        "privacy": founding_privacy_text(done.home.load_genesis()),
+        **approval_json(done.home),
     }
     emit(answer, as_json, partial(_render, is_new=given["account_key"] is None))
 
@@ -154,7 +158,8 @@ def _render_founder(answer: dict[str, Any]) -> None:
     facts(rows)
     others = f" ({', '.join(answer['others'])})" if answer["others"] else ""
     click.echo(
-        f"Send {answer['member_file']} to the other founders{others}: it holds no secret and no data.\n"
+        f"Send {answer['member_file']} to the other founders{others}: it holds no secret, and of your data only the "
+        "number of rows (with noise if the task is private).\n"
         "Whoever has all of these files runs\n"
         "  bflnode found network.toml *.member\n"
         f"and sends everybody genesis.json. Then run `bflnode join genesis.json --home {answer['home']}`."
@@ -180,7 +185,7 @@ def _render(answer: dict[str, Any], is_new: bool) -> None:
         rows.append(("classes", _classes(answer)))
     if answer["privacy"]:
         rows.append(("privacy", answer["privacy"]))
-    facts(rows)
+    facts([*rows, *approval_facts(answer)])
     if not answer["is_member"]:
         who, key = (answer["admits"], "") if answer["admits"] else ("the network's operator", "--admission-key FILE ")
         which = "This account" if is_new else "If this account isn't on the chain yet, it"

@@ -293,12 +293,14 @@ def status(home: "Home", as_json: bool) -> None:
     """Show the node and its chain at a glance: height, learning round, peers, balance, what is verified by whom."""
     with reading(home) as reader:
         answer = reader.status()
-    emit(answer, as_json, _render_status)
+    emit(answer, as_json, lambda _: _render_status(answer, home))
 
 
-def _render_status(answer: "answers.Status") -> None:
+def _render_status(answer: "answers.Status", home: "Home") -> None:
     from bflnode.node.amounts import tokens_text
-    from bflnode.node.privacy_budget import budget_text
+    from bflnode.node.privacy_budget import APPROVALS, budget_text
+
+    from .approval import pending_facts
 
     state = f"running, process {answer['pid']}, up {duration(answer['uptime_ms'])}" if answer["running"] else "stopped"
     accuracy, trainer = answer["accuracy"], answer["trainer"]
@@ -338,7 +340,12 @@ def _render_status(answer: "answers.Status") -> None:
         lines.append(("accuracy", f"round {accuracy['number']}: {measured}"))
     if answer["privacy"]:
         lines.append(("privacy", budget_text(answer["privacy"])))
-    facts(lines)
+    lines += [(f"privacy ({name})", budget_text(one)) for name, one in answer.get("separate_budgets", {}).items()]
+    if answer.get("privacy_fault"):
+        lines.append(("privacy", answer["privacy_fault"]))
+    if "approval" in answer:
+        lines.append(("approval", APPROVALS[answer["approval"]]))
+    facts([*lines, *pending_facts(home, answer)])
 
 
 def _round_text(answer: "answers.Status") -> str:

@@ -1,11 +1,12 @@
 """What a task is, and what a new one would cost, as lines for people."""
 
 from collections.abc import Sequence
+from typing import NotRequired
 
 import click
 
 from bflnode.node.amounts import plain_tokens, tokens_text
-from bflnode.node.rpc import learning_answers
+from bflnode.node.rpc import answers, learning_answers
 
 from .output import facts, moment, short, size_text, table
 
@@ -63,6 +64,11 @@ class Plan(learning_answers.Publishing):
     files_bytes: int
     edition: int
     privacy: str
+    waiting: NotRequired[str]
+    spent: NotRequired[dict[str, answers.PrivacyTold]]
+    """The candidates' privacy loss by the chain. Their limits and policies are not public."""
+    unprotected_files: NotRequired[list[str]]
+    """Files that are published as they are, outside the privacy guarantee."""
     obstacle: str
     """Why the chain would refuse it, and what to do; empty if nothing is known against it."""
 
@@ -81,14 +87,28 @@ def render_plan(plan: Plan) -> None:
             ("  publishing", f"{plain_tokens(plan['price'])}, never comes back"),
             ("balance", tokens_text(plan["balance"])),
             ("participants", f"{expected} are expected, {fewest} are enough, {most} at most"),
+            *([("", plan["waiting"])] if "waiting" in plan else []),
             ("files", f"{size_text(plan['files_bytes'])}, for {plan['validators']} validators to fetch"),
             ("could take part", _candidates(plan["candidates"])),
-            *([("they are told", plan["privacy"])] if plan["privacy"] else []),
+            *(
+                (f"  {short(account)}", f"has committed epsilon {spent['agreed_epsilon']:.3g} to other tasks")
+                for account, spent in list(plan.get("spent", {}).items())[:SHOWN_CANDIDATES]
+            ),
+            ("privacy", plan["privacy"] or "none: datasets that require differential privacy will not take part"),
         ]
     )
+    click.echo("Each site decides by its own policy and privacy limit (epsilon 4 by default), which are not public.")
+    if plan.get("unprotected_files"):
+        click.echo(unprotected_text(plan))
     click.echo("What learning rounds don't earn comes back when the task ends, or when you cancel it.")
     if plan["obstacle"]:
         click.echo(f"It can't be published now: {plan['obstacle']}.")
+
+
+def unprotected_text(plan: Plan) -> str:
+    """The warning that a task's files are outside the privacy guarantee."""
+    files = " and ".join(plan["unprotected_files"])
+    return f"Members get the task's {files} without noise, outside any privacy guarantee."
 
 
 def _part(plan: Plan, amount: int) -> str:
@@ -146,7 +166,7 @@ def render_task(answer: learning_answers.Task) -> None:
 
 def epsilon_heading(clients: Sequence[learning_answers.TaskParticipant | learning_answers.RoundClient]) -> list[str]:
     """That of a column with what clients' models have told, where a task is private."""
-    return ["epsilon told"] if any(client.get("epsilon") is not None for client in clients) else []
+    return ["epsilon spent"] if any(client.get("epsilon") is not None for client in clients) else []
 
 
 def _contract_facts(answer: learning_answers.Task) -> list[tuple[str, object]]:

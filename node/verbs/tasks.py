@@ -29,7 +29,7 @@ if TYPE_CHECKING:
     from bflnode.consensus.types import Hash
     from bflnode.node.home import Home
     from bflnode.node.orders import Draft
-    from bflnode.node.rpc import learning_answers
+    from bflnode.node.rpc import answers, learning_answers
     from bflnode.node.rpc.reader import Reader
 
     from .task_report import Plan
@@ -136,7 +136,7 @@ def task_publish(file: Path, dry_run: bool, yes: bool, wait: bool, home: "Home",
     from bflnode.node.order_file import read_order
     from bflnode.node.orders import draft
 
-    from .task_report import render_plan
+    from .task_report import render_plan, unprotected_text
 
     if as_json and not (yes or dry_run):
         raise click.UsageError("--json asks nobody: give --yes, or --dry-run.")
@@ -154,6 +154,8 @@ def task_publish(file: Path, dry_run: bool, yes: bool, wait: bool, home: "Home",
             require_terminal("look at it with --dry-run, then give --yes")
             render_plan(plan)
             click.confirm("Publish it?", abort=True)
+        elif plan["unprotected_files"] and not as_json:
+            click.echo(unprotected_text(plan), err=True)
         _keep_files(home, order)
         sent = send(reader, home, order.body, reader.account(), wait=wait)
         answer = {**sent, "task": _wait_for_acceptance(reader, sent["id"])} if wait else {**sent}
@@ -162,12 +164,17 @@ def task_publish(file: Path, dry_run: bool, yes: bool, wait: bool, home: "Home",
 
 def _plan(reader: "Reader", order: "Draft") -> "Plan":
     """What publishing an order comes to, as of now."""
+    from bflnode.consensus.economy.terms import INITIAL_MODEL, task_files, terms_in_force, unsupported_term
+    from bflnode.consensus.edition import rules_of
+    from bflnode.node.orders import waiting_text
     from bflnode.node.privacy_budget import privacy_text
 
     specification, terms = order.body.specification, order.body.terms
     found = reader.publishing(architecture=specification.architecture, class_names=",".join(terms.class_names))
     escrow = specification.rounds * specification.reward
     points = {name: getattr(terms, name) for name in ("value", "reputation", "aggregator", "centre")}
+    edition = reader.edition()["edition"]
+    accounts = [one["account"] for one in found["candidates"]] if terms.epsilon_milli else []
     plan: Plan = {
         "name": specification.name,
         "architecture": specification.architecture,
@@ -181,12 +188,17 @@ def _plan(reader: "Reader", order: "Draft") -> "Plan":
         "balance": reader.account()["balance"],
         "participants": [specification.clients_min, specification.clients_start, specification.clients_max],
         "files_bytes": sum(map(len, order.files)),
-        "edition": reader.edition()["edition"],
-        "privacy": privacy_text(terms),
+        "edition": edition,
+        "privacy": privacy_text(terms_in_force(terms, rules_of(edition))),
+        "waiting": waiting_text(order.body, rules_of(edition)),
+        "spent": {one: spent for one in accounts if (spent := reader.account(reference=one).get("privacy"))},
+        "unprotected_files": [name for name in task_files(specification, terms) if name != INITIAL_MODEL],
         "obstacle": "",
         **found,
     }
     plan["obstacle"] = _obstacle(plan)
+    if not plan["obstacle"] and unsupported_term(terms, rules_of(edition)):
+        plan["obstacle"] = "times.approval needs edition 4: leave it out, or see `bflnode chain upgrade status`"
     return plan
 
 
@@ -282,31 +294,29 @@ def task_register(reference: str, name: str, wait: bool, home: "Home", as_json: 
     """Take part in a task from its next learning round on. Nodes do so by themselves unless tasks.automatic is off."""
     with reading(home) as reader:
         require_running(reader, home)
-        found, own = reader.task(reference=reference), reader.account()
+        own = reader.account()
+        found = reader.task(reference=reference or _only_task(reader, own, is_joined=False))
         _require_open(found)
         if _takes_part(found, own["account"]):
             raise CommandError(f"this node takes part in task {found['name']} already")
-        chain_id = reader.status()["chain_id"]
-        answer = send(reader, home, _registration(home, found, name, chain_id), own, wait=wait)
+        answer = send(reader, home, _registration(home, reader, found, name), own, wait=wait)
     emit_sent(answer, as_json)
 
 
-def _registration(home: "Home", found: "learning_answers.Task", name: str, chain_id: str) -> "TaskRegister":
-    """Register a data set of this home: the one that is named, or the first that fits."""
-    from bflnode.consensus.types import ChainId
-    from bflnode.fl.architectures import UnknownArchitecture
-    from bflnode.fl.samples import DatasetError
-    from bflnode.node.data_sets import data_salt, registration
+def _registration(home: "Home", reader: "Reader", found: "learning_answers.Task", name: str) -> "TaskRegister":
+    """Register the named dataset, else the one that the task is bound to, else the first usable one."""
+    from bflnode.node.privacy.enrolment import register, usable_datasets
+    from bflnode.node.privacy.ledger import Approval
 
-    from .data import fitting_data
+    from .approval import open_gate, refusals, require_dataset
 
-    identifier, is_private = _id(found), bool((found["terms"] or {}).get("epsilon_milli"))
-    salt = data_salt(home.load_account_key(), ChainId(bytes.fromhex(chain_id)), identifier)
-    try:
-        path = fitting_data(home, found, name)
-        return registration(path, identifier, found["specification"]["classes"], salt, is_private=is_private)
-    except (DatasetError, UnknownArchitecture) as error:
-        raise CommandError(f"can't take part in task {found['name']}: {error}") from error
+    gate, context = open_gate(home, reader)
+    view, binding = context.task(found["id"]), gate.ledger.binding(found["id"])
+    assert view is not None, "the node has just shown the task"
+    with refusals(f"can't take part in task {found['name']}"):
+        name = name or (binding and binding.dataset) or usable_datasets(gate, context, view)[0]
+        require_dataset(gate, name)
+        return register(gate, context, view, name, Approval.MANUAL)
 
 
 @task.command("leave", epilog=examples("bflnode task leave", "bflnode task leave digits --json"))
@@ -318,7 +328,8 @@ def task_leave(reference: str, wait: bool, home: "Home", as_json: bool) -> None:
 
     with reading(home) as reader:
         require_running(reader, home)
-        found, own = reader.task(reference=reference), reader.account()
+        own = reader.account()
+        found = reader.task(reference=reference or _only_task(reader, own, is_joined=True))
         _require_open(found)
         if not _takes_part(found, own["account"]):
             raise CommandError(f"this node takes no part in task {found['name']}")
@@ -349,7 +360,7 @@ def task_result(reference: str, output: Path | None, force: bool, wait: bool, ho
     from .proof import write_proof
 
     with reading(home) as reader:
-        reference = reference or _latest_own(reader)
+        reference = reader.task(reference=reference)["id"] if reference else _latest_own(reader)
         if wait:
             _wait_for_end(reader, reference)
         found = _wait_for_result(reader, reference)
@@ -362,6 +373,15 @@ def task_result(reference: str, output: Path | None, force: bool, wait: bool, ho
         copy_model(found, target)
     answer = {**found, "output": str(target), "proof": str(proof), "proven": proven["proven"], "trust": proven["trust"]}
     emit(answer, as_json, _render_result)
+
+
+def _only_task(reader: "Reader", own: "answers.Account", *, is_joined: bool) -> str:
+    """The open task to register for or to leave when none is named; other members must not decide between several."""
+    joined = {one["task"] for one in own["tasks"] if not one["is_leaving"]}
+    found = [one for one in reader.tasks() if one["status"] not in ENDED and (one["id"] in joined) == is_joined]
+    if len(found) > 1 and any(one["pay"] is not None for one in found):
+        raise CommandError(f"several tasks are open: name one of {', '.join(short(one['id']) for one in found)}")
+    return found[0]["id"] if len(found) == 1 else ""
 
 
 def _latest_own(reader: "Reader") -> str:

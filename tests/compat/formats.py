@@ -235,6 +235,9 @@ def _tags_in(tree: ast.AST) -> Iterator[str]:
             texts = [text for argument in call.args if (text := _literal(argument))]
             if function in TAGGED and texts:
                 yield f"{function} {texts[0]}"
+        elif isinstance(call, ast.Assign) and getattr(call.targets[0], "id", "") == "PURPOSES":
+            # The salts that a signer derives, also for nodes of earlier releases.
+            yield from (f"derive_salt {part.value}" for part in ast.walk(call) if isinstance(part, ast.Constant))
 
 
 def _literal(argument: ast.expr) -> str:

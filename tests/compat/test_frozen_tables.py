@@ -4,8 +4,10 @@ from pathlib import Path
 
 import pytest
 
+from bflnode.node.home import Home
+from bflnode.node.privacy.ledger import bound_dataset
 from bflnode.node.testnets import folder as testnets
-from tests.node.command_line import read
+from tests.node.command_line import read, run
 
 from .answers import answer_changes, describe_outputs
 from .archives import awake, recorded, unpack
@@ -24,7 +26,18 @@ def test_spent_and_remaining_privacy_budget_are_reported_as_before(site: str, ta
 
     now = read("status", "--home", tabular / site)["privacy"]
 
+    assert 0 <= before.pop("left_epsilon") - now["left_epsilon"] < 0.001, "rounded down to what a task can ask for"
     assert {key: now[key] for key in before} == pytest.approx(before)
+
+
+@pytest.mark.parametrize(("site", "dataset"), [("north", None), ("south", "shard")])
+def test_the_report_shows_the_task_that_trained_without_noise(site: str, dataset: str | None, tabular: Path) -> None:
+    report = read("data", "report", "--home", tabular / site)["report"]
+
+    bare = [(use["name"], use["dataset"], use["models"]) for use in report["uses"] if use["without_noise"]]
+    assert bare == [("plain", dataset, 1)]
+    assert all(one["requires_privacy"] for one in report["datasets"])
+    assert "NO GUARANTEE" in run("status", "--home", tabular / site).stdout
 
 
 def test_a_home_opens_with_its_datasets_journal_chain_and_model(tabular: Path) -> None:
@@ -54,6 +67,8 @@ def test_a_private_task_in_progress_finishes_at_the_agreed_epsilon(tabular: Path
     for site in SITES:
         agreed = recorded(tabular, site)["status"]["privacy"]["agreed_epsilon"]
         assert read("status", "--home", tabular / site)["privacy"]["epsilon"] == pytest.approx(agreed)
+    study = read("task", "show", "study", "--home", tabular / "north")["id"]
+    assert bound_dataset(Home(tabular / "north"), study) == "consented"
     verified = read("chain", "verify", "--reexecute", "--home", tabular / "north")
     assert verified["is_valid"], verified["fault"]
     assert [task["reexecuted"] for task in verified["reexecution"]] == [2, 1, 4]

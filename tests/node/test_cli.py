@@ -485,4 +485,4 @@ def test_init_says_which_folder_became_which_of_the_networks_classes(
     empty = LabelledData(np.zeros((2, *ARCHITECTURE.input_shape), np.float32), np.array([0, 1]), names)
     save_shard(network.folder / "test.npz", Shard(empty, empty))
     result = network.init("--data", f"imagefolder:{network.folder / 'photos'}")
-    assert f"classes  {said}\n" in result.stdout
+    assert f"classes   {said}\n" in result.stdout

@@ -101,7 +101,8 @@ def test_training_takes_the_data_that_was_registered_although_another_now_comes_
     first = save(tmp_path / "sets" / "a.npz", labels=(0, 2, 3))
     assert sets.registered(commitment, SALT, SPECIFICATION) == second
     second.unlink()
-    assert sets.registered(commitment, SALT, SPECIFICATION) == first
+    with pytest.raises(DatasetError, match="changed or removed"):
+        sets.registered(commitment, SALT, SPECIFICATION)
     assert sets.registered(None, SALT, SPECIFICATION) == first
 
 

@@ -40,14 +40,13 @@ from bflnode.consensus.types import AccountId, BlobId, Hash, TransactionId
 from bflnode.fl.aggregation import mean
 from bflnode.fl.architectures import architecture
 from bflnode.fl.privacy import exposure_of
-from bflnode.fl.samples import Shard, joined, load_shard, save_shard
+from bflnode.fl.samples import load_shard
 from bflnode.fl.weights import parse, serialize
 from bflnode.node import validator_work as limits
 from bflnode.node.duty_work import CannotFulfilError, DutyWork, differing, training_job
 from bflnode.node.journal import Journal
 from bflnode.node.node import Node
 from bflnode.node.node_clock import now_ms
-from bflnode.node.privacy_budget import exposure
 from bflnode.node.workers.worker_protocol import LookAhead
 from tests.node.networks import eventually
 from tests.node.nodes import opened, small_network
@@ -346,9 +345,9 @@ class KilledError(Exception):
 async def test_what_a_private_model_tells_is_written_down_before_anybody_hears_of_it(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """A node that was killed in between trains the same model again, so it tells nothing more."""
+    """A node that was killed in between finds the model in the privacy ledger, and pays only once."""
     async with bench(tmp_path) as at:
-        terms, budget = replace(BFLN_TERMS, epsilon_milli=2000), len(load_shard(at.work._tools.shard).train)
+        terms = replace(BFLN_TERMS, epsilon_milli=2000)
         duty = Train(at.slot, at.specification.initial_model, at.specification, at.soon_ms(), terms)
 
         def kill(*_: object, **__: object) -> None:
@@ -363,26 +362,9 @@ async def test_what_a_private_model_tells_is_written_down_before_anybody_hears_o
 
         assert at.node.blobs.list() == trained
         [entry] = at.node.journal.entries()
-        assert entry.exposure == pytest.approx(exposure_of(2, budget) / at.specification.rounds)
+        count = at.node.participant.gate.ledger.binding(entry.task).count
+        assert entry.exposure == pytest.approx(exposure_of(2, count) / at.specification.rounds)
         assert (await at.work.reveal(RevealModel(at.slot, commit.commitment, at.soon_ms()))).model.hex() == entry.model
-
-
-async def test_the_same_people_under_another_name_and_with_a_few_more_spend_the_same_budget(tmp_path: Path) -> None:
-    async with bench(tmp_path) as at:
-        tools, terms = at.work._tools, replace(BFLN_TERMS, epsilon_milli=2000)
-        duty = Train(at.slot, at.specification.initial_model, at.specification, at.soon_ms(), terms)
-        await at.work.train(duty, None)
-        shard = load_shard(tools.shard)
-        tools.shard.unlink()
-        assert tools.sets is not None
-        tools.sets.mkdir(exist_ok=True)
-        save_shard(tools.sets / "more.npz", Shard(joined(shard.train, shard.test.take(np.arange(3))), shard.test))
-        await at.work.train(replace(duty, slot=Slot(at.slot.task, 2, 0)), None)
-
-        first, second = at.node.journal.entries()
-        assert first.exposure == pytest.approx(second.exposure, rel=0.1)
-        told = exposure(at.node.chain.tree, at.node.key.account, at.node.journal.entries())
-        assert told.told == (first.exposure or 0) + (second.exposure or 0)
 
 
 def part(base: BlobId, revealed: BlobId | None) -> SettledClient:

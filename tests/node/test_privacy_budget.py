@@ -9,7 +9,7 @@ from bflnode.consensus.state import StateView
 from bflnode.consensus.tables import PARTICIPANTS, TASKS, participant_key
 from bflnode.consensus.task import Participant, TaskStatus
 from bflnode.consensus.types import AccountId, BlobId, Hash
-from bflnode.fl.privacy import exposure_of
+from bflnode.fl.privacy import COUNT_COST, cost_at, exposure_of
 from bflnode.node.journal import RoundEntry
 from bflnode.node.privacy_budget import (
     Exposure,
@@ -108,13 +108,13 @@ def test_everybody_finds_on_the_chain_what_each_client_has_told() -> None:
     """Its own journal says the same: noise follows from the terms, the samples and the number of steps."""
     harness = learnt_privately()
     task, state = harness.task, harness.tree
-    whole = {actor: exposure_of(2, harness.participant(actor).samples) for actor in range(3)}
+    third = (cost_at(2, 1e-5) - COUNT_COST) / 3
 
     told = told_in_public(state, task)
-    assert [told[harness.account(actor)] / whole[actor] for actor in range(3)] == pytest.approx([2 / 3, 2 / 3, 1 / 3])
+    assert [(told[harness.account(actor)] - COUNT_COST) / third for actor in range(3)] == pytest.approx([2, 2, 1])
     assert epsilons_told(state, task, until=1)[harness.account(0)] == epsilons_told(state, task)[harness.account(2)]
     seen = exposure(state, harness.account(2), None)
-    assert (seen.told, seen.agreed) == pytest.approx((whole[2] / 3, whole[2]))
+    assert (seen.told, seen.agreed) == pytest.approx((COUNT_COST + third, cost_at(2, 1e-5)))
     assert told_in_public(state, replace(task, terms=BFLN_TERMS)) == {}
 
 
@@ -124,7 +124,7 @@ def test_a_round_that_is_tried_again_counts_for_whoever_may_have_shown_a_model()
     again = replace(harness.task, attempt=1)
 
     assert told_in_public(harness.tree, again)[harness.account(2)] == pytest.approx(
-        2 * told_in_public(harness.tree, harness.task)[harness.account(2)]
+        2 * told_in_public(harness.tree, harness.task)[harness.account(2)] - COUNT_COST
     )
 
 
@@ -133,7 +133,9 @@ def test_a_home_from_a_backup_finds_on_the_chain_what_it_has_told() -> None:
     account, public = harness.account(0), exposure(harness.tree, harness.account(0), None)
 
     assert (
-        exposure(harness.tree, account, ()) == exposure(harness.tree, account, [trained(harness.task_id, 1)]) == public
+        exposure(harness.tree, account, ())
+        == exposure(harness.tree, account, [replace(trained(harness.task_id, 1), exposure=0.08)])
+        == public
     )
 
 
@@ -159,11 +161,11 @@ def test_people_see_what_is_told_and_what_is_left() -> None:
     assert (shown["agreed_epsilon"], shown["limit"]) == (pytest.approx(2), 4)
     assert shown["left_epsilon"] == pytest.approx(3.1, abs=0.05)
     assert budget_text(shown) == (
-        "models of this node have told epsilon 1 of a record, 2 once its tasks have ended; the limit is 4, another "
-        "task may ask for 3.1. By then a member who is shown two records, one of them yours, picks yours in at most 78 "
-        "of 100 cases, and a coin would in 50"
+        "epsilon 1.01 spent at delta 0.0029, 2 once its tasks have ended; the limit is 4, another task may ask for "
+        "3.06. DP-SGD with the Gaussian mechanism, for adding or removing one row (with --unit, one person). "
+        "Membership inference between two records succeeds in at most 78 of 100 cases (guessing: 50)"
     )
-    assert "any other task may follow" in budget_text(exposure_json(found, 0) or {})
+    assert "there is no limit" in budget_text(exposure_json(found, 0) or {})
 
 
 def test_a_task_that_would_pass_the_limit_is_refused_and_one_that_just_reaches_it_is_not() -> None:
@@ -180,7 +182,7 @@ def test_a_task_that_would_pass_the_limit_is_refused_and_one_that_just_reaches_i
     assert refused(2) == refused(0) == ""
     assert "up to epsilon 2 of a sample, and training.epsilon is 1.9" in refused(1.9)
     entries += [trained(chain.add(2, status=TaskStatus.DONE), number) for number in range(ROUNDS)]
-    assert "up to epsilon 3.1 of a sample, and training.epsilon is 2; with more, a member" in refused(2)
+    assert "up to epsilon 3.1 of a sample, and training.epsilon is 2; with more, member" in refused(2)
     assert refused(4) == ""
 
 

@@ -83,7 +83,7 @@ def test_a_table_becomes_a_data_set_by_the_schema(schema: Path, tmp_path: Path) 
     read("data", "check", site, "--schema", schema, "--accept")
     added = read(*add, "--schema", schema)
     assert (added["input_shape"], added["class_names"]) == ([1, 1, 3], ["no", "yes"])
-    assert (added["train"], added["test"]) == (48, 12)
+    assert added["train"] + added["test"] == 60
     shard = load_shard(home.data_sets / "mine.npz")
     assert shard.schema == content
     assert b"factor.chol = 38.67" in shard.answers

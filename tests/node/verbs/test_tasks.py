@@ -111,13 +111,13 @@ def test_everybody_sees_what_the_models_of_each_participant_have_told(tmp_path: 
     harness.play_round()
     home = requesters_home(tmp_path, harness)
     told = read("account", harness.account(0).hex(), "--home", home.root)["privacy"]
-    assert (told["epsilon"], told["agreed_epsilon"]) == (pytest.approx(1.28, abs=0.01), pytest.approx(2))
+    assert (told["epsilon"], told["agreed_epsilon"]) == (pytest.approx(1.39, abs=0.01), pytest.approx(2))
     for shown in ("task", "show"), ("round", "1"):
-        assert "epsilon told" in run(*shown, "--home", home.root).stdout
+        assert "epsilon spent" in run(*shown, "--home", home.root).stdout
         answer = read(*shown, "--home", home.root)
         assert [one["epsilon"] for one in answer.get("participants", answer.get("clients"))] == [told["epsilon"]] * 3
     text = run("account", harness.account(0).hex(), "--home", home.root).stdout
-    assert "have told epsilon 1.3 of a record, 2 once its tasks have ended" in text
+    assert "epsilon 1.39 spent at delta 1e-05, 2 once its tasks have ended" in text
     assert read("account", "--home", home.root)["privacy"] is None, "the requester has shown nothing"
 
 

@@ -1,0 +1,140 @@
+"""Privacy accounting: the budget spent and reserved, from the ledger and from what the chain knows beyond it.
+
+All amounts are mu² of Gaussian differential privacy, which adds up. The chain fills the gaps that a restored backup
+leaves in the ledger, always in favour of privacy.
+"""
+
+from collections import defaultdict
+from collections.abc import Sequence
+from dataclasses import dataclass
+
+from bflnode.fl.privacy import cost_at, delta_for, epsilon_at
+
+from .context import Context, TaskView
+from .ledger import Entry, Event
+from .store import DatasetStore
+
+TOLERANCE = 1 + 1e-9
+"""Allows for floating-point rounding when the rounds of a task add up to exactly its cost."""
+
+
+@dataclass(frozen=True, slots=True)
+class Balance:
+    """The state of one privacy budget.
+
+    Attributes:
+        spent: by releases so far.
+        reserved: for the remaining rounds of approved and registered tasks.
+        counts: the part of `spent` that published counts took.
+        count: the largest count registered for a private task; 0 if there is none.
+        delta: at which the limit holds, and at which epsilons are shown.
+        limit: infinite if the owner has set none.
+        unprotected: ids of tasks that got something without noise, which no epsilon covers.
+    """
+
+    spent: float
+    reserved: float
+    counts: float
+    count: int
+    delta: float
+    limit: float
+    unprotected: tuple[str, ...]
+
+    @property
+    def committed(self) -> float:
+        """The privacy loss once all approved and registered tasks have ended."""
+        return self.spent + self.reserved
+
+    @property
+    def left(self) -> float:
+        """The amount available for further tasks."""
+        return max(0.0, self.limit - self.committed)
+
+    def epsilon(self, cost: float) -> float:
+        """An amount as epsilon at this budget's delta."""
+        return epsilon_at(cost, self.delta)
+
+
+def balance(store: DatasetStore, context: Context, budget: str, planned: Entry | None = None) -> Balance:
+    """Add up one budget, optionally as it would be with one more entry."""
+    entries = (*store.ledger.entries(), *([planned] if planned else []))
+    own = [entry for entry in entries if entry.budget == budget]
+    by_task: dict[str, list[Entry]] = defaultdict(list)
+    for entry in entries:
+        by_task[entry.task].append(entry)
+    spent, reserved = sum(entry.cost or 0.0 for entry in own), 0.0
+    counts = [entry.count for entry in own if entry.reserved]
+    unprotected = [entry.task for entry in own if entry.cost is None]
+    for task in context.tasks:
+        known = by_task[task.key]
+        registration = last_registration(known)
+        if task.participant is not None and registration is None:
+            recognised = store.recognise(task.id, task.participant.data_commitment)
+            if recognised is None or recognised[1] == budget:
+                if task.is_private:
+                    spent += unrecorded_cost(task, entries)
+                    counts.append(task.participant.samples)
+                else:
+                    unprotected.append(task.key)
+            continue
+        if registration is not None and registration.budget == budget:
+            spent += recovered_cost(task, known)
+        is_planned = planned is not None and planned.task == task.key
+        if task.is_open and (task.participant is None or task.takes_part or is_planned):
+            reserved += _reservation(task, known, budget)
+    count = max(counts, default=0)
+    delta = context.delta or delta_for(count, is_fixed=context.began_with_fixed_delta)
+    return Balance(
+        spent=spent,
+        reserved=reserved,
+        counts=sum(entry.cost or 0.0 for entry in own if entry.event is Event.COUNT),
+        count=count,
+        delta=delta,
+        limit=cost_at(context.limit, delta) if context.limit else float("inf"),
+        unprotected=tuple(dict.fromkeys(unprotected)),
+    )
+
+
+def last_registration(entries: Sequence[Entry]) -> Entry | None:
+    """The latest registration among a task's entries."""
+    return next((entry for entry in reversed(entries) if entry.event is Event.REGISTRATION), None)
+
+
+def models_cost(task: TaskView, entries: Sequence[Entry]) -> float:
+    """The privacy loss of all models that this account has released for a task, given the task's entries."""
+    return _recorded(entries) + recovered_cost(task, entries)
+
+
+def recovered_cost(task: TaskView, entries: Sequence[Entry]) -> float:
+    """The privacy loss of the rounds that the chain knows and the task's entries lack."""
+    missing = set(task.revealed) - {entry.round for entry in entries if entry.event is Event.MODEL}
+    if task.participant is None or not missing:
+        return 0.0
+    whole = task.cost(task.participant.samples).models
+    return min(whole * len(missing) / task.specification.rounds, max(0.0, whole - _recorded(entries)))
+
+
+def unrecorded_cost(task: TaskView, entries: Sequence[Entry]) -> float:
+    """The whole cost of a private task whose registration only the chain knows, given all entries."""
+    assert task.participant is not None, "only a registration can be missing from the ledger"
+    return task.cost(task.participant.samples).models + unrecorded_count_cost(task, entries)
+
+
+def unrecorded_count_cost(task: TaskView, entries: Sequence[Entry]) -> float:
+    """The cost of the count that such a task registered, unless the ledger has charged that count."""
+    assert task.participant is not None, "only a registration has a count"
+    count = task.participant.samples
+    is_charged = any(entry.event is Event.COUNT and entry.count == count for entry in entries)
+    return 0.0 if is_charged else task.cost(count).count
+
+
+def _recorded(entries: Sequence[Entry]) -> float:
+    return sum(entry.cost or 0.0 for entry in entries if entry.event is Event.MODEL)
+
+
+def _reservation(task: TaskView, entries: Sequence[Entry], budget: str) -> float:
+    events = (Event.APPROVED, Event.REGISTRATION, Event.REJECTED)
+    last = next((entry for entry in reversed(entries) if entry.event in events), None)
+    if last is None or last.budget != budget:
+        return 0.0
+    return max(0.0, last.reserved - models_cost(task, entries))

@@ -1,0 +1,205 @@
+"""How a task gets its dataset: approval, rejection, registration, and finding the binding again after a restore.
+
+A task is bound to a dataset's name, so the owner can withdraw a person by adding the dataset again. Functions raise as
+the methods of `Gate` do.
+"""
+
+from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import replace
+
+from bflnode.consensus.transaction import TaskRegister
+from bflnode.consensus.types import Hash
+from bflnode.fl.samples import DatasetError
+from bflnode.node.data_sets import data_commitment, summary
+from bflnode.node.privacy_budget import has_fixed_delta
+
+from .budget import balance, last_registration, models_cost, unrecorded_count_cost
+from .context import Context, TaskView
+from .gate import Gate
+from .ledger import Approval, Entry, Event
+from .policy import PolicyError
+from .store import FIRST
+
+
+def candidates(gate: Gate, context: Context, task: TaskView) -> dict[str, str]:
+    """The datasets that fit a task, each with the reason why it may not be used, or an empty text."""
+    found = {}
+    for name in gate.store.names():
+        with suppress(DatasetError):
+            if not summary(gate.store.path(name)).misfit(task.specification, task.terms):
+                try:
+                    gate.check(context, task, approval_entry(gate, context, task, name))
+                    found[name] = ""
+                except PolicyError as refusal:
+                    found[name] = str(refusal)
+    return found
+
+
+def usable_datasets(gate: Gate, context: Context, task: TaskView) -> list[str]:
+    """The datasets that fit a task and whose policy and budget allow it; raises with the reasons if there is none."""
+    found = candidates(gate, context, task)
+    usable = [name for name, reason in found.items() if not reason]
+    if not usable:
+        gate.store.sets.fitting(task.specification, task.terms)  # explains why nothing fits
+        raise PolicyError("; ".join(dict.fromkeys(found.values())))
+    return usable
+
+
+def approval_entry(gate: Gate, context: Context, task: TaskView, name: str) -> Entry:
+    """The entry that approves a task for a dataset and reserves its cost.
+
+    Others see whether a node takes part, so the cost is estimated from published counts alone.
+    """
+    _require_fit(gate, task, name)
+    entry = replace(gate.store.describe(Event.APPROVED, name), task=task.key, approval=Approval.MANUAL)
+    if not task.is_private:
+        return entry
+    count = _registered_count(gate, task, name) or gate.published_count(task, entry)
+    cost = task.cost(count or balance(gate.store, context, entry.budget).count)
+    counting = 0.0 if count else cost.count
+    event = Event.REGISTRATION if task.takes_part else Event.APPROVED
+    entry = replace(entry, event=event, count=count, reserved=cost.models + counting)
+    return _within_limit(gate, context, task, entry, counting)
+
+
+def approve(gate: Gate, context: Context, task: TaskView, name: str) -> None:
+    """Approve a task for a dataset; the running node then registers. A task that has lost its binding resumes."""
+    binding = gate.ledger.binding(task.key)
+    if task.takes_part and binding is not None and binding.dataset not in ("", name):
+        raise PolicyError(
+            f"it is bound to dataset {binding.dataset}: leave it with `bflnode task leave` before you register another"
+        )
+    entry = approval_entry(gate, context, task, name)
+    if task.takes_part:
+        _resume(gate, context, task, name, Approval.MANUAL)
+    gate.release(context, task, replace(entry, event=Event.APPROVED))
+
+
+def reject(gate: Gate, task: TaskView, reason: str) -> None:
+    """Keep the node out of a task, and free the budget that an approval has reserved."""
+    with gate.ledger.locked():
+        binding = gate.ledger.binding(task.key)
+        dataset = "" if binding is None else binding.dataset
+        gate.ledger.append(Entry(event=Event.REJECTED, task=task.key, dataset=dataset, note=reason))
+
+
+def register(gate: Gate, context: Context, task: TaskView, name: str, approval: Approval) -> TaskRegister:
+    """Bind a task to a dataset, reserve its cost, and release the registration.
+
+    A private task gets the noisy count, spread evenly over the classes. Other tasks get the class histogram.
+    """
+    gate.check(context, task, replace(approval_entry(gate, context, task, name), approval=approval))
+    classes = task.specification.classes
+    if task.is_private:
+        count = _registered_count(gate, task, name) or gate.release_count(context, task, name)
+        histogram = tuple((count + place) // classes for place in range(classes))
+    else:
+        histogram = summary(gate.store.path(name)).histogram
+        histogram += (0,) * (classes - len(histogram))
+    entry = _registration_entry(gate, task, name, sum(histogram), approval)
+    gate.release(context, task, _within_limit(gate, context, task, entry, 0.0))
+    return TaskRegister(task.id, entry.count, histogram, gate.store.commitment(task.id, entry))
+
+
+def register_by_node(gate: Gate, context: Context, task: TaskView, old_salt: Callable[[], Hash]) -> TaskRegister:
+    """Register with the dataset that the task is bound to; a new task gets the first usable one."""
+    binding = gate.ledger.binding(task.key)
+    if task.participant is None and binding is None:
+        return register(gate, context, task, usable_datasets(gate, context, task)[0], Approval.AUTOMATIC)
+    name = _bound_name(gate, task, old_salt)
+    return register(gate, context, task, name, (binding and binding.approval) or Approval.UNKNOWN)
+
+
+def registered_dataset(gate: Gate, context: Context, task: TaskView, old_salt: Callable[[], Hash]) -> str:
+    """The name of the dataset that a task trains on. No other dataset ever takes its place.
+
+    Args:
+        gate: of the home.
+        context: the chain and the settings.
+        task: a task in which this account is a client.
+        old_salt: returns the salt of data commitments of formats 1 to 3, which derived from the account key.
+    """
+    registration = last_registration(gate.ledger.entries(task.key))
+    if task.participant is None and registration is None:  # a program that trains without registering on a chain
+        register_by_node(gate, context, task, old_salt)
+    name = _bound_name(gate, task, old_salt)
+    if task.participant is not None and (registration is None or registration.dataset != name):
+        _resume(gate, context, task, name, Approval.UNKNOWN)
+    return name
+
+
+def _bound_name(gate: Gate, task: TaskView, old_salt: Callable[[], Hash]) -> str:
+    binding = gate.ledger.binding(task.key)
+    if gate.ledger.decision(task.key) is Event.REJECTED:
+        raise PolicyError("the owner has rejected it: leave it with `bflnode task leave`")
+    name = (binding and binding.dataset) or _recover_name(gate, task, old_salt)
+    approve_again = f"`bflnode task approve {task.key[:12]} --data {name or 'NAME'}`"
+    if not name:
+        raise PolicyError(f"this home has no record of the dataset that was registered for it: run {approve_again}")
+    if name not in gate.store.names():
+        raise PolicyError(f"its dataset {name} is missing: run `bflnode data add {name}`, or `bflnode task leave`")
+    _require_fit(gate, task, name)
+    is_unchanged = binding is not None and binding.encoding == gate.store.describe(Event.MODEL, name).encoding
+    if not is_unchanged and (misfit := summary(gate.store.path(name)).misfit(task.specification, task.terms)):
+        raise PolicyError(f"dataset {name} now {misfit}; to use it as it is, run {approve_again}")
+    return name
+
+
+def _recover_name(gate: Gate, task: TaskView, old_salt: Callable[[], Hash]) -> str:
+    """The dataset behind a registration that the ledger lacks, by its commitment; empty if it is not certain."""
+    if task.participant is None:
+        return ""
+    store, commitment = gate.store, task.participant.data_commitment
+    if recognised := store.recognise(task.id, commitment):
+        return recognised[0]
+    if task.is_founding and store.has_only_had_first:
+        return FIRST
+    salt = old_salt()
+    return next((name for name in store.names() if data_commitment(store.path(name), salt) == commitment), "")
+
+
+def _resume(gate: Gate, context: Context, task: TaskView, name: str, approval: Approval) -> None:
+    """Record a registration that is on the chain already."""
+    assert task.participant is not None, "only a registered task resumes"
+    entry = _registration_entry(gate, task, name, task.participant.samples, approval)
+    gate.release(context, task, _within_limit(gate, context, task, entry, entry.cost or 0.0))
+
+
+def _registration_entry(gate: Gate, task: TaskView, name: str, count: int, approval: Approval) -> Entry:
+    entry = replace(gate.store.describe(Event.REGISTRATION, name), task=task.key, count=count, approval=approval)
+    if not task.is_private:
+        return replace(entry, cost=None)
+    is_unrecorded = task.participant is not None and last_registration(gate.ledger.entries(task.key)) is None
+    cost = unrecorded_count_cost(task, gate.ledger.entries()) if is_unrecorded else 0.0
+    return replace(entry, cost=cost, reserved=task.cost(count).models)
+
+
+def _registered_count(gate: Gate, task: TaskView, name: str) -> int:
+    """The count that a private task already has. It stays for the whole task, whose epsilon pays for one count."""
+    if task.participant is not None:
+        return task.participant.samples
+    registration = last_registration(gate.ledger.entries(task.key))
+    return registration.count if registration is not None and registration.dataset == name else 0
+
+
+def _within_limit(gate: Gate, context: Context, task: TaskView, entry: Entry, counting: float) -> Entry:
+    """Lower a reservation, and so add noise, where only the cost of counts would exceed the limit.
+
+    Owners set the limit to exactly the epsilon of their founding task, or of tasks before edition 4, and neither
+    epsilon pays for all counts.
+    """
+    if not entry.reserved or (has_fixed_delta(task.terms) and not task.is_founding):
+        return entry
+    after = balance(gate.store, context, entry.budget, entry)
+    excess, unspent = after.committed - after.limit, entry.reserved - models_cost(task, gate.ledger.entries(task.key))
+    if 0 < excess <= min((after.counts + counting) * (1 + 1e-6), unspent / 2):
+        return replace(entry, reserved=entry.reserved - excess)
+    return entry
+
+
+def _require_fit(gate: Gate, task: TaskView, name: str) -> None:
+    """An owner who names a dataset answers for its class names and schema; the shape must fit in any case."""
+    path = gate.store.path(name)
+    if misfit := summary(path).misfit(task.specification, None):
+        raise DatasetError(f"{path} {misfit}")

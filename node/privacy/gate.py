@@ -1,0 +1,198 @@
+"""The gate: everything derived from a dataset passes `Gate.release` before it leaves the node.
+
+`release` checks the dataset's policy, the task's binding and the privacy budget, then records the charge durably. A
+task's terms only say how much noise it asks for; whether that is enough is decided here. To add a new kind of output,
+add an `Event` and release it.
+"""
+
+import secrets
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from math import sqrt
+from pathlib import Path
+
+from bflnode.consensus.economy.terms import NO_BLOB
+from bflnode.consensus.keys import account_text
+from bflnode.consensus.types import BlobId
+from bflnode.fl.architectures import UnknownArchitecture
+from bflnode.fl.privacy import noisy_count
+from bflnode.fl.samples import DatasetError
+from bflnode.node.data_sets import summary
+from bflnode.node.home import HomeError
+from bflnode.node.workers.worker_protocol import Noise
+
+from .budget import TOLERANCE, balance, last_registration, models_cost
+from .context import Context, TaskView
+from .ledger import RELEASES, Approval, Entry, Event
+from .policy import PolicyError
+from .store import DatasetStore, budget_name
+
+MIN_ROUND_SHARE = 0.01
+"""With less than this share of a round's privacy budget a model would be mere noise, and none is trained."""
+
+
+@dataclass(frozen=True, slots=True)
+class Plan:
+    """A computation on a dataset whose result the gate is going to accept.
+
+    Attributes:
+        path: the file to compute on.
+        entry: to be released with the result.
+        noise: fresh noise for training; None without differential privacy.
+    """
+
+    path: Path
+    entry: Entry
+    noise: Noise | None = None
+
+
+class Gate:
+    """The gate of one home.
+
+    Methods raise `PolicyError` to refuse, and otherwise as `DatasetStore` does. They block on the disk.
+    """
+
+    def __init__(self, store: DatasetStore) -> None:
+        self.store = store
+        self.ledger = store.ledger
+
+    def release(self, context: Context, task: TaskView, entry: Entry) -> None:
+        """Allow an output to leave the node: check it and charge it, atomically and durably.
+
+        Args:
+            context: the chain and the settings.
+            task: receives the output.
+            entry: describes the output. An approval passes here too, because it reserves budget.
+        """
+        entry = replace(entry, task=task.key)
+        with self.ledger.locked():
+            self.check(context, task, entry)
+            self.ledger.append(entry)
+
+    def check(self, context: Context, task: TaskView, entry: Entry) -> None:
+        """Refuse what `release` would refuse, without recording anything."""
+        entry = replace(entry, task=task.key)
+        self._check_policy(context, task, entry)
+        if entry.event is Event.MODEL:
+            self._check_task_budget(task, entry)
+        if not entry.cost and not entry.reserved:
+            return
+        after = balance(self.store, context, entry.budget, entry)
+        total = after.committed if entry.reserved else after.spent
+        if total > after.limit * TOLERANCE:
+            raise PolicyError(
+                f"it would take {budget_name(entry.budget)} to epsilon {after.epsilon(total):.3g} at delta "
+                f"{after.delta:.2g}, and training.epsilon is {context.limit:g}: ask for a task with a smaller epsilon"
+            )
+
+    def requires_privacy(self, context: Context, name: str) -> bool:
+        """Whether a dataset may be used only with differential privacy.
+
+        By default that holds for tables, and for other data whose first task was private. An owner who has set no
+        limit (`training.epsilon = 0`) has chosen to allow training without noise.
+        """
+        privacy = self.store.policy(name).privacy
+        if privacy != "default" or not context.limit:
+            return privacy == "required"
+        found = summary(self.store.path(name))
+        if found.schema != NO_BLOB:
+            return True
+        for task in context.tasks:
+            registration = last_registration(self.ledger.entries(task.key))
+            is_unattributed = task.participant is not None and not (registration and registration.dataset)
+            with suppress(UnknownArchitecture):
+                if (task.is_founding or is_unattributed) and not found.misfit(task.specification, task.terms):
+                    return task.is_private
+        uses = (entry for entry in self.ledger.entries() if entry.dataset == name and entry.event in RELEASES)
+        return next((entry.cost is not None for entry in uses), False)
+
+    def published_count(self, task: TaskView, dataset: Entry) -> int:
+        """The noisy count of this dataset version, if one was published that is precise enough for a task; else 0."""
+        return next(
+            (
+                entry.count
+                for entry in reversed(self.ledger.entries())
+                if (entry.event, entry.version, entry.budget) == (Event.COUNT, dataset.version, dataset.budget)
+                and (entry.cost or 0.0) >= task.cost(0).count
+            ),
+            0,
+        )
+
+    def release_count(self, context: Context, task: TaskView, name: str) -> int:
+        """The number of training units with noise, which is drawn and charged once per dataset version."""
+        path = self.store.for_private_use(name)
+        entry = self.store.describe(Event.COUNT, name, path)
+        count = self.published_count(task, entry)
+        if not count:
+            cost = task.cost(0).count
+            count = noisy_count(summary(path).units, cost, secrets.token_bytes(32))
+            self.release(context, task, replace(entry, cost=cost, count=count))
+        return count
+
+    def plan_model(self, context: Context, task: TaskView, number: int) -> Plan:
+        """Prepare the training of round `number` on the dataset that is registered for a task."""
+        entries = self.ledger.entries(task.key)
+        registration = last_registration(entries)
+        assert registration is not None, "the caller has resolved the task's dataset"
+        name, specification = registration.dataset, task.specification
+        path = self.store.for_private_use(name) if task.is_private else self.store.path(name)
+        plan = Plan(path, replace(self.store.describe(Event.MODEL, name, path), round=number, cost=None))
+        if task.is_private:
+            # A lost model is trained again with new noise and charged again; the later rounds share what remains.
+            usual = registration.reserved / specification.rounds
+            remaining = registration.reserved - models_cost(task, entries)
+            cost = min(usual, remaining / max(1, specification.rounds - number + 1))
+            if cost <= usual * MIN_ROUND_SHARE:
+                raise PolicyError("the task's epsilon is used up, because a lost model had to be trained again")
+            noise = Noise(sqrt(specification.epochs / cost), secrets.token_bytes(32), count=registration.count)
+            plan = Plan(path, replace(plan.entry, cost=cost), noise)
+        self.check(context, task, plan.entry)
+        return plan
+
+    def plan_probe(self, context: Context, task: TaskView, name: str, number: int) -> Plan:
+        """Prepare the choice of probe samples: raw records, which no noise can protect."""
+        entry = replace(self.store.describe(Event.PROBE, name), round=number, cost=None)
+        self.check(context, task, entry)
+        return Plan(self.store.path(name), entry)
+
+    def is_released(self, context: Context, task: TaskView, blob: BlobId) -> bool:
+        """Whether a blob was charged to this task, so that sending it again is free. Today's policy still applies."""
+        entry = next((entry for entry in self.ledger.entries(task.key) if entry.blob == blob.hex()), None)
+        if entry is not None:
+            binding = self.ledger.binding(task.key)
+            self._check_policy(context, task, replace(entry, dataset=entry.dataset or (binding or entry).dataset))
+        return entry is not None
+
+    def allows_metrics(self, context: Context, key: str) -> bool:
+        """Whether others may read the local metrics of a task. They have no noise, so no budget can pay for them."""
+        try:
+            entries, task = self.ledger.entries(key), context.task(key)
+            names = {entry.dataset for entry in entries} - {""} or self.store.names()
+            is_private = task.is_private if task else any(entry.cost for entry in entries)
+            return not is_private and not any(self.requires_privacy(context, name) for name in names)
+        except (DatasetError, HomeError):
+            return False
+
+    def _check_policy(self, context: Context, task: TaskView, entry: Entry) -> None:
+        name, policy = entry.dataset, self.store.policy(entry.dataset)
+        is_owners = entry.approval is Approval.MANUAL or entry.event is Event.COUNT  # a count precedes a registration
+        if not is_owners and self.ledger.decision(task.key) is Event.REJECTED:
+            raise PolicyError("the owner has rejected it; `bflnode task approve` reverses that")
+        if policy.requesters and not task.is_founding and account_text(task.requester) not in policy.requesters:
+            raise PolicyError(f"its requester may not use dataset {name}: see `bflnode data policy {name}`")
+        has_noise = task.is_private and entry.cost is not None
+        if not has_noise and self.requires_privacy(context, name):
+            fault = "publishes raw samples" if entry.event is Event.PROBE else "trains without noise"
+            raise PolicyError(
+                f"dataset {name} requires differential privacy, and the task {fault}: ask for a task with an "
+                f"epsilon, or give up the guarantee with `bflnode data policy {name} --privacy optional`"
+            )
+
+    def _check_task_budget(self, task: TaskView, entry: Entry) -> None:
+        """A model comes from the registered dataset, and stays within the task's own epsilon."""
+        entries = self.ledger.entries(task.key)
+        registration = last_registration(entries)
+        if registration is None or registration.dataset != entry.dataset:
+            raise PolicyError(f"it is not registered with dataset {entry.dataset}")
+        if entry.cost and models_cost(task, entries) + entry.cost > registration.reserved * TOLERANCE:
+            raise PolicyError("the task's epsilon is used up")

@@ -1,0 +1,97 @@
+"""The privacy budgets and the tasks that wait for approval, as `status`, the dashboard and the metrics show them."""
+
+from contextlib import suppress
+from math import floor
+
+from bflnode.consensus.economy.terms import WHOLE, Pay
+from bflnode.consensus.keys import account_text
+from bflnode.consensus.rewards import bfln_payout
+from bflnode.fl.architectures import UnknownArchitecture
+from bflnode.fl.privacy import delta_for, epsilon_at, right_picks
+from bflnode.node.home import HomeError
+from bflnode.node.privacy_budget import epsilon_asked
+from bflnode.node.rpc import answers
+
+from .budget import balance
+from .context import Context, TaskView
+from .enrolment import approval_entry, candidates
+from .gate import Gate
+from .policy import load_policies
+
+
+def privacy_status(gate: Gate, context: Context) -> answers.PrivacyStatus:
+    """The privacy part of a node's status. A damaged ledger or policy file is reported in it."""
+    status: answers.PrivacyStatus = {
+        "approval": "automatic" if context.is_automatic else "manual",
+        "privacy": None,
+        "separate_budgets": {},
+        "pending_tasks": [],
+        "privacy_fault": "",
+    }
+    try:
+        shared = budget_json(gate, context, "")
+        names = sorted({policy.budget for policy in load_policies(gate.store.home).values()} - {""})
+        status["privacy"] = shared if shared["agreed_epsilon"] else None
+        status["separate_budgets"] = {name: budget_json(gate, context, name) for name in names}
+        status["pending_tasks"] = pending_tasks(gate, context)
+    except HomeError as error:
+        status["privacy_fault"] = str(error)
+    return status
+
+
+def budget_json(gate: Gate, context: Context, budget: str) -> answers.PrivacyBudget:
+    """One budget. `left_epsilon` is at the delta of a new task, and rounded down so that such a task is accepted."""
+    found = balance(gate.store, context, budget)
+    left = epsilon_at(found.left, delta_for(found.count, is_fixed=context.has_fixed_delta))
+    return {
+        "epsilon": found.epsilon(found.spent),
+        "agreed_epsilon": found.epsilon(found.committed),
+        "delta": found.delta,
+        "right_picks": right_picks(found.committed),
+        "limit": context.limit or None,
+        "left_epsilon": floor(1000 * left + 1e-9) / 1000 if context.limit else None,
+        "tasks_without_noise": list(found.unprotected),
+    }
+
+
+def pending_tasks(gate: Gate, context: Context) -> list[answers.PendingTask]:
+    """Open tasks that one of the datasets fits, and that wait for the owner's decision."""
+    if context.is_automatic or not context.is_client:
+        return []
+    pending = []
+    for task in context.tasks:
+        if task.is_open and task.participant is None and gate.ledger.decision(task.key) is None:
+            with suppress(UnknownArchitecture):
+                if found := candidates(gate, context, task):
+                    name = min(found, key=lambda name: bool(found[name]))
+                    pending.append(offer(gate, context, task, name, found[name]))
+    return pending
+
+
+def offer(gate: Gate, context: Context, task: TaskView, name: str, obstacle: str = "") -> answers.PendingTask:
+    """The privacy cost and the pay of taking part in a task with a dataset."""
+    entry = approval_entry(gate, context, task, name)
+    after = balance(gate.store, context, entry.budget, entry)
+    return {
+        "task": task.key,
+        "name": task.specification.name,
+        "requester": account_text(task.requester),
+        "dataset": name,
+        "epsilon": epsilon_asked(task.terms) if task.is_private else None,
+        "delta": task.cost(entry.count or after.count).delta if task.is_private else None,
+        "epsilon_after": after.epsilon(after.committed) if task.is_private else None,
+        "limit": context.limit or None,
+        "net_pay": net_pay(task),
+        "obstacle": obstacle,
+    }
+
+
+def net_pay(task: TaskView) -> int:
+    """Micro-tokens for the remaining rounds after fees, if all expected participants get equal shares."""
+    specification, terms = task.specification, task.terms
+    clients = max(task.clients + (not task.takes_part), specification.clients_start)
+    if terms is not None and terms.pay is Pay.SHAPLEY:
+        per_round = specification.reward * (terms.value + terms.reputation) // WHOLE // clients
+    else:
+        per_round = bfln_payout([0] * clients, specification.reward, specification.rho).clients[0].net
+    return per_round * (specification.rounds - task.round + 1)

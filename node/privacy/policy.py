@@ -1,0 +1,67 @@
+"""Dataset policies as their owner sets them, in `config/datasets.toml`: one table per dataset name.
+
+A policy outlives its dataset, so removing a dataset and adding it again does not weaken it. `gate` enforces policies.
+"""
+
+from collections.abc import Mapping
+from typing import Annotated, Literal
+
+import tomli_w
+from pydantic import AfterValidator, ConfigDict, Field
+
+from bflnode.consensus.keys import account_text, parse_account
+from bflnode.node.home import KEY_MODE, Home, HomeError
+from bflnode.node.toml_file import Table, parse_toml, read_bytes
+from bflnode.storage.durable import write_durably
+from bflnode.storage.errors import disk_errors
+
+NAME_PATTERN = r"[A-Za-z0-9][A-Za-z0-9._-]{0,59}"
+"""Names of datasets and of budgets, which both become file names."""
+
+
+class PolicyError(HomeError):
+    """A dataset may not be used in this way; the message gives the reason and the next step."""
+
+
+class Policy(Table):
+    """The policy of one dataset."""
+
+    model_config = ConfigDict(extra="forbid", frozen=True)
+
+    privacy: Literal["required", "optional", "default"] = "default"
+    """Whether every release needs differential privacy; `Gate.requires_privacy` resolves the default."""
+    requesters: tuple[Annotated[str, AfterValidator(lambda text: account_text(parse_account(text)))], ...] = ()
+    """Accounts whose published tasks may use the dataset; any account when empty."""
+    budget: Annotated[str, Field(pattern=f"^({NAME_PATTERN})?$")] = ""
+    """Name of a separate privacy budget, for people who are in no dataset outside it; empty for the home's budget."""
+
+
+class _PolicyFile(Table):
+    model_config = ConfigDict(extra="forbid", frozen=True)
+
+    datasets: Mapping[str, Policy] = {}
+
+
+def load_policies(home: Home) -> dict[str, Policy]:
+    """The policies by dataset name. They are read for every decision, so a change needs no restart.
+
+    Raises:
+        HomeError: the file is not valid.
+    """
+    path = home.policy_file
+    if not path.exists():
+        return {}
+    return dict(parse_toml(_PolicyFile, read_bytes(path, "policy"), path, "policy").datasets)
+
+
+def save_policy(home: Home, name: str, policy: Policy) -> None:
+    """Store one policy; the caller holds the ledger's lock.
+
+    Raises:
+        HomeError: the file is not valid.
+        StorageError: the disk fails.
+    """
+    policies = load_policies(home) | {name: policy}
+    tables = {name: own.model_dump(mode="json", exclude_defaults=True) for name, own in policies.items()}
+    with disk_errors(home.policy_file, "writing the dataset policies"):
+        write_durably(home.policy_file, tomli_w.dumps({"datasets": tables}).encode(), mode=KEY_MODE)

@@ -1,0 +1,66 @@
+"""Privacy in a home whose node has not started yet: the count in a member file, and the approval mode."""
+
+import logging
+from dataclasses import replace
+
+from bflnode.consensus.economy.terms import terms_in_force
+from bflnode.consensus.edition import LATEST_EDITION, rules_of
+from bflnode.consensus.genesis import Genesis
+from bflnode.consensus.ledger import genesis_state
+from bflnode.consensus.transaction import TaskPublish
+from bflnode.fl.datasets import TEST_SHARE
+from bflnode.node.configuration import change_settings, load_configuration
+from bflnode.node.data_sets import summary
+from bflnode.node.home import Home
+from bflnode.storage.errors import disk_errors
+
+from .context import NO_TASK, Context, ContextReader, TaskView
+from .enrolment import approve, candidates
+from .gate import Gate
+from .ledger import Approval, Entry, Event
+from .store import FIRST, DatasetStore
+
+_log = logging.getLogger(__name__)
+
+
+def member_rows(home: Home, founding: TaskPublish) -> int:
+    """The dataset size for a founder's member file: for a private task, an estimate from the noisy count."""
+    gate, terms = Gate(DatasetStore(home)), terms_in_force(founding.terms, rules_of(LATEST_EDITION))
+    task = TaskView(NO_TASK, founding.specification, terms, is_founding=True)
+    if task.is_private:
+        return round(gate.release_count(Context(), task, FIRST) / (1 - TEST_SHARE))
+    entry = gate.store.describe(Event.COUNT, FIRST)
+    rows = entry.rows + summary(home.shard).tests
+    gate.release(Context(), task, replace(entry, cost=None, count=rows))
+    return rows
+
+
+def set_approval(home: Home, approval: Approval) -> None:
+    """Store the owner's approval mode."""
+    with disk_errors(home.configuration_file, "writing the settings"):
+        change_settings(home, {"tasks": {"automatic": approval is Approval.AUTOMATIC}})
+    ledger = DatasetStore(home).ledger
+    with ledger.locked():
+        ledger.append(Entry(event=Event.MODE, note=approval.value))
+
+
+def approve_founding_tasks(home: Home, genesis: Genesis) -> None:
+    """Approve the tasks of the genesis for the first dataset: the owner has agreed to them by joining."""
+    gate, context = Gate(DatasetStore.of(home)), genesis_context(home, genesis)
+    for task in context.tasks:
+        obstacle = candidates(gate, context, task).get(FIRST)
+        if obstacle:
+            _log.warning("task %r is not approved: %s", task.specification.name, obstacle)
+        elif obstacle is not None and gate.ledger.decision(task.key) is None:
+            approve(gate, context, task, FIRST)
+
+
+def chosen_approval(home: Home) -> Approval | None:
+    """The mode that the owner last chose with `--approval` or at the prompt; None if there was no choice."""
+    modes = [entry.note for entry in DatasetStore(home).ledger.entries("") if entry.event is Event.MODE]
+    return Approval(modes[-1]) if modes else None
+
+
+def genesis_context(home: Home, genesis: Genesis) -> Context:
+    """The gate's context before the first block."""
+    return ContextReader(genesis, home.load_account()).read(genesis_state(genesis), load_configuration(home))

@@ -1,0 +1,252 @@
+"""The datasets of a home by name: storing them with a keyed split, and keeping their privacy budgets disjoint."""
+
+import hashlib
+import secrets
+from dataclasses import replace
+from functools import lru_cache
+from pathlib import Path
+from typing import Self
+
+from bflnode.consensus.hashing import tagged_hash
+from bflnode.consensus.types import Hash
+from bflnode.fl.overlap import fingerprints, merged, shared_records
+from bflnode.fl.samples import DatasetError, Shard, load_shard, save_shard
+from bflnode.fl.splitting import is_split_by, split_by_key
+from bflnode.node.configuration import load_configuration, shard_path
+from bflnode.node.data_sets import MAX_REMEMBERED, SUFFIX, DataSets, summary
+from bflnode.node.home import KEY_MODE, Home, read_seed, write_seed
+from bflnode.node.private_files import make_private_folder
+from bflnode.storage.durable import sync_files, sync_folder, write_durably
+from bflnode.storage.errors import disk_errors
+
+from .ledger import RELEASES, Entry, Event, Ledger
+from .policy import Policy, PolicyError, load_policies, save_policy
+
+FIRST = "shard"
+"""The name of the dataset that `init` stores."""
+
+TAG_BYTES = 16
+"""Length of the part of a data commitment from which a restored home recognises the dataset's name and budget."""
+
+
+class DatasetStore:
+    """The datasets of one home. Methods raise `DatasetError`, `HomeError` or `StorageError`."""
+
+    def __init__(self, home: Home, first: Path | None = None, folder: Path | None = None) -> None:
+        self.home = home
+        self.ledger = Ledger(home.privacy_ledger)
+        self._first = first or home.shard
+        self._folder = folder or home.data_sets
+        self._copies = home.privacy_ledger.parent / "split"
+        self.sets = DataSets(self._first, self._folder)
+
+    @classmethod
+    def of(cls, home: Home) -> Self:
+        """The datasets where the home's settings say they are."""
+        return cls(home, shard_path(home, load_configuration(home)))
+
+    def names(self) -> tuple[str, ...]:
+        """The datasets that exist, the first one first."""
+        return tuple(FIRST if path == self._first else path.stem for path in self.sets.files() if path.is_file())
+
+    def path(self, name: str) -> Path:
+        """The file of a dataset, which may be missing."""
+        return self._first if name == FIRST else self._folder / f"{name}{SUFFIX}"
+
+    def policy(self, name: str) -> Policy:
+        """The policy of a dataset."""
+        return load_policies(self.home).get(name, Policy())
+
+    @property
+    def has_only_had_first(self) -> bool:
+        """Whether no further dataset was ever added: their folder stays when they are removed."""
+        return not self._folder.exists()
+
+    def describe(self, event: Event, name: str, path: Path | None = None) -> Entry:
+        """A ledger entry about a dataset in its present state."""
+        path = path or self.path(name)
+        found = summary(path)
+        return Entry(
+            event=event,
+            dataset=name,
+            budget=self.policy(name).budget,
+            version=version_of(path),
+            encoding=tagged_hash("encoding", found.schema, repr(found.class_names).encode()).hex()[:16],
+            rows=sum(found.histogram),
+            unit=found.unit,
+        )
+
+    def add(self, name: str, shard: Shard, policy: Policy | None = None, *, is_private: bool = False) -> Shard:
+        """Store a dataset, or replace it, and return it as stored.
+
+        Tables and private datasets get the keyed split at once; others get it before their first private task.
+        """
+        self._ensure_key()
+        if is_private or shard.schema:
+            shard = split_by_key(shard, self._secret("split"))
+        with self.ledger.locked():
+            self._set_policy(name, policy or self.policy(name), shard)
+            self._retire(name)
+            note = "replaced" if self.path(name).exists() else ""
+            _write(self.path(name), shard)
+            self.ledger.append(replace(self.describe(Event.ADDED, name), note=note))
+        return shard
+
+    def remove(self, name: str) -> None:
+        """Delete a dataset. Its policy and its spent budget stay."""
+        self._ensure_key()
+        with self.ledger.locked(), disk_errors(self.path(name), "removing a dataset"):
+            self._retire(name)
+            self.path(name).unlink()
+            self.ledger.append(Entry(event=Event.REMOVED, dataset=name))
+
+    def set_policy(self, name: str, policy: Policy) -> None:
+        """Change the policy of a stored dataset."""
+        self._ensure_key()
+        with self.ledger.locked():
+            moves = policy.budget != self.policy(name).budget
+            self._set_policy(name, policy, load_shard(self.path(name)) if moves else None)
+
+    def for_private_use(self, name: str) -> Path:
+        """The dataset's file with the keyed split. A file that is not the home's own is copied, never changed."""
+        self._ensure_key()
+        path, key = self.path(name), self._secret("split")
+        if is_split_by(summary(path).split, key):
+            return path
+        with self.ledger.locked():
+            target = path
+            if path.is_symlink() or (name == FIRST and path != self.home.shard):
+                target = self._copies / name / f"{version_of(path)}{SUFFIX}"
+                if target.exists():
+                    return target
+                self._drop_copies(name)
+            _write(target, split_by_key(load_shard(path), key))
+        return target
+
+    def commitment(self, task: Hash, entry: Entry) -> Hash:
+        """The data commitment of a registration: a salted hash of the dataset's content, then one of its name."""
+        self._ensure_key()
+        content = self._secret("content", task, bytes.fromhex(entry.version))
+        return Hash(content[:-TAG_BYTES] + self._tag(task, entry.dataset, entry.budget))
+
+    def recognise(self, task: Hash, commitment: Hash) -> tuple[str, str] | None:
+        """The dataset name and budget behind a commitment of this home; None if it cannot tell."""
+        if not self.home.data_key_file.exists():
+            return None
+        policies = load_policies(self.home)
+        for name in dict.fromkeys((FIRST, *self.names(), *policies)):
+            for budget in dict.fromkeys(("", name, policies.get(name, Policy()).budget)):
+                if self._tag(task, name, budget) == commitment[-TAG_BYTES:]:
+                    return name, budget
+        return None
+
+    def _tag(self, task: Hash, name: str, budget: str) -> bytes:
+        return self._secret("name", task, f"{name}/{budget}".encode())[:TAG_BYTES]
+
+    def _secret(self, purpose: str, *parts: bytes) -> Hash:
+        return tagged_hash(f"dataset-{purpose}", read_seed(self.home.data_key_file), *parts)
+
+    def _ensure_key(self) -> None:
+        """Homes of earlier formats have no data key."""
+        path = self.home.data_key_file
+        if not path.exists():
+            with self.ledger.locked(), disk_errors(path, "writing the data key"):
+                if not path.exists():
+                    path.parent.mkdir(exist_ok=True)
+                    write_seed(path, secrets.token_bytes(32))
+
+    def _set_policy(self, name: str, policy: Policy, shard: Shard | None) -> None:
+        before = self.policy(name)
+        if policy.budget != before.budget and self._is_used(name):
+            raise PolicyError(
+                f"dataset {name} has been used under {budget_name(before.budget)} and cannot move to another budget: "
+                "add new people as a dataset with a new name"
+            )
+        if shard is not None:
+            self._require_disjoint(name, policy.budget, shard)
+        if policy != before:
+            save_policy(self.home, name, policy)
+            note = f"privacy {policy.privacy}; requesters: {', '.join(policy.requesters) or 'any'}"
+            self.ledger.append(Entry(event=Event.POLICY, dataset=name, budget=policy.budget, note=note))
+
+    def _is_used(self, name: str) -> bool:
+        """Whether a task has used the dataset or is approved for it; older homes did not record which dataset."""
+        entries = self.ledger.entries()
+        is_new = not self.path(name).exists() or any(
+            entry.event is Event.ADDED and entry.dataset == name and not entry.note for entry in entries
+        )
+        names = (name,) if is_new else (name, "")
+        return any(entry.event in (*RELEASES, Event.APPROVED) and entry.dataset in names for entry in entries)
+
+    def _require_disjoint(self, name: str, budget: str, shard: Shard) -> None:
+        """Refuse records that are, or were when it was used, in a dataset of another budget."""
+        key = self._secret("fingerprints")
+        known = [
+            (f"dataset {other}", self.policy(other).budget, fingerprints(load_shard(self.path(other)), key))
+            for other in self.names()
+            if other != name and self.policy(other).budget != budget
+        ]
+        known += [
+            ("a dataset that was used earlier", used, path.read_bytes())
+            for path in sorted(self.ledger.path.parent.glob("used-*.fingerprints"))
+            if (used := path.stem.removeprefix("used-")) != budget
+        ]
+        own = fingerprints(shard, key) if known else b""
+        for place, other, theirs in known:
+            if shared := shared_records(own, theirs):
+                remedy = f"give --budget {other}" if other else "do not declare the dataset disjoint"
+                raise PolicyError(
+                    f"{shared} records of dataset {name} are also in {place}, which has {budget_name(other)}: "
+                    f"leave these records out, or {remedy}"
+                )
+
+    def _retire(self, name: str) -> None:
+        """Before a used dataset is replaced or removed, keep fingerprints of its records with its budget."""
+        self._drop_copies(name)
+        if not self.path(name).exists() or not self._is_used(name):
+            return
+        try:
+            own = fingerprints(load_shard(self.path(name)), self._secret("fingerprints"))
+        except DatasetError:
+            return  # a damaged file must stay replaceable
+        path = self.ledger.path.with_name(f"used-{self.policy(name).budget}.fingerprints")
+        with disk_errors(path, "writing fingerprints of a dataset"):
+            write_durably(path, merged(path.read_bytes(), own) if path.exists() else own, mode=KEY_MODE)
+
+    def _drop_copies(self, name: str) -> None:
+        with disk_errors(self._copies, "removing an outdated copy of a dataset"):
+            for path in (self._copies / name).glob("*"):
+                path.unlink()
+
+
+def budget_name(budget: str) -> str:
+    """A budget's name in a message."""
+    return f"the privacy budget {budget}" if budget else "the home's privacy budget"
+
+
+def version_of(path: Path) -> str:
+    """The SHA-256 of a dataset's file; raises `DatasetError`."""
+    try:
+        status = path.stat()
+        return _version(path, status.st_mtime_ns, status.st_size)
+    except OSError as error:
+        raise DatasetError(f"{path}: {error.strerror}") from error
+
+
+@lru_cache(maxsize=MAX_REMEMBERED)
+def _version(path: Path, _written_ns: int, _size_bytes: int) -> str:
+    with path.open("rb") as file:
+        return hashlib.file_digest(file, "sha256").hexdigest()
+
+
+def _write(path: Path, shard: Shard) -> None:
+    partial = path.with_suffix(".partial")
+    with disk_errors(path, "writing a dataset"):
+        make_private_folder(path.parent)
+        try:
+            save_shard(partial, shard)
+            sync_files([partial])
+            partial.replace(path)
+        finally:
+            partial.unlink(missing_ok=True)
+        sync_folder(path.parent)

@@ -1,0 +1,156 @@
+"""The owner's commands: approval modes, decisions on tasks, policies and the audit report."""
+
+import json
+
+import httpx
+import pytest
+
+from bflnode.consensus.tables import all_tasks
+from bflnode.consensus.task import TaskStatus
+from bflnode.node.privacy.ledger import approved_tasks
+from bflnode.node.rpc.methods import RpcMethods
+from bflnode.node.rpc.server import make_application
+from bflnode.node.verbs import founding
+from tests.node.command_line import complaint, read, run
+from tests.node.nodes import by_command, running, until, until_done
+
+from .sites import SCHEMA, founded, patients
+
+MANUAL = ("--approval", "manual")
+
+
+def caller(node, address):
+    """An HTTP client that the node sees at an address; requests stay in this process."""
+    transport = httpx.ASGITransport(make_application(RpcMethods(node, "")), client=(address, 1))
+    return httpx.AsyncClient(transport=transport, base_url="http://127.0.0.1")
+
+
+@pytest.mark.parametrize("epsilon", [0, 2])
+async def test_other_machines_get_no_local_metrics_of_a_protected_dataset(tmp_path, epsilon):
+    homes = founded(tmp_path, settings=f"rounds = 1\nepsilon = {epsilon}")
+    async with running(homes, training={"control": False}) as [node]:
+        await until_done([node])
+        for address, is_shown in (("127.0.0.1", True), ("192.0.2.7", not epsilon)):
+            async with caller(node, address) as http:
+                for method, params in (("status", {}), ("journal", {}), ("round", {"number": "1"})):
+                    answer = await http.post("/", json={"jsonrpc": "2.0", "id": 1, "method": method, "params": params})
+                    assert ("result" in answer.json(), "post_accuracy" in answer.text) == (True, is_shown)
+                assert ("bflnode_accuracy{" in (await http.get("/metrics")).text) == is_shown
+                assert ("<th>log loss</th>" in (await http.get("/me")).text) == is_shown
+
+
+def test_replacing_a_table_without_its_exclusion_rule_gives_a_warning(tmp_path):
+    (tmp_path / "north.toml").write_text('leave_out.patient = ["north3"]')
+    [home] = founded(tmp_path)
+    said = run("data", "add", "shard", patients(tmp_path, "new"), "--force", "--home", home.root)
+    assert "left out rows by patient" in said.stderr
+
+
+def test_an_epsilon_that_would_round_to_no_noise_is_refused(tmp_path):
+    with pytest.raises(AssertionError, match="no noise at all"):
+        founded(tmp_path, settings="epsilon = 0.0004")
+
+
+@pytest.mark.parametrize(
+    ("init", "join", "typed", "mode"),
+    [
+        ((), ("--yes",), "", "automatic"),
+        ((), ("--yes", *MANUAL), "", "manual"),
+        (MANUAL, ("--yes",), "", "manual"),
+        (MANUAL, ("--yes", "--approval", "automatic"), "", "automatic"),
+        ((), (), "y\n\n", "manual"),
+        ((), (), "y\nautomatic\n", "automatic"),
+    ],
+)
+def test_join_sets_the_approval_mode_and_states_the_real_limit(tmp_path, monkeypatch, init, join, typed, mode):
+    monkeypatch.setattr(founding, "require_terminal", lambda _: None)
+    [home] = founded(tmp_path, init=init, join=())
+    said = run("join", tmp_path / "genesis.json", "--home", home.root, *join, typed=typed).stdout
+
+    assert "epsilon 2 over all rounds, at delta 1e-05 or less; DP-SGD with the Gaussian mechanism" in said
+    assert "epsilon 4 at delta 1e-05 for all private tasks" in said
+    status = read("status", "--home", home.root)
+    assert (status["approval"], status["pending_tasks"], len(approved_tasks(home))) == (mode, [], mode == "manual")
+
+
+def test_a_newcomer_can_choose_manual_approval(tmp_path):
+    founded(tmp_path)
+    own = ("--home", tmp_path / "new", "--data", patients(tmp_path, "new"))
+    assert read("init", "--genesis", tmp_path / "genesis.json", *own, *MANUAL)["approval"] == "manual"
+    assert read("status", *own[:2])["privacy"]["agreed_epsilon"] == pytest.approx(2)
+
+
+async def test_tasks_wait_for_the_owner_and_the_report_shows_each_decision(tmp_path):
+    [home] = founded(tmp_path, settings="rounds = 1", init=MANUAL)
+    async with running([home], training={"control": False}) as [node]:
+
+        async def ask(*words):
+            result = await by_command(node, *words, "--json")
+            assert result.exit_code == 0, result.output
+            return json.loads(result.stdout)
+
+        await until_done([node])
+        for name, epsilon in (("greedy", 8), ("study", 1)):
+            order = tmp_path / f"{name}.toml"
+            order.write_text(
+                f'name = "{name}"\nreward = 0.1\nrounds = 1\nparticipants = 1\nepsilon = {epsilon}{SCHEMA}'
+            )
+            await ask("task", "publish", order, "--yes")
+        greedy, study = await ask("task", "pending")
+        assert (study["dataset"], study["epsilon"], study["delta"], study["obstacle"]) == ("shard", 1, 1e-5, "")
+        assert "training.epsilon is 4" in greedy["obstacle"]
+        assert "'study' from north: dataset shard, epsilon 1" in (await by_command(node, "status")).stdout
+        assert b"bflnode_tasks_pending 2.0" in await RpcMethods(node, "").metrics()
+        async with caller(node, "127.0.0.1") as http:
+            assert "<td>shard</td><td>epsilon 1 at delta 1e-05" in (await http.get("/")).text
+        for verb in ("approve", "register"):
+            assert "training.epsilon is 4" in complaint(await by_command(node, "task", verb, "greedy"), 1)
+
+        await ask("data", "add", "consented", patients(tmp_path, "north", 80))
+        assert "choose one with --data" in complaint(await by_command(node, "task", "approve", "study"), 1)
+        await ask("task", "approve", "study", "--data", "consented")
+        await until(node, lambda: all_tasks(node.chain.tree)[2].status is TaskStatus.DONE)
+        await ask("task", "reject", "greedy", "--reason", "too costly")
+        assert (await ask("task", "pending"), all_tasks(node.chain.tree)[1].clients) == ([], 0)
+        assert "is over" in complaint(await by_command(node, "task", "reject", "study"), 1)
+
+    file = tmp_path / "report.json"
+    document = read("data", "report", "-o", file, "--home", home.root)
+    assert [(use["name"], use["dataset"], use["approval"], use["models"]) for use in document["report"]["uses"]] == [
+        ("member file", "shard", None, 0),
+        ("first", "shard", "manual", 1),
+        ("study", "consented", "manual", 1),
+        ("greedy", None, "rejected", 0),
+    ]
+    assert "epsilon 1, delta 1e-05" in run("data", "report", "--verify", file, "--home", tmp_path / "none").stdout
+    del document["report"]["uses"][2]
+    for forged in (document, [], {"report": {}, "signature": 1}):
+        file.write_text(json.dumps(forged))
+        assert "was changed" in complaint(run("data", "report", "--verify", file), 4)
+
+
+@pytest.mark.parametrize(
+    ("words", "code", "text"),
+    [
+        (("data", "policy", "nothing"), 1, "there is no data set"),
+        (("data", "policy", "--requesters", "nobody"), 2, "or one of north"),
+        (("data", "policy", "--requesters", ""), 2, "give a whole account"),
+        (("data", "policy", "--budget", "../x"), 1, "there is no dataset"),
+        (("data", "policy", "--budget", "shard", "--disjoint"), 2, "not both"),
+        (("task", "approve", "0", "--data", "../shard"), 1, "there is no data set"),
+        (("task", "approve", ""), 2, "name the task"),
+        (("task", "reject", "7"), 1, "7"),
+    ],
+)
+def test_wrong_input_is_explained(tmp_path, words, code, text):
+    [home] = founded(tmp_path)
+    assert text in complaint(run(*words, "--home", home.root), code)
+
+
+@pytest.mark.parametrize("file", ["policy_file", "privacy_ledger"])
+def test_a_damaged_file_stops_approvals_and_shows_in_the_status(tmp_path, file):
+    [home] = founded(tmp_path)
+    path = getattr(home, file)
+    path.write_text('[datasets.shard]\nprivcy = "required"\n')
+    assert str(path) in read("status", "--home", home.root)["privacy_fault"]
+    assert str(path) in complaint(run("task", "approve", 0, "--home", home.root), 1)

@@ -7,12 +7,22 @@ leaves in the ledger, always in favour of privacy.
 from collections import defaultdict
 from collections.abc import Sequence
 from dataclasses import dataclass
+from math import sqrt
 
 from bflnode.fl.privacy import cost_at, delta_for, epsilon_at
 
 from .context import Context, TaskView
+from .history import IMPORT_NOTE
 from .ledger import Entry, Event
 from .store import DatasetStore
+
+EVERY_BUDGET = "*"
+"""The budget of a charge whose dataset is not known."""
+
+MIN_SIGNAL = 6
+"""Standard deviations of its noise that a count must reach to say something about a dataset's size."""
+
+MODELS = (Event.MODEL, Event.RECOVERED)
 
 TOLERANCE = 1 + 1e-9
 """Allows for floating-point rounding when the rounds of a task add up to exactly its cost."""
@@ -58,12 +68,13 @@ class Balance:
 def balance(store: DatasetStore, context: Context, budget: str, planned: Entry | None = None) -> Balance:
     """Add up one budget, optionally as it would be with one more entry."""
     entries = (*store.ledger.entries(), *([planned] if planned else []))
-    own = [entry for entry in entries if entry.budget == budget]
+    own = [entry for entry in entries if entry.budget in (budget, EVERY_BUDGET)]
     by_task: dict[str, list[Entry]] = defaultdict(list)
     for entry in entries:
         by_task[entry.task].append(entry)
     spent, reserved = sum(entry.cost or 0.0 for entry in own), 0.0
-    counts = [entry.count for entry in own if entry.reserved]
+    counts = [entry.count for entry in own if entry.reserved and entry.note == IMPORT_NOTE]  # exact
+    counts += [entry.count for entry in own if entry.reserved and _is_precise(entry.count, context.task(entry.task))]
     unprotected = [entry.task for entry in own if entry.cost is None]
     for task in context.tasks:
         known = by_task[task.key]
@@ -72,8 +83,8 @@ def balance(store: DatasetStore, context: Context, budget: str, planned: Entry |
             recognised = store.recognise(task.id, task.participant.data_commitment)
             if recognised is None or recognised[1] == budget:
                 if task.is_private:
-                    spent += unrecorded_cost(task, entries)
-                    counts.append(task.participant.samples)
+                    spent += unrecorded_cost(task, entries) - _recorded(known)
+                    counts += [task.participant.samples] if _is_precise(task.participant.samples, task) else []
                 else:
                     unprotected.append(task.key)
             continue
@@ -105,9 +116,14 @@ def models_cost(task: TaskView, entries: Sequence[Entry]) -> float:
     return _recorded(entries) + recovered_cost(task, entries)
 
 
+def missing_rounds(task: TaskView, entries: Sequence[Entry]) -> list[int]:
+    """The rounds in which the chain has a model of this account, and the task's entries have none."""
+    return sorted(set(task.revealed) - {entry.round for entry in entries if entry.event in MODELS})
+
+
 def recovered_cost(task: TaskView, entries: Sequence[Entry]) -> float:
     """The privacy loss of the rounds that the chain knows and the task's entries lack."""
-    missing = set(task.revealed) - {entry.round for entry in entries if entry.event is Event.MODEL}
+    missing = missing_rounds(task, entries)
     if task.participant is None or not missing:
         return 0.0
     whole = task.cost(task.participant.samples).models
@@ -128,8 +144,13 @@ def unrecorded_count_cost(task: TaskView, entries: Sequence[Entry]) -> float:
     return 0.0 if is_charged else task.cost(count).count
 
 
+def _is_precise(count: int, task: TaskView | None) -> bool:
+    """Whether a count may set the limit's delta. A task with a tiny epsilon gets a count that is mostly noise."""
+    return task is None or not task.is_private or count * sqrt(task.cost(0).count) >= MIN_SIGNAL
+
+
 def _recorded(entries: Sequence[Entry]) -> float:
-    return sum(entry.cost or 0.0 for entry in entries if entry.event is Event.MODEL)
+    return sum(entry.cost or 0.0 for entry in entries if entry.event in MODELS)
 
 
 def _reservation(task: TaskView, entries: Sequence[Entry], budget: str) -> float:

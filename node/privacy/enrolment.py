@@ -19,6 +19,7 @@ from .context import Context, TaskView
 from .gate import Gate
 from .ledger import Approval, Entry, Event
 from .policy import PolicyError
+from .recovery import recover
 from .store import FIRST
 
 
@@ -98,12 +99,14 @@ def register(gate: Gate, context: Context, task: TaskView, name: str, approval: 
         histogram = summary(gate.store.path(name)).histogram
         histogram += (0,) * (classes - len(histogram))
     entry = _registration_entry(gate, task, name, sum(histogram), approval)
-    gate.release(context, task, _within_limit(gate, context, task, entry, 0.0))
-    return TaskRegister(task.id, entry.count, histogram, gate.store.commitment(task.id, entry))
+    commitment = gate.store.commitment(task.id, entry)
+    gate.release(context, task, _within_limit(gate, context, task, replace(entry, commitment=commitment.hex()), 0.0))
+    return TaskRegister(task.id, entry.count, histogram, commitment)
 
 
 def register_by_node(gate: Gate, context: Context, task: TaskView, old_salt: Callable[[], Hash]) -> TaskRegister:
     """Register with the dataset that the task is bound to; a new task gets the first usable one."""
+    recover(gate.store, context)
     binding = gate.ledger.binding(task.key)
     if task.participant is None and binding is None:
         return register(gate, context, task, usable_datasets(gate, context, task)[0], Approval.AUTOMATIC)
@@ -120,6 +123,7 @@ def registered_dataset(gate: Gate, context: Context, task: TaskView, old_salt: C
         task: a task in which this account is a client.
         old_salt: returns the salt of data commitments of formats 1 to 3, which derived from the account key.
     """
+    recover(gate.store, context)
     registration = last_registration(gate.ledger.entries(task.key))
     if task.participant is None and registration is None:  # a program that trains without registering on a chain
         register_by_node(gate, context, task, old_salt)

@@ -19,13 +19,15 @@ from bflnode.fl.privacy import noisy_count
 from bflnode.fl.samples import DatasetError
 from bflnode.node.data_sets import summary
 from bflnode.node.home import HomeError
+from bflnode.node.privacy_budget import is_of_table
 from bflnode.node.workers.worker_protocol import Noise
 
 from .budget import TOLERANCE, balance, last_registration, models_cost
 from .context import Context, TaskView
 from .ledger import RELEASES, Approval, Entry, Event
 from .policy import PolicyError
-from .store import DatasetStore, budget_name
+from .recovery import recover
+from .store import FIRST, DatasetStore, budget_name
 
 MIN_ROUND_SHARE = 0.01
 """With less than this share of a round's privacy budget a model would be mere noise, and none is trained."""
@@ -65,6 +67,7 @@ class Gate:
             entry: describes the output. An approval passes here too, because it reserves budget.
         """
         entry = replace(entry, task=task.key)
+        recover(self.store, context)
         with self.ledger.locked():
             self.check(context, task, entry)
             self.ledger.append(entry)
@@ -77,19 +80,33 @@ class Gate:
             self._check_task_budget(task, entry)
         if not entry.cost and not entry.reserved:
             return
+        if (used := self.store.used_budget(entry.dataset)) not in (None, entry.budget):
+            # A restored home learns of earlier use only once its chain has caught up.
+            raise PolicyError(
+                f"dataset {entry.dataset} was used under {budget_name(used or '')}, and now has another: correct its "
+                f"`budget` in {self.store.home.policy_file}"
+            )
         after = balance(self.store, context, entry.budget, entry)
         total = after.committed if entry.reserved else after.spent
         if total > after.limit * TOLERANCE:
+            waiting = [
+                one.key[:12]
+                for one in context.tasks
+                if one.is_open and one.is_private and one.takes_part and one.id != task.id
+            ]
+            remedy = f", or free reserved budget with `bflnode task leave` ({', '.join(waiting)})" if waiting else ""
             raise PolicyError(
                 f"it would take {budget_name(entry.budget)} to epsilon {after.epsilon(total):.3g} at delta "
                 f"{after.delta:.2g}, and training.epsilon is {context.limit:g}: ask for a task with a smaller epsilon"
+                f"{remedy}"
             )
 
     def requires_privacy(self, context: Context, name: str) -> bool:
         """Whether a dataset may be used only with differential privacy.
 
-        By default that holds for tables, and for other data whose first task was private. An owner who has set no
-        limit (`training.epsilon = 0`) has chosen to allow training without noise.
+        By default that holds for tables, for all data in a network founded to learn privately from images, and for
+        other data whose first task was private. An owner who has set no limit
+        (`training.epsilon = 0`) has chosen to allow training without noise.
         """
         privacy = self.store.policy(name).privacy
         if privacy != "default" or not context.limit:
@@ -97,14 +114,28 @@ class Gate:
         found = summary(self.store.path(name))
         if found.schema != NO_BLOB:
             return True
+        uses, unattributed = [], []
         for task in context.tasks:
-            registration = last_registration(self.ledger.entries(task.key))
-            is_unattributed = task.participant is not None and not (registration and registration.dataset)
+            fits = False
             with suppress(UnknownArchitecture):
-                if (task.is_founding or is_unattributed) and not found.misfit(task.specification, task.terms):
-                    return task.is_private
-        uses = (entry for entry in self.ledger.entries() if entry.dataset == name and entry.event in RELEASES)
-        return next((entry.cost is not None for entry in uses), False)
+                fits = not found.misfit(task.specification, task.terms)
+            if task.is_founding and task.is_private and (fits or not is_of_table(task.terms)):
+                return True
+            if task.participant is not None:
+                used = self._dataset_of(task) or (FIRST if task.is_founding else "")
+                if used == name:
+                    uses.append(task.is_private)
+                elif not used and fits:
+                    unattributed.append(task.is_private)
+        uses += [one.cost is not None for one in self.ledger.entries() if one.dataset == name and one.event in RELEASES]
+        return uses[0] if uses else any(unattributed)
+
+    def _dataset_of(self, task: TaskView) -> str:
+        """The dataset with which this account registered for a task; empty if it is not known."""
+        assert task.participant is not None, "the account has registered"
+        if registration := last_registration(self.ledger.entries(task.key)):
+            return registration.dataset
+        return (self.store.recognise(task.id, task.participant.data_commitment) or ("",))[0]
 
     def published_count(self, task: TaskView, dataset: Entry) -> int:
         """The noisy count of this dataset version, if one was published that is precise enough for a task; else 0."""
@@ -194,5 +225,7 @@ class Gate:
         registration = last_registration(entries)
         if registration is None or registration.dataset != entry.dataset:
             raise PolicyError(f"it is not registered with dataset {entry.dataset}")
+        if entry.cost and registration.unit and not entry.unit:
+            raise PolicyError(f"dataset {entry.dataset} has lost its unit: add it with --unit {registration.unit}")
         if entry.cost and models_cost(task, entries) + entry.cost > registration.reserved * TOLERANCE:
             raise PolicyError("the task's epsilon is used up")

@@ -9,7 +9,7 @@ from .context import Context
 from .ledger import Approval, Entry, Event
 from .store import FIRST, DatasetStore
 
-NOTE = "imported from an earlier version"
+IMPORT_NOTE = "imported from an earlier version"
 
 
 def import_history(store: DatasetStore, context: Context, journal: Journal, *, is_durable: bool = True) -> None:
@@ -47,7 +47,7 @@ def _history(store: DatasetStore, context: Context, journal: Journal) -> Iterato
                 count=task.participant.samples,
                 cost=0.0 if task.is_private else None,
                 reserved=task.cost(task.participant.samples).models if task.is_private else 0.0,
-                note=NOTE,
+                note=IMPORT_NOTE,
             )
     seen = {(entry.task, entry.round, entry.blob) for entry in store.ledger.entries()}
     for trained in journal.entries():
@@ -61,6 +61,6 @@ def _history(store: DatasetStore, context: Context, journal: Journal) -> Iterato
                 round=trained.number,
                 blob=trained.model,
                 cost=trained.exposure,
-                note=NOTE,
+                note=IMPORT_NOTE,
             )
     yield Entry(event=Event.IMPORTED)

@@ -40,6 +40,8 @@ class Event(StrEnum):
     REGISTRATION = "registration"
     MODEL = "model"
     PROBE = "probe"
+    RECOVERED = "recovered"
+    """A charge for a model that the chain knows and the ledger had lost."""
 
 
 RELEASES = frozenset({Event.COUNT, Event.REGISTRATION, Event.MODEL, Event.PROBE})
@@ -70,6 +72,7 @@ class Entry:
         cost: privacy loss as mu² of Gaussian differential privacy; None for a release without noise.
         reserved: mu² set aside for the task.
         count: the published number of training units.
+        commitment: a registration's data commitment, hexadecimal.
         round: learning round of a model or probe.
         blob: hexadecimal id of a model or probe.
         base: hexadecimal id of the model that training started from.
@@ -88,6 +91,7 @@ class Entry:
     cost: float | None = 0.0
     reserved: float = 0.0
     count: int = 0
+    commitment: str = ""
     round: int = 0
     blob: str = ""
     base: str = ""

@@ -84,7 +84,8 @@ def _uses(gate: Gate, context: Context, entries: Sequence[Entry]) -> list[Json]:
     """One summary per task and dataset, also for registrations that only the chain knows."""
     groups: dict[tuple[str, str], list[Entry]] = {}
     for entry in entries:
-        if entry.task:
+        # A task that is still unattributed is listed below, with its whole cost.
+        if entry.task and (entry.event is not Event.RECOVERED or last_registration(gate.ledger.entries(entry.task))):
             groups.setdefault((entry.task, entry.dataset), []).append(entry)
     uses = [_use(gate, context.task(key), own) for (key, _), own in groups.items()]
     for task in context.tasks:

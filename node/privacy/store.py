@@ -123,6 +123,23 @@ class DatasetStore:
             _write(target, split_by_key(load_shard(path), key))
         return target
 
+    def overlaps(self, shard: Shard, name: str) -> bool:
+        """Whether new data detectably shares records with a stored dataset."""
+        if summary(self.path(name)).input_shape != shard.input_shape:
+            return False
+        key = secrets.token_bytes(32)
+        return shared_records(fingerprints(shard, key), fingerprints(load_shard(self.path(name)), key)) > 0
+
+    def used_budget(self, name: str) -> str | None:
+        """The budget under which a dataset of this name was registered; None if it never was."""
+        own = [one.budget for one in self.ledger.entries() if one.event is Event.REGISTRATION and one.dataset == name]
+        return own[-1] if own else None
+
+    def last_unit(self, name: str) -> str:
+        """The privacy unit with which a dataset of this name was last added, even if it has been removed."""
+        added = (entry for entry in reversed(self.ledger.entries("")) if entry.event is Event.ADDED)
+        return next((entry.unit for entry in added if entry.dataset == name), "")
+
     def commitment(self, task: Hash, entry: Entry) -> Hash:
         """The data commitment of a registration: a salted hash of the dataset's content, then one of its name."""
         self._ensure_key()

@@ -133,6 +133,8 @@ class RpcMethods:
             return await self._shareable(answer)
         if method == "round":
             return {**answer, "own": await self._shareable(answer["own"])}
+        if method == "status":  # the note has the training loss so far
+            answer = {**answer, "trainer": {**answer["trainer"], "note": ""}}
         if method == "status" and answer["accuracy"] and not await self._shareable([answer["accuracy"]]):
             return {**answer, "accuracy": None}
         return answer

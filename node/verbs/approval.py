@@ -96,12 +96,15 @@ def open_gate(home: "Home", reader: "Reader", *, is_writing: bool = True) -> "tu
     from bflnode.node.privacy.context import Context
     from bflnode.node.privacy.gate import Gate
     from bflnode.node.privacy.history import import_history
+    from bflnode.node.privacy.recovery import recover
     from bflnode.node.privacy.store import DatasetStore
 
     if "approval" not in reader.status():
         raise CommandError(f"an older version, which enforces no dataset policies, runs on {home.root}: restart it")
     store, context = DatasetStore.of(home), Context.from_json(reader.privacy_context())
     import_history(store, context, Journal(home.rounds), is_durable=is_writing)
+    if is_writing:
+        recover(store, context)
     return Gate(store), context
 
 

@@ -149,14 +149,18 @@ def data_add(
     try:
         is_table = kind_and_place(source)[0] == TABLE
         unit, answers = _stored_table(target) if is_table else ("", b"")
-        table["unit"] = table.get("unit") or unit
+        table["unit"] = table.get("unit") or unit or (store.last_unit(name) if is_table else "")
         known = known_table(is_table, home.network_file, **table)
         with reading_bar() as progress:
             options, model, is_private = _options(home, classes, task, known)
             shard = read_data(source, replace(options, progress=progress))
         if model is not None:
             shard = in_network_classes(shard, [(model, options.class_names or ())], [home.test_set])
-        if is_private and context.limit and policy.privacy == "default" and not shard.schema:
+        is_undecided = context.limit > 0 and policy.privacy == "default" and not shard.schema
+        protected = (
+            one for one in store.names() if one != name and policy_json(Gate(store), context, one)["requires_privacy"]
+        )
+        if is_undecided and (is_private or any(store.overlaps(shard, one) for one in protected)):
             policy = policy.model_copy(update={"privacy": "required"})
         store.add(name, shard, policy, is_private=policy.privacy == "required")
         _warn_of_lost_rules(answers, shard.answers, target)

@@ -1,6 +1,7 @@
 """The owner's commands: approval modes, decisions on tasks, policies and the audit report."""
 
 import json
+from dataclasses import replace
 
 import httpx
 import pytest
@@ -26,10 +27,13 @@ def caller(node, address):
 
 
 @pytest.mark.parametrize("epsilon", [0, 2])
-async def test_other_machines_get_no_local_metrics_of_a_protected_dataset(tmp_path, epsilon):
+async def test_other_machines_get_no_local_metrics_of_a_protected_dataset(tmp_path, monkeypatch, epsilon):
     homes = founded(tmp_path, settings=f"rounds = 1\nepsilon = {epsilon}")
     async with running(homes, training={"control": False}) as [node]:
         await until_done([node])
+        training = replace(node.trainer.status(), note="epoch 1 of 9, loss 0.7110")
+        monkeypatch.setattr(node.trainer, "status", lambda: training)
+        assert "loss 0.7110" not in str(await RpcMethods(node, "").call_for_others("status", {}))
         for address, is_shown in (("127.0.0.1", True), ("192.0.2.7", not epsilon)):
             async with caller(node, address) as http:
                 for method, params in (("status", {}), ("journal", {}), ("round", {"number": "1"})):

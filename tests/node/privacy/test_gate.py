@@ -179,6 +179,8 @@ def test_reading_a_table_again_keeps_the_person_as_its_unit(site):
     table = patients(site.folder, "visits", 100, visits=5)
     site.command("data", "add", "visits", table, "--unit", "patient")
     assert site.command("data", "add", "visits", table, "--force")["policy"]["unit"] == "patient"
+    site.command("data", "remove", "visits")
+    assert site.command("data", "add", "visits", table)["policy"]["unit"] == "patient"
     assert site.register(0, "visits").samples < 160
 
 
@@ -266,3 +268,62 @@ def test_a_limit_equal_to_an_older_tasks_epsilon_pays_for_the_count_with_more_no
     for number in (1, 2):
         site.train(1, number)
     assert site.budget()["epsilon"] == pytest.approx(2)
+
+
+def test_training_a_round_again_after_a_restore_does_not_erase_its_first_charge(site):
+    site.register(0)
+    backup = site.home.privacy_ledger.read_bytes()
+    costs = [site.train(0, 1).entry.cost]
+    site.home.privacy_ledger.write_bytes(backup)
+    costs += [site.train(0, number).entry.cost for number in (1, 2)]
+    assert COUNT_COST + sum(costs) == pytest.approx(cost_at(2, 1e-5))
+    assert site.budget()["epsilon"] == pytest.approx(2)
+
+
+def test_a_restore_moves_neither_a_dataset_nor_its_charges_to_a_new_budget(site):
+    site.command("data", "add", "march", patients(site.folder, "march"), "--disjoint")
+    site.register(site.publish())
+    site.train(1, 1)
+    spent = site.budget()["epsilon"]
+    site.home.privacy_ledger.unlink()
+    site.change(1, participant=replace(site.task(1).participant, is_leaving=True))
+    site.register(1, "march")
+    assert site.budget()["epsilon"] == pytest.approx(spent)
+    assert "cannot move" in refused(site, "data", "policy", "shard", "--disjoint")
+
+
+def test_a_stale_ledger_does_not_bring_back_a_tasks_earlier_dataset(site):
+    site.command("data", "add", "consented", patients(site.folder, "north", 50))
+    site.register(0)
+    backup = site.home.privacy_ledger.read_bytes()
+    site.register(0, "consented")
+    site.home.privacy_ledger.write_bytes(backup)
+    assert site.train(0, 1).entry.dataset == "consented"
+
+
+def test_images_stay_protected_as_a_copy_and_without_the_ledger(site):
+    for seed, name in enumerate(("public", "scans")):
+        inputs = np.random.default_rng(seed).random((60, 1, 1, 2), "f4")
+        site.gate.store.add(name, split_off_tests(LabelledData(inputs, np.arange(60) % 2, ("healthy", "ill"))))
+    site.register(site.publish(**PLAIN), "public")
+    site.register(site.publish(schema=NO_BLOB), "scans")
+    site.command("data", "add", "copy", site.gate.store.path("scans"))
+    site.home.privacy_ledger.unlink()
+    required = [site.gate.requires_privacy(site.context, name) for name in ("public", "scans", "copy")]
+    assert required == [False, True, True]
+
+
+def test_the_noise_of_a_tiny_epsilons_count_does_not_change_the_limits_delta(site, monkeypatch):
+    monkeypatch.setattr("bflnode.node.privacy.gate.noisy_count", lambda *_: 5437)
+    site.context = replace(site.context, began_with_fixed_delta=False)
+    site.command("data", "add", "small", patients(site.folder, "small", 50))
+    assert site.register(site.publish(epsilon_milli=1), "small").samples == 5437
+    assert site.budget()["delta"] == delta_of(100)
+
+
+def test_a_separate_budget_declared_before_a_restored_chain_has_caught_up_is_not_usable(site):
+    site.register(0)
+    site.home.privacy_ledger.unlink()
+    site.command("data", "policy", "shard", "--disjoint")
+    with pytest.raises(PolicyError, match="was used under the home's privacy budget"):
+        site.register(site.publish())

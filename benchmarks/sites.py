@@ -217,8 +217,10 @@ def tables_in(folder: Path) -> dict[str, Table]:
 
 
 @click.group()
-def main() -> None:
+@click.option("--edition", default=4, show_default=True, help="Consensus edition whose noise and delta are used.")
+def main(edition: int) -> None:
     """Compare ways to learn from tables of several sites."""
+    WAYS[NETWORK] = Way("private", {"edition": edition})
 
 
 folder_argument = click.argument("folder", type=click.Path(exists=True, file_okay=False, path_type=Path))

@@ -91,3 +91,12 @@ def _record_hashes(data: LabelledData, key: bytes) -> NDArray[np.uint64]:
 
 def _hash(content: bytes, key: bytes) -> int:
     return int.from_bytes(blake2b(content, key=key, digest_size=8).digest(), "big")
+
+
+def units_per_label(shard: Shard) -> dict[int, int]:
+    """The number of units that have each label that occurs."""
+    labels = np.concatenate([shard.train.labels, shard.test.labels])
+    if shard.train.units is not None and shard.test.units is not None:
+        units = np.concatenate([shard.train.units, shard.test.units]).astype(np.int64)
+        labels = np.unique(np.stack([labels, units]), axis=1)[0]
+    return {label: count for label, count in enumerate(np.bincount(labels).tolist()) if count}

@@ -28,6 +28,7 @@ from .journal import RoundEntry
 from .obstacle import CannotFulfilError
 from .privacy.enrolment import register_by_node, registered_dataset
 from .privacy.ledger import Event
+from .privacy_budget import epsilon_asked
 
 _log = logging.getLogger(__name__)
 
@@ -79,7 +80,12 @@ class ClientWork(Work):
         """
         await self.data_of(duty)
         model = self._find_trained(duty)
-        if model is None or not await self._is_released(duty.slot, model):
+        if model is not None and not await self._is_released(duty.slot, model):
+            if epsilon_asked(duty.terms):
+                model = None  # without a ledger entry, nothing shows that it has noise
+            else:
+                await self._release_foreign(duty.slot, model)
+        if model is None:
             model = await self._train_anew(duty, last)
         salt = await self.derive_salt("commit", duty.slot)
         commitment = model_commitment(self._tools.chain_id, duty.slot, self._tools.key.account, model, salt)

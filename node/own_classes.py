@@ -8,11 +8,10 @@ from collections.abc import Callable, Iterable, Sequence
 from functools import cache, partial
 from pathlib import Path
 
-import numpy as np
-
 from bflnode.fl.architectures import Architecture
 from bflnode.fl.class_names import deciding_label, number_of
 from bflnode.fl.samples import DatasetError, Shard, numbered_classes, printable, relabelled
+from bflnode.fl.splitting import units_per_label
 
 from .data_sets import Summary, shown, summary
 
@@ -58,7 +57,7 @@ def in_network_classes(
         matches = (_matched(own, present, names, lookup, is_ordered=is_ordered) for names, lookup in lookups)
         return next((match for match in matches if match is not None), None)
 
-    counts = _units_per_label(shard)
+    counts = units_per_label(shard)
     deciding = deciding_label(counts, lambda present: match[0] if (match := first_match(present)) else None)
     if deciding is not None:
         raise DatasetError(
@@ -96,15 +95,6 @@ def _summary(path: Path) -> Summary | None:
         return summary(path)
     except DatasetError:
         return None
-
-
-def _units_per_label(shard: Shard) -> dict[int, int]:
-    """The number of units that have each label that occurs."""
-    labels = np.concatenate([shard.train.labels, shard.test.labels])
-    if shard.train.units is not None and shard.test.units is not None:
-        units = np.concatenate([shard.train.units, shard.test.units]).astype(np.int64)
-        labels = np.unique(np.stack([labels, units]), axis=1)[0]
-    return {label: count for label, count in enumerate(np.bincount(labels).tolist()) if count}
 
 
 def _matched(

@@ -211,7 +211,7 @@ class Gate:
             raise PolicyError("the owner has rejected it; `bflnode task approve` reverses that")
         if policy.requesters and not task.is_founding and account_text(task.requester) not in policy.requesters:
             raise PolicyError(f"its requester may not use dataset {name}: see `bflnode data policy {name}`")
-        has_noise = task.is_private and entry.cost is not None
+        has_noise = entry.cost is not None and (entry.cost > 0 or task.is_private)
         if not has_noise and self.requires_privacy(context, name):
             fault = "publishes raw samples" if entry.event is Event.PROBE else "trains without noise"
             raise PolicyError(

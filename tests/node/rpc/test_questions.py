@@ -18,6 +18,7 @@ LIVE = {
     **{name: getattr(RpcMethods, name) for name in ("snapshots", "create_snapshot", "delete_snapshot", "verify")},
     "unconfirmed_txs": RpcMethods.unconfirmed_transactions,
     "broadcast_tx": RpcMethods.broadcast_transaction,
+    "privacy_context": RpcMethods.privacy_context,
     "tx": RpcMethods.transaction,
     "audit": RpcMethods.audit,
     "audit_progress": RpcMethods.audit_progress,

@@ -26,8 +26,8 @@ from bflnode.consensus.tables import SETTLED
 from bflnode.consensus.task import SettledRound
 from bflnode.consensus.types import AccountId
 from bflnode.consensus.workspace import BlockContext, EventKind
-from bflnode.node.home import Home
-from bflnode.node.journal import Journal
+from bflnode.node.config.home import Home
+from bflnode.node.state.journal import Journal
 from bflnode.node.testnets import processes
 from bflnode.node.testnets.homes import Testnet, TestnetOptions, make_testnet
 from bflnode.storage.chain_store import ChainStore

@@ -33,9 +33,10 @@ from bflnode.consensus.keys import SecretKey
 from bflnode.consensus.rejection import Rejection
 from bflnode.consensus.transaction import Transaction, Transfer, sign_transaction
 from bflnode.consensus.types import BlobId, ChainId
-from bflnode.node.configuration import load_configuration
-from bflnode.node.home import read_genesis
-from bflnode.node.node_clock import now_ms
+from bflnode.node.api.client import RpcClient
+from bflnode.node.clock import now_ms
+from bflnode.node.config.home import read_genesis
+from bflnode.node.config.settings import load_configuration
 from bflnode.node.p2p.messages import (
     CHUNKS,
     HELLO,
@@ -53,7 +54,6 @@ from bflnode.node.p2p.messages import (
 )
 from bflnode.node.p2p.network import Network, NetworkConfig, PeerId, TransportError, open_network
 from bflnode.node.p2p.streams import framed
-from bflnode.node.rpc.client import RpcClient
 from bflnode.node.testnets import processes
 from bflnode.node.testnets.homes import Testnet, TestnetOptions, make_testnet, peer_address
 

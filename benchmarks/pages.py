@@ -28,10 +28,10 @@ from bflnode.consensus.state import StateView
 from bflnode.consensus.tables import SETTLED, TASKS, settled_key
 from bflnode.consensus.transaction import Slot
 from bflnode.fl.evaluation import Evaluation
-from bflnode.node.journal import Journal, RoundEntry
 from bflnode.node.pages.site import Pages
-from bflnode.node.rpc.calls import INSPECTIONS, bind
-from bflnode.node.rpc.inspection import Inspector, Sources
+from bflnode.node.queries.dispatch import INSPECTIONS, bind
+from bflnode.node.queries.inspector import Inspector, Sources
+from bflnode.node.state.journal import Journal, RoundEntry
 from bflnode.storage.blob_store import BlobStore
 from bflnode.storage.chain_store import BLOCK, COMMIT, HEADER, ChainStore
 from tests.consensus.harness import Harness

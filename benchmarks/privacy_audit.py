@@ -39,15 +39,15 @@ from bflnode.fl.splitting import unit_count
 from bflnode.fl.tables.loading import TableOptions
 from bflnode.fl.tables.schema import Schema
 from bflnode.fl.weights import parse, serialize
-from bflnode.node.client_work import private_noise
-from bflnode.node.data_sets import registration
+from bflnode.node.config.home import Home, write_seed
+from bflnode.node.data.datasets import registration
+from bflnode.node.duties.client import private_noise
 from bflnode.node.founding.network_file import NetworkFile, first_task
-from bflnode.node.home import Home, write_seed
 from bflnode.node.privacy.context import NO_TASK, Context, TaskView
 from bflnode.node.privacy.enrolment import register
 from bflnode.node.privacy.gate import Gate
-from bflnode.node.privacy.ledger import Approval
 from bflnode.node.privacy.store import FIRST, DatasetStore
+from bflnode.node.state.privacy_ledger import Approval
 from bflnode.node.workers.worker_jobs import run_job
 from bflnode.node.workers.worker_protocol import Noise, TrainJob
 

@@ -15,7 +15,7 @@ from statistics import median, quantiles
 from bflnode.consensus.agreement import SignVote
 from bflnode.consensus.block import NIL, VoteKind
 from bflnode.consensus.keys import AccountKey
-from bflnode.node.home import Home
+from bflnode.node.config.home import Home
 from bflnode.node.signing.moving import move_key
 from bflnode.node.signing.service import socket_path
 from bflnode.node.testnets.homes import TestnetOptions, make_testnet

@@ -18,6 +18,9 @@ from typing import TYPE_CHECKING
 
 import numpy as np
 
+from .dimensions import CNN_CHANNELS as CNN_CHANNELS
+from .dimensions import CNN_KERNEL as CNN_KERNEL
+from .dimensions import RESNET_CHANNELS as RESNET_CHANNELS
 from .weights import DType, Tensor, TensorSpec, TensorTable, expected_size, parse, serialize
 
 if TYPE_CHECKING:
@@ -57,13 +60,6 @@ CODE_LENGTH_RESNET_MANY = 50
 
 MANY_CLASSES = 100
 """From so many classes on, ResNet-18 has the longer code."""
-
-CNN_CHANNELS = (8, 16)
-CNN_KERNEL = 5
-"""With a code of 32: 28,874 parameters for 1x28x28 and ten classes."""
-
-RESNET_CHANNELS = (64, 128, 256, 512)
-"""Channels of ResNet-18's four stages (He et al. 2016, table 1)."""
 
 _ID = re.compile(r"([a-z][a-z0-9]{0,15})/(N)x(N)x(N)/(N)".replace("N", "[1-9][0-9]{0,3}"))
 

@@ -15,7 +15,7 @@ import numpy as np
 import torch
 from torch import nn
 
-from .architectures import CNN_CHANNELS, CNN_KERNEL, RESNET_CHANNELS, Architecture
+from .dimensions import CNN_CHANNELS, CNN_KERNEL, RESNET_CHANNELS, Dimensions
 from .weights import Tensor, Tensors
 
 
@@ -102,12 +102,12 @@ def laid_out_for_training(module: nn.Module) -> Iterator[None]:
             network.to(memory_format=torch.contiguous_format)
 
 
-def build_classifier(architecture: Architecture) -> Classifier:
+def build_classifier(architecture: Dimensions) -> Classifier:
     """A module of this architecture; the values of its tensors mean nothing, no random generator is touched."""
     return _copied(_template(architecture), lambda _, own: torch.empty_like(own))
 
 
-def load_classifier(architecture: Architecture, tensors: Tensors) -> Classifier:
+def load_classifier(architecture: Dimensions, tensors: Tensors) -> Classifier:
     """A module of this architecture with copies of tensors, which are of its table."""
     return _copied(_template(architecture), lambda name, _: torch.from_numpy(np.array(tensors[name])))
 
@@ -134,7 +134,7 @@ def _copied(module: Module, tensor: Callable[[str, torch.Tensor], torch.Tensor],
 
 
 @lru_cache(maxsize=8)
-def _template(architecture: Architecture) -> Classifier:
+def _template(architecture: Dimensions) -> Classifier:
     """A module to copy, which takes a fraction of the time of making it.
 
     `Module.to_empty` does the same for the tensors, and imports sympy for it: 0.7 s.
@@ -195,7 +195,7 @@ def interpolated(start: nn.Module, end: nn.Module, share: float) -> nn.Module:
     return result
 
 
-def _representation(architecture: Architecture) -> nn.Module:
+def _representation(architecture: Dimensions) -> nn.Module:
     match architecture.name:
         case "linear":
             return nn.Flatten()
@@ -209,7 +209,7 @@ def _representation(architecture: Architecture) -> nn.Module:
             raise AssertionError(f"architecture {unknown} has a table but no module")
 
 
-def _resnet_representation(architecture: Architecture) -> nn.Module:
+def _resnet_representation(architecture: Dimensions) -> nn.Module:
     """ResNet-18 of torchvision with the code as its classes; its first layer follows the number of channels."""
     with torch.device("cpu"):  # what modules make when they are imported is no part of a classifier
         from torchvision.models import resnet18  # brings torch's compiler along, 2 s: only for those who need it

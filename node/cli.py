@@ -5,38 +5,38 @@ Importing this must stay quick: what a verb needs beyond click is imported when 
 
 import click
 
-from bflnode.node.verbs.accounts import account, keys, queue, transfer
-from bflnode.node.verbs.approval import task_approve, task_pending, task_reject
-from bflnode.node.verbs.blobs import model_pin, model_unpin
-from bflnode.node.verbs.chain import block, chain, clusters, learning_round, learning_rounds, tx
-from bflnode.node.verbs.completion import completion
-from bflnode.node.verbs.data import data
-from bflnode.node.verbs.data_policy import data_policy
-from bflnode.node.verbs.data_report import data_report
-from bflnode.node.verbs.debug import debug
-from bflnode.node.verbs.doctor import doctor
-from bflnode.node.verbs.experiment import experiment
-from bflnode.node.verbs.forgery import evidence_extract
-from bflnode.node.verbs.founding import found, join
-from bflnode.node.verbs.init import init
-from bflnode.node.verbs.keys import keys_protect, keys_unprotect
-from bflnode.node.verbs.models import model
-from bflnode.node.verbs.node import health, journal, start, status, stop
-from bflnode.node.verbs.options import Root, examples
-from bflnode.node.verbs.page import page
-from bflnode.node.verbs.peers import peers
-from bflnode.node.verbs.predictions import model_predict
-from bflnode.node.verbs.proof import proof
-from bflnode.node.verbs.reputation import reputation
-from bflnode.node.verbs.rewards import reward
-from bflnode.node.verbs.signer import signer
-from bflnode.node.verbs.snapshot import snapshot
-from bflnode.node.verbs.storage import chain_check, chain_export, chain_import, chain_prune, chain_rollback
-from bflnode.node.verbs.tables import data_check, data_schema
-from bflnode.node.verbs.tasks import task
-from bflnode.node.verbs.testnet import testnet
-from bflnode.node.verbs.upgrade import chain_upgrade
-from bflnode.node.verbs.validators import evidence, validator
+from bflnode.node.commands.accounts import account, keys, queue, transfer
+from bflnode.node.commands.approval import task_approve, task_pending, task_reject
+from bflnode.node.commands.blobs import model_pin, model_unpin
+from bflnode.node.commands.chain import block, chain, clusters, learning_round, learning_rounds, tx
+from bflnode.node.commands.completion import completion
+from bflnode.node.commands.data import data
+from bflnode.node.commands.data_policy import data_policy
+from bflnode.node.commands.data_report import data_report
+from bflnode.node.commands.debug import debug
+from bflnode.node.commands.doctor import doctor
+from bflnode.node.commands.experiment import experiment
+from bflnode.node.commands.forgery import evidence_extract
+from bflnode.node.commands.founding import found, join
+from bflnode.node.commands.init import init
+from bflnode.node.commands.keys import keys_protect, keys_unprotect
+from bflnode.node.commands.models import model
+from bflnode.node.commands.node import health, journal, start, status, stop
+from bflnode.node.commands.options import Root, examples
+from bflnode.node.commands.page import page
+from bflnode.node.commands.peers import peers
+from bflnode.node.commands.predictions import model_predict
+from bflnode.node.commands.proof import proof
+from bflnode.node.commands.reputation import reputation
+from bflnode.node.commands.rewards import reward
+from bflnode.node.commands.signer import signer
+from bflnode.node.commands.snapshot import snapshot
+from bflnode.node.commands.storage import chain_check, chain_export, chain_import, chain_prune, chain_rollback
+from bflnode.node.commands.tables import data_check, data_schema
+from bflnode.node.commands.tasks import task
+from bflnode.node.commands.testnet import testnet
+from bflnode.node.commands.upgrade import chain_upgrade
+from bflnode.node.commands.validators import evidence, validator
 
 
 @click.group(

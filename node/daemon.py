@@ -14,19 +14,19 @@ import click
 import trio
 
 from bflnode.consensus.keys import account_text
+from bflnode.node.config.home import Home, HomeError
+from bflnode.node.config.settings import Configuration, load_configuration
+from bflnode.node.keys.private_files import make_private_folder
+from bflnode.node.keys.signer_messages import SignerError
 from bflnode.node.p2p.network import TransportError
 from bflnode.node.rpc.server import serve
+from bflnode.node.runtime.node import Node, open_node
 from bflnode.node.sync.state_sync import sync_state
 from bflnode.storage import failpoints
 from bflnode.storage.errors import StorageError, disk_errors
 
-from .configuration import Configuration, load_configuration
 from .exception_groups import first_leaf as first_leaf  # as released, importable from here
-from .home import Home, HomeError
 from .logs import set_up_logging
-from .node import Node, open_node
-from .private_files import make_private_folder
-from .signing.messages import SignerError
 
 _log = logging.getLogger(__name__)
 

@@ -6,7 +6,7 @@ import sys
 def main() -> None:
     """Run the command line."""
     try:
-        from bflnode.node.cli import main as run
+        from .cli import main as run
     except KeyboardInterrupt:
         print("bflnode: interrupted", file=sys.stderr)
         sys.exit(130)

@@ -28,8 +28,8 @@ def load_model(source: "str | Path | bytes", *, architecture: str = "") -> "Load
     Raises:
         OSError: the file can't be read.
         ValueError: it is no model, or damaged; the message says what to do.
-        bflnode.node.rpc.refusals.UnreachableError: no node answers.
+        bflnode.node.api.errors.UnreachableError: no node answers.
     """
-    from bflnode.node.model_files import load_model  # loads torch, which nobody else should have to wait for
+    from bflnode.node.data.model_files import load_model  # loads torch, which nobody else should have to wait for
 
     return load_model(source, architecture)

@@ -14,23 +14,23 @@ import math
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Protocol
 
+from bflnode.node.api.chain_types import Account as Account
+from bflnode.node.api.chain_types import Block as Block
+from bflnode.node.api.chain_types import Status as Status
+from bflnode.node.api.errors import QuestionError as QuestionError
+from bflnode.node.api.learning_types import Clusters as Clusters
+from bflnode.node.api.learning_types import JournalEntry as JournalEntry
+from bflnode.node.api.learning_types import Measured as Measured
+from bflnode.node.api.learning_types import Rewards as Rewards
+from bflnode.node.api.learning_types import Round as Round
+from bflnode.node.api.learning_types import RoundLine as RoundLine
+from bflnode.node.api.learning_types import RoundPayout as RoundPayout
+from bflnode.node.api.learning_types import SettledRound as SettledRound
+from bflnode.node.api.learning_types import Task as Task
 from bflnode.node.experiments.run_reader import RunReader as RunReader
 from bflnode.node.experiments.run_reader import read_runs as read_runs
-from bflnode.node.rpc.answers import Account as Account
-from bflnode.node.rpc.answers import Block as Block
-from bflnode.node.rpc.answers import Status as Status
-from bflnode.node.rpc.learning_answers import Clusters as Clusters
-from bflnode.node.rpc.learning_answers import JournalEntry as JournalEntry
-from bflnode.node.rpc.learning_answers import Measured as Measured
-from bflnode.node.rpc.learning_answers import Rewards as Rewards
-from bflnode.node.rpc.learning_answers import Round as Round
-from bflnode.node.rpc.learning_answers import RoundLine as RoundLine
-from bflnode.node.rpc.learning_answers import RoundPayout as RoundPayout
-from bflnode.node.rpc.learning_answers import SettledRound as SettledRound
-from bflnode.node.rpc.learning_answers import Task as Task
-from bflnode.node.rpc.reader import Reader as Reader
-from bflnode.node.rpc.reader import connect as connect
-from bflnode.node.rpc.refusals import QuestionError as QuestionError
+from bflnode.node.queries.reader import Reader as Reader
+from bflnode.node.queries.reader import connect as connect
 
 if TYPE_CHECKING:
     import numpy as np

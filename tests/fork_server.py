@@ -23,7 +23,7 @@ from bflnode.node.workers.launcher_messages import READY_LINE, StartProcess
 from tests.waiting import SOON_S, eventually
 
 if TYPE_CHECKING:
-    from bflnode.node.home import Home
+    from bflnode.node.config.home import Home
 
 SHARED_VARIABLE = "BFLNODE_TESTS_FORK_SERVER"
 """Process id and folder of the server that the processes of a test run share. No other process inherits it."""

@@ -16,9 +16,9 @@ QUICK_TESTS = (
     "fl/tables/test_reading.py",
     "fl/test_image_file.py",
     "fl/test_weights.py",
-    "node/test_configuration.py",
-    "node/verbs/test_options.py",
-    "node/verbs/test_output.py",
+    "node/config/test_settings.py",
+    "node/commands/test_options.py",
+    "node/commands/test_output.py",
 )
 """A real network, which uses most dependencies, and fast tests of file formats and error messages."""
 
@@ -35,12 +35,12 @@ FURTHER_TESTS = (
     "node/pages",
     "node/rpc/test_access.py",
     "node/rpc/test_server.py",
-    "node/test_cli.py",
-    "node/test_edited_files.py",
-    "node/test_orders.py",
-    "node/test_protected_key.py",
-    "node/verbs/test_event_files.py",
-    "node/verbs/test_tables.py",
+    "node/commands/test_cli.py",
+    "node/config/test_edited_files.py",
+    "node/tasks/test_publish.py",
+    "node/keys/test_keystore.py",
+    "node/commands/test_event_files.py",
+    "node/commands/test_tables.py",
 )
 """The other tests of code that calls a dependency or an extra directly."""
 

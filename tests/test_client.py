@@ -9,8 +9,8 @@ import pytest
 import trio
 
 from bflnode.client import Learned, Measured, RoundPayout, SettledRound, column, connect, read_runs
+from bflnode.node.api.errors import InspectionError, QuestionError, UnreachableError
 from bflnode.node.rpc import server as rpc
-from bflnode.node.rpc.refusals import InspectionError, QuestionError, UnreachableError
 from tests.answer_types import faults
 from tests.consensus.harness import learned
 from tests.node.nodes import opened

@@ -31,9 +31,9 @@ print([best(run) for run in read_runs("digits")])
 FOLLOWED = """
 [mypy]
 follow_imports = skip
-[mypy-bflnode.client,bflnode.node.rpc.*,bflnode.node.experiments.run_reader]
+[mypy-bflnode.client,bflnode.node.api.*,bflnode.node.queries.reader,bflnode.node.experiments.run_reader]
 follow_imports = silent
-[mypy-bflnode.node.rpc.inspection,bflnode.node.rpc.calls,bflnode.node.rpc.client]
+[mypy-bflnode.node.queries.inspector,bflnode.node.queries.dispatch,bflnode.node.api.client]
 follow_imports = skip
 """
 """Only what such a program meets: all that is behind it takes mypy a minute."""

@@ -4,7 +4,7 @@ A payout is a learning round's, or that of a task whose models have been valued.
 *stated* is compared with what is *due*, and the first difference is what is wrong. Facts such as a client's standing or
 a loss are stated too: they can be compared with what executing the blocks gives.
 
-What belongs here: numbers out of one state. Whoever has the blocks finds more (`bflnode.node.payouts`).
+What belongs here: numbers out of one state. Whoever has the blocks finds more (`bflnode.node.audit.payouts`).
 """
 
 from collections.abc import Mapping

@@ -21,16 +21,16 @@ from importlib.metadata import distributions
 from pathlib import Path
 from typing import Any, TypeVar
 
-from bflnode.node.configuration import load_configuration
-from bflnode.node.home import Home
-from bflnode.node.journal import Journal
-from bflnode.node.rpc.client import TIMEOUT_S, RpcClient
-from bflnode.node.rpc.reader import LiveReader, Reader, RunningNode, find_running, open_reader
+from bflnode.node.api.client import TIMEOUT_S, RpcClient
+from bflnode.node.config.home import Home
+from bflnode.node.config.settings import load_configuration
+from bflnode.node.queries.reader import LiveReader, Reader, RunningNode, find_running, open_reader
+from bflnode.node.runtime.disk_use import disk_use, files_below
+from bflnode.node.runtime.task_dump import task_dump_text
+from bflnode.node.state.journal import Journal
 from bflnode.storage.home_lock import find_holder
 
-from .disk_use import disk_use, files_below
 from .secrets_removal import ENVIRONMENT_PREFIX, Secrets, without_secrets
-from .task_dump import task_dump_text
 
 MAX_LOG_BYTES = 2 * 1024 * 1024
 """The end of each log: some hours of a busy node."""

@@ -2,7 +2,7 @@
 
 What belongs here: the checks, of this node and of others by dialling them. They change nothing, and work whether the
 node runs or not: a running one is asked over RPC and dialled by a throw-away identity, a stopped one is stood in for by
-its own. What a person sees of it is `verbs.doctor`'s business.
+its own. What a person sees of it is `commands.doctor`'s business.
 """
 
 import errno
@@ -20,9 +20,12 @@ import trio
 from bflnode.consensus.genesis import Genesis
 from bflnode.consensus.rejection import Rejection
 from bflnode.consensus.types import AccountId
-from bflnode.node.configuration import Configuration, load_configuration
-from bflnode.node.home import Home
-from bflnode.node.node_clock import now_ms
+from bflnode.node.api import chain_types
+from bflnode.node.clock import now_ms
+from bflnode.node.config.home import Home
+from bflnode.node.config.settings import Configuration, load_configuration, shard_path
+from bflnode.node.keys.private_files import is_open_to_all
+from bflnode.node.keys.signer_messages import SignerError
 from bflnode.node.p2p.about import chain_fault, genesis_digests, oldest_protocol, version_fault
 from bflnode.node.p2p.addresses import host_and_port, is_loopback, is_wildcard, parse_address
 from bflnode.node.p2p.hosts import source_of
@@ -48,11 +51,7 @@ from bflnode.node.p2p.network import (
 )
 from bflnode.node.p2p.network_key import load_network_key
 from bflnode.node.p2p.peer_identity import peer_id_text
-from bflnode.node.rpc import answers
-from bflnode.node.signing.messages import SignerError
-
-from .findings import NEARLY_FULL_BYTES, Cause
-from .private_data import private_data_check
+from bflnode.node.runtime.health import NEARLY_FULL_BYTES, Cause
 
 CONNECT_TIMEOUT_S = 5.0
 """For TCP: a host that is there answers in a fraction of a second; a firewall that drops packets never does."""
@@ -134,12 +133,12 @@ class Patient:
     peer_id: PeerId
     peer_seed: bytes
     network_key: str | None
-    running: answers.Network | None
-    findings: Sequence[answers.Finding] | None = None
+    running: chain_types.Network | None
+    findings: Sequence[chain_types.Finding] | None = None
 
 
 def patient_of(
-    home: Home, running: answers.Network | None, findings: Sequence[answers.Finding] | None = None
+    home: Home, running: chain_types.Network | None, findings: Sequence[chain_types.Finding] | None = None
 ) -> Patient:
     """What is known of a node.
 
@@ -571,3 +570,15 @@ def _own_checks(patient: Patient) -> list[Check]:
         advice = "; ".join(filter(None, (finding["remedy"], finding["goes_on"])))
         checks.append(make(finding["cause"], finding["whose"], finding["text"], advice))
     return checks
+
+
+def private_data_check(home: Home, configuration: Configuration) -> Check:
+    """Whether other users of this machine can read keys, data or models; the own data may be outside the home."""
+    private = dict.fromkeys((*home.private, shard_path(home, configuration)))
+    found = " ".join(str(path) for path in private if is_open_to_all(path))
+    if not found:
+        return Check(
+            "private-files", THIS_NODE, CheckResult.OK, "only this user, or a group, can read its data and keys"
+        )
+    text = f"every user of this machine can read {found}"
+    return Check("private-files", THIS_NODE, CheckResult.WARNING, text, f"`chmod go= {found}`")

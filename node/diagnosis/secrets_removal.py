@@ -16,8 +16,8 @@ from typing import Any
 
 from bflnode.consensus.keys import account_text
 from bflnode.fl.text_file import TextFileError, decode, parse_toml_text, read_text
-from bflnode.node.home import Home, HomeError, expanded
-from bflnode.node.toml_file import MAX_FILE_BYTES
+from bflnode.node.config.home import Home, HomeError, expanded
+from bflnode.node.config.toml_file import MAX_FILE_BYTES
 
 REMOVED = "[removed]"
 

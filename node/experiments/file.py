@@ -25,11 +25,11 @@ from bflnode.consensus.task import (
     PERMILLE,
 )
 from bflnode.consensus.types import MAX_CLIENTS, TOKEN
-from bflnode.node.home import HomeError
-from bflnode.node.toml_file import MAX_FILE_BYTES as MAX_FILE_BYTES  # as released, importable from here
-from bflnode.node.toml_file import MAX_SHOWN as MAX_SHOWN
-from bflnode.node.toml_file import REMEDIES as REMEDIES
-from bflnode.node.toml_file import Section, TomlFileError, parse_toml, read_bytes, shown
+from bflnode.node.config.home import HomeError
+from bflnode.node.config.toml_file import MAX_FILE_BYTES as MAX_FILE_BYTES  # as released, importable from here
+from bflnode.node.config.toml_file import MAX_SHOWN as MAX_SHOWN
+from bflnode.node.config.toml_file import REMEDIES as REMEDIES
+from bflnode.node.config.toml_file import Section, TomlFileError, parse_toml, read_bytes, shown
 
 MAX_RUNS = 1000
 """Runs of one experiment: more are a mistake in a list."""

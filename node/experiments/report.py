@@ -14,7 +14,7 @@ from statistics import fmean
 from typing import Any
 
 from bflnode.consensus.types import TOKEN
-from bflnode.node.rpc.learning_answers import NO_CLIENT
+from bflnode.node.api.learning_types import NO_CLIENT
 from bflnode.storage.durable import write_durably
 from bflnode.storage.errors import from_os_error
 

@@ -13,7 +13,7 @@ from typing import TypeVar
 from bflnode.consensus.task import SettledRound
 from bflnode.consensus.types import AccountId
 from bflnode.fl.evaluation import Evaluation
-from bflnode.node.rpc.learning_answers import NO_CLIENT
+from bflnode.node.api.learning_types import NO_CLIENT
 from bflnode.storage.durable import write_durably
 from bflnode.storage.errors import from_os_error
 

@@ -21,7 +21,7 @@ from bflnode.fl.population import Population, default_architecture, fitting_arch
 from bflnode.fl.prototypes import choose_probe, serialize_samples
 from bflnode.fl.robust import RobustRule
 from bflnode.fl.weights import Tensors, parse
-from bflnode.node.aggregation import choice_name, choice_value
+from bflnode.node.workers.aggregation_jobs import choice_name, choice_value
 
 from .chain import ChainOptions, Offer, Outcome, Registration, VirtualChain
 from .file import CENTRALISED, Experiment, ExperimentError, RunPlan, Training, permille

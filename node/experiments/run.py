@@ -21,7 +21,7 @@ from bflnode.fl.population import PopulationOptions, Shift, load_data, make_popu
 from bflnode.fl.robust import RobustRuleError
 from bflnode.fl.samples import DatasetError, Shard
 from bflnode.fl.weights import InvalidWeights
-from bflnode.node.home import expanded
+from bflnode.node.config.home import expanded
 from bflnode.storage.errors import InUseError, StorageError
 from bflnode.storage.home_lock import HomeLock
 

@@ -6,8 +6,8 @@ The tables that it reads are described in `store`.
 from dataclasses import dataclass
 from pathlib import Path
 
-from bflnode.node.home import expanded
-from bflnode.node.rpc.learning_answers import Measured, RoundPayout
+from bflnode.node.api.learning_types import Measured, RoundPayout
+from bflnode.node.config.home import expanded
 
 from .file import RunPlan
 from .results import read_run_table

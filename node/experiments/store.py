@@ -26,7 +26,7 @@ from typing import Annotated, Any
 import msgpack
 from pydantic import Field, TypeAdapter, ValidationError
 
-from bflnode.node.private_files import make_private_folder
+from bflnode.node.keys.private_files import make_private_folder
 from bflnode.storage.durable import sync_files, write_durably, write_for_now
 from bflnode.storage.home_lock import running_pid
 

@@ -21,7 +21,7 @@ from bflnode.consensus.keys import AccountKey
 from bflnode.consensus.record_json import record_to_json
 from bflnode.consensus.types import AccountId
 from bflnode.fl.tables.schema import Schema
-from bflnode.node.home import FOUNDING, HomeError, read_founded_genesis
+from bflnode.node.config.home import FOUNDING, HomeError, read_founded_genesis
 from bflnode.node.p2p.network_key import opened_network_key, sealed_network_key
 
 from .genesis import Founded, beacon_of

@@ -23,10 +23,9 @@ from bflnode.consensus.genesis import (
 from bflnode.consensus.hashing import tagged_hash
 from bflnode.consensus.keys import account_text
 from bflnode.consensus.types import TOKEN, AccountId, Hash
-from bflnode.node.figures import listed
-from bflnode.node.home import HomeError
+from bflnode.node.config.home import HomeError
+from bflnode.node.formatting import duration, listed
 from bflnode.node.p2p.hosts import is_loopback
-from bflnode.node.times import duration
 
 from .member import Member, SignedMember
 from .network_file import Agreement, first_task

@@ -16,19 +16,19 @@ import tomli_w
 from bflnode.consensus.types import Hash
 from bflnode.fl.file_tree import Progress, silent
 from bflnode.fl.samples import Shard, numbered_classes
-from bflnode.node.configuration import PeerToPeer
-from bflnode.node.data_sets import shown
-from bflnode.node.figures import listed
-from bflnode.node.home import Home, HomeError, make_home, read_secret_key
-from bflnode.node.orders import Draft
-from bflnode.node.own_classes import own_names
-from bflnode.node.own_data import Learnt, Source, fitting_task, learnt_by, read_own_data, read_shard
+from bflnode.node.config.home import Home, HomeError, make_home, read_secret_key
+from bflnode.node.config.settings import PeerToPeer
+from bflnode.node.config.toml_file import parse_table
+from bflnode.node.data.datasets import shown
+from bflnode.node.data.ingest import Learnt, Source, fitting_task, learnt_by, read_own_data, read_shard
+from bflnode.node.data.label_mapping import own_names
+from bflnode.node.formatting import listed
 from bflnode.node.p2p.hosts import NOBODY, host_to_listen_on, is_wildcard
 from bflnode.node.p2p.peer_identity import public_key
-from bflnode.node.privacy.ledger import Approval
 from bflnode.node.privacy.setup import member_rows, set_approval
 from bflnode.node.privacy.store import FIRST, DatasetStore
-from bflnode.node.toml_file import parse_table
+from bflnode.node.state.privacy_ledger import Approval
+from bflnode.node.tasks.publish import Draft
 from bflnode.storage.blob_store import BlobStore
 from bflnode.storage.durable import sync_tree, write_durably
 

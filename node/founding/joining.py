@@ -12,10 +12,10 @@ from typing import Any
 
 from bflnode.consensus.genesis import Genesis
 from bflnode.consensus.keys import account_text
-from bflnode.node.configuration import change_settings
-from bflnode.node.home import Home, HomeError, write_seed
-from bflnode.node.names import add_names
-from bflnode.node.privacy_budget import limit_agreed
+from bflnode.node.config.account_names import add_names
+from bflnode.node.config.home import Home, HomeError, write_seed
+from bflnode.node.config.settings import change_settings
+from bflnode.node.privacy.guarantee import limit_agreed
 from bflnode.storage.blob_store import BlobStore
 from bflnode.storage.durable import write_durably
 

@@ -22,7 +22,7 @@ from bflnode.consensus.records import Record
 from bflnode.consensus.rejection import Rejection
 from bflnode.consensus.types import AccountId, AtMost, Between, ChainId, Hash, HeaderTime, Signature, Unsigned
 from bflnode.fl.text_file import TextFileError, read_text
-from bflnode.node.home import HomeError
+from bflnode.node.config.home import HomeError
 from bflnode.node.p2p.hosts import host_part
 from bflnode.node.p2p.peer_identity import peer_id_of
 

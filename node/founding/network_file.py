@@ -23,9 +23,9 @@ from bflnode.fl.samples import Shard
 from bflnode.fl.tables.schema import MAX_BYTES
 from bflnode.fl.tables.schema_text import read_schema
 from bflnode.fl.text_file import read_text
-from bflnode.node.order_file import FOR_TABLES, PRIVATE_TRAINING, Learning, Order, Text, Training
-from bflnode.node.orders import Draft, draft
-from bflnode.node.toml_file import parse_table, parse_toml, read_bytes, shown
+from bflnode.node.config.toml_file import parse_table, parse_toml, read_bytes, shown
+from bflnode.node.tasks.publish import Draft, draft
+from bflnode.node.tasks.task_file import FOR_TABLES, PRIVATE_TRAINING, Learning, Order, Text, Training
 
 MAX_NAME = 40
 """Characters of an organisation's name: it is a file's name as well."""

@@ -30,10 +30,10 @@ from bflnode.fl.tables.loading import SiteTable, read_site
 from bflnode.fl.tables.schema import Schema
 from bflnode.fl.tables.schema_text import PLACES, schema_beside
 from bflnode.fl.tables.sites import common_schema, parted
-from bflnode.node.data_sets import TABLE, kind_of
-from bflnode.node.home import expanded
-from bflnode.node.own_data import Source
-from bflnode.node.toml_file import parse_table, parse_toml, read_bytes
+from bflnode.node.config.home import expanded
+from bflnode.node.config.toml_file import parse_table, parse_toml, read_bytes
+from bflnode.node.data.datasets import TABLE, kind_of
+from bflnode.node.data.ingest import Source
 
 from .introducing import founders_data, learnt_first
 from .network_file import MAX_NAME, NetworkFile, first_task, fitting_model

@@ -16,7 +16,7 @@ from libp2p.pubsub.pb import rpc_pb2
 
 from bflnode.consensus.rejection import Reason, Rejection
 
-from .misdeeds import BYTES_COST, REFUSAL_COST, VIOLATION_COST
+from .penalties import BYTES_COST, REFUSAL_COST, VIOLATION_COST
 from .rate_limits import RateLimits
 from .streams import (
     GOSSIP,

@@ -23,7 +23,7 @@ from libp2p.peer.id import ID
 from multiaddr import Multiaddr
 
 from bflnode.consensus.rejection import Rejection
-from bflnode.node.node_clock import now_ms
+from bflnode.node.clock import now_ms
 
 from .addresses import host_and_port, parse_address
 from .bans import Ban, Bans
@@ -43,9 +43,9 @@ from .libp2p_repairs import (
 )
 from .listening import listen, reachable_addresses
 from .memory import ConnectionMemory
-from .misdeeds import Misdeeds
 from .notices import MAX_NOTICES, Notices
-from .places import Places, Worth
+from .peer_slots import Places, Worth
+from .penalties import Misdeeds
 from .rate_limits import Rate, RateLimits
 from .redialling import Redialler
 from .scores import Scores

@@ -7,8 +7,8 @@ from nacl.signing import VerifyKey
 
 from bflnode.consensus.keys import AccountKey
 from bflnode.consensus.types import AccountId
-from bflnode.node.configuration import Configuration
-from bflnode.node.home import Home, HomeError, expanded, read_seed
+from bflnode.node.config.home import Home, HomeError, expanded, read_seed
+from bflnode.node.config.settings import Configuration
 
 NETWORK_KEY_BYTES = 32
 

@@ -17,9 +17,9 @@ from bflnode.consensus.genesis import Genesis
 from bflnode.consensus.keys import AccountKey, verify
 from bflnode.consensus.rejection import Reason, Rejection
 from bflnode.consensus.types import AccountId
-from bflnode.node.configuration import Configuration
-from bflnode.node.home import Home, HomeError
-from bflnode.node.node_clock import now_ms
+from bflnode.node.clock import now_ms
+from bflnode.node.config.home import Home, HomeError
+from bflnode.node.config.settings import Configuration
 
 from .about import chain_fault, genesis_digests, oldest_protocol, version_fault
 from .address_book import AddressBook
@@ -39,7 +39,7 @@ from .messages import (
     hello_payload,
 )
 from .network import Network, PeerId, RemoteRefusal, TransportError, UnsupportedProtocolError, parse_address
-from .places import Worth
+from .peer_slots import Worth
 from .refusals import MAX_REFUSALS as MAX_REFUSALS  # as released, importable from here
 from .refusals import Refusal, Refusals, advice_on
 

@@ -4,7 +4,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Literal
 
-from bflnode.node.rpc.learning_answers import JournalEntry
+from bflnode.node.api.learning_types import JournalEntry
 
 WIDTH, HEIGHT, LEFT, BOTTOM = 640, 240, 44, 28
 

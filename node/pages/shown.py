@@ -7,11 +7,9 @@ from typing import Any
 from markupsafe import Markup, escape
 
 from bflnode.fl.evaluation import Evaluation, margin
-from bflnode.node.amounts import plain_tokens
-from bflnode.node.figures import percent, short
-from bflnode.node.privacy_budget import budget_text, cost_text, told_text
-from bflnode.node.rpc.learning_answers import OPEN, Clusters, JournalEntry, TaskLine
-from bflnode.node.times import duration
+from bflnode.node.api.learning_types import OPEN, Clusters, JournalEntry, TaskLine
+from bflnode.node.formatting import duration, percent, plain_tokens, short
+from bflnode.node.privacy.guarantee import budget_text, cost_text, told_text
 
 UNIT = 10_000
 """Of similarities on chain."""

@@ -20,9 +20,9 @@ from jinja2 import DictLoader, Environment, StrictUndefined
 from starlette.requests import Request
 from starlette.responses import RedirectResponse, Response
 
-from bflnode.node.names import with_names
-from bflnode.node.rpc.questions import Questions
-from bflnode.node.rpc.refusals import InspectionError, ParameterError
+from bflnode.node.api.errors import InspectionError, ParameterError
+from bflnode.node.api.methods import Questions
+from bflnode.node.config.account_names import with_names
 
 from . import shown
 from .chart import chart

@@ -10,10 +10,10 @@ from dataclasses import dataclass
 from math import sqrt
 
 from bflnode.fl.privacy import cost_at, delta_for, epsilon_at
+from bflnode.node.state.privacy_ledger import Entry, Event
 
 from .context import Context, TaskView
 from .history import IMPORT_NOTE
-from .ledger import Entry, Event
 from .store import DatasetStore
 
 EVERY_BUDGET = "*"

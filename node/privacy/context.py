@@ -26,9 +26,10 @@ from bflnode.consensus.tables import (
 from bflnode.consensus.task import LearningRound, Participant, SettledRound, Task, TaskSpecification, TaskStatus
 from bflnode.consensus.types import AccountId, AtMost, Hash, Unsigned
 from bflnode.fl.privacy import TaskCost, task_cost
-from bflnode.node.configuration import Configuration
-from bflnode.node.privacy_budget import epsilon_asked, has_fixed_delta
-from bflnode.node.rpc import answers
+from bflnode.node.api import chain_types
+from bflnode.node.config.settings import Configuration
+
+from .guarantee import epsilon_asked, has_fixed_delta
 
 NO_TASK = Hash(bytes(32))
 """Stands for the id of a founding task before there is a genesis."""
@@ -101,7 +102,7 @@ class Context:
         """The task with this hexadecimal id."""
         return next((task for task in self.tasks if task.key == key), None)
 
-    def to_json(self) -> answers.PrivacyContext:
+    def to_json(self) -> chain_types.PrivacyContext:
         """The snapshot for RPC."""
         return {
             "tasks": [record_to_json(task) for task in self.tasks],
@@ -114,7 +115,7 @@ class Context:
         }
 
     @classmethod
-    def from_json(cls, answer: answers.PrivacyContext) -> Self:
+    def from_json(cls, answer: chain_types.PrivacyContext) -> Self:
         """The inverse of `to_json`."""
         tasks = tuple(parse_record(TaskView, json.dumps(task), "task") for task in answer["tasks"])
         fields: dict[str, Any] = {**answer, "tasks": tasks}

@@ -11,13 +11,13 @@ from dataclasses import replace
 from bflnode.consensus.transaction import TaskRegister
 from bflnode.consensus.types import Hash
 from bflnode.fl.samples import DatasetError
-from bflnode.node.data_sets import data_commitment, summary
-from bflnode.node.privacy_budget import has_fixed_delta
+from bflnode.node.data.datasets import data_commitment, summary
+from bflnode.node.state.privacy_ledger import Approval, Entry, Event
 
 from .budget import balance, last_registration, models_cost, unrecorded_count_cost
 from .context import Context, TaskView
 from .gate import Gate
-from .ledger import Approval, Entry, Event
+from .guarantee import has_fixed_delta
 from .policy import PolicyError
 from .recovery import recover
 from .store import FIRST

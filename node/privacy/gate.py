@@ -17,14 +17,14 @@ from bflnode.consensus.types import BlobId
 from bflnode.fl.architectures import UnknownArchitecture
 from bflnode.fl.privacy import noisy_count
 from bflnode.fl.samples import DatasetError
-from bflnode.node.data_sets import summary
-from bflnode.node.home import HomeError
-from bflnode.node.privacy_budget import is_of_table
+from bflnode.node.config.home import HomeError
+from bflnode.node.data.datasets import summary
+from bflnode.node.state.privacy_ledger import RELEASES, Approval, Entry, Event
 from bflnode.node.workers.worker_protocol import Noise
 
 from .budget import TOLERANCE, balance, last_registration, models_cost
 from .context import Context, TaskView
-from .ledger import RELEASES, Approval, Entry, Event
+from .guarantee import is_of_table
 from .policy import PolicyError
 from .recovery import recover
 from .store import FIRST, DatasetStore, budget_name

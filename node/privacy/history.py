@@ -2,11 +2,11 @@
 
 from collections.abc import Iterator
 
-from bflnode.node.journal import Journal
-from bflnode.node.privacy_budget import has_fixed_delta
+from bflnode.node.state.journal import Journal
+from bflnode.node.state.privacy_ledger import Approval, Entry, Event
 
 from .context import Context
-from .ledger import Approval, Entry, Event
+from .guarantee import has_fixed_delta
 from .store import FIRST, DatasetStore
 
 IMPORT_NOTE = "imported from an earlier version"

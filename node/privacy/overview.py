@@ -8,20 +8,20 @@ from bflnode.consensus.keys import account_text
 from bflnode.consensus.rewards import bfln_payout
 from bflnode.fl.architectures import UnknownArchitecture
 from bflnode.fl.privacy import delta_for, epsilon_at, right_picks
-from bflnode.node.home import HomeError
-from bflnode.node.privacy_budget import epsilon_asked
-from bflnode.node.rpc import answers
+from bflnode.node.api import chain_types
+from bflnode.node.config.home import HomeError
 
 from .budget import balance
 from .context import Context, TaskView
 from .enrolment import approval_entry, candidates
 from .gate import Gate
+from .guarantee import epsilon_asked
 from .policy import load_policies
 
 
-def privacy_status(gate: Gate, context: Context) -> answers.PrivacyStatus:
+def privacy_status(gate: Gate, context: Context) -> chain_types.PrivacyStatus:
     """The privacy part of a node's status. A damaged ledger or policy file is reported in it."""
-    status: answers.PrivacyStatus = {
+    status: chain_types.PrivacyStatus = {
         "approval": "automatic" if context.is_automatic else "manual",
         "privacy": None,
         "separate_budgets": {},
@@ -39,7 +39,7 @@ def privacy_status(gate: Gate, context: Context) -> answers.PrivacyStatus:
     return status
 
 
-def budget_json(gate: Gate, context: Context, budget: str) -> answers.PrivacyBudget:
+def budget_json(gate: Gate, context: Context, budget: str) -> chain_types.PrivacyBudget:
     """One budget. `left_epsilon` is at the delta of a new task, and rounded down so that such a task is accepted."""
     found = balance(gate.store, context, budget)
     left = epsilon_at(found.left, delta_for(found.count, is_fixed=context.has_fixed_delta))
@@ -54,7 +54,7 @@ def budget_json(gate: Gate, context: Context, budget: str) -> answers.PrivacyBud
     }
 
 
-def pending_tasks(gate: Gate, context: Context) -> list[answers.PendingTask]:
+def pending_tasks(gate: Gate, context: Context) -> list[chain_types.PendingTask]:
     """Open tasks that one of the datasets fits, and that wait for the owner's decision."""
     if context.is_automatic or not context.is_client:
         return []
@@ -68,7 +68,7 @@ def pending_tasks(gate: Gate, context: Context) -> list[answers.PendingTask]:
     return pending
 
 
-def offer(gate: Gate, context: Context, task: TaskView, name: str, obstacle: str = "") -> answers.PendingTask:
+def offer(gate: Gate, context: Context, task: TaskView, name: str, obstacle: str = "") -> chain_types.PendingTask:
     """The privacy cost and the pay of taking part in a task with a dataset."""
     entry = approval_entry(gate, context, task, name)
     after = balance(gate.store, context, entry.budget, entry)

@@ -10,8 +10,8 @@ import tomli_w
 from pydantic import AfterValidator, ConfigDict, Field
 
 from bflnode.consensus.keys import account_text, parse_account
-from bflnode.node.home import KEY_MODE, Home, HomeError
-from bflnode.node.toml_file import Table, parse_toml, read_bytes
+from bflnode.node.config.home import KEY_MODE, Home, HomeError
+from bflnode.node.config.toml_file import Table, parse_toml, read_bytes
 from bflnode.storage.durable import write_durably
 from bflnode.storage.errors import disk_errors
 

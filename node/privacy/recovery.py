@@ -6,9 +6,10 @@ same round, or a registration with another dataset, would otherwise hide them.
 
 from dataclasses import replace
 
+from bflnode.node.state.privacy_ledger import Approval, Entry, Event
+
 from .budget import EVERY_BUDGET, last_registration, missing_rounds, models_cost, recovered_cost, unrecorded_count_cost
 from .context import Context, TaskView
-from .ledger import Approval, Entry, Event
 from .store import DatasetStore
 
 

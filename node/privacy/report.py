@@ -15,15 +15,15 @@ from bflnode.consensus.keys import AccountKey, account_text, is_signed, parse_ac
 from bflnode.consensus.types import ChainId, Signature
 from bflnode.fl.privacy import DELTA, epsilon_at
 from bflnode.fl.samples import DatasetError
-from bflnode.node.data_sets import summary
-from bflnode.node.node_clock import now_ms
-from bflnode.node.privacy_budget import MECHANISM, epsilon_asked, task_delta
-from bflnode.node.rpc.learning_answers import Json
+from bflnode.node.api.learning_types import Json
+from bflnode.node.clock import now_ms
+from bflnode.node.data.datasets import summary
+from bflnode.node.state.privacy_ledger import Entry, Event
 
 from .budget import last_registration, recovered_cost, unrecorded_cost
 from .context import NO_TASK, Context, TaskView
 from .gate import Gate
-from .ledger import Entry, Event
+from .guarantee import MECHANISM, epsilon_asked, task_delta
 from .overview import budget_json
 
 KIND = "report"

@@ -9,15 +9,15 @@ from bflnode.consensus.genesis import Genesis
 from bflnode.consensus.ledger import genesis_state
 from bflnode.consensus.transaction import TaskPublish
 from bflnode.fl.datasets import TEST_SHARE
-from bflnode.node.configuration import change_settings, load_configuration
-from bflnode.node.data_sets import summary
-from bflnode.node.home import Home
+from bflnode.node.config.home import Home
+from bflnode.node.config.settings import change_settings, load_configuration
+from bflnode.node.data.datasets import summary
+from bflnode.node.state.privacy_ledger import Approval, Entry, Event
 from bflnode.storage.errors import disk_errors
 
 from .context import NO_TASK, Context, ContextReader, TaskView
 from .enrolment import approve, candidates
 from .gate import Gate
-from .ledger import Approval, Entry, Event
 from .store import FIRST, DatasetStore
 
 _log = logging.getLogger(__name__)

@@ -12,14 +12,14 @@ from bflnode.consensus.types import Hash
 from bflnode.fl.overlap import fingerprints, merged, shared_records
 from bflnode.fl.samples import DatasetError, Shard, load_shard, save_shard
 from bflnode.fl.splitting import is_split_by, split_by_key
-from bflnode.node.configuration import load_configuration, shard_path
-from bflnode.node.data_sets import MAX_REMEMBERED, SUFFIX, DataSets, summary
-from bflnode.node.home import KEY_MODE, Home, read_seed, write_seed
-from bflnode.node.private_files import make_private_folder
+from bflnode.node.config.home import KEY_MODE, Home, read_seed, write_seed
+from bflnode.node.config.settings import load_configuration, shard_path
+from bflnode.node.data.datasets import MAX_REMEMBERED, SUFFIX, DataSets, summary
+from bflnode.node.keys.private_files import make_private_folder
+from bflnode.node.state.privacy_ledger import RELEASES, Entry, Event, Ledger
 from bflnode.storage.durable import sync_files, sync_folder, write_durably
 from bflnode.storage.errors import disk_errors
 
-from .ledger import RELEASES, Entry, Event, Ledger
 from .policy import Policy, PolicyError, load_policies, save_policy
 
 FIRST = "shard"

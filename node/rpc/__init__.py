@@ -1,1 +1,1 @@
-"""What a node answers about itself and its chain, over JSON-RPC or from its home."""
+"""The HTTP server of a running node: JSON-RPC, health probes and metrics."""

@@ -11,9 +11,8 @@ from collections.abc import Awaitable, Callable, Mapping
 from pathlib import Path
 from typing import Any
 
-from bflnode.node.home import Home, HomeError
-
-from .refusals import ForbiddenError
+from bflnode.node.api.errors import ForbiddenError
+from bflnode.node.config.home import Home, HomeError
 
 Call = Callable[[str, dict[str, Any]], Awaitable[Any]]
 

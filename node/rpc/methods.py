@@ -16,27 +16,27 @@ from bflnode.consensus.keys import account_text
 from bflnode.consensus.transaction import MAX_AGGREGATE_BYTES, Transaction
 from bflnode.consensus.types import BlobId, Hash
 from bflnode.fl.architectures import architecture
-from bflnode.node.configuration import shard_path
-from bflnode.node.data_sets import DataSets
-from bflnode.node.diagnosis.disk_use import disk_use
-from bflnode.node.diagnosis.task_dump import task_dump
-from bflnode.node.names import Names
-from bflnode.node.node import Node
-from bflnode.node.node_clock import now_ms
+from bflnode.node.api import chain_types, learning_types
+from bflnode.node.api.errors import InspectionError, ParameterError
+from bflnode.node.api.learning_types import Json
+from bflnode.node.clock import now_ms
+from bflnode.node.config.account_names import Names
+from bflnode.node.config.settings import shard_path
+from bflnode.node.data.datasets import DataSets
 from bflnode.node.privacy.overview import privacy_status
+from bflnode.node.queries.dispatch import INSPECTIONS, bind
+from bflnode.node.queries.inspector import Inspector, Sources, transaction_details, transaction_line
+from bflnode.node.queries.models import note_file
+from bflnode.node.queries.peers import ban_peer, network_information, unban_peer
+from bflnode.node.queries.proofs import collect, finish
+from bflnode.node.queries.upgrade import live_edition
+from bflnode.node.runtime.disk_use import disk_use
+from bflnode.node.runtime.node import Node
+from bflnode.node.runtime.task_dump import task_dump
 from bflnode.node.sync.snapshots import base_state, delete_snapshot, describe
 
-from . import answers, learning_answers
-from .calls import INSPECTIONS, bind
-from .inspection import Inspector, Sources, transaction_details, transaction_line
-from .inspection_models import note_file
-from .inspection_peers import ban_peer, network_information, unban_peer
-from .inspection_upgrade import live_edition
-from .learning_answers import Json
 from .metrics import metrics_text
 from .model_answer import ModelAnswer, open_model
-from .proofs import collect, finish
-from .refusals import InspectionError, ParameterError
 from .vital_signs import vital_signs
 
 IN_THREAD = frozenset({"block", "blockchain"})
@@ -139,7 +139,7 @@ class RpcMethods:
             return {**answer, "accuracy": None}
         return answer
 
-    async def _shareable(self, entries: list[learning_answers.JournalEntry]) -> list[learning_answers.JournalEntry]:
+    async def _shareable(self, entries: list[learning_types.JournalEntry]) -> list[learning_types.JournalEntry]:
         gate, context = self._node.participant.gate, self._node.participant.context()
         tasks = {entry["task"] for entry in entries}
         allowed = await trio.to_thread.run_sync(
@@ -169,7 +169,7 @@ class RpcMethods:
             async with in_step:  # out of turn: the disk may hang
                 pass
 
-    async def status(self) -> answers.Status:
+    async def status(self) -> chain_types.Status:
         """The node and its chain at a glance."""
         runner = self._node.participant
         # In a thread: finding the datasets for pending tasks may read large files.
@@ -177,11 +177,11 @@ class RpcMethods:
             await trio.to_thread.run_sync(privacy_status, runner.gate, runner.context(), limiter=self._pricing)
         )
 
-    async def privacy_context(self) -> answers.PrivacyContext:
+    async def privacy_context(self) -> chain_types.PrivacyContext:
         """The tasks, this account's part in them, and the settings that privacy decisions depend on."""
         return await self._in_turn(lambda: self._node.participant.context().to_json())
 
-    def summary(self, privacy: answers.PrivacyStatus | None = None) -> answers.Status:
+    def summary(self, privacy: chain_types.PrivacyStatus | None = None) -> chain_types.Status:
         """What `status` answers."""
         node, known = self._node, self._inspector.status()
         return {
@@ -199,9 +199,9 @@ class RpcMethods:
             "peers": len(node.peers.all()),
             "syncing": node.synchroniser.is_syncing,
             "activity": list(node.participant.activity),
-            "trainer": cast(answers.Trainer, asdict(node.trainer.status())),
+            "trainer": cast(chain_types.Trainer, asdict(node.trainer.status())),
             "mempool": len(node.mempool),
-            "network": cast(answers.Traffic, node.network.statistics()),
+            "network": cast(chain_types.Traffic, node.network.statistics()),
             **(privacy or privacy_status(node.participant.gate, node.participant.context())),
         }
 
@@ -213,32 +213,32 @@ class RpcMethods:
         status = await (self.status() if is_owner else self.call_for_others("status", {}))
         return metrics_text(status, vital_signs(self._node, self._disk_use))
 
-    async def health(self) -> answers.Health:
+    async def health(self) -> chain_types.Health:
         """Whether the node takes part as it should, and if not, why: in sentences, and each of them in its parts."""
         findings = self._node.watch.look()
         return {
             "ready": not findings,
             "reasons": [str(finding) for finding in findings],
-            "findings": [cast(answers.Finding, asdict(finding)) for finding in findings],
+            "findings": [cast(chain_types.Finding, asdict(finding)) for finding in findings],
         }
 
     def unready_reasons(self) -> list[str]:
         """Why the node isn't ready; empty if it is."""
         return [str(finding) for finding in self._node.watch.look()]
 
-    async def net_info(self) -> answers.Network:
+    async def net_info(self) -> chain_types.Network:
         """The peers, who was refused or is banned, and the traffic."""
         return network_information(self._node)
 
-    async def ban(self, target: str, seconds: int | None = None, reason: str = "") -> answers.Ban:
+    async def ban(self, target: str, seconds: int | None = None, reason: str = "") -> chain_types.Ban:
         """Ban a peer or an IP address, and end its connections."""
         return await ban_peer(self._node, target, seconds, reason)
 
-    async def unban(self, target: str) -> answers.Unban:
+    async def unban(self, target: str) -> chain_types.Unban:
         """End a ban."""
         return unban_peer(self._node, target)
 
-    async def consensus_state(self) -> answers.Agreement:
+    async def consensus_state(self) -> chain_types.Agreement:
         """Where agreement on the next block is."""
         machine = self._node.agreement.machine
         return {
@@ -249,7 +249,7 @@ class RpcMethods:
             "is_awake": machine.is_awake,
         }
 
-    async def edition(self) -> answers.Edition:
+    async def edition(self) -> chain_types.Edition:
         """The chain's edition, and which validators' nodes could follow a later one, as far as they say."""
         return await live_edition(self._node, self._inspector)
 
@@ -257,13 +257,13 @@ class RpcMethods:
         """What each task and thread of this process is doing: places in the code, no values."""
         return await self._in_turn(task_dump, reads_chain=False)
 
-    async def unconfirmed_transactions(self) -> answers.Waiting:
+    async def unconfirmed_transactions(self) -> chain_types.Waiting:
         """Transactions that wait for a block, in order of arrival."""
         waiting = self._node.mempool.candidates()
         lines = [transaction_line(transaction) for transaction in waiting[:MAX_WAITING_LISTED]]
         return {"n_txs": len(waiting), "txs": lines}
 
-    async def broadcast_transaction(self, transaction: str) -> answers.Sent:
+    async def broadcast_transaction(self, transaction: str) -> chain_types.Sent:
         """Take a signed transaction, in hexadecimal, and send it to the next leaders.
 
         Raises:
@@ -280,11 +280,11 @@ class RpcMethods:
         self._node.relay.submit(taken)
         return {"id": taken.id.hex(), "status": "waiting"}
 
-    async def transaction(self, reference: str) -> answers.Transaction:
+    async def transaction(self, reference: str) -> chain_types.Transaction:
         """A transaction in a block, or one that waits."""
         return await self._in_turn(lambda: self._find_transaction(reference))
 
-    def _find_transaction(self, reference: str) -> answers.Transaction:
+    def _find_transaction(self, reference: str) -> chain_types.Transaction:
         try:
             return self._inspector.transaction(reference)
         except InspectionError:
@@ -294,14 +294,14 @@ class RpcMethods:
                     return {"status": "waiting", "height": None, "obstacle": obstacle, **transaction_details(waiting)}
             raise
 
-    async def account(self, reference: str = "") -> answers.Account:
+    async def account(self, reference: str = "") -> chain_types.Account:
         """An account, with the nonce that its next transaction should have after those that wait for a block.
 
         What isn't valid yet, although its turn has come, gives way: it may never be, and would hold up all that follow.
         """
         return await self._in_turn(lambda: self._find_account(reference))
 
-    def _find_account(self, reference: str) -> answers.Account:
+    def _find_account(self, reference: str) -> chain_types.Account:
         answer = self._inspector.account(reference)
         sender = self._inspector.resolve_account(reference)
         nonce, waiting = answer["nonce"], self._node.mempool.candidates()
@@ -310,29 +310,29 @@ class RpcMethods:
             taken = []
         return {**answer, "next_nonce": max([nonce, *(other + 1 for other in taken)])}
 
-    async def task(self, reference: str = "") -> learning_answers.Task:
+    async def task(self, reference: str = "") -> learning_types.Task:
         """A task, with what keeps this node from accepting it or from taking part."""
         answer = await self._in_turn(lambda: self._inspector.task(reference))
         answer["obstacle"] = self._obstacle(answer)
         return answer
 
-    async def tasks(self) -> list[learning_answers.TaskLine]:
+    async def tasks(self) -> list[learning_types.TaskLine]:
         """All tasks, with the same of each."""
         answer = await self._in_turn(self._inspector.tasks)
         for line in answer:
             line["obstacle"] = self._obstacle(line)
         return answer
 
-    def _obstacle(self, task: learning_answers.TaskLine) -> str:
+    def _obstacle(self, task: learning_types.TaskLine) -> str:
         return self._node.participant.reason_against(Hash(bytes.fromhex(task["id"])))
 
-    async def result(self, task: str = "", number: str = "") -> learning_answers.Result:
+    async def result(self, task: str = "", number: str = "") -> learning_types.Result:
         """The common model of a task, fetched from peers if it isn't here."""
         answer = await self._in_turn(lambda: self._inspector.result(task, number))
         await self._fetch(answer)
         return answer
 
-    async def _fetch(self, found: learning_answers.Model) -> None:
+    async def _fetch(self, found: learning_types.Model) -> None:
         """Have a model that isn't here sent by peers, as far as that is quick, and note where its file is."""
         if found["is_stored"]:
             return
@@ -353,12 +353,12 @@ class RpcMethods:
         data = (*DataSets(shard_path(home, configuration), home.data_sets).files(), home.test_set)
         return await trio.to_thread.run_sync(open_model, found, data, limiter=self._reading)
 
-    async def snapshots(self) -> list[answers.Snapshot]:
+    async def snapshots(self) -> list[chain_types.Snapshot]:
         """The snapshots that this node has for others, ascending by height."""
         store = self._node.snapshots.store
         return await trio.to_thread.run_sync(lambda: [describe(store, snapshot) for snapshot in store.list()])
 
-    async def create_snapshot(self) -> answers.Snapshot:
+    async def create_snapshot(self) -> chain_types.Snapshot:
         """Make a snapshot of the state as it is now, in a thread; one at a time."""
         return describe(self._node.snapshots.store, await self._node.snapshots.create())
 
@@ -373,7 +373,7 @@ class RpcMethods:
 
     async def proof(
         self, kind: str, reference: str = "", number: str = "latest", task: str = "", start: int = 0
-    ) -> answers.Proof:
+    ) -> chain_types.Proof:
         """A proof: the facts from the state of this moment, the way to its header found in a thread."""
         collected = await self._in_turn(
             lambda: collect(self._inspector, kind=kind, reference=reference, number=number, task=task)
@@ -381,11 +381,11 @@ class RpcMethods:
         store = self._node.chain.store
         return await trio.to_thread.run_sync(finish, store, collected, start, limiter=self._reading)
 
-    async def verify(self, reexecute: bool = False) -> answers.Verification:
+    async def verify(self, reexecute: bool = False) -> chain_types.Verification:
         """Check the whole chain, in a thread; one check at a time. A node that stops ends it early."""
-        from bflnode.node.verify import verify_chain
+        from bflnode.node.audit.verify import verify_chain
 
-        def work() -> answers.Verification:
+        def work() -> chain_types.Verification:
             def progress(_height: int, _tip: int) -> None:
                 trio.from_thread.check_cancelled()
 
@@ -396,11 +396,11 @@ class RpcMethods:
 
         return await trio.to_thread.run_sync(work, limiter=self._verifying)
 
-    async def audit(self) -> answers.Audit:
+    async def audit(self) -> chain_types.Audit:
         """Find every payout of the chain again, as `verify` checks it; `audit_progress` says how far that is."""
-        from bflnode.node.payouts import audit_payouts
+        from bflnode.node.audit.payouts import audit_payouts
 
-        def work() -> answers.Audit:
+        def work() -> chain_types.Audit:
             def progress(height: int, tip: int) -> None:
                 trio.from_thread.check_cancelled()
                 self._audited = [height, tip]

@@ -15,11 +15,10 @@ import trio
 from bflnode.fl.architectures import architecture
 from bflnode.fl.model_file import described_header, header_size
 from bflnode.fl.weights import SIZE_PREFIX
-from bflnode.node.model_files import description_of
-from bflnode.node.model_identity import identity_headers
-
-from .learning_answers import Model
-from .refusals import InspectionError
+from bflnode.node.api.errors import InspectionError
+from bflnode.node.api.learning_types import Model
+from bflnode.node.data.model_files import description_of
+from bflnode.node.data.model_identity import identity_headers
 
 PIECE_BYTES = 256 * 1024
 """Read and sent at once, for each of at most `server.MAX_CONNECTIONS`."""

@@ -30,15 +30,15 @@ from starlette.responses import PlainTextResponse, Response, StreamingResponse
 from starlette.routing import Route
 
 from bflnode.consensus.rejection import Rejection
-from bflnode.node.home import HomeError
-from bflnode.node.node import Node
+from bflnode.node.api.errors import ForbiddenError, InspectionError, ParameterError
+from bflnode.node.config.home import HomeError
 from bflnode.node.pages.site import Pages
+from bflnode.node.runtime.node import Node
 from bflnode.storage.errors import StorageError
 
 from .access import is_trusted, token_of, without_writes
 from .methods import RpcMethods, UnknownMethodError
 from .metrics import CONTENT_TYPE
-from .refusals import ForbiddenError, InspectionError, ParameterError
 
 _http_logger = logging.getLogger(f"{__name__}.http")
 _http_logger.setLevel(logging.WARNING)

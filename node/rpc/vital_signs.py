@@ -2,7 +2,7 @@
 
 Each is read from what the node has in memory or asks the kernel for; nothing here reads the chain. Only the sizes of
 the home's parts take a walk over its files: `disk_use` is handed in, so that it may be some minutes old. What is wrong
-in words is the business of `diagnosis.findings`.
+in words is the business of `runtime.health`.
 """
 
 import shutil
@@ -27,12 +27,11 @@ from bflnode.consensus.tables import (
 )
 from bflnode.consensus.task import SettledRound, TaskStatus
 from bflnode.consensus.types import AccountId
-from bflnode.node.diagnosis.findings import Cause, diagnose
-
-from .inspection_validators import validators_away
+from bflnode.node.queries.validators import validators_away
+from bflnode.node.runtime.health import Cause, diagnose
 
 if TYPE_CHECKING:
-    from bflnode.node.node import Node
+    from bflnode.node.runtime.node import Node
 
 RECENT_ROUNDS = 10
 """Learning rounds of which is said how they ended for this node: each is decoded, which takes a fifth of a millisecond

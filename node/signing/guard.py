@@ -18,9 +18,9 @@ from bflnode.consensus.records import Record
 from bflnode.consensus.rejection import Reason, Rejection
 from bflnode.consensus.transaction import Kind, Transaction
 from bflnode.consensus.types import AccountId, AtMost, ChainId, Hash, Unsigned
+from bflnode.node.keys.signer_messages import MAX_PART_BYTES, MAX_REQUEST_BYTES, Answer, Outcome, Question, Request
 from bflnode.storage.signer_wal import DoubleSignError, SignerWal
 
-from .messages import MAX_PART_BYTES, MAX_REQUEST_BYTES, Answer, Outcome, Question, Request
 from .permissions import Act
 
 _log = logging.getLogger(__name__)

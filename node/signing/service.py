@@ -17,13 +17,13 @@ import trio
 
 from bflnode.consensus.genesis import Genesis
 from bflnode.consensus.keys import account_text
-from bflnode.node.home import Home, HomeError, read_secret_key
-from bflnode.node.private_files import make_private_folder
+from bflnode.node.config.home import Home, HomeError, read_secret_key
+from bflnode.node.keys.private_files import make_private_folder
+from bflnode.node.keys.signer_messages import LENGTH, MAX_REQUEST_BYTES, Answer, Outcome, frame
 from bflnode.storage.home_lock import HomeLock
 from bflnode.storage.signer_wal import SignerWal
 
 from .guard import Guard
-from .messages import LENGTH, MAX_REQUEST_BYTES, Answer, Outcome, frame
 from .permissions import Permissions
 
 _log = logging.getLogger(__name__)

@@ -17,9 +17,9 @@ import trio
 from bflnode.consensus.finality import verify_final
 from bflnode.consensus.light import ANY_AGE_MS, Trust, trusting_period_ms
 from bflnode.consensus.tables import current_validators
-from bflnode.node.chain import Chain
-from bflnode.node.node_clock import now_ms
+from bflnode.node.clock import now_ms
 from bflnode.node.p2p.messages import FinalBlock
+from bflnode.node.state.chain import Chain
 
 DAY_MS = 86_400_000
 

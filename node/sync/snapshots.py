@@ -13,7 +13,9 @@ from bflnode.consensus.light import make_light_chain
 from bflnode.consensus.rejection import Reason, Rejection
 from bflnode.consensus.snapshot import Snapshot, read_state
 from bflnode.consensus.state import StateTree
-from bflnode.node.configuration import Synchronisation
+from bflnode.node.api import chain_types
+from bflnode.node.api.errors import InspectionError
+from bflnode.node.config.settings import Synchronisation
 from bflnode.node.p2p.messages import (
     MAX_LIGHT_CHAIN_BYTES,
     MAX_OFFERS,
@@ -21,8 +23,6 @@ from bflnode.node.p2p.messages import (
     SnapshotOffers,
     SnapshotsRequest,
 )
-from bflnode.node.question_errors import InspectionError
-from bflnode.node.rpc import answers
 from bflnode.storage.chain_store import ChainStore
 from bflnode.storage.errors import MissingError, StorageError
 from bflnode.storage.frozen_state import FrozenState
@@ -178,7 +178,7 @@ def serve_light_chain(store: ChainStore, data: bytes) -> bytes:
     return answer
 
 
-def describe(store: SnapshotStore, snapshot: Snapshot) -> answers.Snapshot:
+def describe(store: SnapshotStore, snapshot: Snapshot) -> chain_types.Snapshot:
     """A snapshot as JSON-ready values; the size is None for one that has been deleted meanwhile."""
     try:
         size_bytes = store.size(snapshot)

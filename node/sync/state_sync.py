@@ -28,9 +28,9 @@ from bflnode.consensus.rejection import Reason, Rejection
 from bflnode.consensus.snapshot import MAX_SNAPSHOT_BYTES, Snapshot, read_state, verify_file, verify_snapshot
 from bflnode.consensus.state import StateTree
 from bflnode.consensus.types import BlobId, BlockId
-from bflnode.node.configuration import Configuration
-from bflnode.node.home import Home, HomeError
-from bflnode.node.node_clock import now_ms
+from bflnode.node.clock import now_ms
+from bflnode.node.config.home import Home, HomeError
+from bflnode.node.config.settings import Configuration
 from bflnode.node.p2p.bans import Bans
 from bflnode.node.p2p.late_nursery import LateNursery
 from bflnode.node.p2p.messages import (
@@ -50,9 +50,9 @@ from bflnode.node.p2p.messages import (
 )
 from bflnode.node.p2p.network import Network, NetworkConfig, PeerId, TransportError
 from bflnode.node.p2p.network_key import load_network_key
+from bflnode.node.p2p.peer_slots import Worth
 from bflnode.node.p2p.peers import OwnSide, make_peers
-from bflnode.node.p2p.places import Worth
-from bflnode.node.stored_chain import open_store
+from bflnode.node.state.stored_chain import open_store
 from bflnode.storage.chain_store import ChainStore
 from bflnode.storage.errors import CorruptStore, from_os_error
 from bflnode.storage.home_lock import HomeLock

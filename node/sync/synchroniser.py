@@ -16,8 +16,7 @@ import trio
 from bflnode.consensus.light import Trust
 from bflnode.consensus.rejection import Reason, Rejection
 from bflnode.consensus.tables import current_validators
-from bflnode.node.agreement_driver import AgreementDriver
-from bflnode.node.chain import Chain
+from bflnode.node.bft.driver import AgreementDriver
 from bflnode.node.p2p.messages import (
     BLOCKS,
     MAX_BLOCKS_RESPONSE_BYTES,
@@ -28,6 +27,7 @@ from bflnode.node.p2p.messages import (
 )
 from bflnode.node.p2p.network import Network, PeerId, RemoteRefusal, TransportError
 from bflnode.node.p2p.peers import Peer, Peers
+from bflnode.node.state.chain import Chain
 from bflnode.storage.chain_store import ChainStore
 
 from .absence import Absence

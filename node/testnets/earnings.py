@@ -1,7 +1,7 @@
 """What an account has earned in all tasks of a chain, and why, in a few words.
 
 What belongs here: sums over learning rounds and valuings. Why a single payout is what it is, term by term, is in
-`rpc.inspection_rewards`.
+`queries.rewards`.
 """
 
 from collections.abc import Iterator, Sequence

@@ -18,8 +18,8 @@ from bflnode.consensus.edition import FIRST_EDITION, LATEST_EDITION
 from bflnode.consensus.genesis import DEFAULT_HOSTILE_PERMILLE, DEFAULT_RULE
 from bflnode.consensus.task import PERMILLE
 from bflnode.fl.text_file import read_text
-from bflnode.node.aggregation import choice_name
-from bflnode.node.home import Home, HomeError
+from bflnode.node.config.home import Home, HomeError
+from bflnode.node.workers.aggregation_jobs import choice_name
 from bflnode.node.workers.process_messages import MAX_SOCKET_PATH_BYTES
 
 RUN_FOLDER = "run"

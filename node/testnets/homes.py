@@ -54,16 +54,16 @@ from bflnode.consensus.types import TOKEN, BlobId, Hash
 from bflnode.fl import architectures, datasets, partition, population, prototypes
 from bflnode.fl.file_tree import Progress, silent
 from bflnode.fl.samples import DatasetError, LabelledData, Shard, without_empty_numbers
-from bflnode.node.admission import sign_credential, write_credential
-from bflnode.node.aggregation import choice_value
-from bflnode.node.configuration import load_configuration
-from bflnode.node.home import Home, HomeError, expanded, make_home, read_secret_key, write_seed
-from bflnode.node.names import add_names
-from bflnode.node.orders import read_start
+from bflnode.node.config.account_names import add_names
+from bflnode.node.config.home import Home, HomeError, expanded, make_home, read_secret_key, write_seed
+from bflnode.node.config.settings import load_configuration
+from bflnode.node.duties.requester import SealKeys
+from bflnode.node.founding.admission import sign_credential, write_credential
+from bflnode.node.keys.private_files import make_private_folder
+from bflnode.node.keys.sealing import seal
 from bflnode.node.p2p.peer_identity import peer_id_text
-from bflnode.node.private_files import make_private_folder
-from bflnode.node.requester import SealKeys
-from bflnode.node.sealing import seal
+from bflnode.node.tasks.publish import read_start
+from bflnode.node.workers.aggregation_jobs import choice_value
 from bflnode.storage.blob_store import BlobStore
 
 from .folder import FIRST_PORT as FIRST_PORT  # as released, importable from here

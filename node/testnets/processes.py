@@ -17,12 +17,12 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, TypeVar
 
-from bflnode.node.home import Home, HomeError
-from bflnode.node.private_files import close_to_others
-from bflnode.node.rpc.answers import Status
-from bflnode.node.rpc.client import RpcClient
-from bflnode.node.rpc.reader import RunningNode, find_node, find_running, open_reader
-from bflnode.node.rpc.refusals import ElsewhereError, RpcError, UnreachableError
+from bflnode.node.api.chain_types import Status
+from bflnode.node.api.client import RpcClient
+from bflnode.node.api.errors import ElsewhereError, RpcError, UnreachableError
+from bflnode.node.config.home import Home, HomeError
+from bflnode.node.keys.private_files import close_to_others
+from bflnode.node.queries.reader import RunningNode, find_node, find_running, open_reader
 from bflnode.node.workers.launcher_client import LauncherClient, start_launcher
 from bflnode.node.workers.launcher_messages import StartProcess
 from bflnode.storage.errors import StorageError

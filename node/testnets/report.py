@@ -32,11 +32,11 @@ from bflnode.consensus.task import SettledClient, SettledRound, Task, TaskSpecif
 from bflnode.consensus.transaction import model_commitment
 from bflnode.consensus.types import AccountId, Amount, BlobId
 from bflnode.fl.evaluation import Means, means_of
-from bflnode.node.home import Home
-from bflnode.node.journal import EVALUATIONS, Journal, RoundEntry
-from bflnode.node.privacy_budget import founding_privacy_text
-from bflnode.node.stored_chain import open_store
-from bflnode.node.verify import verify_chain
+from bflnode.node.audit.verify import verify_chain
+from bflnode.node.config.home import Home
+from bflnode.node.privacy.guarantee import founding_privacy_text
+from bflnode.node.state.journal import EVALUATIONS, Journal, RoundEntry
+from bflnode.node.state.stored_chain import open_store
 from bflnode.storage.blob_store import BlobStore
 from bflnode.storage.chain_store import ChainStore
 from bflnode.storage.errors import MissingError

@@ -14,9 +14,9 @@ from pathlib import Path
 from typing import Any, Protocol
 
 from bflnode.fl.file_tree import Progress
-from bflnode.node.home import HomeError
-from bflnode.node.rpc.client import RpcClient
-from bflnode.node.rpc.refusals import RpcError, UnreachableError
+from bflnode.node.api.client import RpcClient
+from bflnode.node.api.errors import RpcError, UnreachableError
+from bflnode.node.config.home import HomeError
 from bflnode.node.workers.launcher_client import LauncherClient, begin_launcher
 from bflnode.node.workers.launcher_messages import StartProcess
 

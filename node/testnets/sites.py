@@ -16,8 +16,10 @@ from bflnode.fl.tables.drafting import DRAFT_WARNING
 from bflnode.fl.tables.loading import TableOptions, read_site
 from bflnode.fl.tables.schema_text import schema_beside
 from bflnode.fl.tables.sites import common_schema
-from bflnode.node.configuration import change_settings
-from bflnode.node.data_sets import TABLE
+from bflnode.node.clock import now_ms
+from bflnode.node.config.home import Home, HomeError, expanded
+from bflnode.node.config.settings import change_settings
+from bflnode.node.data.datasets import TABLE
 from bflnode.node.founding.founding_file import founding_text
 from bflnode.node.founding.genesis import found
 from bflnode.node.founding.introducing import NewFounder, introduce
@@ -25,9 +27,7 @@ from bflnode.node.founding.joining import check_genesis, join
 from bflnode.node.founding.member import SignedMember, read_members
 from bflnode.node.founding.network_file import read_agreement
 from bflnode.node.founding.sites import NETWORK_FILE, Site, Wish, agreed_by, sites_in
-from bflnode.node.home import Home, HomeError, expanded
-from bflnode.node.node_clock import now_ms
-from bflnode.node.private_files import make_private_folder
+from bflnode.node.keys.private_files import make_private_folder
 
 from .folder import (
     RUN_FOLDER,

@@ -8,9 +8,9 @@ from typing import Any
 
 import pytest
 
+from bflnode.node.config.home import HomeError, read_credential, read_genesis
 from bflnode.node.experiments.file import ExperimentError, read_experiment
 from bflnode.node.experiments.store import RunState, describe, make_folder, open_folder
-from bflnode.node.home import HomeError, read_credential, read_genesis
 from bflnode.storage.errors import StorageError
 from bflnode.storage.home_lock import LOCK_FILE, HomeLock
 

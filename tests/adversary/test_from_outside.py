@@ -23,9 +23,8 @@ from bflnode.consensus.keys import SecretKey
 from bflnode.consensus.quorum import ValidatorSet
 from bflnode.consensus.rejection import Rejection
 from bflnode.consensus.types import Signature
-from bflnode.node.agreement_driver import MessageReceived
-from bflnode.node.node import Node
-from bflnode.node.node_clock import now_ms
+from bflnode.node.bft.driver import MessageReceived
+from bflnode.node.clock import now_ms
 from bflnode.node.p2p.bans import FOR_EVER_MS, MAX_BANS, Bans
 from bflnode.node.p2p.libp2p_repairs import MAX_STREAMS_PER_PROTOCOL
 from bflnode.node.p2p.messages import (
@@ -39,19 +38,20 @@ from bflnode.node.p2p.messages import (
     blocks_topic,
     transactions_topic,
 )
-from bflnode.node.p2p.misdeeds import VIOLATION_COST
 from bflnode.node.p2p.network import PeerId, TransportError
 from bflnode.node.p2p.notices import NOTICE
+from bflnode.node.p2p.penalties import VIOLATION_COST
 from bflnode.node.p2p.rate_limits import Rate
 from bflnode.node.p2p.scores import BAN_SCORE
 from bflnode.node.p2p.streams import framed
 from bflnode.node.rpc import server as rpc
+from bflnode.node.runtime.node import Node
+from tests.node.bft.test_transaction_relay import transfer
 from tests.node.drivers import Site, genesis_of, sites
 from tests.node.networks import PUSH, echo_works, eventually, networks, pair, raw_stream
 from tests.node.nodes import opened, running, small_network, until
 from tests.node.rpc.test_server import two_accounts
 from tests.node.strangers import stranger_of
-from tests.node.test_transaction_relay import transfer
 from tests.waiting import DEADLINE_S
 
 ALONE = {"p2p": {"persistent_peers": ()}, "training": {"enabled": False}}

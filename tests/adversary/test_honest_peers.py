@@ -13,18 +13,18 @@ from bflnode.consensus.block import NIL, ProposalMessage, VoteKind, sign_vote
 from bflnode.consensus.keys import SecretKey
 from bflnode.consensus.transaction import Transaction, Transfer, sign_transaction
 from bflnode.consensus.types import Signature
-from bflnode.node.agreement_driver import MessageReceived, StatusReceived
-from bflnode.node.node import Node
+from bflnode.node.bft.driver import MessageReceived, StatusReceived
+from bflnode.node.bft.status_exchange import ANSWERED_VOTES, ANSWERS
 from bflnode.node.p2p.messages import MAX_BATCH, MAX_PUSH_BYTES, PROPOSALS, VOTES, Batch, transactions_topic
-from bflnode.node.p2p.misdeeds import VIOLATION_COST
 from bflnode.node.p2p.network import PeerId
+from bflnode.node.p2p.penalties import VIOLATION_COST
 from bflnode.node.p2p.scores import BAN_SCORE
-from bflnode.node.statuses import ANSWERED_VOTES, ANSWERS
+from bflnode.node.runtime.node import Node
+from tests.node.bft.test_transaction_relay import transfer
 from tests.node.drivers import Site, Wires, genesis_of, include, key_of, sites
 from tests.node.networks import eventually
 from tests.node.nodes import opened, small_network
 from tests.node.strangers import stranger_of
-from tests.node.test_transaction_relay import transfer
 from tests.waiting import DEADLINE_S
 
 QUIET = {"training": {"enabled": False}}
@@ -58,7 +58,7 @@ async def test_what_there_is_no_room_for_is_not_passed_on_beside_something_good(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Nobody has looked at its signature, and peers have room."""
-    monkeypatch.setattr("bflnode.node.mempool.MAX_PER_SENDER", 1)
+    monkeypatch.setattr("bflnode.node.bft.mempool.MAX_PER_SENDER", 1)
     async with opened(small_network(tmp_path, validators=1).homes[:1], **QUIET) as [node]:
         waiting = transfer(node)
         assert gossip(node, STRANGERS[0], waiting)
@@ -115,7 +115,7 @@ async def test_who_says_again_and_again_that_it_has_nothing_does_not_take_all_ti
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Five times a second all votes and the proposal, to each of sixty strangers: more than a node can send."""
-    monkeypatch.setattr("bflnode.node.statuses.ANSWER_PAUSE_S", 0.0)
+    monkeypatch.setattr("bflnode.node.bft.status_exchange.ANSWER_PAUSE_S", 0.0)
     sent: Counter[str] = Counter()
     validators = 100
     async with sites(tmp_path, genesis_of(validators), 1) as (_, [site]):

@@ -6,11 +6,11 @@ from pathlib import Path
 import pytest
 import trio
 
-from bflnode.node.p2p import places as limits
+from bflnode.node.p2p import peer_slots as limits
 from bflnode.node.p2p.gate import Gate
 from bflnode.node.p2p.memory import ConnectionMemory
 from bflnode.node.p2p.network import PeerId, TransportError
-from bflnode.node.p2p.places import Placement, Places, Worth
+from bflnode.node.p2p.peer_slots import Placement, Places, Worth
 from bflnode.node.p2p.streams import PeerSession, Traffic
 from tests.node.networks import eventually
 from tests.node.nodes import opened

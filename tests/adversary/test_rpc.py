@@ -9,10 +9,10 @@ from typing import Any
 import pytest
 import trio
 
-from bflnode.node.rpc.calls import INSPECTIONS
-from bflnode.node.rpc.client import RpcClient
+from bflnode.node.api.client import RpcClient
+from bflnode.node.api.errors import UnreachableError
+from bflnode.node.queries.dispatch import INSPECTIONS
 from bflnode.node.rpc.methods import RpcMethods
-from bflnode.node.rpc.refusals import UnreachableError
 from tests.node.nodes import opened
 from tests.node.rpc.answering import answering
 from tests.node.rpc.test_server import two_accounts

@@ -20,8 +20,8 @@ from bflnode.fl.rules import PRIOR_ROWS, AggregationRule, Contribution, outputs
 from bflnode.fl.samples import Shard
 from bflnode.fl.training import TrainingConfig, train
 from bflnode.fl.weights import parse, serialize
-from bflnode.node import mempool as limits
-from bflnode.node.mempool import Mempool
+from bflnode.node.bft import mempool as limits
+from bflnode.node.bft.mempool import Mempool
 from tests.consensus.harness import Harness
 
 CHAIN = ChainId(bytes(32))

@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 
 from bflnode.consensus.tables import SETTLED, settled_key
-from bflnode.node.home import Home
-from bflnode.node.stored_chain import open_store
+from bflnode.node.config.home import Home
+from bflnode.node.state.stored_chain import open_store
 from tests.compat.archives import FROZEN, awake, unpack
 from tests.compat.played import ACTORS, Played
 from tests.consensus.setups import make_setup

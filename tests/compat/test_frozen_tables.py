@@ -4,8 +4,8 @@ from pathlib import Path
 
 import pytest
 
-from bflnode.node.home import Home
-from bflnode.node.privacy.ledger import bound_dataset
+from bflnode.node.config.home import Home
+from bflnode.node.state.privacy_ledger import bound_dataset
 from bflnode.node.testnets import folder as testnets
 from tests.node.command_line import read, run
 

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 from click.testing import Result
 
-from bflnode.node.home import Home
+from bflnode.node.config.home import Home
 from bflnode.node.testnets import homes, processes
 from tests.compat.archives import awake, unpack
 from tests.compat.conftest import Launch

@@ -9,9 +9,9 @@ from typing import Any, get_type_hints
 
 import pytest
 
-from bflnode.node import amounts
-from bflnode.node.rpc.client import RpcClient
-from bflnode.node.rpc.reader import Reader
+from bflnode.node import formatting as amounts
+from bflnode.node.api.client import RpcClient
+from bflnode.node.queries.reader import Reader
 from tests.answer_types import faults
 
 from .answers import answer_changes, describe_answers, describe_outputs

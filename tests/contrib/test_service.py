@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from bflnode.node.home import Home
+from bflnode.node.config.home import Home
 from bflnode.node.testnets.compose import write_compose_file
 from bflnode.node.testnets.folder import Testnet, TestnetOptions
 from bflnode.storage.home_lock import find_holder

@@ -10,9 +10,9 @@ from typing import Any
 
 import pytest
 
+from bflnode.node.api.client import RpcClient
 from bflnode.node.cli import bflnode
-from bflnode.node.home import Home
-from bflnode.node.rpc.client import RpcClient
+from bflnode.node.config.home import Home
 from bflnode.node.signing.service import socket_path
 from bflnode.node.testnets import homes, processes
 from bflnode.node.testnets.homes import Testnet, load_testnet

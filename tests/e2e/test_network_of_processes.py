@@ -16,8 +16,8 @@ import tomli_w
 
 from bflnode.consensus.edition import LATEST_EDITION
 from bflnode.consensus.types import TOKEN
-from bflnode.node.configuration import load_configuration
-from bflnode.node.home import Home
+from bflnode.node.config.home import Home
+from bflnode.node.config.settings import load_configuration
 from bflnode.node.signing.moving import move_key
 from tests.e2e.network import DEADLINE_S, Network, checks, eventually, run_cli, start_signer
 from tests.reliability.watch import Watch

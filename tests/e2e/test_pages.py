@@ -14,7 +14,7 @@ import numpy as np
 import pytest
 from PIL import Image
 
-from bflnode.node.names import add_names, read_names
+from bflnode.node.config.account_names import add_names, read_names
 from tests.e2e.network import DEADLINE_S, Network, eventually, make_network
 
 api = pytest.importorskip("playwright.sync_api", reason="playwright isn't installed")

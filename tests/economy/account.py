@@ -13,7 +13,7 @@ from bflnode.consensus.types import AccountId, BlobId, Hash
 from bflnode.fl.architectures import architecture
 from bflnode.fl.momentum import looked_ahead, share_of_last_round
 from bflnode.fl.weights import Tensor, Tensors, parse, serialize
-from bflnode.node.participant import DutyRunner
+from bflnode.node.duties.runner import DutyRunner
 
 
 class Account:

@@ -11,8 +11,8 @@ from bflnode.fl.architectures import architecture
 from bflnode.fl.partition import subset
 from bflnode.fl.prototypes import SampleLimits, parse_samples
 from bflnode.fl.samples import LabelledData, Shard, load_shard, save_shard
-from bflnode.node.coalition_jobs import open_samples
-from bflnode.node.home import Home, read_seed
+from bflnode.node.config.home import Home, read_seed
+from bflnode.node.workers.coalition_jobs import open_samples
 from bflnode.storage.blob_store import BlobStore
 
 LEFT = 10

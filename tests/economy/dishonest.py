@@ -9,7 +9,7 @@ from collections.abc import Mapping, Sequence
 from bflnode.consensus.duties import Duty, Train
 from bflnode.consensus.transaction import Body
 from bflnode.node import daemon
-from bflnode.node.participant import DutyRunner
+from bflnode.node.duties.runner import DutyRunner
 
 from .account import Account, Answer
 from .cheats import CHEATS

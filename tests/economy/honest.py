@@ -30,11 +30,11 @@ from bflnode.fl.architectures import architecture
 from bflnode.fl.momentum import share_of_last_round
 from bflnode.fl.partition import Spread, dirichlet, hold_out, shards_of
 from bflnode.fl.samples import Shard, save_shard
-from bflnode.node.aggregation import AggregationFiles, aggregate_job
-from bflnode.node.coalition_jobs import open_samples
-from bflnode.node.data_sets import registration
-from bflnode.node.order_file import Order
-from bflnode.node.orders import Draft, draft
+from bflnode.node.data.datasets import registration
+from bflnode.node.tasks.publish import Draft, draft
+from bflnode.node.tasks.task_file import Order
+from bflnode.node.workers.aggregation_jobs import AggregationFiles, aggregate_job
+from bflnode.node.workers.coalition_jobs import open_samples
 from bflnode.node.workers.worker_protocol import (
     LookAhead,
     MatrixResult,

@@ -18,10 +18,10 @@ from bflnode.consensus.types import TOKEN, AccountId
 from bflnode.fl.architectures import architecture
 from bflnode.fl.samples import load_shard
 from bflnode.fl.training import evaluate
-from bflnode.node.home import Home
-from bflnode.node.rpc.client import RpcClient
-from bflnode.node.rpc.refusals import RpcError, UnreachableError
-from bflnode.node.stored_chain import read_only_store
+from bflnode.node.api.client import RpcClient
+from bflnode.node.api.errors import RpcError, UnreachableError
+from bflnode.node.config.home import Home
+from bflnode.node.state.stored_chain import read_only_store
 from bflnode.node.testnets import processes
 from bflnode.node.testnets.homes import Testnet, TestnetOptions, make_testnet
 from bflnode.node.testnets.run import ENDED

@@ -13,7 +13,7 @@ from bflnode.fl.architectures import architecture
 from bflnode.fl.datasets import LoadOptions, load
 from bflnode.fl.image_folder import load_image_folder
 from bflnode.fl.samples import DatasetError, LabelledData, Shard, numbered_classes
-from bflnode.node.own_classes import in_network_classes
+from bflnode.node.data.label_mapping import in_network_classes
 
 
 def check_neighbours(read: Callable[[Sequence[Any]], list[Any]], records: Sequence[Any]) -> None:

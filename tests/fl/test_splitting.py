@@ -10,7 +10,7 @@ import pytest
 from bflnode.fl.datasets import load, split_off_tests
 from bflnode.fl.samples import DatasetError, LabelledData, Shard, joined, load_shard, relabelled, save_shard
 from bflnode.fl.splitting import all_records, is_split_by, split_by_key, unit_count
-from bflnode.node.own_data import read_shard
+from bflnode.node.data.ingest import read_shard
 
 KEYS = [bytes([number]) for number in range(40)]
 

@@ -25,20 +25,20 @@ from bflnode.consensus.types import Signature
 from bflnode.fl.datasets import load_idx, load_npz
 from bflnode.fl.image_folder import load_image_folder
 from bflnode.fl.samples import DatasetError, LabelledData, Shard, load_shard, numbered_classes, save_shard
-from bflnode.node.configuration import load_configuration
-from bflnode.node.home import HomeError, make_home, read_account, read_credential, read_genesis, read_secret_key
-from bflnode.node.journal import Journal
+from bflnode.node.api.errors import ParameterError
+from bflnode.node.config.home import HomeError, make_home, read_account, read_credential, read_genesis, read_secret_key
+from bflnode.node.config.settings import load_configuration
+from bflnode.node.keys.keystore import ProtectedKey
+from bflnode.node.keys.remote_signer import RemoteKey
+from bflnode.node.keys.signer_messages import VERSION, Outcome, Question, Request
 from bflnode.node.p2p.messages import hello_payload
 from bflnode.node.p2p.network import TransportError, parse_address
-from bflnode.node.protected_key import ProtectedKey
-from bflnode.node.rpc.calls import INSPECTIONS, bind
-from bflnode.node.rpc.inspection import Inspector, Sources
+from bflnode.node.queries.dispatch import INSPECTIONS, bind
+from bflnode.node.queries.inspector import Inspector, Sources
 from bflnode.node.rpc.methods import UnknownMethodError
-from bflnode.node.rpc.refusals import ParameterError
 from bflnode.node.rpc.server import answer_request, browser_fault, encoded
 from bflnode.node.signing.guard import Guard
-from bflnode.node.signing.messages import VERSION, Outcome, Question, Request
-from bflnode.node.signing.remote_key import RemoteKey
+from bflnode.node.state.journal import Journal
 from bflnode.node.workers import worker_protocol
 from bflnode.node.workers.process_messages import FrameReader, ProcessMessageError
 from bflnode.storage.blob_store import BlobStore

@@ -20,9 +20,9 @@ from bflnode.consensus.keys import SecretKey
 from bflnode.consensus.tables import ACCOUNTS
 from bflnode.consensus.transaction import AdmitBody, Transfer
 from bflnode.consensus.types import TOKEN
-from bflnode.node.admission import sign_credential
-from bflnode.node.node import Node
+from bflnode.node.founding.admission import sign_credential
 from bflnode.node.p2p.messages import BLOCKS, CHUNKS, HELLO, PUSHES
+from bflnode.node.runtime.node import Node
 from bflnode.storage.blob_store import BlobStore
 from tests.node.nodes import running, small_network
 from tests.waiting import DEADLINE_S

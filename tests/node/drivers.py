@@ -15,12 +15,12 @@ from bflnode.consensus.rejection import Premature
 from bflnode.consensus.tables import ACCOUNTS
 from bflnode.consensus.transaction import Evidence, Transaction, Transfer, sign_transaction
 from bflnode.consensus.types import TOKEN, Hash
-from bflnode.node.agreement_driver import AgreementDriver, MessageReceived, Outlets, StatusReceived
-from bflnode.node.chain import Chain
-from bflnode.node.mempool import Mempool
-from bflnode.node.node_clock import now_ms
+from bflnode.node.bft.driver import AgreementDriver, MessageReceived, Outlets, StatusReceived
+from bflnode.node.bft.mempool import Mempool
+from bflnode.node.clock import now_ms
 from bflnode.node.p2p.messages import CERTIFICATES, MAX_PUSH_BYTES, PROPOSALS, STATUS, VOTES, Certificate
 from bflnode.node.p2p.network import PeerId
+from bflnode.node.state.chain import Chain
 from bflnode.storage.chain_store import ChainStore
 from bflnode.storage.signer_wal import SignerWal
 from tests.waiting import DEADLINE_S

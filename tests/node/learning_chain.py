@@ -53,7 +53,7 @@ from bflnode.fl.rules import AggregationRule, Contribution, outputs
 from bflnode.fl.samples import Inputs, LabelledData, numbered_classes
 from bflnode.fl.updates import sharing_by_evidence, update_correlations
 from bflnode.fl.weights import parse, serialize
-from bflnode.node.aggregation import rule_settings, shares_by_steps
+from bflnode.node.workers.aggregation_jobs import rule_settings, shares_by_steps
 from bflnode.node.workers.worker_jobs import rule_of
 from bflnode.storage.blob_store import BlobStore
 from bflnode.storage.chain_store import ChainStore

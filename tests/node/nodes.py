@@ -19,12 +19,13 @@ from bflnode.consensus.task import LearningRound, SettledClient, SettledRound, T
 from bflnode.consensus.transaction import Approval, Body, Transaction, Upgrade, sign_transaction
 from bflnode.consensus.types import AccountId, TransactionId
 from bflnode.consensus.upgrade import upgrade_payload
-from bflnode.node import gathering, node_clock
-from bflnode.node.configuration import load_configuration
+from bflnode.node import clock as node_clock
+from bflnode.node.bft import quorum_wait as gathering
+from bflnode.node.config.home import Home
+from bflnode.node.config.settings import load_configuration
 from bflnode.node.daemon import _started, _write_address_file
-from bflnode.node.home import Home
-from bflnode.node.node import Node, open_node
 from bflnode.node.rpc import server as rpc
+from bflnode.node.runtime.node import Node, open_node
 from bflnode.node.testnets.homes import Testnet, TestnetOptions, make_testnet
 from bflnode.storage.chain_store import ChainStore
 from tests.fork_server import forking

@@ -9,7 +9,7 @@ from bflnode.consensus.genesis import Genesis, format_genesis
 from bflnode.consensus.keys import SecretKey
 from bflnode.consensus.ledger import validate_block
 from bflnode.consensus.task import Phase, Rule
-from bflnode.node.home import Home, make_home
+from bflnode.node.config.home import Home, make_home
 from bflnode.storage.chain_store import ChainStore
 from tests.consensus.harness import Harness, learned
 from tests.node.learning_chain import CLIENTS, LearningChain

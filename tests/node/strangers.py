@@ -8,8 +8,7 @@ import trio
 
 from bflnode.consensus.keys import SecretKey
 from bflnode.consensus.types import ChainId
-from bflnode.node.node import Node
-from bflnode.node.node_clock import now_ms
+from bflnode.node.clock import now_ms
 from bflnode.node.p2p.messages import (
     HELLO,
     PUSHES,
@@ -21,6 +20,7 @@ from bflnode.node.p2p.messages import (
     transactions_topic,
 )
 from bflnode.node.p2p.network import Network, NetworkConfig, PeerId, open_network
+from bflnode.node.runtime.node import Node
 from tests.waiting import DEADLINE_S
 
 

@@ -6,9 +6,9 @@ import pytest
 
 from bflnode.consensus.edition import rules_of
 from bflnode.consensus.transaction import TaskPublish
-from bflnode.node.order_file import read_order
-from bflnode.node.orders import draft, waiting_text
-from bflnode.node.toml_file import TomlFileError
+from bflnode.node.config.toml_file import TomlFileError
+from bflnode.node.tasks.publish import draft, waiting_text
+from bflnode.node.tasks.task_file import read_order
 
 
 def published(folder: Path, settings: str = "") -> TaskPublish:

@@ -19,9 +19,9 @@ from bflnode.consensus.task import LearningRound, SettledRound, TaskSpecificatio
 from bflnode.consensus.transaction import AggregateBody, TaskJudge, TaskUnseal, TaskValue
 from bflnode.consensus.types import Hash
 from bflnode.fl.prototypes import serialize_samples
-from bflnode.node.aggregation import AggregationFiles, aggregate_job
-from bflnode.node.coalition_jobs import coalitions_job, round_files
-from bflnode.node.sealing import seal
+from bflnode.node.keys.sealing import seal
+from bflnode.node.workers.aggregation_jobs import AggregationFiles, aggregate_job
+from bflnode.node.workers.coalition_jobs import coalitions_job, round_files
 from bflnode.node.workers.worker_jobs import run_job
 from bflnode.node.workers.worker_protocol import CoalitionsResult, Job, Result
 from bflnode.storage.blob_store import BlobStore

@@ -28,11 +28,11 @@ import tomli_w
 from bflnode.consensus.keys import SecretKey
 from bflnode.consensus.transaction import Transfer, sign_transaction
 from bflnode.consensus.types import ChainId
-from bflnode.node.configuration import load_configuration
-from bflnode.node.home import Home
+from bflnode.node.api.client import RpcClient
+from bflnode.node.api.errors import RpcError, UnreachableError
+from bflnode.node.config.home import Home
+from bflnode.node.config.settings import load_configuration
 from bflnode.node.p2p.peer_identity import peer_id_text
-from bflnode.node.rpc.client import RpcClient
-from bflnode.node.rpc.refusals import RpcError, UnreachableError
 from bflnode.node.testnets.homes import TestnetOptions, make_testnet
 from bflnode.storage.home_lock import running_pid
 from tests.e2e.network import DEADLINE_S, eventually

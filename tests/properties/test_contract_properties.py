@@ -21,7 +21,7 @@ from bflnode.consensus.tables import SETTLED, TASKS, current_round
 from bflnode.consensus.task import Exclusion, SettledRound, TaskStatus
 from bflnode.consensus.transaction import TaskAccept, TaskCancel, TaskPublish
 from bflnode.consensus.types import AccountId, Hash
-from bflnode.node.payouts import account_for
+from bflnode.node.audit.payouts import account_for
 from tests.consensus.economy.contract_harness import ORDER, TERMS, VALUED_TERMS, network, value_answers
 from tests.consensus.harness import Harness, blob
 from tests.properties.test_ledger_machine import ACTORS, ENDED, Unreliable

@@ -11,7 +11,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from bflnode.node.home import Home
+from bflnode.node.config.home import Home
 from bflnode.storage.chain_store import ChainStore
 from bflnode.storage.failpoints import Operation
 

@@ -8,7 +8,7 @@ from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 
-from bflnode.node.home import Home
+from bflnode.node.config.home import Home
 from bflnode.storage.failpoints import Operation
 from tests.fork_server import Forked
 from tests.waiting import DEADLINE_S

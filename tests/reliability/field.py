@@ -15,8 +15,8 @@ from pathlib import Path
 import numpy as np
 import tomli_w
 
-from bflnode.node.configuration import load_configuration
-from bflnode.node.home import Home
+from bflnode.node.config.home import Home
+from bflnode.node.config.settings import load_configuration
 from bflnode.node.testnets import processes
 from bflnode.node.testnets.homes import Testnet, TestnetOptions, add_node, load_testnet, make_testnet
 from bflnode.storage.home_lock import find_holder, running_pid

@@ -15,10 +15,10 @@ from typing import Self
 from bflnode.consensus.genesis import Genesis
 from bflnode.consensus.keys import SecretKey, admission_payload
 from bflnode.consensus.transaction import AdmitBody, Transaction, Transfer, sign_transaction
-from bflnode.node.home import Home, read_secret_key
-from bflnode.node.rpc.client import RpcClient
-from bflnode.node.rpc.reader import find_running
-from bflnode.node.rpc.refusals import RpcError, UnreachableError
+from bflnode.node.api.client import RpcClient
+from bflnode.node.api.errors import RpcError, UnreachableError
+from bflnode.node.config.home import Home, read_secret_key
+from bflnode.node.queries.reader import find_running
 from bflnode.node.testnets.homes import STAKE, Testnet
 
 WALLETS = 2

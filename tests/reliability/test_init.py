@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from bflnode.consensus.genesis import format_genesis
-from bflnode.node.home import Home
+from bflnode.node.config.home import Home
 from bflnode.storage.failpoints import VARIABLE
 from tests.e2e.network import command
 from tests.storage.chains import GENESIS

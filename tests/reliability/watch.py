@@ -15,7 +15,7 @@ from typing import Self, TypeVar
 from bflnode.consensus.agreement import ValidValue
 from bflnode.consensus.block import Proposal, ProposalMessage, Vote
 from bflnode.consensus.types import AccountId
-from bflnode.node.home import Home
+from bflnode.node.config.home import Home
 from bflnode.storage.signer_wal import Mark, read_log
 
 INTERVAL_S = 0.02

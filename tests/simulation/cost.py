@@ -16,8 +16,8 @@ from bflnode.consensus.tables import SETTLED
 from bflnode.consensus.transaction import Available, Transaction
 from bflnode.consensus.types import AccountId
 from bflnode.fl.architectures import architecture
-from bflnode.node.agreement_driver import COMPANY_S, LONGEST_COMPANY
-from bflnode.node.transaction_relay import LEADERS
+from bflnode.node.bft.driver import COMPANY_S, LONGEST_COMPANY
+from bflnode.node.bft.transaction_relay import LEADERS
 
 from .disk import simulated_system
 from .network import Message, Pending, Weather

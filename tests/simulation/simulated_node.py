@@ -1,6 +1,6 @@
 """A node without network, disk and clock of its own: drives the real machine, signer's log, mempool and duties.
 
-It keeps the contract in `bflnode.consensus.agreement` as `bflnode.node.agreement_driver` does, and can be killed before
+It keeps the contract in `bflnode.consensus.agreement` as `bflnode.node.bft.driver` does, and can be killed before
 and after any effect and in any call of its disk.
 """
 
@@ -40,11 +40,11 @@ from bflnode.consensus.rejection import Premature, Reason, Rejection
 from bflnode.consensus.tables import current_attendance, previous_validators
 from bflnode.consensus.transaction import Evidence, Transaction, sign_transaction
 from bflnode.consensus.types import AccountId
-from bflnode.node.decided_votes import PATIENCE_MS, DecidedVotes
-from bflnode.node.gathering import SHARE_FOR_GONE, is_in_vain
-from bflnode.node.mempool import Mempool
-from bflnode.node.reception import Judge, LatePrecommit, Reception, verify_message
-from bflnode.node.recovery import why_silent
+from bflnode.node.bft.late_precommits import PATIENCE_MS, DecidedVotes
+from bflnode.node.bft.mempool import Mempool
+from bflnode.node.bft.message_filter import Judge, LatePrecommit, Reception, verify_message
+from bflnode.node.bft.quorum_wait import SHARE_FOR_GONE, is_in_vain
+from bflnode.node.state.recovery import why_silent
 from bflnode.storage.errors import StorageError
 from bflnode.storage.signer_wal import SignerWal, SignerWalError
 
@@ -155,7 +155,7 @@ class SimulatedNode:
         self.around.trace(f"{self.number} {cause} at height {self.chain.height + 1}")
 
     def _open_wal(self) -> SignerWal:
-        """Open the log; a new one on a chain with blocks doesn't sign for the next, as `bflnode.node.recovery` says."""
+        """Open the log; a new one on a chain with blocks doesn't sign for the next, as `state.recovery` says."""
         wal = SignerWal(self.disk.path(WAL), self.key, self.chain.chain_id)
         if wal.is_new:
             validators = self.chain.validators
@@ -455,7 +455,7 @@ class SimulatedNode:
             self._keep_evidence(make_evidence(contradiction.first, contradiction.second))
 
     def _keep_evidence(self, evidence: Evidence) -> None:
-        """As `bflnode.node.accusations`: kept until the offender has been punished."""
+        """As `bflnode.node.bft.evidence_pool`: kept until the offender has been punished."""
         offender = evidence.offender
         self.around.trace(f"{self.number} has evidence against {offender.hex()[:8]}")
         if self.is_honest:

@@ -12,10 +12,10 @@ from click.testing import CliRunner
 
 from bflnode.consensus.keys import account_text
 from bflnode.node.cli import bflnode
-from bflnode.node.configuration import load_configuration
+from bflnode.node.config.home import Home, HomeError
+from bflnode.node.config.settings import load_configuration
 from bflnode.node.daemon import run_node
 from bflnode.node.diagnosis.debug_dump import Dumped, write_dump
-from bflnode.node.home import Home, HomeError
 from tests.consensus.harness import Harness
 from tests.node.stored_homes import home_of
 from tests.waiting import DEADLINE_S

@@ -9,14 +9,14 @@ import pytest
 from click.testing import CliRunner
 
 from bflnode.node.cli import bflnode
+from bflnode.node.config.home import Home, replace_key_file
 from bflnode.node.diagnosis import doctor as limits
 from bflnode.node.diagnosis.doctor import Check, CheckResult, examine, patient_of
-from bflnode.node.home import Home, replace_key_file
-from bflnode.node.node import Node
+from bflnode.node.keys.keystore import ProtectedKey
 from bflnode.node.p2p.messages import HELLO, PROTOCOL_VERSION
 from bflnode.node.p2p.peer_identity import peer_id_text
-from bflnode.node.protected_key import ProtectedKey
-from bflnode.node.rpc.inspection_peers import network_information
+from bflnode.node.queries.peers import network_information
+from bflnode.node.runtime.node import Node
 from tests.node.networks import eventually
 from tests.node.nodes import opened, small_network
 
@@ -217,7 +217,7 @@ async def test_a_node_of_a_future_version_is_refused_with_the_reason_on_both_sid
         future = HELLO.replace("/2", "/3")
         for module in ("switchboard", "p2p.peers"):
             monkeypatch.setattr(f"bflnode.node.{module}.HELLO", future)
-        monkeypatch.setattr("bflnode.node.node.REQUESTS", (future, "/bflnode/about/1"))
+        monkeypatch.setattr("bflnode.node.runtime.node.REQUESTS", (future, "/bflnode/about/1"))
         async with opened(homes[1:], **ALONE) as [other]:
             real, later = other.peers.about, PROTOCOL_VERSION + 1
             about = replace(real(), protocol=later, oldest_protocol=later)

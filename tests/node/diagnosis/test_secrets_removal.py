@@ -5,8 +5,8 @@ from pathlib import Path
 import pytest
 
 from bflnode.consensus.keys import SecretKey, account_text
+from bflnode.node.config.home import Home, make_home
 from bflnode.node.diagnosis.secrets_removal import REMOVED, Secrets, without_secrets
-from bflnode.node.home import Home, make_home
 
 SEED = bytes(range(7, 39))
 

@@ -9,10 +9,10 @@ import numpy as np
 from bflnode.consensus.keys import SecretKey
 from bflnode.consensus.types import Hash
 from bflnode.fl.samples import LabelledData, Shard, save_shard
+from bflnode.node.data.ingest import Source
 from bflnode.node.founding.introducing import Introduced, NewFounder, introduce
 from bflnode.node.founding.member import Member, SignedMember
 from bflnode.node.founding.network_file import Agreement, read_agreement
-from bflnode.node.own_data import Source
 
 NOW_MS = 1_700_000_000_000
 

@@ -5,10 +5,10 @@ from pathlib import Path
 import pytest
 
 from bflnode.fl.architectures import architecture
+from bflnode.node.config.home import HomeError
 from bflnode.node.founding.genesis import found
 from bflnode.node.founding.member import read_members
 from bflnode.node.founding.network_file import read_agreement
-from bflnode.node.home import HomeError
 from bflnode.storage.blob_store import BlobStore
 from tests.node.founding.founders import NETWORK, NOW_MS, introduced
 

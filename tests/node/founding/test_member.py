@@ -5,8 +5,8 @@ from pathlib import Path
 import pytest
 
 from bflnode.consensus.types import Hash
+from bflnode.node.config.home import HomeError
 from bflnode.node.founding.member import SignedMember, read_members
-from bflnode.node.home import HomeError
 from tests.node.founding.founders import key_of, member
 
 AGREED = Hash(bytes([7]) * 32)

@@ -9,8 +9,8 @@ from PIL import Image
 
 from bflnode.fl.samples import LabelledData, Shard
 from bflnode.fl.tables.schema_text import read_schema
+from bflnode.node.config.home import HomeError
 from bflnode.node.founding.network_file import NetworkFile, draft_for_tables, draft_text, fitting_model
-from bflnode.node.home import HomeError
 from tests.node.command_line import run
 from tests.node.founding.founders import NETWORK, SCHEMA, agreement
 

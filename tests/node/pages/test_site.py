@@ -15,12 +15,12 @@ from starlette.testclient import TestClient
 from bflnode.consensus.keys import account_text
 from bflnode.consensus.transaction import Slot
 from bflnode.consensus.types import Hash
-from bflnode.node.home import Home
-from bflnode.node.journal import Journal
+from bflnode.node.config.home import Home
 from bflnode.node.pages.chart import chart
 from bflnode.node.pages.shown import ranked, tokens, worth
 from bflnode.node.pages.site import Pages
-from bflnode.node.rpc.reader import open_reader
+from bflnode.node.queries.reader import open_reader
+from bflnode.node.state.journal import Journal
 from tests.consensus.economy.contract_harness import REQUESTER, TERMS, ordered
 from tests.consensus.harness import learned, opened
 from tests.node.stored_homes import home_of, learning_home

@@ -10,8 +10,8 @@ from starlette.applications import Starlette
 from starlette.routing import Route
 from starlette.testclient import TestClient
 
+from bflnode.node.api.methods import Questions
 from bflnode.node.pages import shown, site
-from bflnode.node.rpc.questions import Questions
 
 
 class Record(dict[str, Any]):

@@ -5,13 +5,13 @@ import random
 from dataclasses import replace
 
 from bflnode.consensus.task import Participant
-from bflnode.node.home import Home
+from bflnode.node.config.home import Home
 from bflnode.node.privacy.enrolment import register, registered_dataset
 from bflnode.node.privacy.gate import Gate
-from bflnode.node.privacy.ledger import Approval
 from bflnode.node.privacy.overview import budget_json
 from bflnode.node.privacy.setup import genesis_context
 from bflnode.node.privacy.store import DatasetStore
+from bflnode.node.state.privacy_ledger import Approval
 from bflnode.node.testnets.folder import free_ports
 from tests.node.command_line import read
 

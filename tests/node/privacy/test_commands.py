@@ -8,10 +8,10 @@ import pytest
 
 from bflnode.consensus.tables import all_tasks
 from bflnode.consensus.task import TaskStatus
-from bflnode.node.privacy.ledger import approved_tasks
+from bflnode.node.commands import founding
 from bflnode.node.rpc.methods import RpcMethods
 from bflnode.node.rpc.server import make_application
-from bflnode.node.verbs import founding
+from bflnode.node.state.privacy_ledger import approved_tasks
 from tests.node.command_line import complaint, read, run
 from tests.node.nodes import by_command, running, until, until_done
 

@@ -6,7 +6,7 @@ import pytest
 
 from bflnode.consensus.task import Phase
 from bflnode.node.privacy.context import Context, ContextReader
-from bflnode.node.privacy_budget import exposure
+from bflnode.node.privacy.guarantee import exposure
 from tests.consensus.economy.contract_harness import REQUESTER, TERMS, ordered
 
 PRIVATE = replace(TERMS, epsilon_milli=2000)

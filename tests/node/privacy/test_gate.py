@@ -15,9 +15,9 @@ from bflnode.fl.samples import LabelledData, joined, load_shard, save_shard
 from bflnode.node.founding.member import read_members
 from bflnode.node.privacy.enrolment import approve, register, reject
 from bflnode.node.privacy.gate import Gate
-from bflnode.node.privacy.ledger import Approval, Event
 from bflnode.node.privacy.policy import PolicyError
 from bflnode.node.privacy.store import DatasetStore
+from bflnode.node.state.privacy_ledger import Approval, Event
 from tests.node.command_line import complaint, run
 
 from .sites import Site, patients

@@ -12,10 +12,10 @@ import pytest
 import bflnode.node
 from bflnode.consensus.economy.terms import task_files
 from bflnode.consensus.transaction import Kind
-from bflnode.node import participant
+from bflnode.node.duties import runner as participant
 from bflnode.node.privacy.gate import Gate
-from bflnode.node.privacy.ledger import Event, Ledger
 from bflnode.node.privacy.policy import PolicyError
+from bflnode.node.state.privacy_ledger import Event, Ledger
 from tests.node.networks import eventually
 from tests.node.nodes import going, opened, settled_rounds, small_network, until_done
 
@@ -35,12 +35,12 @@ WITHOUT_DATA = (
 )
 
 BLOB_WRITERS = {
-    "through the gate": "duty_tools._release",
+    "through the gate": "context._release",
     "received from peers": "bundles._store exchange._fetch_whole state_sync._keep",
-    "aggregates of revealed models": "duty_tools._keep validator_work._combine",
+    "aggregates of revealed models": "context._keep validator._combine",
     "task files that a person publishes": "homes._make_genesis initialisation._write introducing._kept joining.join "
     "tasks._keep_files",
-    "other objects with such a method": "peers._welcome pool.__init__ reception._receive_late reception.end "
+    "other objects with such a method": "peers._welcome pool.__init__ message_filter._receive_late message_filter.end "
     "streams.push synchroniser._ask_in_turn worker._watch",
 }
 
@@ -69,7 +69,7 @@ def test_every_way_into_the_blob_store_is_gated_or_known_to_carry_no_data():
 
 
 def test_only_the_gate_makes_registrations():
-    simulated, released = "chain._register", "data_sets.registration"
+    simulated, released = "chain._register", "datasets.registration"
     assert callers("TaskRegister()", "registration()") == {"enrolment.register", simulated, released}
 
 

@@ -6,7 +6,7 @@ from typing import Any
 import httpx
 import pytest
 
-from bflnode.node.home import Home, HomeError
+from bflnode.node.config.home import Home, HomeError
 from bflnode.node.rpc.access import is_trusted, read_token, token_of
 from bflnode.node.rpc.methods import RpcMethods
 from bflnode.node.rpc.server import FORBIDDEN, make_application

@@ -21,14 +21,14 @@ from bflnode.consensus.keys import account_text
 from bflnode.consensus.task import MAX_PHASE_MS
 from bflnode.consensus.transaction import Transaction, Transfer, sign_transaction
 from bflnode.consensus.types import Signature
-from bflnode.node import payouts
-from bflnode.node.home import Home, HomeError
-from bflnode.node.node import Node
-from bflnode.node.rpc import reader
+from bflnode.node.api.client import RpcClient
+from bflnode.node.audit import payouts
+from bflnode.node.config.home import Home, HomeError
+from bflnode.node.queries import reader
 from bflnode.node.rpc import server as rpc
-from bflnode.node.rpc.client import RpcClient
 from bflnode.node.rpc.methods import RpcMethods
 from bflnode.node.rpc.server import INVALID_PARAMS, INVALID_REQUEST, METHOD_NOT_FOUND, NOT_FOUND, PARSE_ERROR, REFUSED
+from bflnode.node.runtime.node import Node
 from tests.consensus.economy.contract_harness import ordered
 from tests.consensus.harness import Harness
 from tests.node.networks import eventually

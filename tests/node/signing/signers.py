@@ -8,9 +8,9 @@ import trio
 
 from bflnode.consensus.genesis import Genesis
 from bflnode.consensus.keys import SecretKey
-from bflnode.node.home import Home
+from bflnode.node.config.home import Home
+from bflnode.node.keys.remote_signer import RemoteKey
 from bflnode.node.signing.moving import move_key
-from bflnode.node.signing.remote_key import RemoteKey
 from bflnode.node.signing.service import run_signer, socket_path
 from tests.node.stored_homes import home_with
 from tests.waiting import DEADLINE_S

@@ -7,7 +7,7 @@ import trio
 
 from bflnode.consensus.keys import SecretKey
 from bflnode.consensus.types import ChainId, Signature
-from bflnode.node.signing.messages import SignerAwayError, SignerError
+from bflnode.node.keys.signer_messages import SignerAwayError, SignerError
 from tests.node.drivers import Site, genesis_of, include, sites
 from tests.node.networks import eventually
 

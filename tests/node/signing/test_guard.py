@@ -12,10 +12,10 @@ from bflnode.consensus.keys import SecretKey, admission_payload, is_signed, sign
 from bflnode.consensus.transaction import Commit, Slot, TaskRegister, Transfer, Unbond, sign_transaction
 from bflnode.consensus.types import BlockId, ChainId, Hash, Signature
 from bflnode.consensus.upgrade import upgrade_payload
+from bflnode.node.keys.signer_messages import VERSION, Answer, Outcome, Question, Request
 from bflnode.node.p2p.messages import hello_payload
 from bflnode.node.p2p.network_key import sealed_network_key
 from bflnode.node.signing.guard import COMPACT_EVERY, PURPOSES, Guard
-from bflnode.node.signing.messages import VERSION, Answer, Outcome, Question, Request
 from bflnode.node.signing.permissions import Act
 from bflnode.storage.signer_wal import SignerWal
 from tests.compat.formats import describe_formats

@@ -10,14 +10,15 @@ import trio
 
 from bflnode.consensus.block import NIL, VoteKind, vote_payload
 from bflnode.consensus.types import ChainId
-from bflnode.node.home import Home, HomeError
-from bflnode.node.signing import remote_key, service
-from bflnode.node.signing.asking import KeyWatch, asked
-from bflnode.node.signing.messages import LENGTH, MAX_REQUEST_BYTES, SignerAwayError, SignerError
+from bflnode.node.commands.signer import ACTS
+from bflnode.node.config.home import Home, HomeError
+from bflnode.node.keys import remote_signer as remote_key
+from bflnode.node.keys.async_signing import KeyWatch, asked
+from bflnode.node.keys.signer_messages import LENGTH, MAX_REQUEST_BYTES, SignerAwayError, SignerError
+from bflnode.node.signing import service
 from bflnode.node.signing.moving import move_key, remote_key_file
 from bflnode.node.signing.permissions import Act
 from bflnode.node.signing.service import run_signer, socket_path
-from bflnode.node.verbs.signer import ACTS
 from tests.node.command_line import complaint, read, run
 from tests.node.drivers import genesis_of, key_of
 from tests.node.stored_homes import home_with

@@ -9,8 +9,8 @@ import trio
 
 from bflnode.consensus.light import Trust
 from bflnode.consensus.rejection import Reason, Rejection
-from bflnode.node.chain import Chain
 from bflnode.node.p2p.messages import FinalBlock
+from bflnode.node.state.chain import Chain
 from bflnode.node.sync.absence import DAY_MS, LISTEN_S, Absence
 from bflnode.storage.chain_store import ChainStore
 from tests.consensus.harness import Harness

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from bflnode.consensus.block import Block, BlockCommit
-from bflnode.node.home import Home
+from bflnode.node.config.home import Home
 from bflnode.node.sync.chain_transfer import (
     Imported,
     ImportFaultError,

@@ -8,10 +8,10 @@ import trio
 from bflnode.consensus.blob import CHUNK_BYTES, manifest_of
 from bflnode.consensus.rejection import Reason, Rejection
 from bflnode.consensus.types import BlobId
-from bflnode.node.home import Home
-from bflnode.node.node import Node
+from bflnode.node.config.home import Home
 from bflnode.node.p2p.messages import CHUNKS, MANIFESTS, ChunkRequest, ManifestRequest
 from bflnode.node.p2p.network import PeerId
+from bflnode.node.runtime.node import Node
 from bflnode.node.sync import exchange as limits
 from tests.node.networks import eventually
 from tests.node.nodes import opened, small_network

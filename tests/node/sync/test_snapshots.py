@@ -14,15 +14,15 @@ from bflnode.consensus.light import LightChain, Trust, verify_light_chain
 from bflnode.consensus.rejection import Reason, Rejection
 from bflnode.consensus.snapshot import MAX_SNAPSHOT_BYTES, Snapshot
 from bflnode.consensus.types import BlockId
+from bflnode.node.api.errors import InspectionError
+from bflnode.node.audit.verify import verify_chain
 from bflnode.node.cli import bflnode
-from bflnode.node.configuration import Synchronisation
-from bflnode.node.home import Home
+from bflnode.node.config.home import Home
+from bflnode.node.config.settings import Synchronisation
 from bflnode.node.p2p.messages import MAX_OFFERS_BYTES, LightChainRequest, SnapshotOffers, SnapshotsRequest
-from bflnode.node.rpc.refusals import InspectionError
-from bflnode.node.stored_chain import open_store
+from bflnode.node.state.stored_chain import open_store
 from bflnode.node.sync.snapshots import Snapshots, base_state, delete_snapshot, serve_light_chain
 from bflnode.node.sync.state_sync import Verified, adopt
-from bflnode.node.verify import verify_chain
 from bflnode.storage.blob_store import BlobStore
 from bflnode.storage.errors import MissingError, StorageError
 from bflnode.storage.snapshot_store import SnapshotStore

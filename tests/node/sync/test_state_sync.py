@@ -17,10 +17,9 @@ from bflnode.consensus.rejection import Reason, Rejection
 from bflnode.consensus.snapshot import Snapshot, write_entries
 from bflnode.consensus.tables import current_validators
 from bflnode.consensus.types import BlobId, BlockId
-from bflnode.node import node_clock
-from bflnode.node.configuration import load_configuration
-from bflnode.node.home import Home, HomeError
-from bflnode.node.node import Node
+from bflnode.node import clock as node_clock
+from bflnode.node.config.home import Home, HomeError
+from bflnode.node.config.settings import load_configuration
 from bflnode.node.p2p.messages import (
     CHUNKS,
     HELLO,
@@ -33,8 +32,9 @@ from bflnode.node.p2p.messages import (
     SnapshotOffers,
 )
 from bflnode.node.p2p.network import NetworkConfig, PeerId, open_network
-from bflnode.node.p2p.places import Worth
-from bflnode.node.stored_chain import open_store
+from bflnode.node.p2p.peer_slots import Worth
+from bflnode.node.runtime.node import Node
+from bflnode.node.state.stored_chain import open_store
 from bflnode.node.sync import state_sync
 from bflnode.node.sync.state_sync import parse_trust, ranked, sync_state
 from bflnode.storage.chain_store import ChainStore

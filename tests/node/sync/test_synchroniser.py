@@ -12,8 +12,7 @@ import trio
 
 from bflnode.consensus.agreement import AgreementStatus, Step
 from bflnode.consensus.rejection import Reason, Rejection
-from bflnode.node.home import Home
-from bflnode.node.node import Node
+from bflnode.node.config.home import Home
 from bflnode.node.p2p.messages import (
     BLOCKS,
     HELLO,
@@ -26,7 +25,8 @@ from bflnode.node.p2p.messages import (
 )
 from bflnode.node.p2p.network import MAX_ANSWER_BYTES, PeerId
 from bflnode.node.rpc.methods import RpcMethods
-from bflnode.node.stored_chain import open_store
+from bflnode.node.runtime.node import Node
+from bflnode.node.state.stored_chain import open_store
 from bflnode.node.sync import block_batches, claims
 from bflnode.node.sync import synchroniser as limits
 from bflnode.node.sync.synchroniser import serve_blocks

@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from bflnode.node.configuration import load_configuration
-from bflnode.node.home import Home, HomeError
+from bflnode.node.config.home import Home, HomeError
+from bflnode.node.config.settings import load_configuration
 from bflnode.node.testnets import homes as testnet_homes
 from bflnode.node.testnets import processes
 from bflnode.node.workers.launcher import LauncherError, StartProcess

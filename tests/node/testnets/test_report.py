@@ -17,8 +17,9 @@ from bflnode.consensus.tables import ACCOUNTS, SETTLED, TASKS, Account
 from bflnode.consensus.task import SettledRound, TaskSpecification
 from bflnode.consensus.transaction import Slot
 from bflnode.consensus.types import TOKEN, BlobId
-from bflnode.node.home import make_home
-from bflnode.node.journal import Journal
+from bflnode.node.commands.report_text import print_report
+from bflnode.node.config.home import make_home
+from bflnode.node.state.journal import Journal
 from bflnode.node.testnets import homes as testnet_homes
 from bflnode.node.testnets.report import (
     Check,
@@ -30,7 +31,6 @@ from bflnode.node.testnets.report import (
     tokens_in,
     values_fault,
 )
-from bflnode.node.verbs.report_text import print_report
 from bflnode.storage.blob_store import BlobStore
 from bflnode.storage.chain_store import ChainStore
 from bflnode.storage.errors import InUseError

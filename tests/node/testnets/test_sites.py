@@ -11,9 +11,9 @@ from PIL import Image
 from bflnode.consensus.economy.terms import Election
 from bflnode.fl.architectures import architecture
 from bflnode.fl.samples import DatasetError, LabelledData, Shard, load_shard, save_shard
-from bflnode.node.configuration import load_configuration
+from bflnode.node.config.home import HomeError
+from bflnode.node.config.settings import load_configuration
 from bflnode.node.founding.sites import sites_in
-from bflnode.node.home import HomeError
 from bflnode.node.testnets import homes
 from bflnode.storage.blob_store import BlobStore
 from tests.node.command_line import complaint, run

@@ -10,7 +10,7 @@ from bflnode.fl.architectures import architecture
 from bflnode.fl.privacy import CLIP
 from bflnode.fl.samples import LabelledData, Shard, numbered_classes, save_shard
 from bflnode.fl.weights import parse
-from bflnode.node.client_work import private_noise
+from bflnode.node.duties.client import private_noise
 from bflnode.node.workers.worker_jobs import run_job
 from bflnode.node.workers.worker_protocol import EvaluateJob, EvaluateResult, Job, Result, TrainJob, TrainResult
 from tests.consensus.harness import Harness

@@ -1,0 +1,31 @@
+"""Layer sizes shared by the tensor tables in `architectures` and the torch modules in `networks`."""
+
+from collections.abc import Hashable
+from typing import Protocol
+
+CNN_CHANNELS = (8, 16)
+CNN_KERNEL = 5
+"""With a code of 32: 28,874 parameters for 1x28x28 and ten classes."""
+
+RESNET_CHANNELS = (64, 128, 256, 512)
+"""Channels of ResNet-18's four stages (He et al. 2016, table 1)."""
+
+
+class Dimensions(Hashable, Protocol):
+    """The part of an architecture that determines its torch module."""
+
+    @property
+    def name(self) -> str:
+        """The model family."""
+
+    @property
+    def input_shape(self) -> tuple[int, int, int]:
+        """Channels, height and width."""
+
+    @property
+    def classes(self) -> int:
+        """The number of logits."""
+
+    @property
+    def code_length(self) -> int:
+        """The embedding dimension."""

@@ -1,0 +1,1 @@
+"""The JSON-RPC API: response types, methods, errors and the HTTP client."""

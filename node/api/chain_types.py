@@ -1,0 +1,578 @@
+"""What a node answers about itself, its chain, accounts and validators, as types of plain JSON.
+
+Accounts are in their text form, other ids and canonical records hexadecimal, amounts integer micro-tokens, times
+milliseconds since the epoch. A record of the chain is a `Json` whose keys are its fields, as docs/wire.md has them.
+
+What belongs here: the keys of answers, and what their names don't say. Those about learning are in
+`api.learning_types`; who makes an answer is in `queries.inspector` and `methods`, who asks for one in `questions`.
+"""
+
+from collections.abc import Sequence
+from typing import Literal, NotRequired, TypeAlias, TypedDict
+
+from .learning_types import JournalEntry, Json
+
+# The node
+
+
+class Traffic(TypedDict):
+    """What went over a node's connections since it started: counts by protocol or topic."""
+
+    peers: int
+    bytes_in: int
+    bytes_out: int
+    messages_in: dict[str, int]
+    messages_out: dict[str, int]
+    refused: dict[str, int]
+    """Messages that broke a rule, by reason."""
+    dropped: dict[str, int]
+    throttled: dict[str, int]
+    turned_away: dict[str, int]
+    connections: int
+    mesh: dict[str, int]
+    scores: dict[str, float]
+    banned: list[str]
+
+
+class Trainer(TypedDict):
+    """What a node's trainer does; `fraction` is how far it is, from 0 to 1."""
+
+    job: str | None
+    fraction: float
+    note: str
+    waiting: int
+    process_id: int | None
+
+
+class PrivacyTold(TypedDict):
+    """What an account's models have told of any of its samples; see docs/privacy.md."""
+
+    epsilon: float
+    agreed_epsilon: float
+    """Once the tasks that it takes part in have ended."""
+    delta: NotRequired[float]
+    """At which the epsilons hold; nodes before 0.3 leave it out."""
+    right_picks: float
+
+
+class PrivacyBudget(PrivacyTold):
+    """The same for a node's own account, with what it may still tell."""
+
+    limit: float | None
+    left_epsilon: float | None
+    tasks_without_noise: NotRequired[list[str]]
+    """Ids of tasks that used data of this budget without differential privacy; the epsilons do not cover them."""
+
+
+class PendingTask(TypedDict):
+    """A task that waits for the owner's approval."""
+
+    task: str
+    name: str
+    requester: str
+    dataset: str
+    epsilon: float | None
+    """The task's privacy cost; None, like the next two, if it trains without noise."""
+    delta: float | None
+    epsilon_after: float | None
+    """The dataset's budget once this task and all others have ended."""
+    limit: float | None
+    net_pay: int
+    """Estimated micro-tokens for all remaining rounds, after fees."""
+    obstacle: str
+    """Why the policy or the budget forbids the task; empty if it can be approved."""
+
+
+class PrivacyStatus(TypedDict):
+    """The privacy part of a status. Nodes before 0.3 give only `privacy`."""
+
+    privacy: PrivacyBudget | None
+    """The home's budget; None while nothing is spent or reserved."""
+    separate_budgets: NotRequired[dict[str, PrivacyBudget]]
+    approval: NotRequired[str]
+    """Either `manual` or `automatic`."""
+    pending_tasks: NotRequired[list[PendingTask]]
+    privacy_fault: NotRequired[str]
+    """Why the privacy ledger or the policies cannot be read; empty if they can."""
+
+
+class PrivacyContext(TypedDict):
+    """The chain facts and settings that privacy decisions depend on; see `node.privacy.context.Context`."""
+
+    tasks: list[Json]
+    limit: float
+    delta: float
+    began_with_fixed_delta: bool
+    has_fixed_delta: bool
+    is_automatic: bool
+    is_client: bool
+
+
+class Finding(TypedDict):
+    """One thing that is wrong, who can end it, and how."""
+
+    cause: str
+    whose: str
+    text: str
+    remedy: str
+    goes_on: str
+
+
+class RoundProgress(TypedDict):
+    """The learning round that runs; all is None, 0 or "idle" between two rounds."""
+
+    task: str | None
+    round: int | None
+    attempt: int | None
+    rounds: int | None
+    """How many the task has."""
+    rule: str | None
+    phase: str
+    phase_deadline_ms: int | None
+    aggregator: str | None
+    clients: int
+    committed: int
+    """Clients that have trained."""
+    revealed: int
+    """Clients that have shown their models."""
+    attested: int
+    """Members of the committee that have judged the aggregation."""
+
+
+class ChainStatus(RoundProgress):
+    """Where a chain is, and this node's account in it."""
+
+    chain: str
+    chain_id: str
+    height: int
+    head: str
+    head_time_ms: int
+    state_root: str
+    account: str
+    balance: int
+    is_admitted: bool
+    stake: int
+    standing: str
+    advice: str
+    """What to do; empty where there is nothing."""
+    validators: int
+    away: list[str]
+    """Validators that have been in no block's commit for a minute."""
+    base: int
+    """The height that the chain starts from here; 0 for the genesis."""
+    settled_rounds: int
+    """Of all tasks."""
+    verification: str
+    accuracy: JournalEntry | None
+    """What this node measured last."""
+
+
+class Status(ChainStatus, PrivacyStatus):
+    """A node and its chain at a glance; of a stopped node `pid`, `rpc`, `trainer` and `network` are None."""
+
+    running: bool
+    name: str
+    home: str
+    pid: int | None
+    rpc: str | None
+    node_id: str
+    addresses: list[str]
+    version: str
+    uptime_ms: int
+    peers: int
+    syncing: bool
+    activity: list[str]
+    trainer: Trainer | None
+    mempool: int
+    network: Traffic | None
+
+
+class Health(TypedDict):
+    """Whether a node takes part as it should; `reasons` are the findings as sentences."""
+
+    ready: bool
+    reasons: list[str]
+    findings: list[Finding]
+
+
+class Peer(TypedDict):
+    """A connected node."""
+
+    node_id: str
+    account: str
+    height: int
+    version: str
+    is_validator: bool
+    addresses: list[str]
+    ip: str | None
+    outbound: bool
+    clock_offset_ms: int
+
+
+class Refusal(TypedDict):
+    """A connection that one side didn't want."""
+
+    node_id: str
+    at_ms: int
+    by_us: bool
+    reason: str
+
+
+class Ban(TypedDict):
+    """A peer id or an IP address that is kept out; `until_ms` is None for ever."""
+
+    target: str
+    until_ms: int | None
+    reason: str
+    count: int
+
+
+class Unban(TypedDict):
+    """What became of a ban."""
+
+    target: str
+    was_banned: bool
+
+
+class Network(TypedDict):
+    """A node's peers, whom it refused or banned, and its traffic."""
+
+    node_id: str
+    listening: list[str]
+    advertised: list[str]
+    n_peers: int
+    max_peers: int
+    peers: list[Peer]
+    known_addresses: int
+    refusals: list[Refusal]
+    bans: list[Ban]
+    network: Traffic
+
+
+class Agreement(TypedDict):
+    """Where agreement on the next block is."""
+
+    height: int
+    round: int
+    step: str
+    leader: str
+    is_awake: bool
+
+
+class Snapshot(TypedDict):
+    """A state that a node keeps for others; `state` is the hash of its file."""
+
+    height: int
+    block: str
+    time_ms: int
+    entries: int
+    size_bytes: int | None
+    state: str
+
+
+# The chain
+
+
+class FirstBlock(TypedDict):
+    """The block that a chain starts from here, of which only the state is known."""
+
+    height: int
+    id: str
+    time_ms: int
+    state_root: str
+    transactions: int
+
+
+class BlockLine(FirstBlock):
+    """A block in a list; `kinds` are those of its transactions."""
+
+    agreement_round: int
+    proposer: str
+    kinds: list[str]
+
+
+Head: TypeAlias = FirstBlock | BlockLine
+"""The last block in short."""
+
+
+class TransactionLine(TypedDict):
+    """A transaction in a list."""
+
+    id: str
+    kind: str
+    sender: str
+    size_bytes: int
+
+
+class TransactionDetails(TransactionLine):
+    """All of a transaction."""
+
+    nonce: int
+    fee: int
+    valid_until_ms: int
+    body: Json
+    signature: str
+
+
+class IncludedTransaction(TransactionDetails):
+    """A transaction, and its place in a block."""
+
+    status: Literal["included"]
+    height: int
+    index: int
+    block: str
+    time_ms: int
+
+
+class WaitingTransaction(TransactionDetails):
+    """A transaction that waits for a block; `obstacle` says why it isn't valid yet."""
+
+    status: Literal["waiting"]
+    height: None
+    obstacle: str | None
+
+
+Transaction: TypeAlias = IncludedTransaction | WaitingTransaction
+"""Which of the two, `status` says."""
+
+
+class Block(TypedDict):
+    """A block with the commit that made it final."""
+
+    height: int
+    id: str
+    time_ms: int
+    agreement_round: int
+    proposer: str
+    kinds: list[str]
+    state_root: str
+    header: Json
+    transactions: list[TransactionLine]
+    size_bytes: int
+    commit: Json
+
+
+class Sent(TypedDict):
+    """What became of a transaction that was handed in."""
+
+    id: str
+    status: str
+    height: NotRequired[int | None]
+
+
+class Waiting(TypedDict):
+    """Transactions that wait for a block: how many, and the first of them."""
+
+    n_txs: int
+    txs: list[TransactionLine]
+
+
+class SignedHeader(TypedDict):
+    """A header with its commit, and the validators whose commit it is, as canonical records."""
+
+    signed: str
+    validators: str
+
+
+class Proof(TypedDict):
+    """A proof file, and what it is about."""
+
+    kind: str
+    chain_id: str
+    start: int
+    height: int
+    block: str
+    time_ms: int
+    proof: str
+
+
+class Fault(TypedDict):
+    """The first thing that a verification found wrong."""
+
+    height: int
+    check: str
+    rule: str
+    subject: str
+    expected: str
+    got: str
+
+
+class Reexecution(TypedDict):
+    """How much of a task was computed again from models; `missing` are those that aren't here."""
+
+    task: str
+    settled: int
+    reexecuted: int
+    possible_from: int | None
+    missing: Sequence[str]
+    losses: int
+    recomputed: int
+
+
+class Verification(TypedDict):
+    """What the check of a whole chain found."""
+
+    is_valid: bool
+    chain_id: str
+    base: int
+    tip: int
+    verified: int
+    transactions: int
+    reexecution: Sequence[Reexecution]
+    fault: Fault | None
+
+
+class TaskPayouts(TypedDict):
+    """Where the money of a task went."""
+
+    task: str
+    name: str
+    status: str
+    rounds: int
+    funded: int
+    clients: int
+    aggregators: int
+    worth: int
+    centre: int
+    pool: int
+    refunded: int
+    held: int
+
+
+class Audit(TypedDict):
+    """What came of computing every payout again."""
+
+    is_valid: bool
+    chain_id: str
+    base: int
+    verified: int
+    tip: int
+    payouts: int
+    tasks: list[TaskPayouts]
+    fault: Fault | None
+
+
+# Accounts and validators
+
+
+class AccountLine(TypedDict):
+    """An account in a list."""
+
+    account: str
+    is_own: bool
+    balance: int
+    nonce: int
+    stake: int
+
+
+class Participation(TypedDict):
+    """What an account does in a task; `histogram` has its samples by class."""
+
+    task: str
+    name: str
+    samples: int
+    histogram: list[int]
+    base: str
+    reputation: int
+    misses: int
+    is_leaving: bool
+
+
+class BalanceChange(TypedDict):
+    """An account's balance after a block that changed it."""
+
+    height: int
+    balance: int
+
+
+class Account(AccountLine):
+    """An account: what it has, what it does, and its latest changes."""
+
+    exists: bool
+    unbonding: int
+    queue_position: int | None
+    tasks: list[Participation]
+    privacy: PrivacyTold | None
+    """None where its models were in no private task."""
+    history: list[BalanceChange]
+    next_nonce: NotRequired[int]
+    """After the transactions that wait for a block; a running node says it."""
+
+
+class Unbonding(TypedDict):
+    """Tokens that leave a stake."""
+
+    amount: int
+    release_ms: int
+
+
+class Validator(TypedDict):
+    """An account as a validator, whether it is one or not."""
+
+    index: int | None
+    """Its place in commits."""
+    account: str
+    stake: int
+    standing: str
+    votes: int
+    share: float
+    jailed: bool
+    jailed_until_ms: int | None
+    tombstoned: bool
+    missed: int
+    """Of the last `window` commits, those without it."""
+    window: int
+    unbonding: list[Unbonding]
+    queue_position: int | None
+    advice: str
+
+
+class ValidatorLine(Validator):
+    """A validator in a list."""
+
+    is_own: bool
+
+
+class Offence(TypedDict):
+    """A punishment, with the messages that prove a double signature."""
+
+    account: str
+    kind: str
+    height: int
+    time_ms: int
+    slashed: int
+    transaction: str
+    reporter: str | None
+    evidence: Json | None
+
+
+class Queue(TypedDict):
+    """Who aggregates now, who follows, and who votes."""
+
+    queue: list[str]
+    aggregator: str | None
+    line: list[str]
+    validators: list[ValidatorLine]
+    beacon: str
+    admission_pool: int
+    supply: int
+
+
+class Voter(TypedDict):
+    """Who votes on an upgrade; `knows_latest` is None where that isn't known."""
+
+    account: str
+    stake: int
+    is_own: bool
+    knows_latest: bool | None
+
+
+class Edition(TypedDict):
+    """Which corrected rules a chain follows, and who could follow the latest."""
+
+    edition: int
+    latest_edition: int
+    height: int
+    chain_id: str
+    stake: int
+    validators: list[Voter]

@@ -1,0 +1,118 @@
+"""Asking a running node: JSON-RPC over HTTP on this machine, and the files of models."""
+
+import ssl
+from typing import Any, Self
+
+import httpx
+
+from bflnode.fl.weights import MAX_FILE_SIZE
+
+from .chain_types import Snapshot
+from .errors import InspectionError, RpcError, UnreachableError
+from .methods import Questions
+
+TIMEOUT_S = 10.0
+"""A node that is busy with a large block answers within a second; one that takes longer is stuck."""
+
+CONNECT_TIMEOUT_S = 3.0
+
+MAX_SHOWN = 500
+"""Characters that a message repeats of an answer."""
+
+
+def _http(timeout: httpx.Timeout, token: str | None = None) -> httpx.Client:
+    # RPC is plain HTTP: a context that trusts nobody spares the 60 ms that loading the system's certificates takes.
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    # Loopback traffic must not go through a proxy that the environment names.
+    headers = {} if token is None else {"authorization": f"Bearer {token}"}
+    return httpx.Client(timeout=timeout, verify=context, trust_env=False, headers=headers)
+
+
+def fetch_model(url: str, **choice: Any) -> bytes:
+    """The file of a model from a node, which says how to use it.
+
+    Args:
+        url: of the node's RPC; `/model` and what follows it may be left out.
+        choice: parameters of the method `model`, besides those in the URL.
+
+    Raises:
+        UnreachableError: no node answers there.
+        InspectionError: it has no such model.
+    """
+    wanted = httpx.URL(url).copy_merge_params({name: value for name, value in choice.items() if value is not None})
+    wanted = wanted.copy_with(path="/model") if wanted.path == "/" else wanted
+    content = bytearray()
+    try:
+        with (
+            _http(httpx.Timeout(TIMEOUT_S, connect=CONNECT_TIMEOUT_S)) as http,
+            http.stream("GET", wanted) as response,
+        ):
+            for piece in response.iter_bytes():
+                content += piece
+                if len(content) > MAX_FILE_SIZE:
+                    raise UnreachableError(f"{url} sends more than any model has: is that a bflnode?")
+    except (httpx.HTTPError, httpx.InvalidURL) as error:
+        raise UnreachableError(f"the node at {url} can't be reached ({error}): see whether it runs") from error
+    if response.status_code != httpx.codes.OK:
+        said = content[:MAX_SHOWN].decode(errors="replace").strip()
+        if response.status_code in (httpx.codes.BAD_REQUEST, httpx.codes.NOT_FOUND) and said:
+            raise InspectionError(said)
+        raise UnreachableError(f"{url} answers {response.status_code} ({said}): is that a bflnode?")
+    return bytes(content)
+
+
+class RpcClient(Questions):
+    """A connection to one node."""
+
+    def __init__(self, url: str, token: str | None = None) -> None:
+        """Prepare to ask the node at `url`, with its home's token to change it from afar; nothing is sent yet."""
+        self._url = url
+        self._http = _http(httpx.Timeout(TIMEOUT_S, connect=CONNECT_TIMEOUT_S), token)
+
+    def call(self, method: str, *, timeout_s: float | None = TIMEOUT_S, **params: Any) -> Any:
+        """Ask a method.
+
+        Args:
+            method: its name.
+            timeout_s: longest wait for the answer; None waits as long as the node works on it.
+            params: by name.
+
+        Raises:
+            UnreachableError: no answer.
+            RpcError: the answer is an error.
+        """
+        request = {"jsonrpc": "2.0", "id": 1, "method": method, "params": params}
+        timeout = httpx.Timeout(timeout_s, connect=CONNECT_TIMEOUT_S)
+        try:
+            response = self._http.post(self._url, json=request, timeout=timeout)
+            answer = response.json() if response.status_code == httpx.codes.OK else None
+        except httpx.TimeoutException as error:
+            raise UnreachableError(
+                f"the node at {self._url} did not answer in time: it may be busy, look at its log"
+            ) from error
+        except (httpx.HTTPError, ValueError, RecursionError) as error:
+            raise UnreachableError(
+                f"the node at {self._url} can't be reached ({error}): see whether it runs with `bflnode status`"
+            ) from error
+        match answer:
+            case {"error": {"code": int(code), "message": str(message), **details}}:
+                raise RpcError(code, message, details.get("data"))
+            case {"result": result}:
+                return result
+        text = response.text.strip()[:200]
+        raise UnreachableError(f"{self._url} answers {response.status_code} ({text}): is that a bflnode?")
+
+    def create_snapshot(self) -> Snapshot:
+        """Have the node make one, however long it takes."""
+        answer: Snapshot = self.call("create_snapshot", timeout_s=None)
+        return answer
+
+    def close(self) -> None:
+        """Close the connection."""
+        self._http.close()
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()

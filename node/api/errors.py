@@ -1,0 +1,44 @@
+"""Errors about a question to a node; their message is one line for the person who asked.
+
+Here and not beside their raisers, so that the command line can name them without loading what raises them.
+"""
+
+from typing import Any
+
+
+class QuestionError(Exception):
+    """A node was asked, and there is no answer: any of the errors below."""
+
+
+class InspectionError(QuestionError):
+    """What was asked for isn't there, or is not named clearly. The message says what there is instead."""
+
+
+class ParameterError(QuestionError):
+    """Parameters that a method doesn't take. The message says which, and which it takes."""
+
+
+class ForbiddenError(QuestionError):
+    """Who asks may not have this done. The message says what it takes."""
+
+
+class UnreachableError(QuestionError):
+    """No node answers. The message says what to do."""
+
+
+class ElsewhereError(UnreachableError):
+    """The node runs in another container, where its address leads to it; here it doesn't."""
+
+
+class RpcError(QuestionError):
+    """The node's answer is an error.
+
+    Attributes:
+        code: JSON-RPC's, or one of `server`'s.
+        data: details, such as the reason for which a transaction was refused.
+    """
+
+    def __init__(self, code: int, message: str, data: Any = None) -> None:
+        self.code = code
+        self.data = data
+        super().__init__(message)

@@ -1,0 +1,1 @@
+"""Independent verification of blocks, aggregations and payouts."""

@@ -1,0 +1,236 @@
+"""Finding every payout of a chain again: what each task has paid to whom, and the first number that is wrong.
+
+`verify` executes the blocks anew, and so pays everything again. Here each payout that this gives is compared with the
+one that the node's state holds, number by number, and with the formula. What a snapshot's chain paid before it is
+checked by the formula alone. So a state that somebody has changed is not only wrong: it is known which payout was.
+
+What belongs here: comparing and adding up. The rules are in `consensus.economy.audit`.
+"""
+
+from collections.abc import Iterable, Iterator
+from dataclasses import asdict, dataclass
+from typing import Any, cast
+
+from bflnode.consensus.economy.audit import (
+    Numbers,
+    due_round,
+    due_values,
+    first_wrong,
+    reserved,
+    stated_round,
+    stated_values,
+)
+from bflnode.consensus.economy.tables import VALUATIONS, WORTH, Stage
+from bflnode.consensus.economy.turns import ENDED
+from bflnode.consensus.genesis import Genesis
+from bflnode.consensus.rejection import Rejection
+from bflnode.consensus.state import StateReader, StateTree, Table
+from bflnode.consensus.tables import SETTLED, TASKS, all_tasks
+from bflnode.consensus.task import Task
+from bflnode.consensus.types import Amount, Hash
+from bflnode.node.api import chain_types
+from bflnode.storage.chain_store import ChainStore
+
+from .reexecution import Check, fault_at
+from .verify import Progress, Verification, verify_chain
+
+COMPARED: tuple[Table[Any], ...] = (SETTLED, VALUATIONS, WORTH, TASKS)
+"""Tables with the numbers of payouts."""
+
+NOTHING = "nothing"
+"""What is said where a payout has no such number."""
+
+
+@dataclass(frozen=True, slots=True)
+class TaskPayouts:
+    """Where the money of a task went, in micro-tokens: all but the first amount add up to that.
+
+    Attributes:
+        task: its id, hexadecimal.
+        name: its requester's name for it.
+        status: where it is in its life.
+        rounds: learning rounds that were paid.
+        funded: what its requester has paid for it.
+        clients: paid to them at the end of learning rounds.
+        aggregators: paid for aggregating.
+        worth: paid to clients for what their models were worth.
+        centre: paid for valuing.
+        pool: what rounding left where nobody valued; it went into the admission pool.
+        refunded: what the requester got back.
+        held: what is still to be paid.
+    """
+
+    task: str
+    name: str
+    status: str
+    rounds: int
+    funded: Amount
+    clients: Amount
+    aggregators: Amount
+    worth: Amount
+    centre: Amount
+    pool: Amount
+    refunded: Amount
+    held: Amount
+
+
+@dataclass(frozen=True, slots=True)
+class PayoutAudit:
+    """What an audit has found.
+
+    Attributes:
+        verification: of the chain, whose fault is the first wrong payout if there is one.
+        payouts: how many learning rounds and valuings were compared.
+        tasks: an entry each; empty where something is wrong.
+    """
+
+    verification: Verification
+    payouts: int
+    tasks: tuple[TaskPayouts, ...]
+
+    def to_json(self) -> chain_types.Audit:
+        """As RPC and the command line give it."""
+        found = self.verification
+        return {
+            "is_valid": found.is_valid,
+            "chain_id": found.chain_id,
+            "base": found.base,
+            "verified": found.verified,
+            "tip": found.tip,
+            "payouts": self.payouts,
+            "tasks": [cast(chain_types.TaskPayouts, asdict(task)) for task in self.tasks],
+            "fault": found.to_json()["fault"],
+        }
+
+
+def audit_payouts(
+    store: ChainStore, *, progress: Progress | None = None, start: StateTree | None = None
+) -> PayoutAudit:
+    """Find all payouts of a chain again, up to the first that is wrong.
+
+    Args:
+        store: the chain; its state may be one that its blocks don't lead to.
+        progress: told after each block.
+        start: as `verify_chain` takes it.
+
+    Raises:
+        StorageError: the disk is at fault.
+    """
+    comparison = _Comparison(store)
+    verification = verify_chain(store, None, reexecute=False, progress=progress, start=start, watch=comparison.compare)
+    tasks = tuple(account_for(store.genesis, store.load_state())) if verification.is_valid else ()
+    return PayoutAudit(verification, comparison.payouts, tasks)
+
+
+def account_for(genesis: Genesis, state: StateReader) -> Iterator[TaskPayouts]:
+    """Where the money of each task went."""
+    for task in all_tasks(state):
+        rounds = [settled for _, settled in SETTLED.scan(state, task.id)]
+        valuation = VALUATIONS.get(state, task.id)
+        is_valued = valuation is not None and valuation.stage is Stage.DONE
+        worth, centre = (valuation.pot, valuation.centre_income) if valuation is not None else (0, 0)
+        clients = sum(client.gross - client.fee for settled in rounds for client in settled.clients)
+        aggregators = sum(settled.aggregator_income for settled in rounds)
+        pool = reserved(state, task) - worth - centre if is_valued else 0
+        funded = _funded(genesis, task)
+        yield TaskPayouts(
+            task=task.id.hex(),
+            name=task.specification.name,
+            status=task.status.name.lower(),
+            rounds=sum(settled.reward > 0 for settled in rounds),
+            funded=funded,
+            clients=clients,
+            aggregators=aggregators,
+            worth=worth,
+            centre=centre,
+            pool=pool,
+            refunded=funded - clients - aggregators - worth - centre - pool - task.escrow,
+            held=task.escrow,
+        )
+
+
+class _Comparison:
+    """The payouts that the node's state holds, beside those that executing the blocks gives."""
+
+    def __init__(self, store: ChainStore) -> None:
+        self.payouts = 0
+        self._store = store
+        self._height = store.tip().height
+        self._state = store.load_state()
+
+    def compare(self, height: int, executed: StateReader, keys: Iterable[bytes]) -> None:
+        """Compare the payouts among the records that a block has changed.
+
+        Raises:
+            FaultError: the first number that is wrong.
+        """
+        if height > self._height:  # a running node has gone on
+            self._height, self._state = self._store.tip().height, self._store.load_state()
+        keys = tuple(keys)
+        self._require_readable(height, executed, keys)
+        for key in keys:
+            if key.startswith(SETTLED.prefix):
+                self._compare_round(height, executed, key[len(SETTLED.prefix) :])
+            elif key.startswith(VALUATIONS.prefix):
+                self._compare_values(height, executed, Hash(key[len(VALUATIONS.prefix) :]))
+            elif key.startswith(TASKS.prefix):
+                self._compare_rest(height, executed, Hash(key[len(TASKS.prefix) :]))
+
+    def _require_readable(self, height: int, executed: StateReader, keys: Iterable[bytes]) -> None:
+        """A stored state that is read without a check may hold anything."""
+        for key in keys:
+            data = self._state.get(key)
+            table = next((table for table in COMPARED if key.startswith(table.prefix)), None)
+            if table is not None and data is not None and data != executed.get(key):
+                try:
+                    table.record_type.from_bytes(data, max_bytes=len(data))
+                except Rejection as rejection:
+                    subject = f"{table.prefix.decode()}{key[len(table.prefix) :].hex()}"
+                    raise fault_at(height, Check.STORED, "readable", subject, "a record", str(rejection)) from rejection
+
+    def _compare_round(self, height: int, executed: StateReader, key: bytes) -> None:
+        settled, stated = SETTLED.get(executed, key), SETTLED.get(self._state, key)
+        assert settled is not None, "a settled learning round is never deleted"
+        task, name = _task(executed, settled.slot.task), f"learning round {settled.slot.number}"
+        _require(height, task, name, stated_round(settled), {} if stated is None else stated_round(stated))
+        _require(height, task, name, due_round(task.specification, task.terms, settled), stated_round(settled))
+        self.payouts += 1
+
+    def _compare_values(self, height: int, executed: StateReader, key: Hash) -> None:
+        valuation, stated = VALUATIONS.get(executed, key), VALUATIONS.get(self._state, key)
+        assert valuation is not None, "a valuing is never deleted"
+        if valuation.stage is not Stage.DONE:
+            return
+        task = _task(executed, key)
+        numbers = {} if stated is None else stated_values(self._state, task)
+        _require(height, task, "valuing", stated_values(executed, task), numbers)
+        _require(height, task, "valuing", due_values(executed, task), numbers)
+        self.payouts += 1
+
+    def _compare_rest(self, height: int, executed: StateReader, key: Hash) -> None:
+        """What a task still holds once it has ended: all else has been refunded."""
+        task, stated = _task(executed, key), TASKS.get(self._state, key)
+        if task.status in ENDED:
+            held = {} if stated is None else {"tokens still held": stated.escrow}
+            _require(height, task, "refund", {"tokens still held": 0}, held)
+
+
+def _require(height: int, task: Task, payout: str, due: Numbers, stated: Numbers) -> None:
+    wrong = first_wrong(due, stated)
+    if wrong is not None:
+        subject = f"{payout} of task {task.id.hex()[:16]}, {wrong.name}"
+        got = NOTHING if wrong.stated is None else str(wrong.stated)
+        raise fault_at(height, Check.PAYOUT, payout.split()[0], subject, str(wrong.due), got)
+
+
+def _task(state: StateReader, task: Hash) -> Task:
+    record = TASKS.get(state, task)
+    assert record is not None, "tasks are kept for ever"
+    return record
+
+
+def _funded(genesis: Genesis, task: Task) -> Amount:
+    """What a task began with: the genesis' own have what it says, contracts the reward of all their rounds."""
+    if task.terms is None or task.number < len(genesis.tasks):
+        return genesis.tasks[task.number].escrow
+    return task.specification.rounds * task.specification.reward

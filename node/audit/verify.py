@@ -1,0 +1,308 @@
+"""Checking a whole chain from its genesis, as somebody who trusts nobody would: no agreement, no network.
+
+Every block is read, checked and executed again on a state that starts at the genesis: hashes, parents, signatures,
+commits, roots and with them all payouts (level 1). A chain that starts from a snapshot is checked from there on. With
+`reexecute` every settled learning round is aggregated again from the stored models: the outputs bit for bit (level 2),
+the similarity matrix within the task's tolerance (level 3). The losses are found again that contracts were valued by.
+
+What belongs here: the walk. The rules are `ledger`'s, and models are compared in `reexecution`.
+"""
+
+from collections.abc import Callable, Iterable, Iterator
+from dataclasses import asdict, dataclass, field
+from typing import cast
+
+from bflnode.consensus.block import Block, BlockCommit, Header
+from bflnode.consensus.economy.tables import VALUATIONS, Stage
+from bflnode.consensus.economy.terms import LOSS_BYTES
+from bflnode.consensus.economy.valuation import valued_rounds
+from bflnode.consensus.finality import verify_final
+from bflnode.consensus.keys import account_text
+from bflnode.consensus.ledger import Execution, genesis_state, validate_block
+from bflnode.consensus.rejection import Rejection
+from bflnode.consensus.state import Changes, StateReader, StateTree
+from bflnode.consensus.tables import ACCOUNTS, SETTLED, TASKS, current_validators
+from bflnode.consensus.task import (
+    Task,
+)
+from bflnode.consensus.types import AccountId, BlobId, Hash
+from bflnode.node.api import chain_types
+from bflnode.storage.blob_store import BlobStore
+from bflnode.storage.chain_store import ChainStore
+from bflnode.storage.errors import CorruptStore, MissingError
+
+from .reexecution import COPY_BYTES as COPY_BYTES  # as released, importable from here
+from .reexecution import ChainFault as ChainFault
+from .reexecution import Check as Check
+from .reexecution import FaultError, RoundAudit, ValueAudit, fault_at
+
+Progress = Callable[[int, int], None]
+"""Called with the height that was checked last, and the tip's."""
+
+Watch = Callable[[int, StateReader, Iterable[bytes]], None]
+"""Called with a height, the state after its block, and the keys that it changed there; may raise `FaultError`."""
+
+
+@dataclass(frozen=True, slots=True)
+class TaskReexecution:
+    """How far a task's settled learning rounds could be aggregated again.
+
+    Attributes:
+        task: its id, hexadecimal.
+        settled: learning rounds that ended with an aggregation.
+        reexecuted: of these, how many were completely checked at levels 2 and 3.
+        possible_from: the learning round from which on all are complete; None if not even the last is.
+        missing: ids, hexadecimal, of the models and probes of the last incomplete learning round that aren't here.
+        losses: that the task was valued by.
+        recomputed: of these, how many were found again.
+    """
+
+    task: str
+    settled: int
+    reexecuted: int
+    possible_from: int | None
+    missing: tuple[str, ...]
+    losses: int = 0
+    recomputed: int = 0
+
+
+@dataclass(frozen=True, slots=True)
+class Verification:
+    """What was verified, and the first fault if there is one; all of it turns into JSON as it is.
+
+    Attributes:
+        chain_id: hexadecimal.
+        tip: height of the last block.
+        verified: height up to which everything was right.
+        transactions: how many were executed.
+        reexecution: one entry a task with settled learning rounds; empty unless asked for.
+        fault: the first fault, or None.
+        base: height of the snapshot that the chain starts from: nothing up to it was executed; 0 for the genesis.
+    """
+
+    chain_id: str
+    tip: int
+    verified: int
+    transactions: int
+    reexecution: tuple[TaskReexecution, ...]
+    fault: ChainFault | None
+    base: int = 0
+
+    @property
+    def is_valid(self) -> bool:
+        """Whether no fault was found."""
+        return self.fault is None
+
+    def to_json(self) -> chain_types.Verification:
+        """As RPC and the command line give it."""
+        return cast(chain_types.Verification, {"is_valid": self.is_valid, **asdict(self)})
+
+
+def verify_chain(
+    store: ChainStore,
+    blobs: BlobStore | None,
+    *,
+    reexecute: bool,
+    progress: Progress | None = None,
+    start: StateTree | None = None,
+    watch: Watch | None = None,
+) -> Verification:
+    """Verify a chain from its genesis, or from the snapshot that it starts from, up to the first fault.
+
+    Args:
+        store: the chain.
+        blobs: models and probe sets; only read with `reexecute`. One that is found corrupt is moved aside.
+        reexecute: whether to aggregate every settled learning round again. Imports torch, uses one core.
+        progress: told after each block.
+        start: the state after the store's base, the caller's no longer (see `snapshots.base_state`); None: genesis.
+        watch: sees each block's state, and first that of the start.
+
+    Raises:
+        StorageError: the disk is at fault (contents that are wrong are a fault of the chain, and reported).
+    """
+    if store.base and start is None:
+        cause = f"the chain starts from a snapshot at height {store.base}, and its state is not at hand"
+        raise MissingError(store.path, cause, "Verify the chain of a node that has all blocks")
+    walk = _Walk(store, blobs if reexecute else None, start, watch)
+    fault = None
+    try:
+        for height in walk.blocks():
+            if progress is not None:
+                progress(height, walk.tip)
+    except FaultError as found:
+        fault = found.fault
+    except CorruptStore as error:
+        height = min(walk.verified + 1, walk.tip)
+        fault = ChainFault(height, Check.STORED, "readable", str(error.path), "canonical records", error.cause)
+    return Verification(
+        chain_id=store.genesis.chain_id.hex(),
+        tip=walk.tip,
+        verified=walk.verified,
+        transactions=walk.transactions,
+        reexecution=tuple(record.report(task) for task, record in walk.rounds.items()),
+        fault=fault,
+        base=store.base,
+    )
+
+
+@dataclass(slots=True)
+class _Rounds:
+    """A task's settled learning rounds: which blobs each of them lacked, and how many losses were found again."""
+
+    missing: dict[int, tuple[BlobId, ...]] = field(default_factory=dict)
+    losses: int = 0
+    recomputed: int = 0
+
+    def report(self, task: Hash) -> TaskReexecution:
+        incomplete = [number for number, blobs in self.missing.items() if blobs]
+        complete_tail = [number for number in self.missing if not incomplete or number > incomplete[-1]]
+        return TaskReexecution(
+            task=task.hex(),
+            settled=len(self.missing),
+            reexecuted=len(self.missing) - len(incomplete),
+            possible_from=complete_tail[0] if complete_tail else None,
+            missing=tuple(blob.hex() for blob in self.missing[incomplete[-1]]) if incomplete else (),
+            losses=self.losses,
+            recomputed=self.recomputed,
+        )
+
+
+class _Walk:
+    """The state of a verification: how far it is, and the ledger's state there."""
+
+    def __init__(
+        self, store: ChainStore, blobs: BlobStore | None, start: StateTree | None, watch: Watch | None
+    ) -> None:
+        self.tip = store.tip().height
+        self.verified = store.base
+        self.transactions = 0
+        self.rounds: dict[Hash, _Rounds] = {}
+        self._store = store
+        self._blobs = blobs
+        self._watch = watch
+        self._tree: StateTree = genesis_state(store.genesis) if start is None else start
+        self._parent: Header | None = store.header(store.base) if store.base else None
+
+    def blocks(self) -> Iterator[int]:
+        """Verify block after block, then the live state; yields each height once it is right.
+
+        Raises:
+            FaultError: the first fault.
+        """
+        if self._watch is not None:
+            self._watch(self.verified, self._tree, [key for key, _ in self._tree.entries()])
+        while True:
+            for height in range(self.verified + 1, self.tip + 1):
+                self._verify(height)
+                yield height
+            root = self._store.load_state().root
+            if root == self._tree.root:
+                return
+            if not self._has_grown():
+                raise fault_at(self.tip, Check.STATE, "state-root", "live state", self._tree.root.hex(), root.hex())
+
+    def _has_grown(self) -> bool:
+        """Whether a running node has appended blocks since the walk began: then they are verified too."""
+        before, self.tip = self.tip, self._store.tip().height
+        return self.tip > before
+
+    def _verify(self, height: int) -> None:
+        block, commit = self._read(height)
+        execution = self._validate(block)
+        self._check_commit(block, commit)
+        self._tree.apply(execution.changes)
+        self._check_indexes(block, execution.changes)
+        if self._watch is not None:
+            self._watch(height, self._tree, execution.changes)
+        if self._blobs is not None:
+            self._reexecute(self._blobs, height, execution.changes)
+        self._parent = block.header
+        self.transactions += len(block.transactions)
+        self.verified = height
+
+    def _read(self, height: int) -> tuple[Block, BlockCommit]:
+        block, commit, header = self._store.block(height), self._store.commit(height), self._store.header(height)
+        if header != block.header:
+            expected, got = block.id.hex(), header.id.hex()
+            raise fault_at(height, Check.INDEX, "header", f"stored header {height}", expected, got)
+        return block, commit
+
+    def _validate(self, block: Block) -> Execution:
+        height = 1 if self._parent is None else self._parent.height + 1
+        try:
+            return validate_block(self._store.genesis, self._tree, self._parent, block)
+        except Rejection as rejection:
+            subject = f"block {height} ({block.id.hex()})"
+            raise _rejected(height, Check.BLOCK, subject, rejection) from rejection
+
+    def _check_commit(self, block: Block, commit: BlockCommit) -> None:
+        """The state is still the parent's: its validators are those who vote on this block."""
+        subject = f"commit of block {block.height}"
+        if (commit.height, commit.block_id) != (block.height, block.id):
+            expected, got = (
+                f"height {block.height}, {block.id.hex()}",
+                f"height {commit.height}, {commit.block_id.hex()}",
+            )
+            raise fault_at(block.height, Check.COMMIT, "block-id", subject, expected, got)
+        try:
+            verify_final(self._store.genesis.chain_id, current_validators(self._tree), block.header, commit)
+        except Rejection as rejection:
+            raise _rejected(block.height, Check.COMMIT, subject, rejection) from rejection
+
+    def _check_indexes(self, block: Block, changes: Changes) -> None:
+        """What is stored to find things quickly must agree with the blocks."""
+        height = block.height
+        by_id = self._store.block_by_id(block.id)
+        if by_id is None or by_id.height != height:
+            raise fault_at(height, Check.INDEX, "block-id", block.id.hex(), f"height {height}", "not indexed there")
+        for position, transaction in enumerate(block.transactions):
+            stored = self._store.transaction(transaction.id)
+            place = None if stored is None else (stored.height, stored.index)
+            if place != (height, position):
+                expected, got = f"block {height}, position {position}", f"indexed at {place}"
+                raise fault_at(height, Check.INDEX, "transaction", transaction.id.hex(), expected, got)
+        for key in changes:
+            if key.startswith(ACCOUNTS.prefix):
+                account = AccountId(key[len(ACCOUNTS.prefix) :])
+                record = ACCOUNTS.get(self._tree, account)
+                expected_balance = 0 if record is None else record.balance
+                balance = self._store.balance_at(account, height)
+                if balance != expected_balance:
+                    subject = account_text(account)
+                    raise fault_at(height, Check.INDEX, "balance", subject, str(expected_balance), str(balance))
+
+    def _reexecute(self, blobs: BlobStore, height: int, changes: Changes) -> None:
+        """Aggregate the learning rounds again that this block settled, and value the tasks that it paid."""
+        for key in changes:
+            if key.startswith(SETTLED.prefix):
+                settled = SETTLED.get(self._tree, key[len(SETTLED.prefix) :])
+                assert settled is not None, "a settled learning round is never deleted"
+                if settled.aggregation is None:
+                    continue
+                specification = self._task(settled.slot.task).specification
+                audit = RoundAudit(height, specification, blobs, settled, settled.aggregation)
+                self._rounds_of(settled.slot.task).missing[settled.slot.number] = audit.run()
+            elif key.startswith(VALUATIONS.prefix):
+                valuation = VALUATIONS.get(self._tree, key[len(VALUATIONS.prefix) :])
+                assert valuation is not None, "a valuation is never deleted"
+                if valuation.stage is Stage.DONE and valuation.value is not None:
+                    task = self._task(valuation.task)
+                    check = ValueAudit(height, task.specification, blobs, valuation, valued_rounds(self._tree, task))
+                    found = self._rounds_of(task.id)
+                    found.losses, found.recomputed = len(valuation.losses) // LOSS_BYTES, check.run()
+
+    def _task(self, task: Hash) -> Task:
+        record = TASKS.get(self._tree, task)
+        assert record is not None, "tasks are kept for ever"
+        return record
+
+    def _rounds_of(self, task: Hash) -> _Rounds:
+        return self.rounds.setdefault(task, _Rounds())
+
+
+def _rejected(height: int, check: Check, subject: str, rejection: Rejection) -> FaultError:
+    """A fault out of a rejection: its reason is the rule, its values say what was expected and what was found."""
+    values = {name: value.hex() if isinstance(value, bytes) else str(value) for name, value in rejection.values.items()}
+    expected = next((values.pop(name) for name in ("expected", "computed", "limit") if name in values), "")
+    got = ", ".join(f"{name}={value}" for name, value in values.items())
+    return fault_at(height, check, rejection.reason.value, subject, expected or f"no {rejection.reason.value}", got)

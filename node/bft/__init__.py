@@ -1,0 +1,1 @@
+"""Drives the BFT consensus state machine: messages, time-outs, mempool and evidence."""

@@ -1,0 +1,32 @@
+"""Where goes what one node's agreement sends, finds out and decides; for `bft.driver`."""
+
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass
+
+from bflnode.consensus.block import Block, BlockCommit
+from bflnode.consensus.transaction import Evidence
+from bflnode.consensus.types import AccountId
+from bflnode.node.p2p.network import PeerId
+
+
+@dataclass(frozen=True, slots=True)
+class Outlets:
+    """Where the driver's results go.
+
+    Attributes:
+        push: send bytes under a protocol to one peer.
+        peers: the greeted peers, with the account of each.
+        punish: count a misdeed of a peer, with the reason.
+        is_banned: whether a peer has done so too often: what it sent before is not looked at any more.
+        decided: called after each block with the block and its commit.
+        accuse: called with the proof that a validator signed two different messages for one slot.
+        now_ms: wall clock, milliseconds since the epoch.
+    """
+
+    push: Callable[[PeerId, str, bytes], bool]
+    peers: Callable[[], Mapping[PeerId, AccountId]]
+    punish: Callable[[PeerId, str], None]
+    is_banned: Callable[[PeerId], bool]
+    decided: Callable[[Block, BlockCommit], None]
+    accuse: Callable[[Evidence], None]
+    now_ms: Callable[[], int]

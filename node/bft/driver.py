@@ -1,0 +1,549 @@
+"""Drives the agreement machine: messages, timers and the disk on one side, the pure machine on the other.
+
+One task takes inputs one by one and executes the machine's effects in order, so that what must be on disk is on disk
+before anything that depends on it is sent. Network handlers only put messages into its inbox; an overfull inbox drops
+them, since peers answer a status with what is missing.
+
+    inbox -> machine.step -> effects -> signer WAL -> pushes to peers
+                                     -> Decide -> chain.append -> next height
+"""
+
+import logging
+from collections import deque
+from collections.abc import Iterable
+from dataclasses import dataclass, replace
+from typing import TypeAlias, assert_never
+
+import trio
+
+from bflnode.consensus.agreement import (
+    AgreementStatus,
+    BlockBuilt,
+    BuildBlock,
+    CertificateDue,
+    Contradiction,
+    Decide,
+    Effect,
+    Input,
+    Persist,
+    ProposalReceived,
+    Schedule,
+    SendCertificate,
+    SendProposal,
+    SendVote,
+    SignProposal,
+    SignVote,
+    TimeoutElapsed,
+    VoteReceived,
+    WorkAvailable,
+)
+from bflnode.consensus.block import Block, BlockCommit, ProposalMessage, Vote
+from bflnode.consensus.block_time import Moment
+from bflnode.consensus.collection import first_receivers, is_collected
+from bflnode.consensus.evidence import make_evidence
+from bflnode.consensus.finality import verify_final
+from bflnode.consensus.leaders import current_leader
+from bflnode.consensus.machine import Machine
+from bflnode.consensus.rejection import Rejection
+from bflnode.consensus.tables import (
+    current_attendance,
+    current_edition,
+    current_rules,
+    current_validators,
+    is_away,
+    previous_validators,
+)
+from bflnode.consensus.types import AccountId
+from bflnode.node.keys.signer_messages import SignerAwayError, SignerError
+from bflnode.node.p2p.about import oldest_protocol
+from bflnode.node.p2p.messages import (
+    CERTIFICATES,
+    CERTIFICATES_VERSION,
+    PROPOSALS,
+    VOTES,
+    Certificate,
+    FinalBlock,
+)
+from bflnode.node.p2p.network import PeerId
+from bflnode.node.state.chain import Chain
+from bflnode.node.state.recovery import WATCHED_PART, why_silent
+from bflnode.storage.failpoints import Operation, after, before
+from bflnode.storage.signer_wal import SignerWal
+
+from .callbacks import Outlets as Outlets  # as released, importable from here
+from .late_precommits import PATIENCE_MS, DecidedVotes
+from .mempool import Mempool
+from .message_filter import MAX_EARLY_PROPOSALS as MAX_EARLY_PROPOSALS  # released under this module
+from .message_filter import MAX_EARLY_VOTES as MAX_EARLY_VOTES
+from .message_filter import Judge, LatePrecommit, Reception
+from .quorum_wait import SHARE_FOR_GONE, Gathering, is_in_vain
+from .status_exchange import (  # noqa: F401 - the constants are as released, importable from here
+    ANSWER_PAUSE_S,
+    ANSWERED_PROPOSALS,
+    ANSWERED_VOTES,
+    ANSWERS,
+    BUSY_STATUS_PEERS,
+    BUSY_STATUS_S,
+    IDLE_STATUS_S,
+    Statuses,
+)
+
+_log = logging.getLogger(__name__)
+
+MAX_INBOX = 4096
+"""Messages that wait for the machine: all votes of twenty rounds among a hundred validators."""
+
+MAX_IN_A_ROW = 64
+"""Messages taken before other tasks have a turn: to take turns for each costs as much as to count a vote."""
+
+MAX_PROPOSALS_WAITING = 16
+"""Proposals in the inbox at most, of a megabyte each: peers send again what is still missing."""
+
+COMPACT_EVERY = 16
+"""Heights between compactions of the signer WAL: each costs three syncs of the disk."""
+
+OUTDATED_S = 5.0
+"""What a node believes this soon after it adopted a block from a peer may be wrong by now."""
+
+COMPANY_S = 0.005
+"""How long a leader waits for more transactions, for each validator, and again while clients go on acting: whatever
+comes a moment later takes another block, which all of them have to check."""
+
+LONGEST_COMPANY = 0.25
+"""Share of the others' patience for a proposal that this takes at most."""
+
+LOOK_AGAIN_S = 5.0
+"""How often due times are compared with the wall clock again: it may be set, or the machine may have slept."""
+
+
+@dataclass(frozen=True, slots=True)
+class MessageReceived:
+    """A proposal or vote, and the peer that answers for it: nobody passes on what it has not checked."""
+
+    message: ProposalMessage | Vote
+    sender: PeerId
+
+
+@dataclass(slots=True)
+class FinalBlockReceived:
+    """A block with its commit, from a peer that is ahead. `done` is set when it was appended, refused or is old."""
+
+    final: FinalBlock
+    done: trio.Event
+    refusal: Rejection | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class StatusReceived:
+    """Where a peer is in agreement and what it has."""
+
+    status: AgreementStatus
+    sender: PeerId
+
+
+@dataclass(frozen=True, slots=True)
+class WorkWanted:
+    """There is work for a height; too late for any other."""
+
+    height: int
+
+
+@dataclass(frozen=True, slots=True)
+class SignerThere:
+    """The signer answers: what it hasn't signed can be asked for again."""
+
+
+Timeout: TypeAlias = TimeoutElapsed | CertificateDue
+Item: TypeAlias = (
+    MessageReceived | StatusReceived | FinalBlockReceived | Timeout | BlockBuilt | WorkWanted | SignerThere
+)
+
+
+class AgreementDriver:
+    """Runs agreement for one node, validator or not.
+
+    What a person needs to know when no block comes is in its attributes; all times are `trio.current_time`'s.
+
+    Attributes:
+        silence: why this key casts no vote at this height, in words; None if it does, or is no validator's.
+        gathering: whether this node waits for others before its first round.
+        decided_s: when the last block was decided here; of one from before the start, when it was made.
+        heard_s: when each other validator was last heard: a message of agreement with its signature that was news here.
+            Who isn't in it hasn't been heard since the start.
+        clock_distances_ms: how far the time in the last new block of each other leader was ahead of the own clock when
+            it came; below zero if it was behind, as it is by a block's way here.
+    """
+
+    def __init__(self, chain: Chain, account: AccountId, wal: SignerWal, mempool: Mempool, outlets: Outlets) -> None:
+        self._chain = chain
+        self._account = account
+        self._wal = wal
+        self._mempool = mempool
+        self._outlets = outlets
+        self._send, self._receive = trio.open_memory_channel[Item](MAX_INBOX)
+        self._proposals_waiting = 0
+        self._in_a_row = 0
+        self._statuses = Statuses(outlets, lambda: self._machine, chain.genesis.parameters.vote_timeout_ms)
+        self._inputs: deque[Input] = deque()
+        start = Moment.at_start(chain.genesis.parameters, outlets.now_ms(), chain.tip_time_ms)
+        self._chain_then_ms = start.chain_then_ms
+        self.silence: str | None = None
+        self._last_signed: Vote | None = None
+        self._unsigned: deque[SignProposal | SignVote] = deque()
+        self._is_signer_away = False
+        self.gathering = Gathering()
+        self.decided_s = trio.current_time() - start.passed_ms / 1000
+        self.heard_s: dict[AccountId, float] = {}
+        self.clock_distances_ms: dict[AccountId, int] = {}
+        self._reception = Reception[PeerId](
+            chain.genesis.chain_id,
+            DecidedVotes(previous_validators(chain.tree), chain.tip_commit),
+            Judge(self._is_valid, self._is_timely),
+        )
+        self._machine = self._new_machine()
+        self._tasks: trio.Nursery
+        self._poked = trio.Event()
+        self._late_precommit = trio.Event()
+        self._adopted_at_s = -1e9
+
+    @property
+    def machine(self) -> Machine:
+        """The machine of the current height, to look at."""
+        return self._machine
+
+    def leader_accounts(self, rounds: int) -> tuple[AccountId, ...]:
+        """Who leads the next rounds of the current height: where a waiting transaction should go."""
+        height, first = self._machine.height, self._machine.round
+        leaders = (current_leader(self._chain.tree, height, first + offset) for offset in range(rounds))
+        return tuple(dict.fromkeys(leaders))
+
+    def deliver(self, item: Item) -> bool:
+        """Put a message into the inbox; False when it is full, and the message is dropped."""
+        is_proposal = _is_proposal(item)
+        if is_proposal and self._proposals_waiting >= MAX_PROPOSALS_WAITING:
+            return False
+        try:
+            self._send.send_nowait(item)
+        except trio.WouldBlock:
+            return False
+        self._proposals_waiting += is_proposal
+        return True
+
+    def poke(self) -> None:
+        """Something changed that may be work: a transaction waits."""
+        self._poked.set()
+
+    async def adopt(self, final: FinalBlock) -> None:
+        """Have a final block from a peer checked and appended; one of another height than the next changes nothing.
+
+        Raises:
+            Rejection: it isn't final, or not valid here.
+        """
+        self.gathering.end()
+        item = FinalBlockReceived(final, trio.Event())
+        await self._send.send(item)
+        await item.done.wait()
+        if item.refusal is not None:
+            raise item.refusal
+
+    async def sign_again(self) -> None:
+        """The signer answers: have it sign what waits since it didn't."""
+        if self._is_signer_away:
+            await self._send.send(SignerThere())
+
+    @property
+    def is_outdated(self) -> bool:
+        """Whether this node has just adopted what others decided long before. Claims alone can't make it so."""
+        return trio.current_time() < self._adopted_at_s + OUTDATED_S
+
+    async def run(self) -> None:
+        """Agree on blocks until cancelled."""
+        await self.gathering.wait(self._account, current_validators(self._chain.tree), self._outlets.peers)
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self._watch_for_work)
+            nursery.start_soon(self._statuses.tell)
+            while True:
+                await self._run_height()
+
+    def _new_machine(self) -> Machine:
+        height, tree = self._chain.height + 1, self._chain.tree
+        validators = current_validators(tree)
+        was_silent, self.silence = self.silence is not None, None
+        self._last_signed = self._reception.decided.precommit_of(self._account) or self._last_signed
+        if self._account in validators:
+            watched_ms = self._chain.genesis.parameters.jail_ms // WATCHED_PART
+            is_absent = not current_rules(tree).jails_by_time or is_away(tree, self._account, watched_ms)
+            self.silence = why_silent(self._wal, height, self._last_signed, is_absent=is_absent)
+        if self.silence is not None and not was_silent:
+            _log.warning("height %d: no vote, as %s", height, self.silence)
+        for known in (self.heard_s, self.clock_distances_ms):
+            for account in [account for account in known if account not in validators]:
+                del known[account]
+        return Machine(
+            self._account if self.silence is None else None,
+            self._chain.genesis.parameters,
+            height=height,
+            validators=validators,
+            leader=lambda round_: current_leader(tree, height, round_),
+            collects=self._collects(),
+        )
+
+    def _collects(self) -> bool:
+        """Whether leaders collect votes: there are many, and whoever can follow the chain knows how."""
+        return self._are_certificates_known() and is_collected(current_validators(self._chain.tree))
+
+    def _are_certificates_known(self) -> bool:
+        """Whether all nodes that can follow the chain take many votes in one message."""
+        return oldest_protocol(current_edition(self._chain.tree)) >= CERTIFICATES_VERSION
+
+    async def _run_height(self) -> None:
+        """Agree on one height; timers and builds of the height end with it."""
+        self._inputs.clear()
+        self._unsigned.clear()
+        self._statuses.begin()
+        self._machine = self._new_machine()
+        early = deque(self._reception.begin(self._machine, current_validators(self._chain.tree)))
+        async with trio.open_nursery() as tasks:
+            self._tasks = tasks
+            self.poke()
+            self._show_presence()
+            await self._execute(self._machine.start(self._wal.records(self._machine.height)))
+            await self._run_machine()
+            while not self._is_over():
+                await self._take(MessageReceived(*early.popleft()) if early else await self._next_item())
+            tasks.cancel_scope.cancel()
+
+    def _is_over(self) -> bool:
+        return self._chain.height >= self._machine.height
+
+    async def _next_item(self) -> Item:
+        self._in_a_row = (self._in_a_row + 1) % MAX_IN_A_ROW
+        is_there = self._in_a_row > 0 and self._receive.statistics().current_buffer_used > 0
+        item = self._receive.receive_nowait() if is_there else await self._receive.receive()
+        self._proposals_waiting -= _is_proposal(item)
+        return item
+
+    async def _take(self, item: Item) -> None:
+        """Deal with one item of the inbox. A peer that sends what no correct node does is punished."""
+        match item:
+            case MessageReceived(message, sender):
+                if self._outlets.is_banned(sender):
+                    return
+                try:
+                    self._take_message(message, sender)
+                except Rejection as rejection:
+                    self._outlets.punish(sender, f"{type(message).__name__}: {rejection}")
+            case StatusReceived(status, sender):
+                self._statuses.answer(status, sender, knows_certificates=self._are_certificates_known())
+            case FinalBlockReceived():
+                await self._take_final(item)
+            case WorkWanted(height):
+                if height == self._machine.height:
+                    self._inputs.append(WorkAvailable())
+            case SignerThere():
+                self._is_signer_away = False
+                await self._sign()
+            case TimeoutElapsed() | CertificateDue() | BlockBuilt():
+                self._inputs.append(item)
+            case _:
+                assert_never(item)
+        await self._run_machine()
+
+    async def _run_machine(self) -> None:
+        while self._inputs and not self._is_over():
+            await self._execute(self._machine.step(self._inputs.popleft()))
+
+    def _take_message(self, message: ProposalMessage | Vote, sender: PeerId) -> None:
+        received = self._reception.receive(message, sender)
+        if received is None:
+            return
+        if isinstance(received, VoteReceived):
+            received = replace(received, sender=self._outlets.peers().get(sender))
+        signer = message.validator if isinstance(message, Vote) else message.proposal.proposer
+        if signer != self._account:
+            self.heard_s[signer] = trio.current_time()
+        if isinstance(received, LatePrecommit):
+            self._accuse(*received.evidence)
+            self._chain.extend_commit(self._reception.decided.commit)
+            self._late_precommit.set()
+            self._late_precommit = trio.Event()
+        else:
+            self._inputs.append(received)
+
+    def _accuse(self, *found: Contradiction) -> None:
+        for evidence in found:
+            self._outlets.accuse(make_evidence(evidence.first, evidence.second))
+
+    def _is_valid(self, block: Block) -> bool:
+        try:
+            self._chain.validate(block)
+        except Rejection as rejection:
+            _log.warning("the proposal for height %d is invalid: %s", block.height, rejection)
+            return False
+        return True
+
+    def _is_timely(self, message: ProposalMessage) -> bool:
+        """Whether the time of a new block is right; how far it is off is noted, for people."""
+        proposal, moment = message.proposal, self.moment
+        time_ms = message.block.header.time_ms
+        if proposal.valid_round == -1 and proposal.proposer != self._account:
+            self.clock_distances_ms[proposal.proposer] = time_ms - moment.clock_ms
+        return moment.accepts(time_ms, proposal.round)
+
+    @property
+    def moment(self) -> Moment:
+        """What time it is, for the next block."""
+        passed_ms = int((trio.current_time() - self.decided_s) * 1000)
+        return Moment(
+            parameters=self._chain.genesis.parameters,
+            clock_ms=self._outlets.now_ms(),
+            parent_ms=self._chain.tip_time_ms,
+            chain_then_ms=self._chain_then_ms,
+            passed_ms=passed_ms,
+        )
+
+    async def _take_final(self, item: FinalBlockReceived) -> None:
+        """Append a final block if it is the next one."""
+        block, commit = item.final.block, item.final.commit
+        try:
+            if block.height == self._machine.height:
+                validators = current_validators(self._chain.tree)
+                verify_final(self._chain.genesis.chain_id, validators, block.header, commit)
+                self._adopted_at_s = trio.current_time()  # before the block wakes who acts on what the state says
+                await self._append(block, commit)
+        except Rejection as rejection:
+            _log.info("refused a final block: %s", rejection)
+            item.refusal = rejection
+        finally:
+            item.done.set()
+
+    async def _execute(self, effects: tuple[Effect, ...]) -> None:
+        for effect in effects:
+            match effect:
+                case Persist(record):
+                    await trio.to_thread.run_sync(self._wal.persist, record)
+                case SignProposal() | SignVote():
+                    self._unsigned.append(effect)
+                    await self._sign()
+                case SendProposal(message):
+                    self._broadcast(PROPOSALS, message.to_bytes())
+                case SendVote(vote):
+                    self._broadcast(VOTES, vote.to_bytes())
+                case SendCertificate(votes):
+                    self._broadcast(CERTIFICATES, Certificate(votes).to_bytes(), self._peers_that_vote())
+                case Schedule(timeout, duration_ms):
+                    self._tasks.start_soon(self._sleep_timeout, timeout, duration_ms)
+                case BuildBlock(_, round_):
+                    self._tasks.start_soon(self._build, round_)
+                case Decide(block, commit):
+                    await self._append(block, commit)
+                    return
+                case Contradiction():
+                    self._accuse(effect)
+                case _:
+                    assert_never(effect)
+
+    async def _sign(self) -> None:
+        """Sign and send what waits for that, in order; not while the signer is away, since blocks come meanwhile."""
+        while self._unsigned and not self._is_signer_away:
+            intent = self._unsigned[0]
+            try:
+                if isinstance(intent, SignProposal):
+                    message = await trio.to_thread.run_sync(self._wal.sign_proposal, intent)
+                    self._broadcast(PROPOSALS, message.to_bytes())
+                    self._inputs.append(ProposalReceived(message, is_valid=True))
+                else:
+                    vote = await trio.to_thread.run_sync(self._wal.sign_vote, intent)
+                    self._send_vote(vote, intent.collector)
+                    self._inputs.append(VoteReceived(vote))
+            except SignerAwayError:
+                self._is_signer_away = True
+                return
+            except SignerError as error:
+                _log.warning("height %d: %s", intent.height, error)
+                self.silence = str(error)
+            self._unsigned.popleft()
+
+    def _send_vote(self, vote: Vote, collector: AccountId | None) -> None:
+        peers, validators = self._outlets.peers(), current_validators(self._chain.tree)
+        self._broadcast(VOTES, vote.to_bytes(), first_receivers(peers, validators, self._account, collector))
+
+    def _show_presence(self) -> None:
+        """Give the own precommit for the last block to who makes the next one: certificates have just enough."""
+        precommit = self._reception.decided.precommit_of(self._account)
+        if precommit is not None and self._collects():
+            leader = self._machine.leader
+            for peer in [peer for peer, account in self._outlets.peers().items() if account == leader]:
+                self._outlets.push(peer, VOTES, precommit.to_bytes())
+
+    def _peers_that_vote(self) -> tuple[PeerId, ...]:
+        validators = current_validators(self._chain.tree)
+        return tuple(peer for peer, account in self._outlets.peers().items() if account in validators)
+
+    def _broadcast(self, protocol: str, data: bytes, peers: Iterable[PeerId] | None = None) -> None:
+        operation = Operation.PROPOSAL_SEND if protocol == PROPOSALS else Operation.VOTE_SEND
+        before(operation)
+        for peer in self._outlets.peers() if peers is None else peers:
+            self._outlets.push(peer, protocol, data)
+        after(operation)
+
+    async def _sleep_timeout(self, timeout: Timeout, duration_ms: int) -> None:
+        await trio.sleep(SHARE_FOR_GONE * duration_ms / 1000)
+        connected = (self._account, *self._outlets.peers().values())
+        if not is_in_vain(timeout, self._machine.leader, connected, current_validators(self._chain.tree)):
+            await trio.sleep((1 - SHARE_FOR_GONE) * duration_ms / 1000)
+        await self._send.send(timeout)
+
+    async def _build(self, round_: int) -> None:
+        """Build a block once the interval since the last one has passed, and who should be waited for had its time."""
+        parameters = self._chain.genesis.parameters
+        acts = -1
+        with trio.move_on_after(LONGEST_COMPANY * parameters.propose_timeout_ms / 1000):
+            while acts < (acts := self._mempool.count_acts()):  # noqa: ASYNC110 - that nobody acts is no event
+                await trio.sleep(len(current_validators(self._chain.tree)) * COMPANY_S)
+        begin_s = max(self.decided_s + parameters.block_interval_ms / 1000, trio.current_time())
+        await trio.sleep_until(begin_s)
+        attendance, time_ms = current_attendance(self._chain.tree), self.moment.proposed_ms(round_)
+        with trio.move_on_at(begin_s + min(PATIENCE_MS, parameters.vote_timeout_ms) / 1000):
+            while self._reception.decided.should_wait(attendance, parameters, time_ms):
+                await self._late_precommit.wait()
+        if self._is_over() or self._machine.round != round_:
+            return
+        block = self._chain.build(
+            self._account, round_=round_, time_ms=self.moment.proposed_ms(round_), candidates=self._mempool.candidates()
+        )
+        await self._send.send(BlockBuilt(block))
+
+    async def _append(self, block: Block, commit: BlockCommit) -> None:
+        await self._chain.append(block, commit)
+        self._accuse(*self._reception.end(block, commit))
+        self._chain.extend_commit(self._reception.decided.commit)
+        self._chain_then_ms = self.moment.chain_after_ms(block.header.time_ms)
+        self.decided_s = trio.current_time()
+        self._mempool.settle(block.transactions)
+        self._outlets.decided(block, commit)
+        if block.height % COMPACT_EVERY == 0:
+            await trio.to_thread.run_sync(self._wal.compact, block.height)
+
+    async def _watch_for_work(self) -> None:
+        """Wake the machine when a transaction waits, a deadline is due or the heartbeat comes.
+
+        A machine that is awake needs no waking until the next height, which pokes.
+        """
+        while True:
+            poked = self._poked = trio.Event()
+            height, is_awake = self._machine.height, self._machine.is_awake
+            wait_s = LOOK_AGAIN_S if is_awake else self._work_in_ms() / 1000
+            if wait_s <= 0:
+                await self._send.send(WorkWanted(height))
+                wait_s = LOOK_AGAIN_S
+            with trio.move_on_after(min(wait_s, LOOK_AGAIN_S)):
+                await poked.wait()
+
+    def _work_in_ms(self) -> int:
+        """Milliseconds until a block is wanted; 0 or less when one is wanted now."""
+        return 0 if self._mempool.has_work() else self.moment.work_in_ms(self._chain.next_deadline_ms())
+
+
+def _is_proposal(item: Item) -> bool:
+    return isinstance(item, MessageReceived) and isinstance(item.message, ProposalMessage)

@@ -1,0 +1,125 @@
+"""Which model a person means, and what this node adds to it: for the verbs that measure models and predict."""
+
+import time
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from bflnode.node.data.model_identity import identity_text
+
+from .options import CommandError, Function, reading
+from .output import printable
+
+if TYPE_CHECKING:
+    from bflnode.fl.model_file import ModelDescription
+    from bflnode.node.api import learning_types
+    from bflnode.node.config.home import Home
+    from bflnode.node.workers.worker_protocol import Memory
+
+UNTRAINED = "begins with this model, and no learning round has changed it: it guesses, unless it was trained before"
+
+FETCH_WAIT_S = 10.0
+"""How long a running node is given to fetch the model that it trains from next: a learning round has just ended."""
+
+POLL_S = 0.2
+
+
+def choice_options(function: Function) -> Function:
+    """Which model; without any of them the one that this node trains from next."""
+    for option in (
+        click.option("--id", "identifier", default="", metavar="HASH", help="By its id; first digits do."),
+        click.option("--client", default="", metavar="ACCOUNT", help="The model that a client revealed in --round."),
+        click.option("--cluster", type=click.IntRange(0), help="The model of a cluster in --round."),
+        click.option("--round", "number", default="", metavar="N", help="Learning round; default: the latest."),
+    ):
+        function = option(function)
+    return function
+
+
+def model_task_option(function: Function) -> Function:
+    """`--task` for commands whose default is the served task."""
+    text = "Number, name or first digits of the task's id; default: see `bflnode model use`."
+    return click.option("--task", default="", metavar="TASK", help=text)(function)
+
+
+def announce_model(found: "learning_types.Model", as_json: bool) -> None:
+    """Name the model on standard error, since scripts parse standard output. JSON output names it already."""
+    if not as_json:
+        click.echo(f"using {identity_text(found)}", err=True)
+
+
+def find_model(home: "Home", **choice: Any) -> "learning_types.Model":
+    """The chosen model; it must be on this disk, or on its way there."""
+    is_next = not choice["identifier"] and not choice["client"] and choice["cluster"] is None
+    deadline = time.monotonic() + FETCH_WAIT_S
+    with reading(home) as reader:
+        while (found := reader.model(**choice))["path"] is None:
+            if not (is_next and reader.is_running) or time.monotonic() > deadline:
+                break
+            time.sleep(POLL_S)
+    path_of(found)
+    if found.get("is_initial"):  # nodes of version 0.1 don't say
+        click.echo(f"? task {printable(found['task_name'])} {UNTRAINED}", err=True)
+    return found
+
+
+def path_of(found: "learning_types.Model") -> str:
+    """The file of a model; it must be on this disk."""
+    if found["path"] is None:
+        raise CommandError(
+            f"the {found['origin']} ({found['id']}) is not on this disk: it was never fetched or has been pruned; "
+            f"`bflnode model list` shows what is here, `bflnode task result {found['task'][:12]}` gets what was learnt"
+        )
+    return found["path"]
+
+
+def memory_of(found: "learning_types.Model", *, is_wanted: bool | None) -> "Memory | None":
+    """What predicts with the chosen model; `is_wanted` is None where it does if the task's clients do so."""
+    from bflnode.node.workers.worker_protocol import Memory
+
+    if is_wanted and found["memory"] is None:
+        raise CommandError(
+            f"no memory goes with the {found['origin']}: only with what this node trains from next, if what it "
+            "revealed in the learning round before is on this disk; leave out --memory"
+        )
+    is_used = found["has_prior"] if is_wanted is None else is_wanted
+    return Memory(**found["memory"]) if found["memory"] and is_used else None
+
+
+def own_data(home: "Home", found: "learning_types.Model") -> Path:
+    """The dataset bound to a model's task; without a binding, one that fits, or the first. The file may be missing."""
+    from bflnode.fl.architectures import UnknownArchitecture
+    from bflnode.fl.samples import DatasetError
+    from bflnode.node.data.datasets import SUFFIX
+    from bflnode.node.state.privacy_ledger import bound_dataset
+
+    from .data import FIRST, data_sets, fitting_data
+
+    if name := bound_dataset(home, found["task"]):
+        return data_sets(home).files()[0] if name == FIRST else home.data_sets / f"{name}{SUFFIX}"
+    with reading(home) as reader:
+        task = reader.task(reference=found["task"])
+    try:
+        return fitting_data(home, task)
+    except (DatasetError, UnknownArchitecture):
+        return data_sets(home).files()[0]
+
+
+def class_names(path: Path) -> dict[int, str]:
+    """Names of the classes, from the node's own data where it has some."""
+    from bflnode.fl.samples import DatasetError, load_shard
+
+    try:
+        return dict(enumerate(load_shard(path).train.class_names))
+    except DatasetError:
+        return {}
+
+
+def description(home: "Home", found: "learning_types.Model") -> "ModelDescription":
+    """What a program needs to use the chosen model; its classes are called as the task or this node's data say."""
+    from bflnode.node.data.model_files import description_of
+
+    from .data import data_sets
+
+    return description_of(found, (*data_sets(home).files(), home.test_set))

@@ -1,0 +1,341 @@
+"""The verbs about this node's own data: `data add`, `list`, `remove`. Data never leave the home."""
+
+import re
+from dataclasses import replace
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from .approval import open_gate
+from .data_policy import POLICY_OPTIONS, changed_policy, policy_facts, policy_options
+from .options import CommandError, examples, local_options, reading, require_options_after_verb
+from .output import emit, facts, reading_bar, size_text, table
+from .tables import known_table, table_of_task, table_options, unit_option
+
+if TYPE_CHECKING:
+    from bflnode.fl.architectures import Architecture
+    from bflnode.fl.datasets import LoadOptions
+    from bflnode.fl.tables.loading import TableOptions
+    from bflnode.node.api import learning_types
+    from bflnode.node.config.home import Home
+    from bflnode.node.data.datasets import DataSets, Summary
+    from bflnode.node.privacy.context import Context
+    from bflnode.node.privacy.store import DatasetStore
+
+FIRST = "shard"
+"""What the first data set is called, which `init` made."""
+
+_NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,59}")
+
+
+@click.group(
+    invoke_without_command=True,
+    epilog=examples("bflnode data", "bflnode data add photos ~/photos --classes cat,dog", "bflnode data remove photos"),
+)
+@local_options
+@click.pass_context
+def data(context: click.Context, home: "Home", as_json: bool) -> None:
+    """List this node's data sets; with a verb, add or remove one. It takes part in a task with the first that fits."""
+    if context.invoked_subcommand is None:
+        _list_data(home, as_json)
+    else:
+        require_options_after_verb(context)
+
+
+@data.command("list", epilog=examples("bflnode data list", "bflnode data list --json"))
+@local_options
+def data_list(home: "Home", as_json: bool) -> None:
+    """List the datasets with shape, classes, samples, policy and privacy budget."""
+    _list_data(home, as_json)
+
+
+def _list_data(home: "Home", as_json: bool) -> None:
+    from bflnode.fl.samples import DatasetError
+    from bflnode.node.data.datasets import summary
+    from bflnode.node.privacy.report import policy_json
+
+    sets = data_sets(home)
+    with reading(home) as reader:
+        status = reader.status()
+        opened = open_gate(home, reader, is_writing=False) if "approval" in status else None
+    rows = []
+    for path in sets.files():
+        if not path.is_file():
+            continue
+        row: dict[str, Any] = {"name": _name_of(home, path), "path": str(path), "size_bytes": path.stat().st_size}
+        row["policy"] = opened and policy_json(*opened, row["name"])
+        row["privacy"] = status.get("separate_budgets", {}).get(_budget_of(row), status["privacy"])
+        try:
+            rows.append({**row, **_summary_json(summary(path)), "fault": None})
+        except DatasetError as error:
+            rows.append({**row, "input_shape": None, "class_names": [], "train": 0, "test": 0, "fault": str(error)})
+    emit(rows, as_json, _render_list)
+
+
+def _budget_of(row: dict[str, Any]) -> str:
+    return str(row["policy"]["budget"]) if row["policy"] else ""
+
+
+def _render_list(rows: list[dict[str, Any]]) -> None:
+    from bflnode.node.privacy.guarantee import budget_text
+
+    table(
+        ["name", "shape", "classes", "training samples", "test samples", "size", "privacy required", "budget"],
+        [
+            (
+                row["name"],
+                "x".join(map(str, row["input_shape"] or ())) or "can't be read",
+                len(row["class_names"]),
+                row["train"],
+                row["test"],
+                size_text(row["size_bytes"]),
+                row["policy"] and row["policy"]["requires_privacy"],
+                _budget_of(row) or "shared",
+            )
+            for row in rows
+        ],
+        empty="this node has no data: add some with `bflnode data add`",
+    )
+    for name, budget in {_budget_of(row): row["privacy"] for row in rows if row["privacy"]}.items():
+        click.echo(f"Privacy budget ({name or 'shared'}): {budget_text(budget)}.")
+
+
+@data.command(
+    "add",
+    epilog=examples(
+        "bflnode data add photos ~/photos --task pets",
+        "bflnode data add letters letters.npz",
+        "bflnode data add shard patients.csv --force",
+        "bflnode data add patients table:patients.csv --schema schema.toml",
+        "bflnode data add march visits.csv --unit patient_id --disjoint",
+        "bflnode data add clothes fashion-mnist --json",
+    ),
+)
+@click.argument("name")
+@click.argument("source", metavar="FILE|FOLDER|KIND")
+@click.option("--classes", metavar="NAME,NAME", help="All classes of the task in its order, if your data lack some.")
+@click.option("--task", default="", metavar="TASK", help="Take classes and image size from this task.")
+@table_options
+@unit_option
+@policy_options
+@click.option("--force", is_flag=True, help="Replace a data set of that name.")
+@local_options
+def data_add(
+    name: str, source: str, classes: str | None, task: str, force: bool, home: "Home", as_json: bool, **table: Any
+) -> None:
+    """Add a data set, in the form that training takes; a running node registers with it by itself.
+
+    It is an .npz with arrays x and y, a folder or archive with a folder of images for each class, a table, or a kind
+    such as digits or mnist:FOLDER.
+    """
+    from bflnode.fl.samples import DatasetError
+    from bflnode.node.config.settings import load_configuration
+    from bflnode.node.data.datasets import TABLE, kind_and_place, read_data, summary
+    from bflnode.node.data.label_mapping import in_network_classes
+    from bflnode.node.privacy.gate import Gate
+    from bflnode.node.privacy.report import policy_json
+
+    if not _NAME.fullmatch(name):
+        fault = f"{name!r} can't name a data set: use letters, digits, dots and dashes"
+        raise click.BadParameter(fault, param_hint="NAME")
+    if classes is not None and task:
+        raise click.UsageError("give --classes or --task, not both.")
+    target = _file_of(home.require(), name)
+    if target.exists() and not force:
+        raise CommandError(f"there is a data set {name} already: choose another name, or give --force")
+    policy = changed_policy(home, name, **{option: table.pop(option) for option in POLICY_OPTIONS if option in table})
+    store, context = _open_store(home)
+    try:
+        is_table = kind_and_place(source)[0] == TABLE
+        unit, answers = _stored_table(target) if is_table else ("", b"")
+        table["unit"] = table.get("unit") or unit or (store.last_unit(name) if is_table else "")
+        known = known_table(is_table, home.network_file, **table)
+        with reading_bar() as progress:
+            options, model, is_private = _options(home, classes, task, known)
+            shard = read_data(source, replace(options, progress=progress))
+        if model is not None:
+            shard = in_network_classes(shard, [(model, options.class_names or ())], [home.test_set])
+        is_undecided = context.limit > 0 and policy.privacy == "default" and not shard.schema
+        protected = (
+            one for one in store.names() if one != name and policy_json(Gate(store), context, one)["requires_privacy"]
+        )
+        if is_undecided and (is_private or any(store.overlaps(shard, one) for one in protected)):
+            policy = policy.model_copy(update={"privacy": "required"})
+        store.add(name, shard, policy, is_private=policy.privacy == "required")
+        _warn_of_lost_rules(answers, shard.answers, target)
+        found = _summary_json(summary(target))
+    except DatasetError as error:
+        raise CommandError(str(error)) from error
+    answer = {"name": name, "path": str(target), **found, "is_enabled": load_configuration(home).training.enabled}
+    answer["policy"] = policy_json(Gate(store), context, name)
+    emit(answer, as_json, lambda _: _render_added(answer, home))
+
+
+def _open_store(home: "Home") -> "tuple[DatasetStore, Context]":
+    """The datasets to change. A person can be withdrawn even while the node does not answer or its chain is damaged."""
+    from bflnode.node.api.errors import UnreachableError
+    from bflnode.node.privacy.setup import genesis_context
+    from bflnode.node.privacy.store import DatasetStore
+    from bflnode.storage.errors import StorageError
+
+    if home.chain.exists():
+        try:
+            with reading(home) as reader:
+                gate, context = open_gate(home, reader)
+            return gate.store, context
+        except (UnreachableError, StorageError, CommandError) as error:
+            click.echo(f"warning: {error}", err=True)
+    return DatasetStore.of(home), genesis_context(home, home.load_genesis())
+
+
+def _stored_table(path: Path) -> tuple[str, bytes]:
+    """The privacy unit and the answers of a dataset that is being replaced: reading it again must not weaken them."""
+    from bflnode.fl.samples import DatasetError, load_shard
+
+    try:
+        shard = load_shard(path)
+    except DatasetError:
+        return "", b""
+    return shard.unit, shard.answers
+
+
+def _warn_of_lost_rules(before: bytes, now: bytes, path: Path) -> None:
+    from bflnode.fl.tables.answers import parse_answers
+
+    old, new = (set(parse_answers(text, path).leave_out) for text in (before, now))
+    if old - new:
+        click.echo(
+            f"warning: the replaced dataset left out rows by {', '.join(sorted(old - new))}, and this one does not: "
+            "if the file still has such rows, add it again with --answers FILE",
+            err=True,
+        )
+
+
+def _options(
+    home: "Home", classes: str | None, task: str, table: "TableOptions"
+) -> "tuple[LoadOptions, Architecture | None, bool]":
+    """How to read the data for a task, the task's model, and whether the task is private."""
+    from bflnode.fl.architectures import architecture
+    from bflnode.fl.datasets import LoadOptions
+
+    if not task:
+        names = None if classes is None else tuple(name.strip() for name in classes.split(","))
+        return LoadOptions(class_names=names, table=table), None, False
+    with reading(home) as reader:
+        found = reader.task(reference=task)
+    terms = found["terms"] or {}
+    names = tuple(terms.get("class_names", ()))
+    model = architecture(found["architecture"])
+    table = table_of_task(home, bytes.fromhex(terms.get("schema", "")), table)
+    options = LoadOptions(class_names=names or None, input_shape=model.input_shape, table=table)
+    return options, model, bool(terms.get("epsilon_milli"))
+
+
+def _render_added(answer: dict[str, Any], home: "Home") -> None:
+    facts(
+        [
+            ("data set", answer["name"]),
+            ("shape", "x".join(map(str, answer["input_shape"]))),
+            ("classes", ", ".join(answer["class_names"])),
+            ("samples", f"{answer['train']} to train on, {answer['test']} to test"),
+            *policy_facts(home, answer["policy"]),
+        ]
+    )
+    if not answer["is_enabled"]:
+        click.echo("This node doesn't train: set training.enabled to true in its config.toml, and restart it.")
+
+
+@data.command("remove", epilog=examples("bflnode data remove photos", "bflnode data remove photos --json"))
+@click.argument("name")
+@local_options
+def data_remove(name: str, home: "Home", as_json: bool) -> None:
+    """Remove a dataset. Tasks that are bound to it stop training; its policy and spent budget stay."""
+    named(data_sets(home), name)
+    path = _file_of(home, name)
+    _open_store(home)[0].remove(name)
+    emit({"name": name, "path": str(path)}, as_json, lambda shown: click.echo(f"removed {shown['path']}"))
+
+
+def data_sets(home: "Home") -> "DataSets":
+    """The data sets of a home."""
+    from bflnode.node.config.settings import load_configuration, shard_path
+    from bflnode.node.data.datasets import DataSets
+
+    return DataSets(shard_path(home.require(), load_configuration(home)), home.data_sets)
+
+
+def fitting_data(home: "Home", task: "learning_types.Task", name: str = "") -> Path:
+    """The data set with which this node would learn a task, or the one that somebody names.
+
+    Whoever names one answers for its classes: only their number and the shape must fit then.
+
+    Args:
+        home: of the node.
+        task: as `task show --json` has it.
+        name: of a data set, if one is named.
+
+    Raises:
+        DatasetError: none fits; it says why of each.
+        UnknownArchitecture: this version doesn't know the task's model.
+    """
+    import json
+
+    from bflnode.consensus.economy.terms import Terms
+    from bflnode.consensus.record_json import parse_record
+    from bflnode.consensus.task import TaskSpecification
+    from bflnode.fl.samples import DatasetError
+    from bflnode.node.data.datasets import summary
+
+    specification = parse_record(TaskSpecification, json.dumps(task["specification"]), "task")
+    terms = None if task["terms"] is None else parse_record(Terms, json.dumps(task["terms"]), "terms")
+    if not name:
+        return data_sets(home).fitting(specification, terms)
+    path = named(data_sets(home), name)
+    misfit = summary(path).misfit(specification, None)
+    if misfit:
+        raise DatasetError(f"{path} {misfit}")
+    return path
+
+
+def named(sets: "DataSets", name: str) -> Path:
+    """The file of a data set.
+
+    Raises:
+        CommandError: there is none of that name.
+    """
+    first, *further = sets.files()
+    found = {FIRST: first} | {path.stem: path for path in further}
+    if name not in found or not found[name].is_file():
+        raise CommandError(f"there is no data set {name!r}: `bflnode data list` shows them")
+    return found[name]
+
+
+def _file_of(home: "Home", name: str) -> Path:
+    """Where a data set of that name is kept.
+
+    Raises:
+        CommandError: it isn't the home's, but a file that `training.shard` names.
+    """
+    from bflnode.node.config.settings import load_configuration, shard_path
+    from bflnode.node.data.datasets import SUFFIX
+
+    if name != FIRST:
+        return home.data_sets / f"{name}{SUFFIX}"
+    path = shard_path(home, load_configuration(home))
+    if path != home.shard:
+        raise CommandError(f"training.shard names {path} as this data set: change the file yourself, or the setting")
+    return path
+
+
+def _name_of(home: "Home", path: Path) -> str:
+    return path.stem if path.parent == home.data_sets else FIRST
+
+
+def _summary_json(found: "Summary") -> dict[str, Any]:
+    return {
+        "input_shape": list(found.input_shape),
+        "class_names": list(found.class_names),
+        "train": sum(found.histogram),
+        "test": found.tests,
+    }

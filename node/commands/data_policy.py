@@ -1,0 +1,127 @@
+"""The command `data policy`, and the policy options that it shares with `data add`."""
+
+import re
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from .approval import open_gate, refusals, require_dataset
+from .options import CommandError, Function, examples, local_options, reading
+from .output import emit, facts, short
+
+if TYPE_CHECKING:
+    from bflnode.node.config.home import Home
+    from bflnode.node.privacy.policy import Policy
+
+POLICY_OPTIONS = ("privacy", "requesters", "disjoint", "budget")
+
+
+def policy_options(function: Function) -> Function:
+    """The options named in `POLICY_OPTIONS`; `changed_policy` reads them."""
+    privacy = click.option(
+        "--privacy",
+        type=click.Choice(["required", "optional", "default"]),
+        help="Whether tasks must use differential privacy. By default they must for tables, and for other data whose "
+        "first task did.",
+    )
+    requesters = click.option(
+        "--requesters", metavar="NAME,NAME|any", help="The members whose tasks may use the dataset, by name or account."
+    )
+    disjoint = click.option(
+        "--disjoint", is_flag=True, help="Its people are in no other dataset: give it a separate privacy budget."
+    )
+    budget = click.option("--budget", metavar="DATASET", help="Share the privacy budget of this dataset.")
+    return privacy(requesters(disjoint(budget(function))))
+
+
+def changed_policy(
+    home: "Home",
+    name: str,
+    *,
+    privacy: str | None = None,
+    requesters: str | None = None,
+    disjoint: bool = False,
+    budget: str | None = None,
+) -> "Policy":
+    """A dataset's policy with the given options applied."""
+    from bflnode.node.privacy.policy import load_policies
+    from bflnode.node.privacy.store import DatasetStore
+
+    store, changes = DatasetStore.of(home), dict[str, Any]()
+    if disjoint and budget is not None:
+        raise click.UsageError("give --disjoint or --budget, not both.")
+    if privacy is not None:
+        changes["privacy"] = privacy
+    if requesters is not None:
+        named = () if requesters == "any" else re.split(r"\s*,\s*", requesters.strip())
+        changes["requesters"] = tuple(dict.fromkeys(_account(home, one) for one in named))
+    if disjoint:
+        changes["budget"] = name
+    elif budget is not None:
+        if budget not in (*store.names(), *load_policies(home)):
+            raise CommandError(f"--budget: there is no dataset {budget!r}: `bflnode data list` shows them")
+        changes["budget"] = store.policy(budget).budget
+    return store.policy(name).model_copy(update=changes)
+
+
+def _account(home: "Home", text: str) -> str:
+    from bflnode.consensus.keys import account_text, parse_account
+    from bflnode.node.config.account_names import Names
+
+    known = Names(home.names_file).accounts()
+    try:
+        return known.get(text) or account_text(parse_account(text))
+    except ValueError as error:
+        names = f", or one of {', '.join(sorted(known))}" if known else ""
+        raise click.BadParameter(f"{error}: give a whole account{names}", param_hint="--requesters") from error
+
+
+@click.command(
+    "policy",
+    epilog=examples(
+        "bflnode data policy shard",
+        "bflnode data policy shard --privacy required --requesters north,south",
+        "bflnode data policy march --disjoint",
+    ),
+)
+@click.argument("name", default="shard")
+@policy_options
+@local_options
+def data_policy(name: str, home: "Home", as_json: bool, **given: Any) -> None:
+    """Show or change the policy of a dataset. No task can weaken it.
+
+    A change applies at once, also to running tasks. NAME is `shard`, the dataset from `init`, by default.
+    """
+    from bflnode.node.privacy.overview import budget_json
+    from bflnode.node.privacy.report import policy_json
+
+    is_changing = any(value not in (None, False) for value in given.values())
+    with reading(home) as reader:
+        gate, context = open_gate(home, reader, is_writing=is_changing)
+    require_dataset(gate, name)
+    if is_changing:
+        with refusals("the policy is unchanged"):
+            gate.store.set_policy(name, changed_policy(home, name, **given))
+    answer = policy_json(gate, context, name)
+    answer["privacy"] = budget_json(gate, context, answer["budget"])
+    emit(answer, as_json, lambda _: facts([("dataset", name), *policy_facts(home, answer)]))
+
+
+def policy_facts(home: "Home", policy: dict[str, Any]) -> list[tuple[str, object]]:
+    """A policy as lines, with its budget if the answer has it."""
+    from bflnode.node.config.account_names import Names, with_names
+    from bflnode.node.privacy.guarantee import budget_text
+
+    rule = {
+        True: "differential privacy is required",
+        False: "tasks may train without noise",
+        None: "the dataset is removed or unreadable",
+    }[policy["requires_privacy"]]
+    requesters = with_names(", ".join(map(short, policy["requesters"])), Names(home.names_file).accounts())
+    budget = f"separate ({policy['budget']})" if policy["budget"] else "shared by the home's datasets"
+    return [
+        ("policy", rule + (" (default)" if policy["is_default"] and policy["requires_privacy"] is not None else "")),
+        ("requesters", requesters or "any member"),
+        ("privacy unit", f"one person, by column {policy['unit']}" if policy["unit"] else "one row"),
+        ("budget", f"{budget}: {budget_text(policy['privacy'])}" if "privacy" in policy else budget),
+    ]

@@ -1,0 +1,81 @@
+"""The verb `doctor`: why two nodes don't see each other or a chain stands still, and what to do about it."""
+
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from .options import FAILURE, examples, local_options
+from .output import emit, printable
+
+if TYPE_CHECKING:
+    from bflnode.node.api import chain_types
+    from bflnode.node.config.home import Home
+
+MARKS = {"ok": "ok      ", "warning": "WARNING ", "failed": "FAILED  "}
+
+
+@click.command(
+    epilog=examples(
+        "bflnode doctor",
+        "bflnode doctor /ip4/192.0.2.7/tcp/26656/p2p/12D3KooW…",
+        "bflnode doctor --home node0 --json",
+    )
+)
+@click.argument("addresses", nargs=-1, metavar="[MULTIADDR]...")
+@local_options
+def doctor(addresses: tuple[str, ...], home: "Home", as_json: bool) -> None:
+    """Say why this node and others don't see each other, or no blocks come: each check, and what to do.
+
+    Looks at the peers named, else at those of the settings. Works on a running node, which is asked and dialled by a
+    throw-away identity, and on a stopped one, which is stood in for. Nothing is changed. Exit code 1 if a check failed.
+    """
+    import trio
+
+    from bflnode.node.diagnosis.doctor import CheckResult, examine, patient_of
+
+    information, findings = _ask_running(home.require())
+    checks = trio.run(examine, patient_of(home, information, findings), addresses)
+    is_well = all(check.verdict is not CheckResult.FAILED for check in checks)
+    answer = {
+        "ok": is_well,
+        "checks": [
+            {
+                "check": check.name,
+                "subject": check.subject,
+                "verdict": check.verdict.value,
+                "text": check.text,
+                "advice": check.advice,
+            }
+            for check in checks
+        ],
+    }
+    emit(answer, as_json, _render)
+    if not is_well:
+        click.get_current_context().exit(FAILURE)
+
+
+def _ask_running(home: "Home") -> "tuple[chain_types.Network | None, list[chain_types.Finding] | None]":
+    """What the running node says of its peers, and finds wrong with itself; None where it is stopped.
+
+    One that was started before this version was installed doesn't look at itself.
+    """
+    from bflnode.node.api.client import RpcClient
+    from bflnode.node.queries.reader import find_running
+
+    running = find_running(home)
+    if running is None:
+        return None, None
+    with RpcClient(running.rpc) as client:
+        return client.net_info(), client.health().get("findings")
+
+
+def _render(answer: dict[str, Any]) -> None:
+    subject = None
+    for check in answer["checks"]:
+        if check["subject"] != subject:
+            subject = check["subject"]
+            click.echo(printable(subject))
+        click.echo(f"  {MARKS[check['verdict']]}{check['check']}: {printable(check['text'])}")
+        if check["advice"]:
+            click.echo(f"            -> {printable(check['advice'])}")
+    click.echo("all is well" if answer["ok"] else "something is wrong: see the lines with FAILED")

@@ -1,0 +1,232 @@
+"""The verbs by which organisations found a network: `found` makes the genesis, `join` takes it."""
+
+import secrets
+from collections.abc import Sequence
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from .approval import approval_facts, approval_json, approval_option
+from .options import CommandError, OwnPath, examples, home_option, json_option, require_free, require_terminal
+from .output import emit, facts, printable, reading_bar, short, table
+
+if TYPE_CHECKING:
+    from bflnode.node.config.home import Home
+    from bflnode.node.founding.genesis import Founded
+    from bflnode.node.founding.joining import Joining
+
+FILE = OwnPath()
+
+
+@click.command(
+    epilog=examples(
+        "bflnode found --draft > network.toml",
+        "bflnode found --draft=imagefolder:photos > network.toml",
+        "bflnode found --draft=schema.toml --founders north,south,east > network.toml",
+        "bflnode found network.toml north.member south.member east.member -o genesis.json",
+    )
+)
+@click.argument("network", type=FILE, required=False)
+@click.argument("members", type=FILE, nargs=-1)
+@click.option(
+    "-o", "--output", type=FILE, default="genesis.json", show_default=True, help="Where to write the genesis."
+)
+@click.option("--force", is_flag=True, help="Write over a file that is there.")
+@click.option(
+    "--draft",
+    is_flag=False,
+    flag_value="digits",
+    metavar="[DATA]",
+    help="Print a network's file to begin with instead, for data such as imagefolder:PATH or a schema of tables.",
+)
+@click.option("--founders", metavar="NAME,NAME", help="With --draft: what the founders are called.")
+@json_option
+def found(network: Path | None, members: tuple[Path, ...], output: Path, as_json: bool, **given: Any) -> None:
+    """Found a network: make its genesis of the file that all founders have, and of their member files.
+
+    Anybody can do it, and everybody gets the same chain. The genesis goes to all founders, who check it and `join`.
+    """
+    if given["draft"] is not None:
+        click.echo(_draft(given["draft"], given["founders"]), nl=False)
+        return
+    if network is None or not members:
+        raise click.UsageError("give the network's file and the founders' member files; --draft prints the first one")
+    from bflnode.node.clock import now_ms
+    from bflnode.node.founding.founding_file import comparison_code, founding_text
+    from bflnode.node.founding.genesis import found as make_genesis
+    from bflnode.node.founding.genesis import refuse_late
+    from bflnode.node.founding.member import read_members
+    from bflnode.node.founding.network_file import read_agreement
+
+    agreement = read_agreement(network)
+    founded = make_genesis(agreement, [signed for path in members for signed in read_members(path)])
+    refuse_late(founded.members, now_ms())
+    require_free(output, given["force"])
+    key = secrets.token_bytes(32) if agreement.network.private else None
+    try:
+        output.write_text(founding_text(founded, key), encoding="utf-8")
+    except OSError as error:
+        raise CommandError(f"cannot write {output}: {error.strerror}") from error
+    answer = _described(founded, comparison_code(founded.genesis, key)) | {"file": str(output)}
+    emit(answer, as_json, _show_founded)
+
+
+def _draft(data: str, founders: str | None) -> str:
+    from bflnode.fl.datasets import LoadOptions
+    from bflnode.fl.samples import DatasetError
+    from bflnode.node.data.datasets import TABLE, kind_and_place, read_data
+    from bflnode.node.founding.network_file import SOME_FOUNDERS, draft_for_tables, draft_text, fitting_model
+
+    names = SOME_FOUNDERS if founders is None else tuple(name.strip() for name in founders.split(","))
+    try:
+        if data.endswith(".toml"):
+            return draft_for_tables(Path(data), names)
+        if kind_and_place(data)[0] == TABLE:
+            raise CommandError(
+                "tables need a schema first: draft one with `bflnode data schema FILE --target COLUMN -o schema.toml`, "
+                "then give --draft=schema.toml"
+            )
+        with reading_bar() as progress:
+            shard = read_data(data, LoadOptions(progress=progress, is_for_new_model=True))
+    except DatasetError as error:
+        raise CommandError(str(error)) from error
+    return draft_text(*fitting_model([shard]), names)
+
+
+def _described(founded: "Founded", code: str) -> dict[str, Any]:
+    from bflnode.consensus.keys import account_text
+    from bflnode.node.privacy.guarantee import founding_privacy_text
+
+    genesis = founded.genesis
+    return {
+        "name": genesis.name,
+        "chain_id": genesis.chain_id.hex(),
+        "code": code,
+        "founders": [
+            {
+                "name": signed.member.name,
+                "account": account_text(signed.member.account),
+                "address": signed.member.multiaddr,
+                "rows": signed.member.rows,
+            }
+            for signed in sorted(founded.members, key=lambda signed: signed.member.name)
+        ],
+        "privacy": founding_privacy_text(genesis),
+    }
+
+
+def _show_founded(answer: dict[str, Any]) -> None:
+    _show_founders(answer["founders"])
+    facts([("chain", answer["chain_id"]), ("compare", answer["code"]), *_privacy(answer)])
+    click.echo(
+        f"Send {answer['file']} to all founders, yourself included: each runs\n"
+        f"  bflnode join {Path(answer['file']).name} --home ITS-HOME\n"
+        "and sees the code above. Another code means another network: compare it by phone."
+    )
+
+
+def _show_founders(founders: Sequence[dict[str, Any]]) -> None:
+    table(
+        ("founder", "rows", "account", "address"),
+        ((row["name"], row["rows"], short(row["account"]), row["address"] or "calls the others") for row in founders),
+    )
+
+
+@click.command(
+    epilog=examples(
+        "bflnode join genesis.json --home mine", "bflnode join genesis.json --home mine --yes --approval manual"
+    )
+)
+@click.argument("genesis", type=FILE)
+@click.option("--yes", is_flag=True, help="Don't ask. Approval is then automatic, unless --approval says otherwise.")
+@approval_option
+@home_option
+@json_option
+def join(genesis: Path, yes: bool, home: "Home", as_json: bool, approval: str | None = None) -> None:
+    """Join the network that you founded with others: check its genesis, show what it is, and take it.
+
+    Your node computes the genesis again from what you agreed to and from what all founders have signed.
+    """
+    from bflnode.node.founding.founding_file import comparison_code
+    from bflnode.node.founding.joining import check_genesis
+    from bflnode.node.founding.joining import join as take
+    from bflnode.node.privacy.setup import approve_founding_tasks, chosen_approval, set_approval
+    from bflnode.node.state.privacy_ledger import Approval
+
+    joining = check_genesis(home, genesis)
+    answer = _described(joining.founded, comparison_code(joining.founded.genesis, joining.network_key))
+    answer |= _terms(joining)
+    if not as_json:
+        _show_network(answer)
+    approval = approval or chosen_approval(home)
+    if not yes:
+        require_terminal("look at it here, and give --yes")
+        click.confirm("Join it?", abort=True)
+        approval = approval or click.prompt(
+            "Approve each later task yourself (manual), or let the node take tasks up to its privacy limit",
+            type=click.Choice(["manual", "automatic"]),
+            default="manual",
+        )
+    if approval:
+        set_approval(home, Approval(approval))  # before the genesis makes the home startable
+    take(joining)
+    if approval == Approval.MANUAL:
+        approve_founding_tasks(home, joining.founded.genesis)
+    emit(answer | {"home": str(home.root)} | approval_json(home), as_json, _show_joined)
+
+
+def _terms(joining: "Joining") -> dict[str, Any]:
+    """What a founder gets into, beside who the others are."""
+    genesis, network = joining.founded.genesis, joining.agreement.network
+    task = genesis.tasks[0].specification
+    return {
+        "edition": genesis.edition,
+        "own": joining.own.name,
+        "architecture": task.architecture,
+        "target": network.columns.target if network.columns else None,
+        "columns": len(network.columns.columns) if network.columns else None,
+        "class_names": list(genesis.tasks[0].terms.class_names if genesis.tasks[0].terms else ()),
+        "initial_model": joining.agreement.initial_model,
+        "rounds": task.rounds,
+        "reward": task.reward,
+        "stake": genesis.validators[0].stake,
+        "private": network.private,
+        "admits": network.admitting,
+        "newcomers": network.newcomers,
+    }
+
+
+def _show_network(answer: dict[str, Any]) -> None:
+    from bflnode.node.formatting import tokens_text
+
+    _show_founders(answer["founders"])
+    classes = ", ".join(answer["class_names"]) or "numbered classes"
+    learnt = f"{printable(answer['target'])} from {answer['columns']} columns, " if answer["target"] else ""
+    newcomers = f"{answer['admits']} can let in {answer['newcomers']}" if answer["newcomers"] else "none"
+    start = f", starting from model {short(answer['initial_model'])}" if answer["initial_model"] else ""
+    seen = "only who has the network's key can connect" if answer["private"] else "anybody can connect"
+    facts(
+        [
+            ("network", answer["name"]),
+            ("chain", answer["chain_id"]),
+            ("compare", f"{answer['code']}: the other founders must see the same, ask them by phone"),
+            ("edition", answer["edition"]),
+            ("you are", answer["own"]),
+            ("learns", f"{learnt}{answer['architecture']}: {classes}; {answer['rounds']} learning rounds{start}"),
+            ("pays", f"{tokens_text(answer['reward'])} a learning round, to all together"),
+            ("votes", f"one of {len(answer['founders'])}: each founder stakes {tokens_text(answer['stake'])}"),
+            ("newcomers", newcomers),
+            ("who sees", f"{seen}; all members see each model that your node trains, nobody sees your data"),
+            *_privacy(answer),
+        ]
+    )
+
+
+def _privacy(answer: dict[str, Any]) -> list[tuple[str, str]]:
+    return [("privacy", answer["privacy"])] if answer["privacy"] else []
+
+
+def _show_joined(answer: dict[str, Any]) -> None:
+    facts(approval_facts(answer))
+    click.echo(f"joined: start the node with `bflnode start --home {answer['home']}`")

@@ -1,0 +1,197 @@
+"""The verb `init`: makes the home of a node that joins a network, or founds one."""
+
+from functools import partial
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from .approval import approval_facts, approval_json, approval_option
+from .options import CommandError, OwnPath, examples, home_option, json_option
+from .output import emit, facts, reading_bar, short
+from .tables import known_table, table_options, unit_option
+
+if TYPE_CHECKING:
+    from bflnode.node.config.home import Home
+
+FILE = OwnPath()
+
+
+@click.command(
+    epilog=examples(
+        "bflnode init --home mine --genesis genesis.json --shard own.npz --peer /ip4/192.0.2.7/tcp/26656/p2p/12D3KooW…",
+        "bflnode init --home mine --genesis genesis.json --data imagefolder:photos --classes cat,dog,other",
+        "bflnode init --home mine --genesis genesis.json --admission-key admission.key --data digits",
+        "bflnode init --home mine --network network.toml --name north --data imagefolder:photos --address 192.0.2.7",
+    )
+)
+@home_option
+@click.option("--genesis", type=FILE, help="The chain's genesis, from whoever runs the network that you join.")
+@click.option("--network", type=FILE, help="Instead: the file of the network that you found with others.")
+@click.option("--name", default="node", show_default=True, help="A name for people.")
+@click.option("--account-key", type=FILE, help="Take over this key file instead of making a new key.")
+@click.option("--admission", type=FILE, help="Credential that opens the account of --account-key.")
+@click.option("--admission-key", type=FILE, help="The network's admission key, if you have it: admits the new account.")
+@click.option("--shard", type=FILE, help="Own data as .npz: x_train, y_train, x_test, y_test, class_names.")
+@click.option(
+    "--data", metavar="PATH|KIND[:PATH]", help="Own data: a table, a folder of images, or a kind such as mnist:FOLDER."
+)
+@click.option("--classes", metavar="NAME,NAME", help="All classes of the task in order, if your data lacks some.")
+@table_options
+@unit_option
+@approval_option
+@click.option("--test-set", type=FILE, help="Global test data as .npz, for `model eval --on global`.")
+@click.option("--blobs", type=FILE, help="Folder with initial model and probe set; else they are fetched from peers.")
+@click.option("--peer", "peers", multiple=True, metavar="MULTIADDR", help="Peer to connect to; may be repeated.")
+@click.option("--bootstrap", multiple=True, metavar="MULTIADDR", help="Dialled while there are no peers; repeatable.")
+@click.option("--mdns", is_flag=True, help="Look for nodes of the same chain on the local network.")
+@click.option("--network-key", type=FILE, help="Key of a private network, 64 hexadecimal digits: is copied.")
+@click.option("--address", help="IP address or name at which others call this node; none if nobody can.")
+@click.option("--host", help="Address to listen on for peers (default 127.0.0.1, or all with --address).")
+@click.option("--port", type=click.IntRange(0, 65535), help="Port for peers (default 26656; 0 takes a free one).")
+@click.option("--rpc-port", type=click.IntRange(0, 65535), help="Port for RPC (default 26657; 0 takes a free one).")
+@json_option
+def init(home: "Home", as_json: bool, data: str | None, classes: str | None, **given: Any) -> None:
+    """Make the home of a new node: keys, genesis, settings, and your own data in the form that training takes.
+
+    Everything is checked first; the data must fit a task of the chain. Keys are made here and never leave this folder.
+    """
+    from bflnode.fl.samples import DatasetError
+    from bflnode.node.data.datasets import TABLE, kind_and_place
+    from bflnode.node.founding.initialisation import NewHome, initialise
+    from bflnode.node.privacy.guarantee import founding_privacy_text
+    from bflnode.storage import failpoints
+
+    failpoints.arm()
+    if data is not None and given["shard"] is not None:
+        raise click.UsageError("give --shard or --data, not both.")
+    if given["admission"] is not None and given["admission_key"] is not None:
+        raise click.UsageError("give --admission or --admission-key, not both.")
+    if (given["genesis"] is None) == (given["network"] is None):
+        raise click.UsageError("give --genesis to join a network, or --network to found one with others.")
+    names = None if classes is None else tuple(name.strip() for name in classes.split(","))
+    try:
+        kind_and_path = None if data is None else kind_and_place(data)
+    except DatasetError as error:
+        raise CommandError(f"--data: {error}") from error
+    about = {name: given.pop(name) for name in ("schema", "target", "answers", "unit") if name in given}
+    is_table = kind_and_path is not None and kind_and_path[0] == TABLE
+    own: dict[str, Any] = {
+        "data": kind_and_path,
+        "class_names": names,
+        "table": known_table(is_table, given["network"] or given["genesis"], **about),
+    }
+    if given["network"] is not None:
+        _introduce(home, own, as_json, given)
+        return
+    del given["network"]
+    wanted = NewHome(root=home.root, **own, **given)
+    with reading_bar() as progress:
+        done = initialise(wanted, progress)
+    answer = {
+        "home": str(done.home.root),
+        "account": done.account,
+        "chain_id": done.chain_id,
+        "is_member": done.is_member,
+        "samples": None if done.samples is None else {"train": done.samples[0], "test": done.samples[1]},
+        "task": done.task,
+        "class_names": list(done.class_names),
+        "own_names": list(done.own_names),
+        "admits": done.admits,
+        "privacy": founding_privacy_text(done.home.load_genesis()),
+        **approval_json(done.home),
+    }
+    emit(answer, as_json, partial(_render, is_new=given["account_key"] is None))
+
+
+def _introduce(home: "Home", data: dict[str, Any], as_json: bool, given: dict[str, Any]) -> None:
+    """Make a founder's home."""
+    from bflnode.consensus.keys import account_text
+    from bflnode.node.clock import now_ms
+    from bflnode.node.data.ingest import Source
+    from bflnode.node.founding.introducing import NewFounder, introduce
+    from bflnode.node.p2p.hosts import is_loopback
+
+    superfluous = next((name for name in _FOR_JOINING if given.pop(name)), None)
+    if superfluous is not None:
+        raise click.UsageError(
+            f"--{superfluous.replace('_', '-').removesuffix('s')} is for a network that exists already."
+        )
+    del given["genesis"]
+    source = Source(shard=given.pop("shard"), **data)
+    with reading_bar() as progress:
+        done = introduce(NewFounder(root=home.root, source=source, **given), now_ms(), progress)
+    network, member = done.agreement.network, done.member
+    answer = {
+        "home": str(done.home.root),
+        "account": account_text(member.account),
+        "network": network.name,
+        "name": member.name,
+        "address": member.multiaddr,
+        "samples": None if done.shard is None else {"train": len(done.shard.train), "test": len(done.shard.test)},
+        "class_names": [] if done.shard is None else list(done.shard.train.class_names),
+        "own_names": list(done.own_names),
+        "initial_model": done.agreement.initial_model,
+        "member_file": str(done.file),
+        "is_local": is_loopback(member.host),
+        "others": [name for name in network.founders if name != member.name],
+    }
+    emit(answer, as_json, _render_founder)
+
+
+_FOR_JOINING = ("admission", "admission_key", "test_set", "blobs", "peers", "bootstrap", "network_key")
+"""Options that make no sense before there is a network."""
+
+
+def _render_founder(answer: dict[str, Any]) -> None:
+    samples = answer["samples"]
+    data = "none: the node will follow the chain and vote, and train once you run this again with --data"
+    if samples is not None:
+        data = f"{samples['train']} samples to train on, {samples['test']} to test; they stay here"
+    address = answer["address"] or "none: this node calls the others"
+    if answer["is_local"]:
+        address += " (this machine only: give --address for others)"
+    rows = [("home", answer["home"]), ("account", answer["account"]), ("address", address), ("data", data)]
+    if answer["class_names"]:
+        rows.append(("classes", _classes(answer)))
+    if answer["initial_model"]:
+        rows.append(("starts from", f"model {short(answer['initial_model'])}, whose file all founders need"))
+    facts(rows)
+    others = f" ({', '.join(answer['others'])})" if answer["others"] else ""
+    click.echo(
+        f"Send {answer['member_file']} to the other founders{others}: it holds no secret, and of your data only the "
+        "number of rows (with noise if the task is private).\n"
+        "Whoever has all of these files runs\n"
+        "  bflnode found network.toml *.member\n"
+        f"and sends everybody genesis.json. Then run `bflnode join genesis.json --home {answer['home']}`."
+    )
+
+
+def _classes(answer: dict[str, Any]) -> str:
+    """The network's classes, and what the person calls them where that is something else."""
+    texts = []
+    for label, (name, own) in enumerate(zip(answer["class_names"], answer["own_names"], strict=True)):
+        remark = "" if own == name else f" (your {own})" if own else " (you have none)"
+        texts.append((name if name == str(label) else f"{label} {name}") + remark)
+    return ", ".join(texts)
+
+
+def _render(answer: dict[str, Any], is_new: bool) -> None:
+    samples = answer["samples"]
+    data = "none yet: the node follows the chain, and trains once it has some (`bflnode data add`)"
+    if samples is not None:
+        data = f"{samples['train']} samples to train on, {samples['test']} to test, for task {answer['task']}"
+    rows = [("home", answer["home"]), ("account", answer["account"]), ("chain", answer["chain_id"]), ("data", data)]
+    if answer["class_names"]:
+        rows.append(("classes", _classes(answer)))
+    if answer["privacy"]:
+        rows.append(("privacy", answer["privacy"]))
+    facts([*rows, *approval_facts(answer)])
+    if not answer["is_member"]:
+        who, key = (answer["admits"], "") if answer["admits"] else ("the network's operator", "--admission-key FILE ")
+        which = "This account" if is_new else "If this account isn't on the chain yet, it"
+        click.echo(
+            f"{which} must be admitted before it can take part: have {who} run\n"
+            f"  bflnode keys admit {key}--out admission.json {answer['account']}\n"
+            f"and then run `bflnode keys accept admission.json --home {answer['home']}`."
+        )
+    click.echo(f"Start it with `bflnode start --home {answer['home']}`.")

@@ -1,0 +1,101 @@
+"""The verbs of a signer: a process of its own that holds an account's key, and signs for the node."""
+
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from .options import OwnPath, examples, folder_option, json_option
+from .output import emit
+
+if TYPE_CHECKING:
+    from bflnode.node.config.home import Home
+
+ACTS = ("transfer", "bond", "unbond", "publish", "cancel", "upgrade", "admit")
+"""See `signing.permissions.Act`."""
+
+
+signer_home_option = folder_option("signer_home", "BFLNODE_SIGNER_HOME", "~/.bflnode-signer", "The signer's folder.")
+"""`--home` of a signer."""
+
+
+@click.group(epilog=examples("bflnode signer init --from ~/.bflnode", "bflnode signer start", "bflnode start"))
+def signer() -> None:
+    """Keep the account's key out of the node: another process signs, and nothing twice."""
+
+
+@signer.command(
+    epilog=examples(
+        "bflnode signer init --from ~/.bflnode",
+        "bflnode signer init --from node0 --home signer0 --socket /run/bflnode-signer.sock",
+    )
+)
+@click.option("--from", "node", type=OwnPath(), required=True, help="The stopped node's folder.")
+@click.option("--socket", type=OwnPath(), help="Where the node finds its signer; default: run/signer.sock in --home.")
+@signer_home_option
+@json_option
+def init(node: Path, socket: Path | None, signer_home: "Home", as_json: bool) -> None:
+    """Move a node's key into a signer's folder, with the log of what it has signed."""
+    from bflnode.consensus.keys import account_text
+    from bflnode.node.config.home import Home
+    from bflnode.node.signing.moving import move_key
+
+    remote = move_key(Home(node), signer_home, socket)
+    answer = {
+        "account": account_text(remote.account),
+        "node": str(node),
+        "signer": str(signer_home.root),
+        "socket": str(remote.path),
+    }
+    emit(answer, as_json, _render_moved)
+
+
+def _render_moved(answer: dict[str, Any]) -> None:
+    click.echo(f"the key of {answer['account']} is in {answer['signer']}")
+    click.echo(f"{answer['node']} asks for signatures at {answer['socket']}")
+    click.echo("Copies made earlier, backups too, still hold the key: delete them")
+
+
+@signer.command(epilog=examples("bflnode signer start", "bflnode signer start --home signer0"))
+@signer_home_option
+def start(signer_home: "Home") -> None:
+    """Sign for the node. Ctrl-C or SIGTERM ends it; the node goes on without signing, and finds it again."""
+    import trio
+
+    from bflnode.node.exception_groups import unwrapped_errors
+    from bflnode.node.logs import set_up_logging
+    from bflnode.node.signing.service import run_signer
+
+    set_up_logging("info", signer_home.log_file)
+    with unwrapped_errors():
+        trio.run(run_signer, signer_home)
+
+
+@signer.command(epilog=examples("bflnode signer allow transfer", "bflnode signer allow bond unbond --minutes 60"))
+@click.argument("acts", metavar="ACT...", nargs=-1, required=True, type=click.Choice(ACTS))
+@click.option("--minutes", default=10.0, show_default=True, type=click.FloatRange(min=0), help="For how long.")
+@signer_home_option
+def allow(acts: tuple[str, ...], minutes: float, signer_home: "Home") -> None:
+    """Let the node have signed for a while what it never needs by itself, and nothing else of that kind.
+
+    ACT is transfer, bond, unbond, publish, cancel (tasks), upgrade or admit. 0 minutes take a permission back.
+    """
+    from bflnode.node.signing.permissions import Act
+    from bflnode.node.signing.service import permissions
+
+    permissions(signer_home).allow([Act(act) for act in acts], minutes)
+    click.echo(f"allowed for {minutes:g} minutes: {', '.join(acts)}")
+
+
+@signer.command(epilog=examples("bflnode signer begin 1201"))
+@click.argument("height", type=click.IntRange(min=0))
+@signer_home_option
+def begin(height: int, signer_home: "Home") -> None:
+    """Begin a lost log of signatures: nothing is signed for blocks up to HEIGHT.
+
+    Take the height after the network's last block (`bflnode status`): the key may have voted on that one.
+    """
+    from bflnode.node.signing.service import begin_log
+
+    begin_log(signer_home, height)
+    click.echo(f"{signer_home.signer_wal} begins after height {height}")

@@ -1,0 +1,332 @@
+"""The verbs about tables: `data schema` drafts what all sites share, `data check` holds a site's table against it."""
+
+import sys
+from dataclasses import replace
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from .options import (
+    VERIFICATION_FAILED,
+    CommandError,
+    FiniteRange,
+    Function,
+    OwnPath,
+    examples,
+    json_option,
+    require_free,
+)
+from .output import emit, printable, reading_bar
+
+if TYPE_CHECKING:
+    from bflnode.fl.tables.checking import Finding
+    from bflnode.fl.tables.drafting import Draft
+    from bflnode.fl.tables.loading import TableOptions
+    from bflnode.fl.tables.schema import Schema
+    from bflnode.fl.tables.table import Table
+    from bflnode.node.config.home import Home
+
+FILE = OwnPath()
+
+answers_option = click.option(
+    "--answers", type=FILE, help="What you know about the table; default: the file beside it, NAME.toml."
+)
+
+unit_option = click.option(
+    "--unit",
+    default="",
+    metavar="COLUMN",
+    help="For tables with several rows per person: the column that identifies the person (the privacy unit).",
+)
+
+
+def table_options(function: Function) -> Function:
+    """`--schema`, `--target` and `--answers`, for verbs that take any kind of data; `known_table` reads them."""
+    schema = click.option(
+        "--schema", type=FILE, help="For tables: what all sites have in common; default: the network's."
+    )
+    target = click.option(
+        "--target", default="", metavar="COLUMN", help="For tables: what the predicted column is called."
+    )
+    return schema(target(answers_option(function)))
+
+
+def known_table(
+    is_table: bool, near: Path, schema: Path | None, target: str, answers: Path | None, unit: str = ""
+) -> "TableOptions":
+    """What somebody has said about a table.
+
+    Args:
+        is_table: whether the data is one.
+        near: the network's file or genesis, with which a schema may come.
+        schema: what `--schema` says, as the next two.
+        target: may be empty.
+        answers: may be None.
+        unit: the column that identifies the person; may be empty.
+    """
+    from bflnode.fl.samples import DatasetError
+    from bflnode.fl.tables.loading import TableOptions
+    from bflnode.fl.tables.schema_text import schema_beside
+
+    if not is_table:
+        if schema or target or answers:
+            raise click.UsageError("--schema, --target and --answers are about tables: name yours as table:FILE.")
+        if unit:
+            raise click.UsageError("--unit names a column of a table: name your data as table:FILE.")
+        return TableOptions()
+    try:
+        found = schema_beside(near) if schema is None else _schema(schema)
+    except DatasetError as error:
+        raise CommandError(str(error)) from error
+    return TableOptions(schema=found, target=target, answers=answers, unit=unit)
+
+
+def table_of_task(home: "Home", schema: bytes, known: "TableOptions") -> "TableOptions":
+    """What is known about a table, with the schema of a task.
+
+    Args:
+        home: of a node that may have that schema.
+        schema: the id of it; empty or zeros if the task has none.
+        known: what else is known. Its own schema counts if it is that of the task.
+
+    Raises:
+        CommandError: the task's schema isn't here.
+    """
+    from bflnode.consensus.types import BlobId
+    from bflnode.fl.tables.schema import Schema
+    from bflnode.node.data.datasets import schema_blob
+    from bflnode.storage.blob_store import BlobStore
+    from bflnode.storage.errors import MissingError
+
+    wanted = BlobId(schema)
+    if not any(wanted) or (known.schema is not None and schema_blob(known.schema.to_bytes()) == wanted):
+        return known
+    try:
+        return replace(known, schema=Schema.from_bytes(BlobStore(home.blobs, is_shared=True).get(wanted)))
+    except MissingError as error:
+        fault = "isn't that of the task" if known.schema is not None else "is missing"
+        raise CommandError(f"the schema {fault}: ask for the network's file, and name it with --schema") from error
+
+
+@click.command(
+    "schema",
+    epilog=examples(
+        "bflnode data schema patients.csv --target diagnosis -o schema.toml",
+        "bflnode data schema visits.csv --target diagnosis --unit patient_id",
+        "bflnode data schema patients.csv --target glucose --cut 100 --cut 126 --classes normal,raised,high",
+    ),
+)
+@click.argument("file", type=FILE)
+@click.option("--target", required=True, metavar="COLUMN", help="What is to be predicted.")
+@click.option(
+    "--cut", "cuts", type=FiniteRange(), multiple=True, metavar="NUMBER", help="Cut numbers into classes; repeatable."
+)
+@click.option("--classes", metavar="NAME,NAME", help="What the classes are called, in the order of values.")
+@click.option("-o", "--output", type=FILE, help="File to write; default: standard output.")
+@click.option("--force", is_flag=True, help="Replace the file.")
+@answers_option
+@unit_option
+@json_option
+def data_schema(
+    file: Path, target: str, cuts: tuple[float, ...], classes: str | None, as_json: bool, **given: Any
+) -> None:
+    """Draft what all sites of a network must have in common about their tables, from your own.
+
+    It says which columns there are, their units, ranges and levels, and what the classes are. The draft is outside
+    the differential privacy guarantee: it has rounded statistics, and values that at least five persons have, without
+    noise. Review and correct it, then give all sites that file.
+    """
+    from bflnode.fl.samples import DatasetError
+    from bflnode.fl.tables.drafting import DRAFT_WARNING, drafted
+    from bflnode.fl.tables.loading import TableOptions, read_site
+
+    output: Path | None = given["output"]
+    if output is not None:
+        require_free(output, given["force"])
+    try:
+        with reading_bar() as progress:
+            site = read_site(file, TableOptions(answers=given["answers"], unit=given["unit"]), progress)
+    except DatasetError as error:
+        raise CommandError(str(error)) from error
+    table = site.table
+    try:
+        names = () if classes is None else tuple(name.strip() for name in classes.split(","))
+        draft = drafted(table, target, cuts, names)
+    except DatasetError as error:
+        # A table that was misread as a whole lacks the column for that reason.
+        doubts = [f"{doubt.question} {doubt.remedy}" for doubt in table.doubts if doubt.column is None]
+        raise CommandError(". ".join([str(error), *doubts])) from error
+    if output is not None:
+        try:
+            output.write_text(draft.to_text(), encoding="utf-8")
+        except OSError as error:
+            raise CommandError(f"cannot write {output}: {error.strerror}") from error
+    answer = {
+        "path": None if output is None else str(output),
+        "schema": draft.schema.to_document(),
+        "features": draft.schema.features,
+        "left_out": dict(draft.left_out),
+        "unit": table.unit,
+        "warnings": [*(f"{one.column} {one.text}".strip() for one in site.findings), DRAFT_WARNING],
+        **_remarks(table),
+    }
+    emit(answer, as_json, lambda shown: _render_draft(shown, draft))
+
+
+def _render_draft(answer: dict[str, Any], draft: "Draft") -> None:
+    _render_remarks(answer)
+    for warning in answer["warnings"]:
+        click.echo(f"Warning: {printable(warning)}.", err=True)
+    if answer["path"] is None:
+        click.echo(draft.to_text(), nl=False)
+        return
+    click.echo(
+        f"{answer['path']}: {len(draft.schema.columns)} columns to predict {printable(draft.schema.target)} from"
+    )
+    click.echo("Correct it, and give all sites the same file: `bflnode data check` tells each what doesn't fit.")
+
+
+@click.command(
+    "check",
+    epilog=examples(
+        "bflnode data check patients.csv --schema schema.toml", "bflnode data check patients.csv --accept --json"
+    ),
+)
+@click.argument("file", type=FILE)
+@click.option(
+    "--schema",
+    "place",
+    type=FILE,
+    help="File that has it; default: genesis.json, schema.toml or network.toml here.",
+)
+@click.option("--accept", is_flag=True, help="Write down every answer that is suggested.")
+@answers_option
+@unit_option
+@json_option
+def data_check(
+    file: Path, place: Path | None, accept: bool, answers: Path | None, as_json: bool, *, unit: str = ""
+) -> None:
+    """Hold your table against the schema of a network, and say what to do where it doesn't fit.
+
+    Columns may have other names here, units and words may differ. Your answers are kept in a file beside the table,
+    which `init` and `data add` read again; nobody else gets it. In a terminal each suggestion is asked about.
+    Exit code 4 if something must be settled first.
+    """
+    from bflnode.fl.samples import DatasetError
+    from bflnode.fl.tables.answers import add_answers, answers_beside
+    from bflnode.fl.tables.loading import TableOptions, read_site
+
+    kept = answers or answers_beside(file)
+    asked, accepted = set[tuple[str, ...]](), list[str]()
+    try:
+        schema = _schema(place)
+        while True:  # an answer can lead to the next question
+            with reading_bar() as progress:
+                site = read_site(file, TableOptions(schema=schema, answers=answers, unit=unit), progress)
+            found = site.check(schema)
+            suggested = [finding for finding in found.findings if finding.answers and finding.answers not in asked]
+            asked |= {finding.answers for finding in suggested}
+            lines = [line for one in suggested if accept or (not as_json and _is_right(one)) for line in one.answers]
+            if not lines:
+                break
+            add_answers(kept, lines)
+            accepted += lines
+    except DatasetError as error:
+        raise CommandError(str(error)) from error
+    answer = {
+        "fits": found.fits,
+        "rows": dict(found.rows),
+        "unlabelled": found.unlabelled,
+        "left_out": site.left_out,
+        "findings": [
+            {
+                "column": finding.column,
+                "text": finding.text,
+                "answers": list(finding.answers),
+                "is_serious": finding.is_serious,
+            }
+            for finding in found.findings
+        ],
+        "unit": site.table.unit,
+        "answers_file": str(kept),
+        "accepted": accepted,
+        **_remarks(site.table),
+    }
+    emit(answer, as_json, _render_check)
+    if not found.fits:
+        raise click.exceptions.Exit(VERIFICATION_FAILED)
+
+
+def _schema(place: Path | None) -> "Schema":
+    """The schema in a file, or else in those of this folder: what a genesis says is settled."""
+    from bflnode.fl.tables.schema_text import PLACES, read_schema, schema_beside
+
+    if place is None:
+        genesis = Path("genesis.json")
+        settled = _settled(genesis) if genesis.is_file() else None
+        return settled or schema_beside(genesis) or read_schema(Path(PLACES[0]))
+    if place.suffix.lower() != ".json":
+        return read_schema(place)
+    found = _settled(place)
+    if found is None:
+        raise CommandError(f"{place} has no schema of tables: ask who runs the network for it")
+    return found
+
+
+def _settled(genesis: Path) -> "Schema | None":
+    """The schema in a genesis."""
+    from bflnode.node.founding.founding_file import read_founding_file  # loads much that most checks don't need
+
+    founding = read_founding_file(genesis)
+    return None if founding is None else founding.schema
+
+
+def _is_right(finding: "Finding") -> bool:
+    """Ask whether a suggestion is right, where there is somebody to ask."""
+    if not (sys.stdin.isatty() and sys.stdout.isatty()):
+        return False
+    lines = "".join(f"\n    {printable(line)}" for line in finding.answers)
+    return click.confirm(f"{printable(f'{finding.column} {finding.text}'.strip())}{lines}\n  Right?", default=None)
+
+
+def _remarks(table: "Table") -> dict[str, Any]:
+    """What reading the file did, and what it left open."""
+    questions = [{"column": doubt.column, "question": doubt.question, "remedy": doubt.remedy} for doubt in table.doubts]
+    return {"notes": list(table.notes), "questions": questions}
+
+
+def _render_remarks(answer: dict[str, Any]) -> None:
+    """On standard error: standard output may be the schema itself."""
+    for note in answer["notes"]:
+        click.echo(printable(note), err=True)
+    for question in answer["questions"]:
+        click.echo(f"? {printable(question['question'])}\n    {printable(question['remedy'])}", err=True)
+
+
+def show_findings(findings: list[dict[str, Any]], *, is_error: bool = False) -> None:
+    """What doesn't fit, serious things with an exclamation mark, and the lines that settle it."""
+    for finding in findings:
+        text = " ".join(filter(None, (finding["column"], finding["text"])))
+        click.echo(f"{'!' if finding['is_serious'] else '-'} {printable(text)}", err=is_error)
+        for line in finding["answers"]:
+            click.echo(f"    {printable(line)}", err=is_error)
+
+
+def _render_check(answer: dict[str, Any]) -> None:
+    _render_remarks(answer)
+    counts = ", ".join(f"{count} {printable(name)}" for name, count in answer["rows"].items())
+    without = [f"{answer['unlabelled']} without a class"] if answer["unlabelled"] else []
+    without += [f"{answer['left_out']} left out by your answers"] if answer["left_out"] else []
+    click.echo(f"rows: {', '.join([counts, *without])}")
+    show_findings(answer["findings"])
+    if answer["accepted"]:
+        click.echo(f"Added to {answer['answers_file']}:")
+        for line in answer["accepted"]:
+            click.echo(f"    {printable(line)}")
+    if answer["fits"]:
+        click.echo("The table fits the schema.")
+    else:
+        is_suggested = any(finding["is_serious"] and finding["answers"] for finding in answer["findings"])
+        remedy = f"write lines into {answer['answers_file']}{', or give --accept' if is_suggested else ''}"
+        click.echo(f"Settle what is marked with ! first: {remedy}.")

@@ -1,0 +1,210 @@
+"""What a task is, and what a new one would cost, as lines for people."""
+
+from collections.abc import Sequence
+from typing import NotRequired
+
+import click
+
+from bflnode.node.api import chain_types, learning_types
+from bflnode.node.formatting import plain_tokens, tokens_text
+
+from .output import facts, moment, short, size_text, table
+
+PARTS = {
+    "value": "participants, by what their models were worth; paid at the end",
+    "reputation": "participants, by what this requester's tasks have shown of them; paid each learning round",
+    "aggregator": "aggregators, each learning round",
+    "centre": "the computing centre that says what models were worth",
+}
+"""Who gets which part of a reward, by the names that a task's terms have for them."""
+
+NO_FILE = "0" * 64
+"""In the place of a sample file's id where a task has none."""
+
+BY_CLUSTERS = "participants, by the size of their clusters, and a fee of each to the aggregator"
+
+ELECTIONS = {
+    "cacc": "centroids of clusters aggregate",
+    "race": "all validators may aggregate, in places drawn by stake and reputation",
+    "stake": "validators drawn by stake aggregate",
+}
+
+STATUSES = {
+    "proposed": "proposed: validators haven't accepted it yet",
+    "valuing": "learned: it is being found out what models were worth",
+}
+"""What a status means, where the word alone doesn't say it."""
+
+SHOWN_CANDIDATES = 10
+
+CAUTIONS = (
+    "several accounts of one owner count as several participants: whoever admits accounts prevents that",
+    "validators may approve results without looking, which is harmless below a third of the stake",
+    "the requester chooses the validation set: participants that know it are paid more than others",
+)
+"""What no rule prevents. The last holds where models are valued."""
+
+
+class Plan(learning_types.Publishing):
+    """What publishing an order comes to, as of now."""
+
+    name: str
+    architecture: str
+    class_names: list[str]
+    rounds: int
+    reward: int
+    pay: str
+    parts: dict[str, int]
+    """Of the escrow, by the names in `PARTS`."""
+    escrow: int
+    cost: int
+    balance: int
+    participants: list[int]
+    """Fewest, expected, most."""
+    files_bytes: int
+    edition: int
+    privacy: str
+    waiting: NotRequired[str]
+    spent: NotRequired[dict[str, chain_types.PrivacyTold]]
+    """The candidates' privacy loss by the chain. Their limits and policies are not public."""
+    unprotected_files: NotRequired[list[str]]
+    """Files that are published as they are, outside the privacy guarantee."""
+    obstacle: str
+    """Why the chain would refuse it, and what to do; empty if nothing is known against it."""
+
+
+def render_plan(plan: Plan) -> None:
+    """What an order comes to."""
+    fewest, expected, most = plan["participants"]
+    facts(
+        [
+            ("task", f"{plan['name']}: {plan['architecture']}, {plan['rounds']} learning rounds"),
+            ("classes", ", ".join(plan["class_names"]) or "without names: participants can't tell whether data fit"),
+            ("costs", tokens_text(plan["cost"])),
+            ("  escrow", f"{plain_tokens(plan['escrow'])}, {plain_tokens(plan['reward'])} a learning round"),
+            *((f"    {_part(plan, amount)}", PARTS[name]) for name, amount in plan["parts"].items() if amount),
+            *([] if any(plan["parts"].values()) else [("    all of it", BY_CLUSTERS)]),
+            ("  publishing", f"{plain_tokens(plan['price'])}, never comes back"),
+            ("balance", tokens_text(plan["balance"])),
+            ("participants", f"{expected} are expected, {fewest} are enough, {most} at most"),
+            *([("", plan["waiting"])] if "waiting" in plan else []),
+            ("files", f"{size_text(plan['files_bytes'])}, for {plan['validators']} validators to fetch"),
+            ("could take part", _candidates(plan["candidates"])),
+            *(
+                (f"  {short(account)}", f"has committed epsilon {spent['agreed_epsilon']:.3g} to other tasks")
+                for account, spent in list(plan.get("spent", {}).items())[:SHOWN_CANDIDATES]
+            ),
+            ("privacy", plan["privacy"] or "none: datasets that require differential privacy will not take part"),
+        ]
+    )
+    click.echo("Each site decides by its own policy and privacy limit (epsilon 4 by default), which are not public.")
+    if plan.get("unprotected_files"):
+        click.echo(unprotected_text(plan))
+    click.echo("What learning rounds don't earn comes back when the task ends, or when you cancel it.")
+    if plan["obstacle"]:
+        click.echo(f"It can't be published now: {plan['obstacle']}.")
+
+
+def unprotected_text(plan: Plan) -> str:
+    """The warning that a task's files are outside the privacy guarantee."""
+    files = " and ".join(plan["unprotected_files"])
+    return f"Members get the task's {files} without noise, outside any privacy guarantee."
+
+
+def _part(plan: Plan, amount: int) -> str:
+    return f"{100 * amount // max(1, plan['escrow'])} %"
+
+
+def _candidates(candidates: list[learning_types.Candidate]) -> str:
+    if not candidates:
+        return "nobody has registered such data on this chain yet; others may have some"
+    shown = (f"{short(entry['account'])} ({entry['samples']} samples)" for entry in candidates[:SHOWN_CANDIDATES])
+    return f"{len(candidates)} accounts have registered such data: {', '.join(shown)}"
+
+
+def render_task(answer: learning_types.Task) -> None:
+    """A task with its participants."""
+    specification = dict(answer["specification"])
+    deadlines = specification.pop("deadlines")
+    status = STATUSES.get(answer["status"], answer["status"])
+    facts(
+        [
+            ("task", answer["id"]),
+            ("status", f"{status}, round {answer['round']} of {answer['rounds']}"),
+            ("requester", answer["requester"]),
+            ("escrow", f"{answer['escrow']} micro-tokens"),
+            *_contract_facts(answer),
+            *((name.replace("_", " "), "-" if value == NO_FILE else value) for name, value in specification.items()),
+            *(
+                (f"deadline {name.removesuffix('_ms')}", f"{value} ms")
+                if name.endswith("_ms")
+                else (f"deadline {name}", value)
+                for name, value in deadlines.items()
+            ),
+        ]
+    )
+    rating = [] if answer["terms"] is None else ["standing"]
+    heading = epsilon_heading(answer["participants"])
+    table(
+        ["participant", "samples", "reputation", *rating, "misses", "leaving", *heading, "base model id"],
+        [
+            (
+                short(entry["account"]),
+                entry["samples"],
+                entry["reputation"],
+                *(entry["standing"] for _ in rating),
+                entry["misses"],
+                entry["is_leaving"],
+                *(f"{entry['epsilon']:.2f}" for _ in heading),
+                short(entry["base"]),
+            )
+            for entry in answer["participants"]
+        ],
+        empty="nobody has registered yet",
+    )
+
+
+def epsilon_heading(clients: Sequence[learning_types.TaskParticipant | learning_types.RoundClient]) -> list[str]:
+    """That of a column with what clients' models have told, where a task is private."""
+    return ["epsilon spent"] if any(client.get("epsilon") is not None for client in clients) else []
+
+
+def _contract_facts(answer: learning_types.Task) -> list[tuple[str, object]]:
+    """What a published task has beside those of the genesis: terms, who has accepted it, what to be aware of."""
+    terms, acceptance = answer["terms"], answer["acceptance"]
+    found: list[tuple[str, object]] = []
+    if answer["obstacle"]:
+        found.append(("not taken here", answer["obstacle"]))
+    if terms is None or acceptance is None:
+        return found
+    if answer["status"] == "proposed":
+        share = 100 * acceptance["stake"] // acceptance["total_stake"]
+        waiting = ", ".join(short(entry["account"]) for entry in acceptance["awaited"])
+        found.append(("accepted", f"by {share} % of the stake; it takes more than two thirds"))
+        found.append(("not accepted by", waiting))
+    if answer["closes_ms"] is not None:
+        found.append(("waits until", moment(answer["closes_ms"])))
+    if answer["is_cancelled"]:
+        found.append(("cancelled", "the learning round that runs is its last"))
+    is_valued = terms["pay"] == "shapley"
+    found += [
+        ("pay", "by what models were worth" if is_valued else BY_CLUSTERS),
+        *((f"  {terms[name] / 100:g} %", who) for name, who in PARTS.items() if terms[name]),
+        *_prospect_facts(answer),
+        ("election", ELECTIONS[terms["election"]]),
+        ("class names", ", ".join(terms.get("class_names", ())) or "-"),
+        *([("privacy", answer["privacy"])] if answer["privacy"] else []),
+        *(("be aware", text) for text in CAUTIONS[: 2 + is_valued] if answer["status"] in learning_types.OPEN),
+    ]
+    return found
+
+
+def _prospect_facts(answer: learning_types.Task) -> list[tuple[str, object]]:
+    """What this node's account would be paid for reputation, while people decide whether to take part."""
+    prospect = answer.get("prospect")
+    if prospect is None or answer["status"] not in learning_types.OPEN:
+        return []
+    if prospect["is_barred"]:
+        return [("your reputation", "barred: `bflnode reputation history` shows by which of the requester's tasks")]
+    part, amount = f"{100 * prospect['part']:.0f} %", plain_tokens(prospect["amount"])
+    return [("your reputation", f"{prospect['standing']:.3f} points: {part} of its part, {amount} a learning round")]

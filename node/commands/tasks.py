@@ -1,0 +1,449 @@
+"""The verbs about tasks: see them, order a model, take part in one, and get the result."""
+
+import time
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from bflnode.node.api.learning_types import ENDED
+
+from .options import (
+    NOT_READY,
+    CommandError,
+    OwnPath,
+    examples,
+    home_option,
+    json_option,
+    reading,
+    reading_options,
+    require_free,
+    require_options_after_verb,
+    require_terminal,
+)
+from .output import emit, facts, moment, reading_bar, short, table
+from .sending import emit_sent, require_running, send, sending_options
+
+if TYPE_CHECKING:
+    from bflnode.consensus.transaction import TaskRegister
+    from bflnode.consensus.types import Hash
+    from bflnode.node.api import chain_types, learning_types
+    from bflnode.node.config.home import Home
+    from bflnode.node.queries.reader import Reader
+    from bflnode.node.tasks.publish import Draft
+
+    from .task_report import Plan
+
+ACCEPTANCE_WAIT_S = 60.0
+"""How long publishing waits for validators: they fetch the task's files, which takes seconds where these are small."""
+
+RESULT_WAIT_S = 300.0
+"""How long a result is looked for among the peers."""
+
+POLL_S = 0.5
+
+WHOLE = 10_000
+"""Basis points of a reward, as in a task's terms."""
+
+
+@click.group(
+    invoke_without_command=True,
+    epilog=examples(
+        "bflnode task", "bflnode task show digits", "bflnode task publish order.toml", "bflnode task result digits"
+    ),
+)
+@reading_options
+@click.pass_context
+def task(context: click.Context, home: "Home", as_json: bool) -> None:
+    """List the learning tasks; with a verb, order a model as requester, or take part as participant.
+
+    The requester pays in advance into the task's escrow. Participants learn the model on their own data, aggregation
+    nodes combine what they have learnt, and a computing centre says what it was worth, if the task pays by that.
+    """
+    if context.invoked_subcommand is None:
+        _list_tasks(home, as_json)
+    else:
+        require_options_after_verb(context)
+
+
+@task.command("list", epilog=examples("bflnode task list", "bflnode task list --json"))
+@reading_options
+def task_list(home: "Home", as_json: bool) -> None:
+    """List all tasks."""
+    _list_tasks(home, as_json)
+
+
+def _list_tasks(home: "Home", as_json: bool) -> None:
+    with reading(home) as reader:
+        answer = reader.tasks()
+    emit(answer, as_json, _render_tasks)
+
+
+def _render_tasks(tasks: "list[learning_types.TaskLine]") -> None:
+    from bflnode.node.formatting import plain_tokens
+
+    table(
+        ["number", "name", "task id", "status", "architecture", "rule", "pay", "clients", "round", "reward", "escrow"],
+        [
+            (
+                entry["number"],
+                entry["name"],
+                short(entry["id"]),
+                entry["status"],
+                entry["architecture"],
+                entry["rule"],
+                entry["pay"] or "bfln",
+                entry["clients"],
+                f"{entry['round']} of {entry['rounds']}",
+                plain_tokens(entry["reward"]),
+                plain_tokens(entry["escrow"]),
+            )
+            for entry in tasks
+        ],
+        empty="this chain has no tasks",
+    )
+
+
+@task.command("show", epilog=examples("bflnode task show", "bflnode task show 0 --json"))
+@click.argument("reference", metavar="[TASK]", default="")
+@reading_options
+def task_show(reference: str, home: "Home", as_json: bool) -> None:
+    """Show a task by number, name or id: what was ordered, who has accepted it, and its participants."""
+    from .task_report import render_task
+
+    with reading(home) as reader:
+        answer = reader.task(reference=reference)
+    emit(answer, as_json, render_task)
+
+
+@task.command(
+    "publish",
+    epilog=examples(
+        "bflnode task publish examples/orders/digits.toml --dry-run",
+        "bflnode task publish order.toml",
+        "bflnode task publish order.toml --yes --json",
+    ),
+)
+@click.argument("file", metavar="FILE.toml", type=OwnPath())
+@click.option("--dry-run", is_flag=True, help="Only say what it costs, who gets what, and who could take part today.")
+@click.option("--yes", is_flag=True, help="Don't ask.")
+@sending_options
+def task_publish(file: Path, dry_run: bool, yes: bool, wait: bool, home: "Home", as_json: bool) -> None:
+    """Order a model: pay for all its learning rounds, and have validators accept the task.
+
+    FILE says what is wanted. This node serves the task's files until validators have them; then it may go offline.
+    """
+    from bflnode.node.tasks.publish import draft
+    from bflnode.node.tasks.task_file import read_order
+
+    from .task_report import render_plan, unprotected_text
+
+    if as_json and not (yes or dry_run):
+        raise click.UsageError("--json asks nobody: give --yes, or --dry-run.")
+    with reading_bar() as progress:
+        order = draft(read_order(file), file.parent, progress)
+    with reading(home) as reader:
+        plan = _plan(reader, order)
+        if dry_run:
+            emit(plan, as_json, render_plan)
+            return
+        require_running(reader, home)
+        if plan["obstacle"]:
+            raise CommandError(plan["obstacle"])
+        if not yes:
+            require_terminal("look at it with --dry-run, then give --yes")
+            render_plan(plan)
+            click.confirm("Publish it?", abort=True)
+        elif plan["unprotected_files"] and not as_json:
+            click.echo(unprotected_text(plan), err=True)
+        _keep_files(home, order)
+        sent = send(reader, home, order.body, reader.account(), wait=wait)
+        answer = {**sent, "task": _wait_for_acceptance(reader, sent["id"])} if wait else {**sent}
+    emit(answer, as_json, _render_published)
+
+
+def _plan(reader: "Reader", order: "Draft") -> "Plan":
+    """What publishing an order comes to, as of now."""
+    from bflnode.consensus.economy.terms import INITIAL_MODEL, task_files, terms_in_force, unsupported_term
+    from bflnode.consensus.edition import rules_of
+    from bflnode.node.privacy.guarantee import privacy_text
+    from bflnode.node.tasks.publish import waiting_text
+
+    specification, terms = order.body.specification, order.body.terms
+    found = reader.publishing(architecture=specification.architecture, class_names=",".join(terms.class_names))
+    escrow = specification.rounds * specification.reward
+    points = {name: getattr(terms, name) for name in ("value", "reputation", "aggregator", "centre")}
+    edition = reader.edition()["edition"]
+    accounts = [one["account"] for one in found["candidates"]] if terms.epsilon_milli else []
+    plan: Plan = {
+        "name": specification.name,
+        "architecture": specification.architecture,
+        "class_names": list(terms.class_names),
+        "rounds": specification.rounds,
+        "reward": specification.reward,
+        "pay": terms.pay.name.lower(),
+        "parts": {name: escrow * part // WHOLE for name, part in points.items()},
+        "escrow": escrow,
+        "cost": escrow + found["price"],
+        "balance": reader.account()["balance"],
+        "participants": [specification.clients_min, specification.clients_start, specification.clients_max],
+        "files_bytes": sum(map(len, order.files)),
+        "edition": edition,
+        "privacy": privacy_text(terms_in_force(terms, rules_of(edition))),
+        "waiting": waiting_text(order.body, rules_of(edition)),
+        "spent": {one: spent for one in accounts if (spent := reader.account(reference=one).get("privacy"))},
+        "unprotected_files": [name for name in task_files(specification, terms) if name != INITIAL_MODEL],
+        "obstacle": "",
+        **found,
+    }
+    plan["obstacle"] = _obstacle(plan)
+    if not plan["obstacle"] and unsupported_term(terms, rules_of(edition)):
+        plan["obstacle"] = "times.approval needs edition 4: leave it out, or see `bflnode chain upgrade status`"
+    return plan
+
+
+def _obstacle(plan: "Plan") -> str:
+    """Why the chain would refuse a task now, and what to do; empty if nothing is known against it."""
+    from bflnode.consensus.edition import rules_of
+    from bflnode.node.formatting import tokens_text
+
+    if not rules_of(plan["edition"]).has_contracts:
+        return (
+            f"this chain has edition {plan['edition']}, in which all tasks are in the genesis: its validators can "
+            "have it upgraded, see `bflnode chain upgrade status`"
+        )
+    if plan["balance"] < plan["cost"]:
+        free, wanted = tokens_text(plan["balance"]), tokens_text(plan["cost"])
+        return f"insufficient-funds: {free} are free, the task costs {wanted}: lower rounds or reward"
+    if not plan["places"]:
+        return "too many published tasks are open, of all or of yours: wait until one has ended"
+    return ""
+
+
+def _keep_files(home: "Home", order: "Draft") -> None:
+    """Put a task's files where the running node serves them, and the key of its validation set where it finds it."""
+    from bflnode.node.duties.requester import SealKeys
+    from bflnode.storage.blob_store import BlobStore
+
+    blobs = BlobStore(home.blobs, is_shared=True)
+    for content in order.files:
+        blobs.put(content)
+    if order.key is not None:
+        try:
+            SealKeys(home.seals).keep(order.key)
+        except OSError as error:
+            raise CommandError(f"cannot keep the validation set's key in {home.seals}: {error.strerror}") from error
+
+
+def _wait_for_acceptance(reader: "Reader", identifier: str) -> "learning_types.Task":
+    """Follow a published task until validators have accepted it, for a while."""
+    said, deadline = "", time.monotonic() + ACCEPTANCE_WAIT_S
+    while True:
+        found = reader.task(reference=identifier)
+        acceptance = found["acceptance"]
+        assert acceptance is not None, "it was published"
+        text = f"accepted by {len(acceptance['accepted'])} validators, {len(acceptance['awaited'])} haven't answered"
+        if found["status"] != "proposed" or time.monotonic() > deadline:
+            return found
+        if text != said:
+            said = text
+            click.echo(text, err=True)
+        time.sleep(POLL_S)
+
+
+def _render_published(answer: dict[str, Any]) -> None:
+    found: learning_types.Task | None = answer.get("task")
+    if found is None:
+        click.echo(f"transaction {answer['id']} waits for a block")
+        return
+    click.echo(f"task {found['name']} ({short(found['id'])}) is in block {answer['height']}")
+    if found["status"] == "proposed":
+        click.echo(
+            f"validators have until {moment(found['closes_ms'])} to accept it; keep this node running until then: "
+            f"`bflnode task show {short(found['id'])}` says who hasn't"
+        )
+    else:
+        click.echo("validators have accepted it and have its files: this node may go offline")
+        click.echo(f"get the model with `bflnode task result {short(found['id'])}`")
+
+
+@task.command("cancel", epilog=examples("bflnode task cancel digits", "bflnode task cancel 3 --json"))
+@click.argument("reference", metavar="TASK")
+@sending_options
+def task_cancel(reference: str, wait: bool, home: "Home", as_json: bool) -> None:
+    """End your own task, and get back what it hasn't spent; the learning round that runs is still paid."""
+    from bflnode.consensus.transaction import TaskCancel
+
+    with reading(home) as reader:
+        require_running(reader, home)
+        found, own = reader.task(reference=reference), reader.account()
+        _require_open(found)
+        if found["terms"] is None:
+            raise CommandError(f"task {found['name']} is in the genesis, and can't be cancelled")
+        if found["requester"] != own["account"]:
+            raise CommandError(f"only its requester can cancel task {found['name']}: {found['requester']}")
+        answer = send(reader, home, TaskCancel(_id(found)), own, wait=wait)
+    emit_sent(answer, as_json)
+
+
+@task.command("register", epilog=examples("bflnode task register", "bflnode task register digits --data photos --json"))
+@click.argument("reference", metavar="[TASK]", default="")
+@click.option("--data", "name", default="", metavar="NAME", help="Which data set; default: the first that fits.")
+@sending_options
+def task_register(reference: str, name: str, wait: bool, home: "Home", as_json: bool) -> None:
+    """Take part in a task from its next learning round on. Nodes do so by themselves unless tasks.automatic is off."""
+    with reading(home) as reader:
+        require_running(reader, home)
+        own = reader.account()
+        found = reader.task(reference=reference or _only_task(reader, own, is_joined=False))
+        _require_open(found)
+        if _takes_part(found, own["account"]):
+            raise CommandError(f"this node takes part in task {found['name']} already")
+        answer = send(reader, home, _registration(home, reader, found, name), own, wait=wait)
+    emit_sent(answer, as_json)
+
+
+def _registration(home: "Home", reader: "Reader", found: "learning_types.Task", name: str) -> "TaskRegister":
+    """Register the named dataset, else the one that the task is bound to, else the first usable one."""
+    from bflnode.node.privacy.enrolment import register, usable_datasets
+    from bflnode.node.state.privacy_ledger import Approval
+
+    from .approval import open_gate, refusals, require_dataset
+
+    gate, context = open_gate(home, reader)
+    view, binding = context.task(found["id"]), gate.ledger.binding(found["id"])
+    assert view is not None, "the node has just shown the task"
+    with refusals(f"can't take part in task {found['name']}"):
+        name = name or (binding and binding.dataset) or usable_datasets(gate, context, view)[0]
+        require_dataset(gate, name)
+        return register(gate, context, view, name, Approval.MANUAL)
+
+
+@task.command("leave", epilog=examples("bflnode task leave", "bflnode task leave digits --json"))
+@click.argument("reference", metavar="[TASK]", default="")
+@sending_options
+def task_leave(reference: str, wait: bool, home: "Home", as_json: bool) -> None:
+    """Stop taking part in a task after the learning round that runs; `task register` takes it back."""
+    from bflnode.consensus.transaction import TaskLeave
+
+    with reading(home) as reader:
+        require_running(reader, home)
+        own = reader.account()
+        found = reader.task(reference=reference or _only_task(reader, own, is_joined=True))
+        _require_open(found)
+        if not _takes_part(found, own["account"]):
+            raise CommandError(f"this node takes no part in task {found['name']}")
+        answer = send(reader, home, TaskLeave(_id(found)), own, wait=wait)
+    emit_sent(answer, as_json)
+
+
+@task.command(
+    "result",
+    epilog=examples(
+        "bflnode task result digits",
+        "bflnode task result digits --wait -o model.safetensors --json",
+        "bflnode proof check digits.safetensors.proof --genesis genesis.json --model digits.safetensors",
+    ),
+)
+@click.argument("reference", metavar="[TASK]", default="")
+@click.option("-o", "--output", type=OwnPath(), help="File to write; default: the task's name.")
+@click.option("--force", is_flag=True, help="Write over existing files.")
+@click.option("--wait", is_flag=True, help="Wait until its last learning round is over.")
+@home_option
+@json_option
+def task_result(reference: str, output: Path | None, force: bool, wait: bool, home: "Home", as_json: bool) -> None:
+    """Get the model that a task has learnt so far, with a proof that it is this one that was paid for.
+
+    Without TASK it is that of your latest one. The proof is written beside the model, and is checked offline.
+    """
+    from .models import copy_model
+    from .proof import write_proof
+
+    with reading(home) as reader:
+        reference = reader.task(reference=reference)["id"] if reference else _latest_own(reader)
+        if wait:
+            _wait_for_end(reader, reference)
+        found = _wait_for_result(reader, reference)
+        target = output or Path(f"{_file_name(found['task_name'])}.safetensors")
+        proof = target.with_name(target.name + ".proof")
+        for path in (target, proof):
+            require_free(path, force)
+        asked = {"reference": found["id"], "number": str(found["round"]), "task": found["task"]}
+        proven = write_proof(reader, proof, kind="result", **asked)
+        copy_model(found, target)
+    answer = {**found, "output": str(target), "proof": str(proof), "proven": proven["proven"], "trust": proven["trust"]}
+    emit(answer, as_json, _render_result)
+
+
+def _only_task(reader: "Reader", own: "chain_types.Account", *, is_joined: bool) -> str:
+    """The open task to register for or to leave when none is named; other members must not decide between several."""
+    joined = {one["task"] for one in own["tasks"] if not one["is_leaving"]}
+    found = [one for one in reader.tasks() if one["status"] not in ENDED and (one["id"] in joined) == is_joined]
+    if len(found) > 1 and any(one["pay"] is not None for one in found):
+        raise CommandError(f"several tasks are open: name one of {', '.join(short(one['id']) for one in found)}")
+    return found[0]["id"] if len(found) == 1 else ""
+
+
+def _latest_own(reader: "Reader") -> str:
+    own = reader.account()["account"]
+    mine = [entry for entry in reader.tasks() if entry["requester"] == own and entry["pay"] is not None]
+    if not mine:
+        raise CommandError("you have published no task: name one, `bflnode task list` shows them")
+    latest: str = mine[-1]["id"]
+    return latest
+
+
+def _wait_for_end(reader: "Reader", reference: str) -> None:
+    """Follow a task through its learning rounds."""
+    said = ""
+    while (found := reader.task(reference=reference))["status"] not in ENDED:
+        if not reader.is_running:
+            raise CommandError(f"task {found['name']} isn't over, and this node is stopped: start it")
+        text = f"learning round {found['round']} of {found['rounds']}"
+        if text != said:
+            said = text
+            click.echo(text, err=True)
+        time.sleep(POLL_S)
+
+
+def _wait_for_result(reader: "Reader", reference: str) -> "learning_types.Result":
+    """The result with its file, once the node has found it among its peers."""
+    deadline = time.monotonic() + RESULT_WAIT_S
+    while True:
+        found = reader.result(task=reference)
+        if found["is_stored"]:
+            return found
+        if not reader.is_running:
+            raise CommandError(f"the {found['origin']} is not on this disk: start the node, which will fetch it")
+        if time.monotonic() > deadline:
+            raise CommandError(f"no peer has the {found['origin']} ({found['id']}): try again later", NOT_READY)
+        click.echo(f"looking for the {found['origin']}", err=True)
+
+
+def _render_result(answer: dict[str, Any]) -> None:
+    from .proof_report import proven_facts
+
+    facts(proven_facts("result", answer["proven"]))
+    click.echo(f"wrote {answer['output']}, and the proof {answer['proof']}; who trusts this chain checks them with")
+    click.echo(f"  bflnode proof check {answer['proof']} --trust {answer['trust']} --model {answer['output']}")
+
+
+def _require_open(found: "learning_types.Task") -> None:
+    if found["status"] in ENDED:
+        raise CommandError(f"task {found['name']} is over: {found['status']}")
+
+
+def _takes_part(found: "learning_types.Task", account: str) -> bool:
+    return any(entry["account"] == account and not entry["is_leaving"] for entry in found["participants"])
+
+
+def _id(found: "learning_types.Task") -> "Hash":
+    from bflnode.consensus.types import Hash
+
+    return Hash(bytes.fromhex(found["id"]))
+
+
+def _file_name(name: str) -> str:
+    """A task's name as a file's: somebody else may have chosen it."""
+    kept = "".join(character if character.isalnum() or character in "-_" else "-" for character in name)
+    return kept.strip("-") or "model"

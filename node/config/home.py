@@ -1,0 +1,524 @@
+"""The home of a node: which file is where, how keys are kept, and how a new home is made.
+
+HOME/config/config.toml        settings (see `configuration`)
+HOME/config/genesis.json       the chain
+HOME/config/account.key        the account's Ed25519 seed, hexadecimal or under a passphrase, or its signer, mode 0600
+HOME/config/peer.key           the libp2p identity's seed, hexadecimal, mode 0600
+HOME/config/admission.json     a credential that opens the account, where there is one
+HOME/config/network.key        the key of a private network, where there is one, mode 0600
+HOME/config/names.toml         what its owner calls accounts (see `names`)
+HOME/config/network.toml       what this founder agreed to, where it founded the network (see `founding`)
+HOME/config/datasets.toml      the policies of the datasets (see `privacy.policy`)
+HOME/config/data.key           secret for train/test splits and data commitments, mode 0600
+HOME/config/served-task        the task whose model is served (see `state.served_task`)
+HOME/data/privacy/             the privacy ledger, and fingerprints of datasets that were used
+HOME/data/chain/               LevelDB
+HOME/data/chain.joining/       that, in the making from a snapshot of a peer
+HOME/data/snapshots/           states after some blocks, for nodes that join
+HOME/data/blobs/               models by content
+HOME/data/rounds/              what this node did in each learning round (see `journal`)
+HOME/data/evidence/            proofs of double signatures that this node found and no block has yet
+HOME/data/signer.wal           what this node has signed
+HOME/data/shard.npz            the node's own data, where it is not elsewhere
+HOME/data/sets/                further data of the node (see `data.datasets`)
+HOME/data/seals/               keys of this requester's validation sets (see `requester`)
+HOME/data/test.npz             the global test set, where there is one
+HOME/data/scratch/             files in the making
+HOME/data/peers.json           addresses at which peers were met
+HOME/data/bans.json            who is banned
+HOME/run/                      sockets and logs of the running node
+"""
+
+import errno
+import json
+import os
+import secrets
+from dataclasses import dataclass
+from functools import cache
+from pathlib import Path
+from typing import Self
+
+from bflnode.consensus.genesis import MAX_GENESIS_TEXT, Genesis, GenesisError, parse_genesis
+from bflnode.consensus.keys import AccountKey, SecretKey, parse_account
+from bflnode.consensus.types import AccountId, Signature
+from bflnode.fl.text_file import TextFileError, read_text
+from bflnode.node.keys.keystore import ProtectedKey, ProtectedKeyError, is_protected, opened
+from bflnode.node.keys.private_files import make_private_folder, rights_of_others
+from bflnode.node.keys.remote_signer import RemoteKey, is_elsewhere
+from bflnode.storage.durable import write_durably
+
+KEY_MODE = 0o600
+"""Key files are for their owner only."""
+
+MAX_SMALL_FILE = 64 * 1024
+"""Most bytes of a key or credential: far more than either has."""
+
+
+FOUNDING = "founding"
+"""Where a genesis file says who founded the network."""
+
+
+class HomeError(Exception):
+    """A home that can't be used. The message names the file, what is wrong and what to do."""
+
+
+@dataclass(frozen=True, slots=True)
+class Home:
+    """Paths of one node's home."""
+
+    root: Path
+
+    @property
+    def configuration_file(self) -> Path:
+        """Settings, TOML."""
+        return self.root / "config" / "config.toml"
+
+    @property
+    def genesis_file(self) -> Path:
+        """The chain's genesis, JSON."""
+        return self.root / "config" / "genesis.json"
+
+    @property
+    def account_key_file(self) -> Path:
+        """Seed of the key that signs transactions and votes."""
+        return self.root / "config" / "account.key"
+
+    @property
+    def peer_key_file(self) -> Path:
+        """Seed of the libp2p identity."""
+        return self.root / "config" / "peer.key"
+
+    @property
+    def admission_file(self) -> Path:
+        """Credential that opens the account."""
+        return self.root / "config" / "admission.json"
+
+    @property
+    def chain(self) -> Path:
+        """Directory of the block store."""
+        return self.root / "data" / "chain"
+
+    @property
+    def joining_chain(self) -> Path:
+        """Directory of a block store that is being made from a snapshot of a peer."""
+        return self.root / "data" / "chain.joining"
+
+    @property
+    def snapshots(self) -> Path:
+        """Directory of the snapshots."""
+        return self.root / "data" / "snapshots"
+
+    @property
+    def blobs(self) -> Path:
+        """Directory of the blob store."""
+        return self.root / "data" / "blobs"
+
+    @property
+    def rounds(self) -> Path:
+        """Directory of the journal."""
+        return self.root / "data" / "rounds"
+
+    @property
+    def evidence(self) -> Path:
+        """Directory of evidence that waits for a block."""
+        return self.root / "data" / "evidence"
+
+    @property
+    def signer_wal(self) -> Path:
+        """The signer's write-ahead log."""
+        return self.root / "data" / "signer.wal"
+
+    @property
+    def shard(self) -> Path:
+        """Default place of the node's own data."""
+        return self.root / "data" / "shard.npz"
+
+    @property
+    def data_sets(self) -> Path:
+        """Directory of the node's further data."""
+        return self.root / "data" / "sets"
+
+    @property
+    def policy_file(self) -> Path:
+        """The policies of the datasets, TOML."""
+        return self.root / "config" / "datasets.toml"
+
+    @property
+    def data_key_file(self) -> Path:
+        """Secret for train/test splits and data commitments, independent of the account key."""
+        return self.root / "config" / "data.key"
+
+    @property
+    def privacy_ledger(self) -> Path:
+        """Log of approvals and of releases derived from the datasets."""
+        return self.root / "data" / "privacy" / "ledger.log"
+
+    @property
+    def seals(self) -> Path:
+        """Directory of the keys of validation sets that this account's tasks have sealed."""
+        return self.root / "data" / "seals"
+
+    @property
+    def test_set(self) -> Path:
+        """The global test set."""
+        return self.root / "data" / "test.npz"
+
+    @property
+    def scratch(self) -> Path:
+        """Files in the making, on the same disk as the blobs that they become."""
+        return self.root / "data" / "scratch"
+
+    @property
+    def address_book_file(self) -> Path:
+        """Addresses at which peers were met, JSON."""
+        return self.root / "data" / "peers.json"
+
+    @property
+    def bans_file(self) -> Path:
+        """Banned peers and addresses, JSON."""
+        return self.root / "data" / "bans.json"
+
+    @property
+    def network_key_file(self) -> Path:
+        """Default place of a private network's key."""
+        return self.root / "config" / "network.key"
+
+    @property
+    def names_file(self) -> Path:
+        """What its owner calls accounts."""
+        return self.root / "config" / "names.toml"
+
+    @property
+    def network_file(self) -> Path:
+        """What a founder agreed to."""
+        return self.root / "config" / "network.toml"
+
+    @property
+    def run(self) -> Path:
+        """Sockets and logs of the running node."""
+        return self.root / "run"
+
+    @property
+    def address_file(self) -> Path:
+        """Where the running node writes its RPC address and multiaddrs, JSON."""
+        return self.run / "node.json"
+
+    @property
+    def rpc_token_file(self) -> Path:
+        """What somebody on another machine needs to change this node over RPC."""
+        return self.run / "rpc.token"
+
+    @property
+    def log_file(self) -> Path:
+        """Log of a node that was started in the background."""
+        return self.run / "node.log"
+
+    @property
+    def private(self) -> tuple[Path, ...]:
+        """What is for the owner only: keys, the credential, and folders with all that is in them.
+
+        In `data` are the own data, models trained on them, the journal and the signer's log; in `run` sockets and logs.
+        """
+        keys = (self.account_key_file, self.peer_key_file, self.network_key_file, self.data_key_file)
+        return (*keys, self.admission_file, self.root / "data", self.run)
+
+    @property
+    def how_to_start(self) -> str:
+        """What to do where no node runs."""
+        return f"start it with `bflnode start --home {self.root}`"
+
+    def require(self) -> Self:
+        """Check that this is an initialised home.
+
+        Raises:
+            HomeError: it is not.
+        """
+        if not self.genesis_file.is_file():
+            if self.network_file.is_file():
+                raise HomeError(
+                    f"{self.root} waits for its network's genesis: run `bflnode join genesis.json --home {self.root}` "
+                    "once one of the founders has made it with `bflnode found`"
+                )
+            raise HomeError(
+                f"{self.root} is not the home of a node ({self.genesis_file} is missing): "
+                "make one with `bflnode init --home DIR --genesis FILE`, or a whole network with `bflnode testnet init`"
+            )
+        return self
+
+    def load_genesis(self) -> Genesis:
+        """Read the chain's genesis.
+
+        Raises:
+            HomeError: unreadable or not a genesis.
+        """
+        return read_genesis(self.genesis_file)
+
+    def load_account(self) -> AccountId:
+        """Read which account this home has; needs no passphrase.
+
+        Raises:
+            HomeError: the key file can't be used.
+        """
+        return read_account(self.account_key_file)
+
+    def load_account_key(self) -> AccountKey:
+        """Read the account's key, or where it is; asks for its passphrase where it has one.
+
+        Raises:
+            HomeError: the key file can't be used, or the passphrase is wrong or missing.
+        """
+        return read_account_key(self.account_key_file)
+
+    def load_remote_key(self) -> RemoteKey | None:
+        """The account's key where a signer has it; None where it is in this home. Raises as `load_account_key`."""
+        text = read_key_file(self.account_key_file)
+        return _remote_key(self.account_key_file, text) if is_elsewhere(text) else None
+
+    def load_peer_seed(self) -> bytes:
+        """Read the seed of the libp2p identity."""
+        return read_seed(self.peer_key_file)
+
+    def load_credential(self) -> Signature | None:
+        """Read the admission credential of this account, if there is one.
+
+        Raises:
+            HomeError: the file is not a credential of this home's account.
+        """
+        if not self.admission_file.exists():
+            return None
+        account, credential = read_credential(self.admission_file)
+        if account != self.load_account():
+            raise HomeError(f"{self.admission_file} admits another account than this home's: ask for one of your own")
+        return credential
+
+
+def expanded(path: str | Path) -> Path:
+    """A path that a person gave, with the user's own folder in the place of `~`.
+
+    Raises:
+        HomeError: the user has none, as services that run under a number.
+    """
+    try:
+        return Path(path).expanduser()
+    except RuntimeError as error:
+        raise HomeError(
+            f"{path}: the user who runs this has no folder of their own: give the whole path (--home or BFLNODE_HOME "
+            "for that of a node)"
+        ) from error
+
+
+def read_genesis(path: Path) -> Genesis:
+    """Read a genesis file.
+
+    Raises:
+        HomeError: unreadable or not a genesis.
+    """
+    return read_founded_genesis(path)[0]
+
+
+def read_founded_genesis(path: Path) -> tuple[Genesis, object]:
+    """Read a genesis file, and what `bflnode found` has written beside the genesis; None where that is nothing.
+
+    Raises:
+        HomeError: unreadable or not a genesis.
+    """
+    try:
+        text, founding = _without_founding(read_text(path, MAX_GENESIS_TEXT))
+        return parse_genesis(text), founding
+    except OSError as error:
+        raise HomeError(f"cannot read the genesis {path}: {error.strerror}") from error
+    except TextFileError as error:
+        raise HomeError(f"the genesis {path} {error}") from error
+    except GenesisError as error:
+        raise HomeError(f"the genesis {path} is not valid: {error}") from error
+
+
+def _without_founding(text: str) -> tuple[str, object]:
+    """A genesis as it is hashed, and who founded the network: that is for people and their nodes, not for the chain."""
+    if f'"{FOUNDING}"' not in text:
+        return text, None
+    try:
+        content = json.loads(text)
+    except (ValueError, RecursionError):
+        return text, None  # whoever reads the genesis says what is wrong
+    founding = content.pop(FOUNDING, None) if isinstance(content, dict) else None
+    return (text, None) if founding is None else (json.dumps(content), founding)
+
+
+def read_credential(path: Path) -> tuple[AccountId, Signature]:
+    """Read an admission credential: `{"account": …, "credential": …}`.
+
+    Raises:
+        HomeError: unreadable or malformed.
+    """
+    account, credential, _ = _read_admission(path)
+    return account, credential
+
+
+def read_sealed_network_key(path: Path) -> bytes | None:
+    """Read the network's key that a credential's file has for its owner, if it has one; raises `HomeError`."""
+    return _read_admission(path)[2]
+
+
+def _read_admission(path: Path) -> tuple[AccountId, Signature, bytes | None]:
+    try:
+        content = json.loads(read_text(path, MAX_SMALL_FILE))
+        account = parse_account(content["account"])
+        credential = bytes.fromhex(content["credential"])
+        sealed = bytes.fromhex(content["network_key"]) if "network_key" in content else None
+    except OSError as error:
+        raise HomeError(f"cannot read the admission credential {path}: {error.strerror}") from error
+    except TextFileError as error:
+        raise HomeError(f"{path} is not an admission credential: it {error}") from error
+    except (ValueError, KeyError, TypeError, AttributeError, RecursionError) as error:
+        raise HomeError(f"{path} is not an admission credential ({error}): ask for a new one") from error
+    if len(credential) != 64:
+        raise HomeError(f"{path}: a credential has 64 bytes, not {len(credential)}: ask for a new one")
+    return account, Signature(credential), sealed
+
+
+def make_home(root: Path, *, account_seed: bytes | None = None, remote_key: RemoteKey | None = None) -> Home:
+    """Make the folders and keys of a new home. Its genesis, which whoever fills it writes last, makes it a home.
+
+    Keys of a home whose making was interrupted are kept.
+
+    Args:
+        root: must not hold a home already.
+        account_seed: 32 bytes to take as the account's key; drawn from the system when not given.
+        remote_key: an account's key that is at a signer, instead.
+
+    Raises:
+        HomeError: there is a home already, or another key, or the folder can't be written.
+    """
+    home = Home(root)
+    if home.genesis_file.exists():
+        raise HomeError(f"{root} already holds a node's keys: take another --home, or go on with this one")
+    try:
+        home.configuration_file.parent.mkdir(parents=True, exist_ok=True)
+        for folder in (home.rounds.parent, home.run):
+            make_private_folder(folder)
+        home.rounds.mkdir(exist_ok=True)
+        if remote_key is not None and not home.account_key_file.exists():
+            write_durably(home.account_key_file, remote_key.to_text().encode(), mode=KEY_MODE)
+        for path, seed in (
+            (home.account_key_file, account_seed),
+            (home.peer_key_file, None),
+            (home.data_key_file, None),
+        ):
+            if not path.exists():
+                write_seed(path, seed or secrets.token_bytes(32))
+        given = remote_key if account_seed is None else SecretKey.from_seed(account_seed)
+        if given is not None and read_account(home.account_key_file) != given.account:
+            raise HomeError(f"{home.account_key_file} is the key of another account: take another --home")
+    except OSError as error:
+        raise HomeError(
+            f"cannot make a home in {root}: {error.strerror}: choose a folder that you may write and that has room"
+        ) from error
+    return home
+
+
+def write_seed(path: Path, seed: bytes) -> None:
+    """Write a key file that nobody else can read, and never over an existing one."""
+    if path.exists():
+        raise FileExistsError(errno.EEXIST, os.strerror(errno.EEXIST), os.fspath(path))
+    write_durably(path, f"{seed.hex()}\n".encode("ascii"), mode=KEY_MODE)
+
+
+def replace_key_file(path: Path, text: str) -> None:
+    """Write a key file anew, readable by its owner only: after a crash there is the old one or the new one.
+
+    Raises:
+        HomeError: it can't be written.
+    """
+    try:
+        write_durably(path, text.encode("ascii"), mode=KEY_MODE)
+    except OSError as error:
+        raise HomeError(f"cannot write the key {path}: {error.strerror}; it is as it was") from error
+
+
+def read_seed(path: Path) -> bytes:
+    """Read 32 secret bytes from a key file; asks for its passphrase where it has one.
+
+    Raises:
+        HomeError: unreadable, readable by others, not 64 hexadecimal digits, or under another passphrase.
+    """
+    text = read_key_file(path)
+    if is_elsewhere(text):
+        raise HomeError(f"{path} only says at which signer the key is: do this where the signer is, on its home")
+    return _unlocked(path, text) if is_protected(text) else _plain_seed(path, text)
+
+
+def read_account_key(path: Path) -> SecretKey | RemoteKey:
+    """Read the key in a file, or where it is; raises as `read_seed`."""
+    text = read_key_file(path)
+    return _remote_key(path, text) if is_elsewhere(text) else SecretKey.from_seed(read_seed(path))
+
+
+def _remote_key(path: Path, text: str) -> RemoteKey:
+    try:
+        return RemoteKey.from_text(text)
+    except ValueError as error:
+        raise HomeError(f"the key {path} is damaged ({error}): restore it from a backup") from error
+
+
+def read_account(path: Path) -> AccountId:
+    """Read whose key a file holds; one that isn't in the clear says it too.
+
+    Raises:
+        HomeError: unreadable, readable by others, or not a key.
+    """
+    text = read_key_file(path)
+    if is_elsewhere(text):
+        return _remote_key(path, text).account
+    if not is_protected(text):
+        return SecretKey.from_seed(_plain_seed(path, text)).account
+    try:
+        return ProtectedKey.from_text(text).account
+    except ProtectedKeyError as error:
+        raise HomeError(f"the key {path} {error}") from error
+
+
+def read_key_file(path: Path) -> str:
+    """Read the text of a key file that nobody else can read.
+
+    Raises:
+        HomeError: unreadable, readable by others, or no text.
+    """
+    try:
+        others = rights_of_others(path)
+        text = read_text(path, MAX_SMALL_FILE)
+    except OSError as error:
+        raise HomeError(f"cannot read the key {path}: {error.strerror}") from error
+    except TextFileError as error:
+        raise HomeError(f"the key {path} {error}; or restore it from a backup") from error
+    if others:
+        raise HomeError(f"the key {path} can be read by others (mode {others:o}): run `chmod 600 {path}`")
+    return text
+
+
+def _plain_seed(path: Path, text: str) -> bytes:
+    try:
+        seed = bytes.fromhex(text.strip())
+    except ValueError as error:
+        raise HomeError(f"the key {path} is not 64 hexadecimal digits: restore it from a backup") from error
+    if len(seed) != 32:
+        raise HomeError(f"the key {path} has {len(seed)} bytes instead of 32: restore it from a backup")
+    return seed
+
+
+@cache
+def _unlocked(path: Path, text: str) -> bytes:
+    """The seed in a protected file; asked for once in a process, which keeps its key in memory anyway."""
+    try:
+        return opened(ProtectedKey.from_text(text), path)
+    except ProtectedKeyError as error:
+        raise HomeError(f"the key {path} {error}") from error
+
+
+def read_secret_key(path: Path) -> SecretKey:
+    """Read a key file, for instance a network's admission key.
+
+    Raises:
+        HomeError: unreadable, readable by others, or not a key.
+    """
+    return SecretKey.from_seed(read_seed(path))

@@ -1,0 +1,1 @@
+"""The user's datasets, model files and prediction files."""

@@ -1,0 +1,275 @@
+"""The data sets of a node: which there are, and which of them fits a task.
+
+    training.shard, or data/shard.npz    the first
+    data/sets/NAME.npz                   further ones, in order of name
+
+What belongs here: finding and choosing, and what a node says of its data when it registers. How files are read and what
+is in them is `fl.samples`'s.
+"""
+
+from collections.abc import Iterator
+from dataclasses import dataclass, field
+from functools import lru_cache
+from pathlib import Path
+
+from bflnode.consensus.blob import manifest_of
+from bflnode.consensus.economy.terms import NO_BLOB, Terms
+from bflnode.consensus.hashing import tagged_hash
+from bflnode.consensus.keys import AccountKey
+from bflnode.consensus.task import TaskSpecification
+from bflnode.consensus.transaction import TaskRegister
+from bflnode.consensus.types import BlobId, ChainId, Hash
+from bflnode.fl.architectures import architecture
+from bflnode.fl.datasets import KINDS, LoadOptions, load
+from bflnode.fl.samples import DatasetError, Shard, load_shard
+from bflnode.fl.splitting import unit_count
+from bflnode.node.config.home import expanded
+
+SUFFIX = ".npz"
+
+TABLE = "table"
+"""The kind of data that takes a schema."""
+
+ARCHIVES = frozenset({".zip", ".tar", ".tgz", ".tbz2", ".txz"})
+"""Ends of files that hold a folder of images."""
+
+MAX_REMEMBERED = 256
+"""Files whose summary or hash is remembered: to read one again takes as long as to load its data."""
+
+MAX_SAMPLE_FILES_BYTES = 64 * 1024 * 1024
+"""Probe set and validation set of a published task together: every validator keeps them until it is over."""
+
+OTHER_SCHEMA = (
+    "wasn't encoded by the schema of the task: add the table again with `bflnode data add NAME table:FILE --task TASK`"
+)
+"""After the name of a data set."""
+
+SHOWN_CLASSES = 10
+"""Names of classes that a message repeats."""
+
+
+@dataclass(frozen=True, slots=True)
+class Summary:
+    """What a data set holds.
+
+    Attributes:
+        input_shape: channels, height, width.
+        class_names: in the order of labels.
+        histogram: training samples of each class.
+        tests: test samples.
+        schema: by which a table was encoded; `NO_BLOB` for other data.
+        split: identifies the key of the train/test split; see `fl.splitting`.
+        unit: column that identifies a person; empty if the privacy unit is the row.
+        units: number of privacy units in the training data.
+    """
+
+    input_shape: tuple[int, int, int]
+    class_names: tuple[str, ...]
+    histogram: tuple[int, ...]
+    tests: int
+    schema: BlobId = NO_BLOB
+    split: bytes = field(default=b"", compare=False)
+    unit: str = ""
+    units: int = field(default=0, compare=False)
+
+    def misfit(self, specification: TaskSpecification, terms: Terms | None) -> str:
+        """Why a task can't be learnt with this data; empty where it can.
+
+        Strangers order models, so for a contract the classes must be those that it names, or else as many as it has.
+
+        Raises:
+            UnknownArchitecture: this version doesn't know the task's model.
+        """
+        model, classes = architecture(specification.architecture), len(self.class_names)
+        if self.input_shape != model.input_shape or classes > specification.classes:
+            return (
+                f"has inputs of {self.input_shape} and {classes} classes, the task's model {model.input_shape} and "
+                f"{specification.classes}"
+            )
+        if terms is None:
+            return ""
+        if classes != specification.classes:
+            return f"has {classes} classes and the task {specification.classes}"
+        if terms.class_names and self.class_names != terms.class_names:
+            return f"has the classes {shown(self.class_names)}, and the task {shown(terms.class_names)}"
+        if terms.schema not in (NO_BLOB, self.schema):
+            return OTHER_SCHEMA
+        return ""
+
+
+class DataSets:
+    """The data sets of one home."""
+
+    def __init__(self, first: Path, folder: Path | None = None) -> None:
+        self._first = first
+        self._folder = folder
+
+    def files(self) -> tuple[Path, ...]:
+        """All data sets in order; the first may be missing."""
+        further = () if self._folder is None else self._folder.glob(f"*{SUFFIX}")
+        return (self._first, *sorted(further))
+
+    def state(self) -> tuple[tuple[Path, int], ...]:
+        """Changes when a data set comes, goes or is written anew."""
+        return tuple((path, path.stat().st_mtime_ns) for path in self.files() if path.is_file())
+
+    def fitting(self, specification: TaskSpecification, terms: Terms | None = None) -> Path:
+        """The first data set that fits a task.
+
+        Raises:
+            DatasetError: none does; it says why of each.
+            UnknownArchitecture: this version doesn't know the task's model.
+        """
+        reasons = []
+        for path in self._there():
+            try:
+                misfit = summary(path).misfit(specification, terms)
+            except DatasetError as error:
+                reasons.append(str(error))
+                continue
+            if not misfit:
+                return path
+            reasons.append(f"{path} {misfit}")
+        raise DatasetError("; ".join(reasons))
+
+    def registered(
+        self, commitment: Hash | None, salt: Hash, specification: TaskSpecification, terms: Terms | None = None
+    ) -> Path:
+        """The data set that a registration commits to; without a commitment, the first that fits.
+
+        Raises:
+            DatasetError: there is none.
+            UnknownArchitecture: this version doesn't know the task's model.
+        """
+        for path in self._there():
+            if path.is_file() and commitment is not None and data_commitment(path, salt) == commitment:
+                return path
+        if commitment is not None:
+            raise DatasetError("the registered dataset was changed or removed: register again")
+        return self.fitting(specification, terms)
+
+    def _there(self) -> Iterator[Path]:
+        """The data sets, without the first where there are only others."""
+        files = self.files()
+        return (path for path in files if path.is_file() or len(files) == 1)
+
+
+def kind_of(path: Path) -> str:
+    """The kind of data that a file or folder has, by its name."""
+    if path.suffix.lower() == SUFFIX:
+        return "npz"
+    is_archive = not ARCHIVES.isdisjoint(suffix.lower() for suffix in path.suffixes)
+    return "imagefolder" if is_archive or path.is_dir() else TABLE
+
+
+def kind_and_place(source: str, folder: Path = Path()) -> tuple[str, Path | None]:
+    """What a person names as data: a kind, a kind with its place such as `mnist:FOLDER`, or a file or folder.
+
+    Args:
+        source: a relative place is one in `folder`.
+        folder: where the person is, or the file in which this is named.
+
+    Raises:
+        DatasetError: it is none of these.
+    """
+    kind, colon, place = source.partition(":")
+    if kind in KINDS:
+        if colon and not place:
+            raise DatasetError(f"{source!r} ends where the path should be: write KIND:PATH")
+        return kind, folder / expanded(place) if place else None
+    path = folder / expanded(source)
+    if not path.exists():
+        raise DatasetError(
+            f"{path} does not exist, and there is no kind of data {kind!r}: use one of {', '.join(KINDS)}"
+        )
+    return kind_of(path), path
+
+
+def read_data(source: str, options: LoadOptions, folder: Path = Path()) -> Shard:
+    """Read what a person names as data, as `kind_and_place` takes it.
+
+    Raises:
+        DatasetError: names the place, what is wrong and what to do.
+    """
+    kind, path = kind_and_place(source, folder)
+    return load(kind, path, options)
+
+
+def summary(path: Path) -> Summary:
+    """What a data set holds.
+
+    Raises:
+        DatasetError: the file is missing or isn't a data set.
+    """
+    try:
+        status = path.stat()
+    except OSError as error:
+        raise DatasetError(f"{path}: {error.strerror}: add data with `bflnode data add`") from error
+    return _summary(path, status.st_mtime_ns, status.st_size)
+
+
+@lru_cache(maxsize=MAX_REMEMBERED)
+def _summary(path: Path, _written_ns: int, _size_bytes: int) -> Summary:
+    shard = load_shard(path)
+    schema = schema_blob(shard.schema)
+    return Summary(
+        shard.input_shape,
+        shard.train.class_names,
+        shard.train.histogram(),
+        len(shard.test),
+        schema,
+        shard.split,
+        shard.unit,
+        unit_count(shard.train),
+    )
+
+
+def schema_blob(schema: bytes) -> BlobId:
+    """What a task calls the schema by which a table was encoded."""
+    return manifest_of([schema]).id if schema else NO_BLOB
+
+
+def data_salt(key: AccountKey, chain_id: ChainId, task: Hash) -> Hash:
+    """Salt of the commitment to an account's data, another one for each task: nobody can compare them."""
+    return key.derive_salt("data", chain_id, task)
+
+
+def data_commitment(path: Path, salt: Hash) -> Hash:
+    """What a registration says of a data set's file.
+
+    Raises:
+        DatasetError: it can't be read.
+    """
+    try:
+        status = path.stat()
+        return _commitment(path, status.st_mtime_ns, status.st_size, salt)
+    except OSError as error:
+        raise DatasetError(f"{path}: {error.strerror}") from error
+
+
+@lru_cache(maxsize=MAX_REMEMBERED)
+def _commitment(path: Path, _written_ns: int, _size_bytes: int, salt: Hash) -> Hash:
+    """Remembered: each learning round asks which data were registered, and a gigabyte takes seconds to hash."""
+    return tagged_hash("data", salt, path.read_bytes())
+
+
+def registration(path: Path, task: Hash, classes: int, salt: Hash, *, is_private: bool = False) -> TaskRegister:
+    """Summarise a data set for a task with so many classes: samples, labels, and a commitment to the file.
+
+    With `is_private` the samples are spread evenly over the classes, but their number is exact. The node does not use
+    this function: its registrations pass the privacy gate (`privacy.enrolment.register`).
+
+    Raises:
+        DatasetError: it can't be read.
+    """
+    histogram = summary(path).histogram
+    samples = sum(histogram)
+    if is_private:
+        histogram = tuple((samples + place) // classes for place in range(classes))
+    padded = (*histogram, *(0 for _ in range(classes - len(histogram))))
+    return TaskRegister(task, samples, padded, data_commitment(path, salt))
+
+
+def shown(names: tuple[str, ...]) -> str:
+    """Names of classes in a message."""
+    return ", ".join(names[:SHOWN_CLASSES]) + (", …" if len(names) > SHOWN_CLASSES else "")

@@ -1,0 +1,143 @@
+"""Model files for people and programs: what they are called, what their classes mean, and getting them from a node.
+
+The format of a file that says how to use it is `fl.model_file`'s.
+"""
+
+from collections.abc import Iterable, Mapping
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+from bflnode.consensus.blob import manifest_of
+from bflnode.consensus.rejection import Rejection
+from bflnode.fl.architectures import UnknownArchitecture, architecture
+from bflnode.fl.model_file import (
+    ModelDescription,
+    ModelFileError,
+    described_header,
+    header_size,
+    read_model,
+)
+from bflnode.fl.samples import DatasetError, numbered_classes
+from bflnode.fl.tables.columns import SchemaError
+from bflnode.fl.tables.schema import Schema
+from bflnode.fl.weights import InvalidWeights
+
+from .datasets import summary
+
+if TYPE_CHECKING:
+    from bflnode.fl.loaded_model import LoadedModel
+    from bflnode.fl.samples import LabelledData
+
+
+def load_model(source: str | Path | bytes, architecture_id: str) -> "LoadedModel":
+    """See `bflnode.load_model`."""
+    name = "the model" if isinstance(source, bytes) else str(source)
+    try:
+        weights, description = checked_model(_content(source))
+        chosen = architecture_id or (description.architecture if description else "")
+        if not chosen:
+            raise ModelFileError(
+                "doesn't say what it is: get it with `bflnode model get --described`, or give its architecture"
+            )
+        found = architecture(chosen)
+        names = description.class_names if description else numbered_classes(found.classes)
+        if len(names) != found.classes:
+            raise ModelFileError(f"names {len(names)} classes, and {chosen} has {found.classes}")
+        from bflnode.fl.loaded_model import LoadedModel
+
+        schema = Schema.from_bytes(description.schema.encode()) if description and description.schema else None
+        return LoadedModel(found, weights, names, content_id(weights), schema)
+    except (ModelFileError, UnknownArchitecture, InvalidWeights, SchemaError) as error:
+        fault = str(error) if isinstance(error, ModelFileError) else f"can't be loaded: {error}"
+        raise ModelFileError(f"{name} {fault}") from error
+
+
+def as_program(content: bytes, form: str, prior: "LabelledData | None" = None, *, is_fitted: bool = False) -> bytes:
+    """The file of a program that runs without bflnode; see `fl.standalone`.
+
+    Args:
+        content: of a model's described file.
+        form: `torch` or `onnx`.
+        prior: data whose label prior predicts with the model.
+        is_fitted: see `fl.training.evaluate`.
+
+    Raises:
+        ValueError: the file is no such model, or a package is missing.
+    """
+    from bflnode.fl.standalone import FromImages, FromRows, program_file
+    from bflnode.fl.training import predicting
+
+    weights, description = checked_model(content)
+    if description is None:
+        raise ModelFileError("the model doesn't say what it is: get it with `bflnode model get --described`")
+    chosen = architecture(description.architecture)
+    module = predicting(chosen, weights, prior, is_fitted=is_fitted)
+    about: dict[str, Any] = {"id": description.id, "classes": description.class_names}
+    if not description.schema:
+        about["input"] = f"bytes (samples, {', '.join(map(str, chosen.input_shape))})"
+        return program_file(FromImages(module, chosen.input_shape), form, about)
+    schema = Schema.from_bytes(description.schema.encode())
+    about["input"] = "float32 (rows, columns): numbers, places of levels from 0, NaN for gaps"
+    about["columns"] = schema.to_document()["columns"]
+    return program_file(FromRows(module, schema), form, about)
+
+
+def checked_model(content: bytes) -> tuple[bytes, ModelDescription | None]:
+    """The canonical weights in a model file, and its description, whose id they must have.
+
+    Raises:
+        ModelFileError: it is no model, or not the one that it says.
+    """
+    weights, description = read_model(content)
+    if description is not None and content_id(weights) != description.id:
+        raise ModelFileError(f"is damaged: its weights are not those of {description.id[:16]}: get it again")
+    return weights, description
+
+
+def content_id(weights: bytes) -> str:
+    """What the network calls canonical weights, in hexadecimal.
+
+    Raises:
+        ModelFileError: they are larger than any model of a network.
+    """
+    try:
+        return manifest_of([weights]).id.hex()
+    except Rejection as rejection:
+        raise ModelFileError(f"is no model of a network: {rejection}") from rejection
+
+
+def description_of(found: Mapping[str, Any], data: Iterable[Path]) -> ModelDescription:
+    """What a program needs to use a model.
+
+    Args:
+        found: a node's answer to `model`.
+        data: files that may know what the classes are called where the task doesn't say so.
+    """
+    chosen = architecture(found["architecture"])
+    names = tuple(found.get("class_names", ())) or numbered_classes(chosen.classes)
+    for path in () if found.get("class_names") else data:
+        try:
+            known = summary(path)
+        except DatasetError:
+            continue
+        if (known.input_shape, len(known.class_names)) == (chosen.input_shape, chosen.classes):
+            names = known.class_names
+            break
+    schema = Path(found["schema_path"]).read_text("utf-8") if found.get("schema_path") else ""
+    return ModelDescription(found["id"], chosen.id, names, schema)
+
+
+def with_description(weights: bytes, description: ModelDescription) -> bytes:
+    """The file that says how to use its weights."""
+    start = header_size(weights)
+    return described_header(weights[:start], description) + weights[start:]
+
+
+def _content(source: str | Path | bytes) -> bytes:
+    if isinstance(source, bytes):
+        return source
+    if isinstance(source, str) and source.startswith(("http://", "https://")):
+        from bflnode.node.api.client import fetch_model
+
+        return fetch_model(source)
+    return Path(source).read_bytes()

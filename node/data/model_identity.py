@@ -1,0 +1,32 @@
+"""How predictions and downloads name their model: by task, learning round and model id.
+
+Another member may have chosen the task's name, so each format escapes it.
+"""
+
+import json
+from typing import TYPE_CHECKING
+from urllib.parse import quote
+
+if TYPE_CHECKING:
+    from bflnode.node.api.learning_types import Model
+
+
+def identity_json(model: "Model") -> dict[str, object]:
+    """The identifying keys of a model; the round is None if a node before version 0.3 answered."""
+    return {key: model.get(key) for key in ("task", "task_name", "round", "id")}
+
+
+def identity_text(model: "Model") -> str:
+    """One line that is safe in a terminal and in a spreadsheet cell."""
+    task = f"{json.dumps(model['task_name'])} ({model['task'][:12]})"
+    return f"task {task}, round {model.get('round', 'unknown')}, model {model['id']}"
+
+
+def identity_headers(model: "Model") -> tuple[tuple[str, str], ...]:
+    """HTTP response headers; the task's name is percent-encoded."""
+    return (
+        ("bflnode-task", model["task"]),
+        ("bflnode-task-name", quote(model["task_name"], safe="")),
+        ("bflnode-round", str(model.get("round", "unknown"))),
+        ("bflnode-model", model["id"]),
+    )

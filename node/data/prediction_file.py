@@ -1,0 +1,27 @@
+"""Prediction files in which every row names its model, so that rows can be merged and still be traced."""
+
+from collections.abc import Iterator
+from dataclasses import dataclass
+from typing import Any
+
+from bflnode.fl.predictions import Predictions
+from bflnode.node.api.learning_types import Model
+
+from .model_identity import identity_json, identity_text
+
+
+@dataclass(frozen=True, kw_only=True)
+class PredictionFile(Predictions):
+    """Predictions with the additional JSON key `model`, and the last CSV column `predicted by`."""
+
+    model: Model
+
+    def records(self) -> Iterator[dict[str, Any]]:
+        """One record per sample, in order."""
+        identity = identity_json(self.model)
+        return ({**record, "model": identity} for record in super().records())
+
+    def _cells(self) -> Iterator[list[object]]:
+        rows, identity = super()._cells(), identity_text(self.model)
+        yield [*next(rows), "predicted by"]
+        yield from ([*row, identity] for row in rows)

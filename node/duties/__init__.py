@@ -1,0 +1,1 @@
+"""A node's work in learning rounds: training, aggregation, attestation and contribution evaluation."""

@@ -1,0 +1,94 @@
+"""Whether a validator can judge the models of a proposed task: its files are here and are what its specification says.
+
+Not to accept is to refuse. What a person chooses to judge is said in `tasks.policy`.
+"""
+
+import trio
+
+from bflnode.consensus.duties import AcceptTask
+from bflnode.consensus.economy.terms import INITIAL_MODEL, NO_BLOB, Terms, task_files
+from bflnode.consensus.rejection import Rejection
+from bflnode.consensus.specification import TaskSpecification
+from bflnode.consensus.transaction import TaskAccept
+from bflnode.consensus.types import BlobId
+from bflnode.fl.architectures import Architecture, architecture
+from bflnode.fl.prototypes import SampleLimits, parse_samples
+from bflnode.fl.weights import parse
+from bflnode.node.data.datasets import MAX_SAMPLE_FILES_BYTES
+from bflnode.storage.blob_store import BlobStore
+
+from .context import Tools
+from .errors import CannotFulfilError
+
+
+class Acceptance:
+    """Accepts tasks for one validator."""
+
+    def __init__(self, tools: Tools) -> None:
+        self._tools = tools
+
+    async def accept(self, duty: AcceptTask) -> TaskAccept:
+        """Fetch a task's files and check them; waits as long as nobody serves them.
+
+        Raises:
+            CannotFulfilError: this node could not judge its models.
+        """
+        specification = duty.specification
+        try:
+            model = known_architecture(specification)
+            await self._fetch(duty)
+            await trio.to_thread.run_sync(check_files, self._tools.blobs, specification, model)
+        except (ValueError, Rejection) as error:
+            raise CannotFulfilError(f"task {specification.name!r} is not accepted: {error}") from error
+        return TaskAccept(duty.task)
+
+    async def _fetch(self, duty: AcceptTask) -> None:
+        specification = duty.specification
+        requester = self._tools.peers.of_account(duty.requester)
+        first = None if requester is None else requester.id
+        await self._tools.exchange.fetch(specification.initial_model, max_bytes=specification.model_bytes, first=first)
+        left_bytes = MAX_SAMPLE_FILES_BYTES
+        files = further_files(specification, duty.terms)
+        for blob in files.values():
+            await self._tools.exchange.fetch(blob, max_bytes=left_bytes, first=first)
+            left_bytes -= self._tools.blobs.size(blob)
+            if left_bytes < 0:
+                raise ValueError(f"its {' and '.join(files)} have more than {MAX_SAMPLE_FILES_BYTES} bytes")
+
+
+def known_architecture(specification: TaskSpecification) -> Architecture:
+    """The architecture of a task's models, whose size and classes are what the specification says.
+
+    Raises:
+        UnknownArchitecture: this version doesn't know it.
+        ValueError: the specification says something else.
+    """
+    model = architecture(specification.architecture)
+    if (model.size_bytes, model.classes) != (specification.model_bytes, specification.classes):
+        raise ValueError(
+            f"models of {model.id} have {model.size_bytes} bytes and {model.classes} classes, its specification says "
+            f"{specification.model_bytes} and {specification.classes}"
+        )
+    return model
+
+
+def further_files(specification: TaskSpecification, terms: Terms | None) -> dict[str, BlobId]:
+    """The files of a task besides its initial model, by name."""
+    return {name: blob for name, blob in task_files(specification, terms).items() if name != INITIAL_MODEL}
+
+
+def check_files(blobs: BlobStore, specification: TaskSpecification, model: Architecture) -> None:
+    """Check the initial model and the probe set; what is in the validation set shows only when it is unsealed.
+
+    Raises:
+        InvalidWeights: one of them is not what it should be.
+        StorageError: one of them isn't here, or the disk is at fault.
+    """
+    parse(blobs.get(specification.initial_model), model.table)
+    if specification.probe_set != NO_BLOB:
+        parse_samples(blobs.get(specification.probe_set), SampleLimits(model.input_shape, model.classes))
+
+
+def missing_files(blobs: BlobStore, specification: TaskSpecification, terms: Terms | None = None) -> str:
+    """Names of the files of a task that aren't here, for people; empty if all are."""
+    return ", ".join(name for name, blob in task_files(specification, terms).items() if not blobs.has(blob))

@@ -1,0 +1,242 @@
+"""How a client does its duties in a learning round: it registers with data, trains, and reveals its model.
+
+A model that was trained before is found in the blob store and the journal.
+"""
+
+import logging
+from dataclasses import replace
+from functools import partial
+from pathlib import Path
+
+import trio
+
+from bflnode.consensus.duties import Register, RevealModel, Train
+from bflnode.consensus.hashing import tagged_hash
+from bflnode.consensus.rejection import Rejection
+from bflnode.consensus.task import PERMILLE, SettledClient, TaskSpecification
+from bflnode.consensus.transaction import Commit, Reveal, Slot, TaskRegister, model_commitment
+from bflnode.consensus.types import BlobId, Hash
+from bflnode.fl.interpolation import INTERPOLATION, MEMORY, share_of_training
+from bflnode.fl.momentum import share_of_last_round
+from bflnode.fl.privacy import noise_of
+from bflnode.node.privacy.enrolment import register_by_node, registered_dataset
+from bflnode.node.privacy.guarantee import epsilon_asked
+from bflnode.node.state.journal import RoundEntry
+from bflnode.node.state.privacy_ledger import Event
+from bflnode.node.workers.aggregation_jobs import has_prior
+from bflnode.node.workers.worker_protocol import LookAhead, Memory, Noise, TrainJob
+from bflnode.storage.errors import MissingError, QuotaError
+
+from .context import Tools, Work
+from .errors import CannotFulfilError
+
+_log = logging.getLogger(__name__)
+
+MOMENTUM_PATIENCE_S = 20.0
+"""How long peers are asked for what was received a round before, if this home has lost it; training can do without."""
+
+MEASURED = ("received_accuracy", "post_accuracy", "loss", "training_s", "received", "post")
+"""Fields of a journal's entry that say how training went."""
+
+NEW_DATA_S = 2.0
+"""How often it is looked whether there is new data for tasks that nothing fits yet."""
+
+
+class ClientWork(Work):
+    """Does what an account owes as a client."""
+
+    async def register(self, duty: Register) -> TaskRegister:
+        """Register with the approved dataset, or else the first one that fits and whose policy allows the task.
+
+        Raises:
+            CannotFulfilError: there is none.
+        """
+        context, task = self._task(duty.task, duty.specification, duty.terms)
+        enrol = partial(register_by_node, self._gate, context, task, self._old_salt(task.id))
+        return await self._look_at_data(duty.specification, enrol)
+
+    async def new_data(self) -> None:
+        """Return once a data set has come or changed: a command may add one while the node runs."""
+        before = self.data.state()
+        while self.data.state() == before:  # noqa: ASYNC110 - a folder tells nobody when it changes
+            await trio.sleep(NEW_DATA_S)
+
+    async def data_of(self, duty: Train) -> Path:
+        """The dataset that is registered for the task.
+
+        Raises:
+            CannotFulfilError: it is missing, or may not be used.
+        """
+        context, task = self._task(duty.slot.task, duty.specification, duty.terms)
+        find = partial(registered_dataset, self._gate, context, task, self._old_salt(task.id))
+        return self._gate.store.path(await self._look_at_data(duty.specification, find))
+
+    async def train(self, duty: Train, last: SettledClient | None) -> Commit:
+        """Train from the base model, or find what was trained before; commit to it.
+
+        Args:
+            duty: what is to be trained.
+            last: the part in the settled learning round before, for momentum and memory.
+        """
+        await self.data_of(duty)
+        model = self._find_trained(duty)
+        if model is not None and not await self._is_released(duty.slot, model):
+            if epsilon_asked(duty.terms):
+                model = None  # without a ledger entry, nothing shows that it has noise
+            else:
+                await self._release_foreign(duty.slot, model)
+        if model is None:
+            model = await self._train_anew(duty, last)
+        salt = await self.derive_salt("commit", duty.slot)
+        commitment = model_commitment(self._tools.chain_id, duty.slot, self._tools.key.account, model, salt)
+        return Commit(duty.slot, commitment)
+
+    async def _is_released(self, slot: Slot, model: BlobId) -> bool:
+        """Whether the gate has released a model; raises `CannotFulfilError` if the policy forbids it by now."""
+        context = self._tools.context()
+        task = context.task(slot.task.hex())
+        if task is None:
+            return any(entry.blob == model.hex() for entry in self._gate.ledger.entries(slot.task.hex()))
+        return await self._look_at_data(task.specification, partial(self._gate.is_released, context, task, model))
+
+    async def _release_foreign(self, slot: Slot, model: BlobId) -> None:
+        """Release a model that the gate did not plan, such as a subclass's: it counts as trained without noise."""
+        context = self._tools.context()
+        task = context.task(slot.task.hex())
+        if task is None:
+            raise CannotFulfilError(f"the privacy ledger does not have the model of learning round {slot.number}")
+
+        def release() -> None:
+            name = registered_dataset(self._gate, context, task, self._old_salt(task.id))
+            entry = self._gate.store.describe(Event.MODEL, name)
+            self._gate.release(context, task, replace(entry, round=slot.number, blob=model.hex(), cost=None))
+
+        await self._look_at_data(task.specification, release)
+
+    def _find_trained(self, duty: Train) -> BlobId | None:
+        """The model of this attempt, or of a void one of the same learning round from the same base.
+
+        What was measured of such a model is then in this attempt's entry as well.
+        """
+        slot, base = duty.slot, duty.base.hex()
+        for attempt in range(slot.attempt, -1, -1):
+            entry = self._tools.journal.entry(Slot(slot.task, slot.number, attempt))
+            model = self._kept_model(entry)
+            if model is not None and entry.base == base:
+                if attempt != slot.attempt:
+                    measured = {name: getattr(entry, name) for name in MEASURED}
+                    self._tools.journal.update(slot, base=base, model=entry.model, **measured)
+                return model
+        for charged in reversed(self._gate.ledger.entries(slot.task.hex())):  # after a crash before the journal had it
+            model = BlobId(bytes.fromhex(charged.blob))
+            if charged.cost and (charged.round, charged.base) == (slot.number, base) and self._tools.blobs.has(model):
+                self._tools.journal.update(slot, base=base, model=charged.blob, exposure=charged.cost)
+                return model
+        return None
+
+    def _kept_model(self, entry: RoundEntry) -> BlobId | None:
+        """The model that was trained in an attempt, if it is still in this home."""
+        model = None if entry.model is None else BlobId(bytes.fromhex(entry.model))
+        return model if model is not None and self._tools.blobs.has(model) else None
+
+    async def _train_anew(self, duty: Train, last: SettledClient | None) -> BlobId:
+        """Train; the model is durable and in the journal before anybody hears of it."""
+        tools, slot = self._tools, duty.slot
+        await tools.exchange.fetch(duty.base, max_bytes=duty.specification.model_bytes)
+        output = tools.scratch / f"trained-{slot.number}-{slot.attempt}.safetensors"
+        _log.info("learning round %d: training from %s", slot.number, duty.base.hex()[:12])
+        base, ahead = await self._path(duty.base), await self._ahead(duty, last)
+        context, task = self._task(slot.task, duty.specification, duty.terms)
+        plan = await self._look_at_data(duty.specification, partial(self._gate.plan_model, context, task, slot.number))
+        plan = replace(plan, entry=replace(plan.entry, base=duty.base.hex()))
+        job = training_job(duty.specification, tools, base=base, output=output, slot=slot, data=plan.path)
+        job = replace(job, ahead=ahead, noise=plan.noise)
+        if plan.noise is None and has_prior(duty.specification):
+            share = share_of_training(INTERPOLATION, slot.number)
+            job = replace(job, has_prior=True, memory=await self._memory(last), share=share)
+        result = await tools.trainer.run(job)
+        model = await self._release(task, plan, output)
+        tools.journal.update(
+            slot,
+            base=duty.base.hex(),
+            model=model.hex(),
+            received_accuracy=result.received_accuracy,
+            post_accuracy=result.post_accuracy,
+            loss=result.loss,
+            training_s=result.seconds,
+            exposure=plan.entry.cost,
+            received=result.received,
+            post=result.post,
+        )
+        _log.info(
+            "learning round %d: trained in %.1f s, accuracy %.3f -> %.3f",
+            slot.number,
+            result.seconds,
+            result.received_accuracy,
+            result.post_accuracy,
+        )
+        return model
+
+    async def _ahead(self, duty: Train, last: SettledClient | None) -> LookAhead | None:
+        """How far to go on before training; without the file of the round before, from what was received."""
+        momentum = duty.specification.momentum_permille / PERMILLE
+        if last is None or momentum == 0:
+            return None
+        try:
+            with trio.move_on_after(MOMENTUM_PATIENCE_S):
+                await self._tools.exchange.attempt(last.base, max_bytes=duty.specification.model_bytes)
+            path = await self._path(last.base)
+        except (MissingError, QuotaError, Rejection) as error:
+            _log.warning("learning round %d: training goes without momentum: %s", duty.slot.number, error)
+            return None
+        return LookAhead(str(path), share_of_last_round(momentum, duty.slot.number))
+
+    async def _memory(self, last: SettledClient | None) -> Memory | None:
+        """What is predicted with before training, beside what was received; nothing is fetched for a measurement."""
+        revealed = None if last is None else last.revealed
+        if revealed is None or not self._tools.blobs.has(revealed.model):
+            return None
+        return Memory(str(await self._path(revealed.model)), MEMORY)
+
+    async def reveal(self, duty: RevealModel) -> Reveal:
+        """Open the own commitment.
+
+        Raises:
+            CannotFulfilError: the model that was committed to is lost.
+        """
+        model = self._kept_model(self._tools.journal.entry(duty.slot))
+        salt = await self.derive_salt("commit", duty.slot)
+        if model is None:
+            raise CannotFulfilError(f"the model of learning round {duty.slot.number} is not in this home any more")
+        if model_commitment(self._tools.chain_id, duty.slot, self._tools.key.account, model, salt) != duty.commitment:
+            raise CannotFulfilError(f"the commitment of learning round {duty.slot.number} is to another model")
+        if not await self._is_released(duty.slot, model):
+            await self._release_foreign(duty.slot, model)
+        await self._tools.exchange.bundles.offer(model)
+        return Reveal(duty.slot, model, self._tools.blobs.size(model), salt)
+
+
+def training_job(
+    specification: TaskSpecification, tools: Tools, *, base: Path, output: Path, slot: Slot, data: Path | None = None
+) -> TrainJob:
+    """The job of a learning round's training, without prior and momentum; its seed is the account's for the slot.
+
+    `data` is what it trains on, the node's first data set if none is given.
+    """
+    seed = int.from_bytes(tagged_hash("training-seed", tools.key.account, slot.to_bytes())[:4])
+    return TrainJob(
+        specification.architecture,
+        str(base),
+        str(data or tools.shard),
+        str(output),
+        epochs=specification.epochs,
+        batch_size=specification.batch_size,
+        learning_rate=specification.learning_rate_micro / 10**6,
+        seed=seed,
+        device=tools.device,
+    )
+
+
+def private_noise(specification: TaskSpecification, epsilon: float, samples: int, secret: Hash) -> Noise:
+    """What hides so many samples in a learning round, so that all rounds together have this epsilon."""
+    return Noise(noise_of(epsilon, samples, specification.epochs * specification.rounds), secret)

@@ -1,0 +1,133 @@
+"""What the duties of learning rounds are done with, and what all of them need: own data, salts, and files of blobs."""
+
+from collections.abc import Callable
+from dataclasses import dataclass, replace
+from functools import partial
+from pathlib import Path
+from typing import TypeVar
+
+import trio
+
+from bflnode.consensus.blob import manifest_of
+from bflnode.consensus.economy.terms import Terms
+from bflnode.consensus.keys import AccountKey
+from bflnode.consensus.task import TaskSpecification
+from bflnode.consensus.transaction import Slot
+from bflnode.consensus.types import BlobId, ChainId, Hash
+from bflnode.fl.architectures import UnknownArchitecture
+from bflnode.fl.samples import DatasetError
+from bflnode.node.clock import now_ms
+from bflnode.node.config.home import Home, HomeError
+from bflnode.node.data.datasets import DataSets, data_salt
+from bflnode.node.keys.async_signing import asked
+from bflnode.node.p2p.peers import Peers
+from bflnode.node.privacy.context import Context, TaskView
+from bflnode.node.privacy.gate import Gate, Plan
+from bflnode.node.privacy.store import DatasetStore
+from bflnode.node.state.journal import Journal
+from bflnode.node.sync.exchange import Exchange
+from bflnode.node.workers.trainer import Trainer
+from bflnode.storage.blob_store import BlobStore
+from bflnode.storage.errors import disk_errors, from_os_error
+
+from .errors import DatasetUnusableError
+
+Seen = TypeVar("Seen")
+
+READ_BYTES = 2**20
+"""Bytes of a file that are hashed at once."""
+
+
+@dataclass(frozen=True, slots=True)
+class Tools:
+    """What the work is done with."""
+
+    chain_id: ChainId
+    key: AccountKey
+    blobs: BlobStore
+    exchange: Exchange
+    peers: Peers
+    trainer: Trainer
+    journal: Journal
+    shard: Path
+    scratch: Path
+    device: str
+    time_ms: Callable[[], int] = now_ms
+    """The chain's time: deadlines are in it, and the own clock may be wrong."""
+    sets: Path | None = None
+    """Folder of data besides `shard`; see `data.datasets`."""
+    gate: Gate | None = None
+    """Releases everything that is derived from the data; by default that of the journal's home."""
+    context: Callable[[], Context] = Context
+    """The chain facts and settings for the gate, as of now."""
+
+    def open_gate(self) -> Gate:
+        """The gate. Where the journal is in no home, the ledger is kept in the journal's folder."""
+        if self.gate is not None:
+            return self.gate
+        home = Home(self.journal.directory.parent.parent)
+        if home.rounds != self.journal.directory:
+            home = Home(self.journal.directory)
+        return Gate(DatasetStore(home, self.shard, self.sets))
+
+
+class Work:
+    """Work on an account's duties.
+
+    Attributes:
+        data: what it trains on.
+    """
+
+    def __init__(self, tools: Tools) -> None:
+        self._tools = tools
+        self.data = DataSets(tools.shard, tools.sets)
+        self._gate = tools.open_gate()
+        try:
+            tools.scratch.mkdir(parents=True, exist_ok=True)
+        except OSError as error:
+            raise from_os_error(tools.scratch, "making a folder", error) from error
+
+    async def derive_salt(self, purpose: str, slot: Slot) -> Hash:
+        """A salt that nobody else can guess, found again after a restart."""
+        return await asked(lambda: self._tools.key.derive_salt(purpose, self._tools.chain_id, slot.to_bytes()))
+
+    async def _look_at_data(self, specification: TaskSpecification, look: Callable[[], Seen]) -> Seen:
+        """Read own files in a thread: large ones take a while."""
+        try:
+            return await trio.to_thread.run_sync(look)
+        except (UnknownArchitecture, DatasetError, HomeError) as error:
+            raise DatasetUnusableError(f"can't take part in task {specification.name!r}: {error}") from error
+
+    def _task(self, task: Hash, specification: TaskSpecification, terms: Terms | None) -> tuple[Context, TaskView]:
+        """The gate's context, and in it the task of a duty."""
+        context = self._tools.context()
+        known = context.task(task.hex()) or TaskView(task, specification, terms)
+        return context, replace(known, specification=specification, terms=terms or known.terms)
+
+    def _old_salt(self, task: Hash) -> Callable[[], Hash]:
+        return partial(data_salt, self._tools.key, self._tools.chain_id, task)
+
+    async def _release(self, task: TaskView, plan: Plan, path: Path) -> BlobId:
+        """Pass a file that was derived from a dataset through the gate, and only then into the blob store."""
+        context, task = self._task(task.id, task.specification, task.terms)
+
+        def release() -> BlobId:
+            try:
+                with disk_errors(path, "reading a result"), path.open("rb") as file:
+                    blob = manifest_of(iter(partial(file.read, READ_BYTES), b"")).id
+                # New noise is always charged, even if it happens to give the same bytes.
+                if plan.noise is not None or not self._gate.is_released(context, task, blob):
+                    self._gate.release(context, task, replace(plan.entry, blob=blob.hex()))
+                return self._tools.blobs.put_file(path, move=True)
+            finally:
+                path.unlink(missing_ok=True)
+
+        return await self._look_at_data(task.specification, release)
+
+    async def _path(self, blob: BlobId) -> Path:
+        """The file of a blob; the first time it is read and checked, which takes a while for large ones."""
+        return await trio.to_thread.run_sync(self._tools.blobs.path, blob)
+
+    async def _keep(self, path: Path) -> BlobId:
+        """Move a finished file into the blob store."""
+        return await trio.to_thread.run_sync(partial(self._tools.blobs.put_file, path, move=True))

@@ -1,0 +1,49 @@
+"""What the node of a requester keeps and owes: the keys of its sealed validation sets.
+
+    HOME/data/seals/<seal>.key    the key whose hash a task's terms have; see `sealing`
+
+What belongs here: these keys. How a task is ordered is in `orders`.
+"""
+
+from pathlib import Path
+
+from bflnode.consensus.duties import UnsealData
+from bflnode.consensus.economy.terms import seal_of
+from bflnode.consensus.transaction import TaskUnseal
+from bflnode.consensus.types import Hash
+from bflnode.node.config.home import HomeError, read_seed, write_seed
+from bflnode.node.keys.private_files import make_private_folder
+
+from .errors import CannotFulfilError
+
+
+class SealKeys:
+    """The keys of sealed validation sets in one home. A command may make one while the node runs."""
+
+    def __init__(self, folder: Path) -> None:
+        self._folder = folder
+
+    def keep(self, key: Hash) -> None:
+        """Keep the key of a validation set: without it clients aren't paid by what their models are worth.
+
+        Raises:
+            OSError: the disk is at fault.
+        """
+        make_private_folder(self._folder)
+        write_seed(self._file(seal_of(key)), key)
+
+    def unseal(self, duty: UnsealData) -> TaskUnseal:
+        """Publish the key of the own task.
+
+        Raises:
+            CannotFulfilError: it isn't in this home.
+        """
+        path = self._file(duty.seal)
+        try:
+            return TaskUnseal(duty.task, Hash(read_seed(path)))
+        except HomeError as error:
+            remedy = "bring it back from a backup and restart the node; without it all clients are paid alike"
+            raise CannotFulfilError(f"the validation set stays sealed: {error}: {remedy}") from error
+
+    def _file(self, seal: Hash) -> Path:
+        return self._folder / f"{seal.hex()}.key"

@@ -1,0 +1,323 @@
+"""Fulfils what the state says this account owes, from registering for a task to judging what its models were worth.
+
+After each block the duties are read from the state anew. A new one is started, one that has gone is cancelled, so a
+restarted node goes on where it was. Each duty ends in a transaction, which is submitted again until a block has it.
+How each duty is done is in `duties.handlers` and `valuing`.
+"""
+
+import contextlib
+import logging
+import math
+from collections.abc import Callable
+from dataclasses import replace
+from typing import assert_never
+
+import trio
+
+from bflnode.consensus import transaction as bodies
+from bflnode.consensus.duties import (
+    AcceptTask,
+    Admit,
+    Aggregate,
+    AttestTo,
+    Duty,
+    FetchAndVote,
+    JudgeLosses,
+    PostProbe,
+    Register,
+    RevealModel,
+    Train,
+    UnsealData,
+    ValueModels,
+    duties,
+    last_part,
+)
+from bflnode.consensus.economy.tables import VALUATIONS
+from bflnode.consensus.economy.valuation import valued_rounds
+from bflnode.consensus.rejection import Rejection
+from bflnode.consensus.tables import ACCOUNTS, TASKS, current_validators
+from bflnode.consensus.task import SettledRound
+from bflnode.consensus.transaction import FREE_KINDS, Body, Transaction, sign_transaction
+from bflnode.consensus.types import Hash, Signature
+from bflnode.node.bft.transaction_relay import TransactionRelay
+from bflnode.node.config.home import HomeError
+from bflnode.node.config.settings import Tasks
+from bflnode.node.keys.async_signing import asked
+from bflnode.node.keys.signer_messages import SignerError
+from bflnode.node.privacy.context import Context, ContextReader
+from bflnode.node.privacy.guarantee import epsilon_asked
+from bflnode.node.privacy.history import import_history
+from bflnode.node.state.chain import Chain
+from bflnode.node.tasks.policy import TaskPolicy
+from bflnode.node.workers.trainer import TrainerError
+from bflnode.node.workers.worker_protocol import WarmUpJob
+from bflnode.storage.errors import MissingError, QuotaError
+
+from .acceptance import Acceptance, missing_files
+from .context import Tools
+from .errors import CannotFulfilError, DatasetUnusableError
+from .handlers import DutyWork
+from .local_baseline import Controls, Trained
+from .requester import SealKeys
+from .valuation import Valuer
+
+_log = logging.getLogger(__name__)
+
+RESUBMIT_S = 2.0
+"""A transaction that no block has taken goes to the leaders again: they change."""
+
+RETRY_S = 2.0
+"""Pause after a duty failed: its cause may pass (a killed trainer), and the phase has a deadline anyway."""
+
+OWNER_FIRST_S = 30.0
+"""How long a duty leaves the account's next nonce to what its owner has sent: of two that have it one is void."""
+
+LOOK_AGAIN_S = 0.5
+"""How often a node that is far behind looks whether it still is, if no block comes."""
+
+DECISION_POLL_S = 1.0
+"""How often the privacy ledger is checked for an approval while a task is not taken."""
+
+RECONSIDER_S = 5.0
+"""How often a refused use of a dataset is tried again: a policy may change, or another task may free its budget."""
+
+RETRY_MAX_S = 30.0
+"""Each further failure in a row doubles the pause up to this: training in vain keeps a machine busy."""
+
+
+class DutyRunner:
+    """Runs the duties of one account.
+
+    Attributes:
+        credential: opens the account, where it isn't open yet.
+        is_client: whether the node trains; what it owes as a validator it owes anyway.
+        epsilon: the limit of each privacy budget; 0 for none.
+        delta: at which that limit holds; see `training.delta`.
+        gate: releases everything that is derived from a dataset.
+        is_far_behind: whether the state is that of long ago: nothing is begun then, since it has been done.
+    """
+
+    def __init__(
+        self,
+        chain: Chain,
+        relay: TransactionRelay,
+        tools: Tools,
+        *,
+        credential: Signature | None,
+        is_client: bool,
+        controls: Controls | None,
+        tasks: Tasks | None = None,
+        seals: SealKeys | None = None,
+        epsilon: float = 0.0,
+        is_far_behind: Callable[[], bool] = lambda: False,
+        delta: float = 0.0,
+    ) -> None:
+        self.credential = credential
+        self.is_client = is_client
+        self.epsilon = epsilon
+        self.is_far_behind = is_far_behind
+        self._chain = chain
+        self._relay = relay
+        self._key = tools.key
+        self._trainer = tools.trainer
+        self._blobs = tools.blobs
+        self.delta = delta
+        self.gate = tools.open_gate()
+        self._settings = tasks or Tasks()
+        self._contexts = ContextReader(chain.genesis, tools.key.account)
+        try:
+            import_history(self.gate.store, self.context(), tools.journal)
+        except HomeError as error:  # the node still validates
+            _log.error("%s", error)
+        tools = replace(tools, gate=self.gate, context=self.context)
+        self._work = DutyWork(tools)
+        self._valuer = Valuer(tools)
+        self._acceptance = Acceptance(tools)
+        self._policy = TaskPolicy(self._settings, tools.key.account, self.gate.ledger, len(chain.genesis.tasks))
+        self._seals = seals
+        self._controls = controls
+        self._running: dict[Duty, trio.CancelScope] = {}
+        self._obstacles: dict[Duty, str] = {}
+        self._unusable: dict[Hash, str] = {}
+        self._nonces = trio.Lock()
+
+    @property
+    def activity(self) -> tuple[str, ...]:
+        """Names of the duties in progress."""
+        return tuple(type(duty).__name__ for duty in self._running)
+
+    def context(self) -> Context:
+        """The chain facts and settings for the gate, as of the last block."""
+        return replace(
+            self._contexts.read(self._chain.tree),
+            limit=self.epsilon,
+            delta=self.delta,
+            is_automatic=self._settings.automatic,
+            is_client=self.is_client,
+        )
+
+    def reason_against(self, task: Hash) -> str:
+        """Why this node hasn't registered for a task, or accepted it, although it could; empty if nothing is known."""
+        for duty in self._running:
+            if isinstance(duty, (Register, AcceptTask)) and duty.task == task:
+                is_fetching = isinstance(duty, AcceptTask)
+                missing = missing_files(self._blobs, duty.specification, duty.terms) if is_fetching else ""
+                return self._obstacles.get(duty) or (missing and f"not here yet: {missing}")
+        return self._policy.reasons.get(task) or self._unusable.get(task, "")
+
+    async def run(self) -> None:
+        """Fulfil duties until cancelled."""
+        self._running.clear()  # what an earlier run was cancelled at is owed still
+        async with trio.open_nursery() as nursery:
+            if self._controls is not None:
+                nursery.start_soon(self._controls.run)
+            has_data = bool(self._work.data.state())
+            if (self.is_client and has_data) or self._key.account in current_validators(self._chain.tree):
+                nursery.start_soon(self._warm_up)
+            while True:
+                changed = self._chain.changed
+                owed = self._owed()
+                for duty in self._running.keys() - set(owed):
+                    self._running.pop(duty).cancel()
+                    self._obstacles.pop(duty, None)
+                if self.is_far_behind():
+                    with trio.move_on_after(LOOK_AGAIN_S):
+                        await changed.wait()
+                    continue
+                for duty in owed:
+                    if duty not in self._running:
+                        self._running[duty] = trio.CancelScope()
+                        nursery.start_soon(self._fulfil, duty, self._running[duty])
+                # Approvals arrive without a block.
+                with trio.move_on_after(DECISION_POLL_S if self._policy.reasons else math.inf):
+                    await changed.wait()
+
+    async def _warm_up(self) -> None:
+        """Have the trainer import torch before anything with a deadline needs it.
+
+        A duty that ends in the middle takes the trainer with it: on a slow machine each round would begin the import
+        anew and none would finish it.
+        """
+        try:
+            await self._trainer.run(WarmUpJob())
+        except TrainerError as error:
+            _log.error("the trainer can't be used: %s", error)
+
+    def _owed(self) -> tuple[Duty, ...]:
+        owed = duties(
+            self._chain.genesis,
+            self._chain.tree,
+            self._key.account,
+            has_credential=self.credential is not None,
+            is_client=self.is_client,
+        )
+        return self._policy.chosen(self._chain.tree, owed)
+
+    async def _fulfil(self, duty: Duty, scope: trio.CancelScope) -> None:
+        """Work on a duty until it is cancelled, because the state no longer asks for it."""
+        name = type(duty).__name__
+        pause_s = RETRY_S
+        with scope:
+            while True:
+                try:
+                    await self._submit_until_included(name, await self._do(duty))
+                except CannotFulfilError as reason:
+                    if self._obstacles.get(duty) != str(reason):
+                        level = logging.INFO if isinstance(duty, Register) else logging.WARNING  # few fit every task
+                        _log.log(level, "%s: %s", name, reason)
+                    self._obstacles[duty] = str(reason)
+                    if not isinstance(duty, Register) and not isinstance(reason, DatasetUnusableError):
+                        await trio.sleep_forever()
+                    with trio.move_on_after(RECONSIDER_S):
+                        await self._work.new_data()
+                except (TrainerError, MissingError, QuotaError, SignerError) as error:
+                    _log.error("%s failed, trying again in %g s: %s", name, pause_s, error)
+                    self._obstacles[duty] = str(error)
+                    await trio.sleep(pause_s)
+                    pause_s = min(RETRY_MAX_S, 2 * pause_s)
+
+    async def _do(self, duty: Duty) -> Body:
+        match duty:
+            case Admit():
+                assert self.credential is not None, "only an account with a credential owes ADMIT"
+                return bodies.AdmitBody(self.credential)
+            case Register():
+                return await self._work.register(duty)
+            case AcceptTask():
+                return await self._acceptance.accept(duty)
+            case UnsealData():
+                assert self._seals is not None, "a node knows where it keeps its keys"
+                return self._seals.unseal(duty)
+            case PostProbe():
+                return await self._work.post_probe(duty)
+            case Train():
+                return await self._train(duty)
+            case RevealModel():
+                return await self._work.reveal(duty)
+            case FetchAndVote():
+                return await self._work.fetch_and_vote(duty)
+            case Aggregate():
+                return await self._work.aggregate(duty)
+            case AttestTo():
+                return await self._work.attest(duty)
+            case ValueModels():
+                return await self._valuer.value(duty, self._valued_rounds(duty.task))
+            case JudgeLosses():
+                valuation = VALUATIONS.get(self._chain.tree, duty.task)
+                assert valuation is not None, "what is judged is being valued"
+                return await self._valuer.judge(duty, self._valued_rounds(duty.task), valuation.losses)
+            case _:
+                assert_never(duty)
+
+    def _valued_rounds(self, task: Hash) -> tuple[SettledRound, ...]:
+        record = TASKS.get(self._chain.tree, task)
+        assert record is not None, "what is valued is a task"
+        return valued_rounds(self._chain.tree, record)
+
+    async def _train(self, duty: Train) -> bodies.Commit:
+        task = TASKS.get(self._chain.tree, duty.slot.task)
+        assert task is not None, "a learning round has a task"
+        try:
+            body = await self._work.train(duty, last_part(self._chain.tree, task, self._key.account))
+        except DatasetUnusableError as error:
+            self._unusable[task.id] = str(error)
+            raise
+        self._unusable.pop(task.id, None)
+        if self._controls is not None:
+            data, is_private = await self._work.data_of(duty), epsilon_asked(duty.terms) > 0
+            self._controls.note(Trained(duty.slot, duty.base, duty.specification, data, is_private))
+        return body
+
+    async def _sign(self, body: Body) -> Transaction:
+        """Sign a duty's transaction; those outside learning rounds take the account's next nonce."""
+        chain_id, nonce = self._chain.genesis.chain_id, 0
+        if bodies.KINDS[type(body)] not in FREE_KINDS:
+            with trio.move_on_after(OWNER_FIRST_S):
+                while self._relay.is_taken(self._key.account, self._next_nonce()):
+                    await self._chain.changed.wait()
+            nonce = self._next_nonce()
+        return await asked(lambda: sign_transaction(self._key, chain_id, body, nonce=nonce))
+
+    def _next_nonce(self) -> int:
+        account = ACCOUNTS.get(self._chain.tree, self._key.account)
+        return 0 if account is None else account.nonce
+
+    async def _submit_until_included(self, name: str, body: Body) -> None:
+        """Sign a transaction and submit it every few seconds; the duty's cancellation ends this.
+
+        A transaction that can't be valid any more returns, so that the duty is done anew. Those that take the account's
+        next nonce take turns.
+        """
+        async with contextlib.nullcontext() if bodies.KINDS[type(body)] in FREE_KINDS else self._nonces:
+            transaction = await self._sign(body)
+            while True:
+                try:
+                    self._relay.submit(transaction)
+                except Rejection as rejection:
+                    _log.info("%s is refused: %s", name, rejection)
+                    break
+                await trio.sleep(RESUBMIT_S)
+        await trio.sleep(RETRY_S)
+
+
+Participant = DutyRunner  # as released, importable from here

@@ -1,0 +1,345 @@
+"""How a validator does its duties in a learning round: it fetches the models, aggregates them, judges aggregations."""
+
+import logging
+from contextlib import suppress
+
+import trio
+
+from bflnode.consensus.bitmaps import bitmap
+from bflnode.consensus.clustering import cluster, matrix_from_triangle
+from bflnode.consensus.duties import Aggregate, AttestTo, FetchAndVote, OfferedModel, PostProbe
+from bflnode.consensus.rejection import Rejection
+from bflnode.consensus.task import Aggregation, ProbeMode, TaskSpecification
+from bflnode.consensus.transaction import (
+    AggregateBody,
+    Attest,
+    Available,
+    Fault,
+    Probe,
+    ProbeOpening,
+    Slot,
+    probe_commitment,
+)
+from bflnode.consensus.types import BlobId, Hash
+from bflnode.fl.architectures import UnknownArchitecture, architecture
+from bflnode.fl.weights import InvalidWeights, parse
+from bflnode.node.p2p.messages import MAX_BUNDLED_BYTES
+from bflnode.node.privacy.enrolment import registered_dataset, usable_datasets
+from bflnode.node.privacy.gate import Plan
+from bflnode.node.workers.aggregation_jobs import (
+    AggregationFiles,
+    aggregate_job,
+    needs_bases,
+    needs_probe,
+    without_unsettled,
+)
+from bflnode.node.workers.trainer import JobError
+from bflnode.node.workers.worker_protocol import (
+    MatrixJob,
+    OwnProbeJob,
+    ProbeSamples,
+    PublicProbe,
+    RefusalReason,
+    UnsettledJob,
+    UpdateMatrixJob,
+)
+from bflnode.storage.errors import MissingError, QuotaError
+
+from .context import Tools, Work
+from .errors import CannotFulfilError
+
+_log = logging.getLogger(__name__)
+
+CUT_OFF = 0.6
+"""Share of the time left to the deadline of AVAILABLE after which a member votes with what it has."""
+
+SHARE_FOR_BUNDLES = 0.5
+"""Share of that time after which models are fetched one by one: silent peers may have taken it."""
+
+PATIENCE_FLOOR_S = 2.0
+"""Something is tried for at least this long, however near the deadline is."""
+
+QUIET_S = 10.0
+"""Once two thirds of the models are here, the rest is waited for until nothing has come for so long: a quarter of a
+megabyte for each of twenty members takes an uplink of 10 Mbit/s four seconds."""
+
+MAX_SOUND = 1024
+"""Models known to be of their architecture: a member needs those of a round in three of its phases."""
+
+TICK_S = 0.1
+"""How often it is looked whether something has come."""
+
+MAX_SAMPLES_BYTES = 256 * 1024 * 1024
+"""Largest probe set or published probe that is fetched."""
+
+
+class ValidatorWork(Work):
+    """Does what an account owes as a member of the committee, and as an aggregator."""
+
+    def __init__(self, tools: Tools) -> None:
+        super().__init__(tools)
+        self._aggregated: AggregateBody | None = None
+        self._aggregated_in_s = 0.0
+        self._sound: dict[tuple[BlobId, str], None] = {}
+
+    async def post_probe(self, duty: PostProbe) -> Probe:
+        """Choose samples of the own data to compare models with, and promise them."""
+        samples = await self._own_samples(duty.slot, duty.specification)
+        salt = await self.derive_salt("probe", duty.slot)
+        return Probe(
+            duty.slot, probe_commitment(self._tools.chain_id, duty.slot, self._tools.key.account, samples, salt)
+        )
+
+    async def _own_samples(self, slot: Slot, specification: TaskSpecification) -> BlobId:
+        """The own probe of a slot: derived from the key, so the same after a restart."""
+        output = self._tools.scratch / f"probe-{slot.number}-{slot.attempt}.safetensors"
+        seed = await self.derive_salt("probe-samples", slot)
+        context, task = self._task(slot.task, specification, None)
+
+        def prepare() -> Plan:
+            if task.participant is None and self._gate.ledger.binding(task.key) is None:
+                name = usable_datasets(self._gate, context, task)[0]  # a validator that is no client
+            else:
+                name = registered_dataset(self._gate, context, task, self._old_salt(task.id))
+            return self._gate.plan_probe(context, task, name, slot.number)
+
+        plan = await self._look_at_data(specification, prepare)
+        await self._tools.trainer.run(OwnProbeJob(str(plan.path), seed, specification.psi, str(output)))
+        return await self._release(task, plan, output)
+
+    async def fetch_and_vote(self, duty: FetchAndVote) -> Available:
+        """Fetch the revealed models and say which are here and well-formed.
+
+        Waits for all of them, but no longer than a share of the phase; and once two thirds are judged, only while
+        something comes.
+
+        Raises:
+            CannotFulfilError: this version doesn't know the task's models.
+        """
+        _require_known_architecture(duty.specification)
+        left_s = self._share_of_time_left_s(duty.deadline_ms)
+        judged: set[int] = set()
+        good: set[int] = set()
+        all_judged = trio.Event()
+        with trio.move_on_after(left_s):
+            with trio.move_on_after(SHARE_FOR_BUNDLES * left_s):
+                await self._gather(duty)
+            async with trio.open_nursery() as nursery:
+
+                async def fetch(offered: OfferedModel) -> None:
+                    if await self._fetch_model(offered, duty.specification):
+                        good.add(offered.index)
+                    judged.add(offered.index)
+                    if len(judged) == len(duty.models):
+                        all_judged.set()
+
+                for offered in duty.models:
+                    nursery.start_soon(fetch, offered)
+                # Ticks are counted, not seconds: who was suspended or starved first hears what came meanwhile.
+                quiet_s, heard_s = 0.0, self._tools.exchange.heard_s
+                while len(judged) < len(duty.models):
+                    if 3 * len(judged) >= 2 * len(duty.models) and quiet_s > QUIET_S:
+                        nursery.cancel_scope.cancel()
+                    with trio.move_on_after(TICK_S):
+                        await all_judged.wait()
+                    is_quiet = heard_s == self._tools.exchange.heard_s
+                    quiet_s, heard_s = quiet_s + TICK_S if is_quiet else 0.0, self._tools.exchange.heard_s
+        return Available(duty.slot, bitmap(good, duty.clients))
+
+    async def _fetch_model(self, offered: OfferedModel, specification: TaskSpecification) -> bool:
+        """Have a model in the store; whether it is a model of the task at all."""
+        peer = self._tools.peers.of_account(offered.account)
+        first = peer.id if peer else None
+
+        while True:
+            try:
+                # Whose it is has it on disk: nobody waits for ours.
+                await self._tools.exchange.fetch(
+                    offered.model, max_bytes=offered.size_bytes, first=first, is_durable=False
+                )
+                if (offered.model, specification.architecture) not in self._sound:
+                    await trio.to_thread.run_sync(self._check, offered.model, specification.architecture)
+            except MissingError as error:
+                _log.warning("fetching the model of %s again: %s", offered.account.hex()[:12], error)
+            except QuotaError as error:
+                _log.error("the model of %s is not fetched: %s", offered.account.hex()[:12], error)
+                return False
+            except (InvalidWeights, Rejection) as fault:
+                _log.warning("the model of %s is not one of this task: %s", offered.account.hex()[:12], fault)
+                return False
+            else:
+                return True
+
+    def _check(self, model: BlobId, name: str) -> None:
+        """Read a model and see whether it is one of an architecture, in a thread.
+
+        Raises:
+            InvalidWeights: it isn't.
+            MissingError: it isn't here.
+        """
+        parse(self._tools.blobs.get(model), architecture(name).table)
+        self._sound[model, name] = None
+        for known in tuple(self._sound)[:-MAX_SOUND]:  # a copy: other threads add to it
+            self._sound.pop(known, None)
+
+    async def _gather(self, duty: FetchAndVote) -> None:
+        """Have most of many small models at once; what is wrong with one is found when it is fetched by itself."""
+        if duty.specification.model_bytes > MAX_BUNDLED_BYTES:
+            return
+        makers = {offered.model: self._tools.peers.of_account(offered.account) for offered in duty.models}
+        came = await self._tools.exchange.gather({blob: peer.id for blob, peer in makers.items() if peer})
+
+        def check() -> None:
+            for blob in came:
+                with suppress(MissingError, InvalidWeights):
+                    self._check(blob, duty.specification.architecture)
+
+        if came:
+            await trio.to_thread.run_sync(check)
+
+    async def _fetch_all(self, models: tuple[OfferedModel, ...], specification: TaskSpecification) -> None:
+        _require_known_architecture(specification)
+        async with trio.open_nursery() as nursery:
+            for offered in models:
+                nursery.start_soon(self._fetch_model, offered, specification)
+
+    async def aggregate(self, duty: Aggregate) -> AggregateBody:
+        """Compare the included models, cluster them, and make of them what the task's rule says."""
+        start_s = trio.current_time()
+        opening = None
+        if duty.specification.probe_mode is ProbeMode.AGGREGATOR:
+            samples = await self._own_samples(duty.slot, duty.specification)
+            opening = ProbeOpening(samples, await self.derive_salt("probe", duty.slot))
+        await self._fetch_all(duty.models, duty.specification)
+        job = await self._matrix_job(duty.specification, duty.models, duty.probe_seed, opening)
+        triangle = (await self._tools.trainer.run(job)).triangle
+        labels = cluster(matrix_from_triangle(triangle, len(duty.models)), duty.specification.clusters)
+        outputs = await self._combine(duty, triangle, labels)
+        self._aggregated = AggregateBody(duty.slot, triangle, outputs, opening)
+        self._aggregated_in_s = trio.current_time() - start_s
+        return self._aggregated
+
+    async def attest(self, duty: AttestTo) -> Attest:
+        """Recompute an aggregation: the outputs must be the same bytes, the similarities within the tolerance.
+
+        Whoever has just aggregated the same models to the same result has done so already, and waits as long as others
+        need for it: one vote alone would take a block of its own.
+        """
+        fault, misjudged = await self._judge(duty)
+        return Attest(duty.slot, duty.aggregation.transaction, fault, bitmap(misjudged, len(duty.models)))
+
+    async def _judge(self, duty: AttestTo) -> tuple[Fault, set[int]]:
+        """What is wrong with an aggregation, and the positions of clients whose similarities are."""
+        aggregation = duty.aggregation
+        if self._aggregated == AggregateBody(duty.slot, aggregation.triangle, aggregation.outputs, aggregation.opening):
+            if not duty.decides_alone:
+                await trio.sleep(min(self._aggregated_in_s, self._share_of_time_left_s(duty.deadline_ms)))
+            return Fault.NONE, set()
+        await self._fetch_all(duty.models, duty.specification)
+        outputs = await self._combine(duty, aggregation.triangle, aggregation.labels)
+        if outputs != aggregation.outputs:
+            return Fault.OUTPUT_MISMATCH, set()
+        try:
+            if aggregation.opening is not None:
+                await self._fetch_samples(aggregation, duty.deadline_ms)
+            misjudged = await self._misjudged(duty)
+        except (trio.TooSlowError, Rejection):
+            return Fault.PROBE_UNAVAILABLE, set()
+        except JobError as error:
+            if error.reason is not RefusalReason.BAD_INPUT or aggregation.opening is None:
+                raise
+            _log.warning("the aggregator's probe can't be used: %s", error.explanation)
+            return Fault.PROBE_UNAVAILABLE, set()
+        return Fault.MATRIX_MISMATCH if misjudged else Fault.NONE, misjudged
+
+    async def _misjudged(self, duty: AttestTo) -> set[int]:
+        """Positions of clients with a similarity that is out of tolerance, and that rounding doesn't decide."""
+        specification, theirs = duty.specification, duty.aggregation.triangle
+        job = await self._matrix_job(specification, duty.models, duty.probe_seed, duty.aggregation.opening)
+        ours = (await self._tools.trainer.run(job)).triangle
+        flags = differing(ours, theirs, len(duty.models), specification.tolerance)
+        if flags and isinstance(job, MatrixJob):
+            unsettled = await self._tools.trainer.run(UnsettledJob(job, ours, specification.tolerance))
+            theirs = without_unsettled(theirs, ours, unsettled.entries)
+            flags = differing(ours, theirs, len(duty.models), specification.tolerance)
+        return flags
+
+    async def _fetch_samples(self, aggregation: Aggregation, deadline_ms: int) -> None:
+        assert aggregation.opening is not None, "only an opened probe has samples"
+        peer = self._tools.peers.of_account(aggregation.aggregator)
+        with trio.fail_after(self._share_of_time_left_s(deadline_ms)):
+            await self._tools.exchange.fetch(
+                aggregation.opening.samples, max_bytes=MAX_SAMPLES_BYTES, first=peer.id if peer else None
+            )
+
+    def _share_of_time_left_s(self, deadline_ms: int) -> float:
+        """How long to try until a deadline in header time."""
+        return max(PATIENCE_FLOOR_S, (deadline_ms - self._tools.time_ms()) / 1000 * CUT_OFF)
+
+    async def _matrix_job(
+        self,
+        specification: TaskSpecification,
+        models: tuple[OfferedModel, ...],
+        seed: Hash,
+        opening: ProbeOpening | None,
+    ) -> MatrixJob | UpdateMatrixJob:
+        """What computes the similarity matrix of the models: on the task's probe, or of what was learned."""
+        paths = await self._paths(models)
+        if not needs_probe(specification):
+            return UpdateMatrixJob(specification.architecture, paths, await self._bases(specification, models))
+        probe: PublicProbe | ProbeSamples
+        if opening is None:
+            await self._tools.exchange.fetch(specification.probe_set, max_bytes=MAX_SAMPLES_BYTES)
+            probe = PublicProbe(str(await self._path(specification.probe_set)), seed, specification.psi)
+        else:
+            probe = ProbeSamples(str(await self._path(opening.samples)), specification.psi)
+        return MatrixJob(specification.architecture, paths, probe)
+
+    async def _combine(
+        self, duty: Aggregate | AttestTo, triangle: bytes, labels: tuple[int, ...]
+    ) -> tuple[BlobId, ...]:
+        """The output for each cluster, into the blob store; their ids in the order of labels, the common one last."""
+        tools, slot, specification, models = self._tools, duty.slot, duty.specification, duty.models
+        outputs = [
+            tools.scratch / f"output-{slot.number}-{slot.attempt}-{label}.safetensors"
+            for label in range(max(labels) + 1 + duty.is_contract)
+        ]
+        files = AggregationFiles(
+            models=await self._paths(models),
+            bases=await self._bases(specification, models),
+            outputs=tuple(map(str, outputs)),
+        )
+        await tools.trainer.run(aggregate_job(specification, models, triangle, labels, files))
+        return tuple([await self._keep(path) for path in outputs])
+
+    async def _paths(self, models: tuple[OfferedModel, ...]) -> tuple[str, ...]:
+        """Files of many models, found in one thread."""
+        blobs = self._tools.blobs
+        return await trio.to_thread.run_sync(lambda: tuple([str(blobs.path(offered.model)) for offered in models]))
+
+    async def _bases(self, specification: TaskSpecification, models: tuple[OfferedModel, ...]) -> tuple[str, ...]:
+        """Files of what the models were trained from, where the rule needs them: mostly one and the same."""
+        if not needs_bases(specification):
+            return ()
+        paths: dict[BlobId, str] = {}
+        for base in dict.fromkeys(offered.base for offered in models):
+            await self._tools.exchange.fetch(base, max_bytes=specification.model_bytes)
+            paths[base] = str(await self._path(base))
+        return tuple(paths[offered.base] for offered in models)
+
+
+def _require_known_architecture(specification: TaskSpecification) -> None:
+    """Refuse the work on a task whose models this version doesn't know."""
+    try:
+        architecture(specification.architecture)
+    except UnknownArchitecture as error:
+        raise CannotFulfilError(f"can't judge models of task {specification.name!r}: {error}") from error
+
+
+def differing(ours: bytes, theirs: bytes, clients: int, tolerance: int) -> set[int]:
+    """Positions of clients with a similarity that is further from ours than the tolerance.
+
+    Both clients of a pair are named: which of the two was misjudged can't be told from one number.
+    """
+    distance = abs(matrix_from_triangle(ours, clients) - matrix_from_triangle(theirs, clients))
+    return {index for index in range(clients) if (distance[index] > tolerance).any()}

@@ -1,0 +1,286 @@
+"""Making the home of a node that joins a network: keys, genesis, admission, the person's own data, settings.
+
+Everything that is given is checked before anything is written. Homes of a whole testnet are `testnets.homes`'.
+"""
+
+import re
+import shutil
+from collections.abc import Iterator
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import Any
+
+import tomli_w
+
+from bflnode.consensus.economy.terms import NO_BLOB as NO_BLOB  # as released, importable from here
+from bflnode.consensus.economy.terms import task_files
+from bflnode.consensus.edition import rules_of
+from bflnode.consensus.genesis import Genesis
+from bflnode.consensus.keys import AccountKey, account_text
+from bflnode.consensus.ledger import genesis_state
+from bflnode.consensus.types import AccountId
+from bflnode.fl.file_tree import Progress, silent
+from bflnode.fl.samples import Shard
+from bflnode.fl.tables.loading import UNKNOWN, TableOptions
+from bflnode.node.config.home import Home, HomeError, make_home, read_account_key, read_genesis, write_seed
+from bflnode.node.data.ingest import FOR_LATER_TASKS, Source, fitting_task, read_own_data, read_shard, tasks_of
+from bflnode.node.keys.remote_signer import RemoteKey
+from bflnode.node.p2p.hosts import NOBODY, host_to_listen_on
+from bflnode.node.p2p.network_key import read_network_key
+from bflnode.node.privacy.guarantee import epsilon_asked
+from bflnode.node.privacy.setup import approve_founding_tasks, set_approval
+from bflnode.node.privacy.store import FIRST, DatasetStore
+from bflnode.node.state.privacy_ledger import Approval
+from bflnode.storage.blob_store import BlobStore
+from bflnode.storage.durable import sync_tree, write_durably
+from bflnode.storage.errors import MissingError
+
+from .admission import check_credential, sign_credential, take_network_key, write_credential
+from .founding_file import FoundingFile, read_founding_file
+
+_PEER = re.compile(
+    r"/(ip4|ip6|dns|dns4|dns6)/[^/\s]+/tcp/\d{1,5}(/[^/\s]+)*/p2p/([1-9A-HJ-NP-Za-km-z]{40,64}|b[a-z2-7]{50,80})"
+)
+"""A peer's id is in base58, or as a CID in base32."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class NewHome:
+    """What a person gives for a new home; None where nothing is given.
+
+    Attributes:
+        root: the folder to make.
+        genesis: the chain's genesis file.
+        name: shown to people.
+        account_key: key file to take over instead of a new key.
+        admission: credential of the account of `account_key`.
+        admission_key: the network's admission key, to sign the new account in at once.
+        shard: the node's own data as an .npz with train and test parts.
+        data: kind and place of the node's own data in another form, such as ("imagefolder", path).
+        class_names: all classes of the task in its order, where the own data has only some of them.
+        table: what is known about data that is a table.
+        test_set: global test data, as an .npz like `shard`.
+        blobs: a folder of blobs with the initial model and probe set.
+        peers: multiaddrs to connect to.
+        bootstrap: multiaddrs that are dialled as long as there are no peers.
+        mdns: whether to look for nodes on the local network.
+        network_key: key file of a private network.
+        address: IP address or name at which others call the node, or `hosts.NOBODY`.
+        host: address to listen on for peers.
+        port: for peers.
+        rpc_port: for RPC.
+        approval: "manual" or "automatic", for tasks that are published later.
+    """
+
+    root: Path
+    genesis: Path
+    name: str = "node"
+    account_key: Path | None = None
+    admission: Path | None = None
+    admission_key: Path | None = None
+    shard: Path | None = None
+    data: tuple[str, Path | None] | None = None
+    class_names: tuple[str, ...] | None = None
+    table: TableOptions = UNKNOWN
+    test_set: Path | None = None
+    blobs: Path | None = None
+    peers: tuple[str, ...] = ()
+    bootstrap: tuple[str, ...] = ()
+    mdns: bool = False
+    network_key: Path | None = None
+    address: str | None = None
+    host: str | None = None
+    port: int | None = None
+    rpc_port: int | None = None
+    approval: str | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class Initialised:
+    """A new home, for its person.
+
+    Attributes:
+        home: where it is.
+        account: in text form.
+        chain_id: of the genesis, hexadecimal.
+        is_member: whether the account exists in the genesis or has a credential.
+        samples: training and test samples of the own data; None without data.
+        task: name of the task that the data fits; None without data.
+        class_names: what the labels of the data mean, in their order; empty without data.
+        own_names: what the person's data call each of them, such as a folder; an empty one for each that they lack.
+        admits: the founder that lets newcomers in, where the genesis says who founded the network.
+    """
+
+    home: Home
+    account: str
+    chain_id: str
+    is_member: bool
+    samples: tuple[int, int] | None
+    task: str | None
+    class_names: tuple[str, ...] = ()
+    own_names: tuple[str, ...] = ()
+    admits: str = ""
+
+
+def initialise(wanted: NewHome, progress: Progress = silent) -> Initialised:
+    """Make a home.
+
+    Args:
+        wanted: what it is to hold.
+        progress: of reading the own data.
+
+    Raises:
+        HomeError: something given can't be used; nothing has been written then.
+        StorageError: the disk is at fault.
+    """
+    genesis = read_genesis(wanted.genesis)
+    _check_genesis(wanted.genesis, genesis)
+    founding = read_founding_file(wanted.genesis)
+    _check_network(wanted)
+    key = None if wanted.account_key is None else read_account_key(wanted.account_key)
+    network_key = _founders_network_key(wanted, founding, key)
+    _check_admission(wanted, genesis, key)
+    shard, task, names = _own_data(wanted, genesis, founding, progress)
+    blobs = () if wanted.blobs is None else tuple(_needed_blobs(genesis, wanted.blobs))
+
+    home = (
+        make_home(wanted.root, remote_key=key)
+        if isinstance(key, RemoteKey)
+        else make_home(wanted.root, account_seed=None if key is None else key.seed)
+    )
+    own = home.load_account_key()
+    try:
+        _write(wanted, home, own, genesis, blobs)
+        if shard is not None:
+            is_private = any(one.specification.name == task and epsilon_asked(one.terms) for one in genesis.tasks)
+            shard = DatasetStore(home).add(FIRST, shard, is_private=is_private)
+        if network_key is not None:
+            write_seed(home.network_key_file, network_key)
+        settings = _settings(wanted, home, own.account, founding)
+        write_durably(home.configuration_file, tomli_w.dumps(settings).encode())
+        if wanted.approval is not None:
+            set_approval(home, Approval(wanted.approval))
+        if wanted.approval == Approval.MANUAL:
+            approve_founding_tasks(home, genesis)
+        sync_tree(home.root)
+        write_durably(home.genesis_file, wanted.genesis.read_bytes())  # last: until then `init` can be run again
+    except OSError as error:
+        raise HomeError(f"cannot fill the home {wanted.root}: {error.strerror}: {error.filename}") from error
+    accounts = {entry.account for entry in genesis.accounts} | {entry.account for entry in genesis.validators}
+    return Initialised(
+        home=home,
+        account=account_text(own.account),
+        chain_id=genesis.chain_id.hex(),
+        is_member=own.account in accounts or home.load_credential() is not None,
+        samples=None if shard is None else (len(shard.train), len(shard.test)),
+        task=task,
+        class_names=() if shard is None else shard.train.class_names,
+        own_names=names,
+        admits="" if founding is None else founding.admitting,
+    )
+
+
+def _check_network(wanted: NewHome) -> None:
+    """Check how the node reaches others."""
+    if wanted.network_key is not None:
+        read_network_key(wanted.network_key)
+    for peer in (*wanted.peers, *wanted.bootstrap):
+        if not _PEER.fullmatch(peer):
+            raise HomeError(
+                f"{peer!r} is not the address of a peer: it looks like /ip4/192.0.2.7/tcp/26656/p2p/12D3KooW…"
+            )
+
+
+def _check_admission(wanted: NewHome, genesis: Genesis, key: AccountKey | None) -> None:
+    """Check what opens the account on the chain."""
+    if wanted.admission is not None:
+        if key is None:
+            raise HomeError(
+                f"{wanted.admission} admits an account that exists already: give its key too (--account-key), or make "
+                "the home first and run `bflnode keys accept`"
+            )
+        check_credential(wanted.admission, genesis, key.account)
+    if wanted.admission_key is not None:
+        sign_credential(wanted.admission_key, genesis, genesis.admission_key)
+
+
+def _own_data(
+    wanted: NewHome, genesis: Genesis, founding: FoundingFile | None, progress: Progress
+) -> tuple[Shard | None, str | None, tuple[str, ...]]:
+    """Read the own data, as `read_own_data` does, and check the test set."""
+    tasks, hint = tasks_of(genesis), FOR_LATER_TASKS if rules_of(genesis.edition).has_contracts else ""
+    table = wanted.table
+    if founding is not None and founding.schema is not None:
+        table = replace(table, schema=founding.schema)
+    source = Source(shard=wanted.shard, data=wanted.data, class_names=wanted.class_names, table=table)
+    beside_genesis = wanted.genesis.parent / "test.npz"  # in the folder of a testnet
+    in_its_home = wanted.genesis.parent.parent / "data" / "test.npz"
+    tests = [beside_genesis, in_its_home]
+    if wanted.test_set is not None:
+        tests.insert(0, wanted.test_set)
+        fitting_task(read_shard(wanted.test_set), tasks, str(wanted.test_set), hint)
+    return read_own_data(source, tasks, tests, hint, progress)
+
+
+def _founders_network_key(wanted: NewHome, founding: FoundingFile | None, key: AccountKey | None) -> bytes | None:
+    """What the genesis holds for a founder that makes its home again; None where another key is given, or none is."""
+    if founding is None or key is None or wanted.network_key or wanted.admission:
+        return None
+    try:
+        return founding.network_key_of(key)
+    except ValueError as error:
+        raise HomeError(f"{wanted.genesis}: the network's key can't be opened ({error}): have it sent again") from error
+
+
+def _write(wanted: NewHome, home: Home, key: AccountKey, genesis: Genesis, blobs: tuple[Path, ...]) -> None:
+    """Put what was given into a home."""
+    if wanted.admission is not None:
+        write_credential(home, key.account, check_credential(wanted.admission, genesis, key.account))
+        take_network_key(wanted.admission, home)
+    elif wanted.admission_key is not None:
+        write_credential(home, key.account, sign_credential(wanted.admission_key, genesis, key.account))
+    if wanted.test_set is not None:
+        shutil.copy(wanted.test_set, home.test_set)
+    store = BlobStore(home.blobs)
+    for path in blobs:
+        store.put_file(path)
+    if wanted.network_key is not None:
+        write_seed(home.network_key_file, bytes.fromhex(read_network_key(wanted.network_key)))
+
+
+def _settings(wanted: NewHome, home: Home, account: AccountId, founding: FoundingFile | None) -> dict[str, Any]:
+    """What `config.toml` says; who founded the network is called where no other peer is named."""
+    address = None if wanted.address == NOBODY else wanted.address
+    host = host_to_listen_on(address) if address and wanted.host is None else wanted.host
+    listening = {"host": host, "port": wanted.port, "external_host": address}
+    p2p: dict[str, Any] = {name: value for name, value in listening.items() if value is not None}
+    p2p["persistent_peers"] = list(wanted.peers or (() if founding is None else founding.peers_of(account)))
+    if wanted.bootstrap:
+        p2p["bootstrap"] = list(wanted.bootstrap)
+    if wanted.mdns:
+        p2p["mdns"] = True
+    if wanted.network_key is not None or (founding is not None and founding.network_keys):
+        p2p["private_key_file"] = home.network_key_file.name
+    settings: dict[str, Any] = {"name": wanted.name, "p2p": p2p}
+    if wanted.rpc_port is not None:
+        settings["rpc"] = {"port": wanted.rpc_port}
+    return settings
+
+
+def _check_genesis(path: Path, genesis: Genesis) -> None:
+    try:
+        genesis_state(genesis)
+    except ValueError as error:
+        raise HomeError(f"the genesis {path} is not valid: {error}") from error
+
+
+def _needed_blobs(genesis: Genesis, folder: Path) -> Iterator[Path]:
+    """The files in a folder of blobs that the tasks name."""
+    if not folder.is_dir():
+        raise HomeError(f"{folder} is not a folder of blobs: leave --blobs out, they are then fetched from peers")
+    for entry in genesis.tasks:
+        for blob in task_files(entry.specification, entry.terms).values():
+            path = folder / blob.hex()[:2] / blob.hex()
+            if not path.is_file():
+                raise MissingError(path, "this blob is not here", "Leave --blobs out, it is then fetched from peers")
+            yield path

@@ -1,0 +1,1 @@
+"""Key storage, encryption, and the client of a remote signer."""

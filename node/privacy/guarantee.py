@@ -1,0 +1,298 @@
+"""An account's privacy loss as anybody can compute it from the chain, and the texts that state the guarantee.
+
+The chain says who revealed a model in which round, and a task's terms say what each model costs (see `fl.privacy`).
+The node's own accounting, which enforces the limit, is in `privacy.budget`.
+"""
+
+from collections import Counter
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass
+from math import ceil, floor
+
+from bflnode.consensus.economy.terms import NO_BLOB, Terms, terms_in_force
+from bflnode.consensus.edition import rules_of
+from bflnode.consensus.genesis import Genesis
+from bflnode.consensus.state import StateReader
+from bflnode.consensus.tables import PARTICIPANTS, SETTLED, all_tasks, current_round, participant_key
+from bflnode.consensus.task import LearningRound, SettledRound, Task, TaskStatus
+from bflnode.consensus.types import AccountId, Hash
+from bflnode.fl.privacy import LEAST_COUNTED, cost_at, delta_for, epsilon_at, right_picks, task_cost
+from bflnode.node.api.chain_types import PendingTask, PrivacyBudget, PrivacyTold
+from bflnode.node.config.settings import Training
+from bflnode.node.state.journal import RoundEntry
+
+HUNDRED = 100
+"""People are told how many of so many guesses are right."""
+
+MARGIN = 1e-6
+"""What rounding may add to an epsilon: a task that asks for all that is allowed may have it."""
+
+
+@dataclass(frozen=True, slots=True)
+class Exposure:
+    """What an account's models tell of any of its samples.
+
+    Attributes:
+        told: by those that it has trained.
+        agreed: once the tasks that it takes part in have ended.
+        samples: most that it has registered for a private task; 0 where it has taken part in none.
+        has_fixed_delta: whether all those tasks have the delta of edition 4.
+    """
+
+    told: float = 0.0
+    agreed: float = 0.0
+    samples: int = 0
+    has_fixed_delta: bool = False
+
+    @property
+    def delta(self) -> float:
+        """The delta at which the epsilons hold."""
+        return delta_for(self.samples, is_fixed=self.has_fixed_delta)
+
+    @property
+    def told_epsilon(self) -> float:
+        """Epsilon of differential privacy for `told`."""
+        return epsilon_at(self.told, self.delta)
+
+    @property
+    def agreed_epsilon(self) -> float:
+        """Epsilon of differential privacy for `agreed`."""
+        return epsilon_at(self.agreed, self.delta)
+
+
+def epsilon_asked(terms: Terms | None) -> float:
+    """Epsilon of differential privacy that all learning rounds of a task have together; 0 for ordinary training."""
+    return 0.0 if terms is None else terms.epsilon_milli / 1000
+
+
+def has_fixed_delta(terms: Terms | None) -> bool:
+    """Whether a task's epsilon holds at the delta of edition 4."""
+    return terms is not None and terms.has_fixed_delta
+
+
+def task_delta(terms: Terms | None, samples: int) -> float:
+    """The delta of a private task at a site that registered this count."""
+    return delta_for(samples, is_fixed=has_fixed_delta(terms))
+
+
+def _loss(terms: Terms | None, samples: int, share: float) -> float:
+    """The part of a task's epsilon, as mu², that a site has spent after this share of the rounds."""
+    cost = task_cost(epsilon_asked(terms), samples, is_fixed=has_fixed_delta(terms))
+    return cost.models * min(1, share) + (cost.count if has_fixed_delta(terms) else 0.0)
+
+
+def is_of_table(terms: Terms | None) -> bool:
+    """Whether a task is learnt from rows of a table."""
+    return terms is not None and terms.schema != NO_BLOB
+
+
+def told_in_public(reader: StateReader, task: Task, until: int | None = None) -> dict[AccountId, float]:
+    """The most exposure that each participant's models of a task have, as anybody can find it on the chain.
+
+    Every learning round in which a client revealed a model tells the same part of what the task allows. Of a round that
+    was tried again the chain keeps the last attempt alone, so it counts for everybody.
+
+    Args:
+        reader: the state after the last block.
+        task: any.
+        until: the last learning round that counts; None for all.
+    """
+    if not epsilon_asked(task.terms):
+        return {}
+    current = current_round(reader)
+    begun: list[LearningRound | SettledRound] = [settled for _, settled in SETTLED.scan(reader, task.id)]
+    if current is not None and current.slot.task == task.id:
+        begun.append(current)
+    known = [one for one in begun if until is None or one.slot.number <= until]
+    revealed = Counter(
+        client.account for one in known if not one.slot.attempt for client in one.clients if client.revealed
+    )
+    tried_again = {one.slot.number for one in known if one.slot.attempt}
+    if task.attempt and until is None:
+        tried_again.add(task.round)  # its next attempt may not have begun
+    return {
+        entry.account: _loss(
+            task.terms, entry.samples, (revealed[entry.account] + len(tried_again)) / task.specification.rounds
+        )
+        for _, entry in PARTICIPANTS.scan(reader, task.id)
+    }
+
+
+def epsilons_told(reader: StateReader, task: Task, until: int | None = None) -> dict[AccountId, float]:
+    """`told_in_public` as epsilon of differential privacy."""
+    told = told_in_public(reader, task, until)
+    samples = {entry.account: entry.samples for _, entry in PARTICIPANTS.scan(reader, task.id)}
+    return {
+        account: epsilon_at(exposure, task_delta(task.terms, samples[account])) for account, exposure in told.items()
+    }
+
+
+NONE: Mapping[Hash, int] = {}
+
+
+def exposure(
+    reader: StateReader, account: AccountId, entries: Iterable[RoundEntry] | None, joining: Mapping[Hash, int] = NONE
+) -> Exposure:
+    """What an account has told, and has agreed to tell.
+
+    Args:
+        reader: the state after the last block.
+        account: whose models.
+        entries: of its journal; those of tasks that this chain doesn't know count too. None for what is public.
+        joining: tasks that it is about to take part in, and with how many samples.
+    """
+    journalled = Counter[str]()
+    for entry in entries or ():
+        if entry.exposure:
+            journalled[entry.task] += entry.exposure  # type: ignore[assignment]  # a Counter adds up floats as well
+    told, agreed, most, is_fixed = 0.0, 0.0, 0, True
+    for task in all_tasks(reader):
+        known = float(journalled.pop(task.id.hex(), 0))
+        participant = PARTICIPANTS.get(reader, participant_key(task.id, account))
+        samples = joining.get(task.id, participant.samples if participant else 0)
+        if epsilon_asked(task.terms) and samples:
+            whole = _loss(task.terms, samples, 1)
+            if participant is not None:
+                known = max(known, told_in_public(reader, task)[account])
+            takes_part = task.id in joining or (participant is not None and not participant.is_leaving)
+            agreed += max(known, whole) if takes_part and _is_open(task) else known
+            most, is_fixed = max(most, samples), is_fixed and has_fixed_delta(task.terms)
+        else:
+            agreed += known
+        told += known
+    rest = float(sum(journalled.values()))
+    return Exposure(told + rest, agreed + rest, most, is_fixed and most > 0)
+
+
+def reason_against(terms: Terms | None, agreed: Exposure, limit: float) -> str:
+    """Why an account can't learn a task, or its owner's limit keeps it from that; empty if nothing does.
+
+    Args:
+        terms: of the task.
+        agreed: with this task.
+        limit: `training.epsilon`.
+    """
+    if not epsilon_asked(terms):
+        is_refused = is_of_table(terms) and limit > 0
+        return f"{WITHOUT_PRIVACY}; training.epsilon = 0 allows it all the same" if is_refused else ""
+    if limit == 0 or agreed.agreed_epsilon <= limit + MARGIN:
+        return ""
+    return (
+        f"with it the models of all tasks tell up to epsilon {agreed.agreed_epsilon:.2g} of a sample, and "
+        f"training.epsilon is {limit:g}; with more, {picks_text(right_picks(agreed.agreed))}"
+    )
+
+
+WITHOUT_PRIVACY = (
+    "it is learnt from tables without differential privacy, by which members find out who is in yours: shown two "
+    "patients, one of them in a hospital's data, an attacker picked that one in 60 to 65 of 100 cases, and unusual "
+    "patients in up to 93"
+)
+"""What members could find out; the figures are those of `benchmarks/privacy.py`."""
+
+
+MECHANISM = "DP-SGD with the Gaussian mechanism, for adding or removing one row (with --unit, one person)"
+"""Mechanism, neighbouring relation and unit, stated with every epsilon."""
+
+
+def privacy_text(terms: Terms | None) -> str:
+    """What members find out from the models of a task, for who is asked to take part.
+
+    Empty where nobody has promised anything, and data are no tables.
+    """
+    epsilon = epsilon_asked(terms)
+    if not epsilon:
+        return WITHOUT_PRIVACY if is_of_table(terms) else ""
+    delta = task_delta(terms, LEAST_COUNTED)
+    stated = f"{delta:.2g} or less" + ("" if has_fixed_delta(terms) else " (n^-1.1 for n > 100 rows)")
+    picks = picks_text(right_picks(cost_at(epsilon, delta)))
+    return f"epsilon {epsilon:g} over all rounds, at delta {stated}; {MECHANISM}. {picks.capitalize()}"
+
+
+def founding_privacy_text(genesis: Genesis) -> str:
+    """`privacy_text` for the first task of a genesis."""
+    return next((privacy_text(terms_in_force(task.terms, rules_of(genesis.edition))) for task in genesis.tasks), "")
+
+
+def picks_text(right: float) -> str:
+    """What `right_picks` means, for people."""
+    cases = ceil(HUNDRED * right)
+    return f"membership inference between two records succeeds in at most {cases} of {HUNDRED} cases (guessing: 50)"
+
+
+def limit_agreed(terms: Terms | None) -> float | None:
+    """`training.epsilon` of an owner who has agreed to a task; None where any owner's allows it."""
+    epsilon = epsilon_asked(terms)
+    if not epsilon:
+        return 0.0 if is_of_table(terms) else None
+    return epsilon if epsilon > Training().epsilon else None
+
+
+def public_json(told: Exposure) -> PrivacyTold | None:
+    """What an account has told and agreed to tell; None where it has taken part in nothing private."""
+    if not told.samples:
+        return None
+    return {
+        "epsilon": told.told_epsilon,
+        "agreed_epsilon": told.agreed_epsilon,
+        "delta": told.delta,
+        "right_picks": right_picks(told.agreed),
+    }
+
+
+def exposure_json(told: Exposure, limit: float) -> PrivacyBudget | None:
+    """The same with what the account may still tell, for `status`: its owner's limit is nowhere on the chain."""
+    known = public_json(told)
+    if known is None:
+        return None
+    left = max(0.0, cost_at(limit, told.delta) - told.agreed)
+    left_epsilon = epsilon_at(left, told.delta) if limit else None
+    return {**known, "limit": limit or None, "left_epsilon": left_epsilon, "tasks_without_noise": []}
+
+
+def told_text(found: PrivacyTold) -> str:
+    """The result of `public_json` as text."""
+    delta = f" at delta {found['delta']:.2g}" if "delta" in found else ""
+    return f"epsilon {found['epsilon']:.3g} spent{delta}, {found['agreed_epsilon']:.3g} once its tasks have ended"
+
+
+def budget_text(found: PrivacyBudget) -> str:
+    """A privacy budget as text, with the conditions of the guarantee."""
+    limit = "there is no limit"
+    if found["limit"]:
+        left = floor(HUNDRED * (found["left_epsilon"] or 0) + 1e-9) / HUNDRED
+        limit = f"the limit is {found['limit']:g}, another task may ask for {left:g}"
+    text = f"{told_text(found)}; {limit}. {MECHANISM}"
+    if unprotected := len(found.get("tasks_without_noise", ())):
+        tasks = "1 task" if unprotected == 1 else f"{unprotected} tasks"
+        return f"NO GUARANTEE for the data that {tasks} used without noise (`bflnode data report`). Other tasks: {text}"
+    return f"{text}. {picks_text(found['right_picks']).capitalize()}"
+
+
+APPROVALS = {
+    "manual": "manual: published tasks wait for `bflnode task approve`",
+    "automatic": "automatic: the node takes every task that a dataset's policy and the privacy limit allow",
+}
+"""The approval modes as text."""
+
+
+def limit_text(limit: float | None, delta: float) -> str:
+    """The guarantee that `training.epsilon` gives over all tasks."""
+    if not limit:
+        return "none (training.epsilon = 0): tasks may train without noise unless a dataset's policy forbids it"
+    picks = picks_text(right_picks(cost_at(limit, delta)))
+    return f"epsilon {limit:g} at delta {delta:.2g} for all private tasks together (training.epsilon); then {picks}"
+
+
+def cost_text(offer: PendingTask) -> str:
+    """The privacy cost of a pending task."""
+    if offer["epsilon"] is None:
+        return "trains WITHOUT NOISE"
+    limit = f" of {offer['limit']:g}" if offer["limit"] else ""
+    return (
+        f"epsilon {offer['epsilon']:g} at delta {offer['delta']:.2g} (then {offer['epsilon_after']:.3g}{limit} spent)"
+    )
+
+
+def _is_open(task: Task) -> bool:
+    return task.status in (TaskStatus.PROPOSED, TaskStatus.REGISTRATION, TaskStatus.RUNNING)

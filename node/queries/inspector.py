@@ -1,0 +1,588 @@
+"""What a chain says, as JSON-ready values: blocks, transactions, accounts, tasks, queue, rounds, rewards, models.
+
+`Inspector` is pure reading over a chain store, its state, the blobs and the journal. RPC uses it on a running node, the
+command line on a stopped home, so both answer alike. Accounts are in their text form, other ids hexadecimal, amounts
+integer micro-tokens, times milliseconds since the epoch; keys are stable.
+
+What belongs here: finding things and naming them. Learning rounds are in `queries.rounds`, rewards in
+`queries.rewards`, models in `queries.models`; what only a running node knows is in `methods`.
+"""
+
+from dataclasses import dataclass, replace
+
+from bflnode.consensus.block import Block
+from bflnode.consensus.duties import last_part
+from bflnode.consensus.economy.book import settled_rounds
+from bflnode.consensus.keys import account_text, parse_account
+from bflnode.consensus.proof_file import describe_result
+from bflnode.consensus.record_json import record_to_json
+from bflnode.consensus.registration import newcomers_base
+from bflnode.consensus.rejection import Rejection
+from bflnode.consensus.staking import standing
+from bflnode.consensus.state import StateReader
+from bflnode.consensus.tables import (
+    ACCOUNTS,
+    ADMISSION_POOL,
+    PARTICIPANTS,
+    SETTLED,
+    SUPPLY,
+    all_tasks,
+    current_beacon,
+    current_queue,
+    current_round,
+    current_validators,
+    participant_key,
+    settled_key,
+    stake_of,
+)
+from bflnode.consensus.task import LearningRound, SettledRound, Task, TaskStatus
+from bflnode.consensus.types import AccountId, BlockId, TransactionId
+from bflnode.node.api import chain_types, learning_types
+from bflnode.node.api.errors import InspectionError
+from bflnode.node.api.learning_types import Json as Json  # as released, importable from here
+from bflnode.node.config.home import Home, HomeError
+from bflnode.node.privacy.guarantee import Exposure, epsilons_told, exposure, public_json
+from bflnode.node.runtime.standing_advice import advice
+from bflnode.node.state.journal import Journal
+from bflnode.node.state.served_task import served_task
+from bflnode.storage.blob_store import BlobStore
+from bflnode.storage.chain_store import ChainStore
+
+from . import models as inspection_models
+from . import rewards as inspection_rewards
+from . import rounds as inspection_rounds
+from .contribution import prospect_json
+from .references import MIN_PREFIX as MIN_PREFIX  # as released, importable from here
+from .references import by_prefix, digest, find_task
+from .tasks import latest_entry, participation, publishing, rounds_ended, task_json, task_line
+from .transactions import transaction_details as transaction_details
+from .transactions import transaction_line as transaction_line
+from .validators import offences_json, validator_json, validators_away, validators_json
+
+MAX_LISTED = 100
+"""Most blocks in one answer: each is read and decoded."""
+
+HISTORY_LISTED = 20
+"""Balance changes of an account in one answer."""
+
+
+MOST_WANTED = (
+    *(TaskStatus.RUNNING, TaskStatus.VALUING, TaskStatus.DONE),
+    *(TaskStatus.REGISTRATION, TaskStatus.PROPOSED, TaskStatus.CANCELLED),
+)
+"""Which task is meant where nobody names one, by status; of several the latest."""
+
+
+@dataclass(frozen=True, slots=True)
+class Sources:
+    """What an inspector reads.
+
+    Attributes:
+        store: the chain.
+        state: after the store's tip.
+        blobs: models and probe sets.
+        journal: what this node did.
+        account: this node's own.
+        home: holds the owner's approvals and choice of model; without it there are none.
+    """
+
+    store: ChainStore
+    state: StateReader
+    blobs: BlobStore
+    journal: Journal
+    account: AccountId
+    home: Home | None = None
+
+
+class Inspector:
+    """Answers questions about one node's chain."""
+
+    def __init__(self, sources: Sources) -> None:
+        self._sources = sources
+        self._store = sources.store
+        self._state = sources.state
+
+    @property
+    def sources(self) -> Sources:
+        """What it reads."""
+        return self._sources
+
+    @property
+    def account_id(self) -> AccountId:
+        """This node's own account."""
+        return self._sources.account
+
+    # The chain
+
+    def status(self) -> chain_types.ChainStatus:
+        """Where the chain is, and this account in it."""
+        tip = self._store.tip()
+        record = ACCOUNTS.get(self._state, self.account_id)
+        validators = current_validators(self._state)
+        latest = latest_entry(self._state, self._sources.journal.entries())
+        return {
+            "chain": self._store.genesis.name,
+            "chain_id": self._store.genesis.chain_id.hex(),
+            "height": tip.height,
+            "head": tip.block_id.hex(),
+            "head_time_ms": tip.time_ms,
+            "state_root": tip.state_root.hex(),
+            "account": account_text(self.account_id),
+            "balance": 0 if record is None else record.balance,
+            "is_admitted": record is not None,
+            "stake": stake_of(self._state, self.account_id).bonded,
+            "standing": standing(self._state, self.account_id).value,
+            "advice": advice(self._store.genesis, self._state, self.account_id),
+            "validators": len(validators),
+            "away": [account_text(account) for account in validators_away(self._state)],
+            "base": self._store.base,
+            **inspection_rounds.running_json(self._state),
+            "settled_rounds": sum(rounds_ended(self._state, task) for task in all_tasks(self._state)),
+            "verification": inspection_rounds.verification_text(len(validators)),
+            "accuracy": None if latest is None else inspection_rounds.entry_json(latest),
+        }
+
+    def status_and_exposure(self) -> tuple[chain_types.ChainStatus, Exposure]:
+        """The status, and this account's privacy loss by the journal and the chain."""
+        return self.status(), exposure(self._state, self.account_id, self._sources.journal.entries())
+
+    def head(self) -> chain_types.Head:
+        """The last block; height 0 is the genesis. Of a block that the chain starts from only the state is here."""
+        tip = self._store.tip()
+        if tip.height == self._store.base:
+            return {
+                "height": tip.height,
+                "id": tip.block_id.hex(),
+                "time_ms": tip.time_ms,
+                "state_root": tip.state_root.hex(),
+                "transactions": 0,
+            }
+        return self._block_line(self._store.block(tip.height))
+
+    def blocks(self, *, count: int = 20, before: int | None = None) -> list[chain_types.BlockLine]:
+        """The last blocks, newest first.
+
+        Args:
+            count: how many, at most `MAX_LISTED`.
+            before: only blocks below this height.
+        """
+        stop = min(self._store.tip().height + 1, before if before is not None else self._store.tip().height + 1)
+        start = max(1, stop - max(0, min(count, MAX_LISTED)))
+        return [self._block_line(block) for block in self._store.blocks(start, stop)][::-1]
+
+    def _block_line(self, block: Block) -> chain_types.BlockLine:
+        header = block.header
+        return {
+            "height": header.height,
+            "id": block.id.hex(),
+            "time_ms": header.time_ms,
+            "agreement_round": header.round,
+            "proposer": account_text(header.proposer),
+            "transactions": len(block.transactions),
+            "kinds": [transaction.kind.name for transaction in block.transactions],
+            "state_root": header.state_root.hex(),
+        }
+
+    def block(self, reference: str) -> chain_types.Block:
+        """A block with its transactions and the commit that made it final.
+
+        Args:
+            reference: a height, a block id, or "latest".
+
+        Raises:
+            InspectionError: there is none.
+        """
+        block = self._find_block(reference)
+        commit = self._store.commit(block.height)
+        return {
+            **self._block_line(block),
+            "header": record_to_json(block.header),
+            "transactions": [transaction_line(transaction) for transaction in block.transactions],
+            "size_bytes": len(block.encoded),
+            "commit": record_to_json(commit),
+        }
+
+    def _find_block(self, reference: str) -> Block:
+        tip = self._store.tip().height
+        if tip == 0:
+            raise InspectionError("the chain has no blocks yet: start the node and wait for the first")
+        if reference == "latest":
+            return self._store.block(tip)
+        if reference.isascii() and reference.isdigit() and len(reference) < 20:
+            if not 1 <= int(reference) <= tip:
+                raise InspectionError(f"there is no block {reference}: the chain has blocks 1 to {tip}")
+            if int(reference) <= self._store.base:
+                raise InspectionError(f"block {reference} is not here: {self._beginning()}")
+            return self._store.block(int(reference))
+        block = self._store.block_by_id(BlockId(digest(reference, 'block: give a height, a block id or "latest"')))
+        if block is None:
+            if self._store.base:
+                raise InspectionError(f"no block here has the id {reference}: {self._beginning()}")
+            raise InspectionError(f"no block has the id {reference}: check it with `bflnode chain list`")
+        return block
+
+    def _beginning(self) -> str:
+        """Why something old isn't here, where a node joined by state."""
+        base = self._store.base
+        return f"this node's chain starts from a snapshot at height {base}; ask a node that has all blocks (--rpc URL)"
+
+    def transaction(self, reference: str) -> chain_types.Transaction:
+        """A transaction in a block.
+
+        Raises:
+            InspectionError: malformed, or in no block.
+        """
+        identifier = TransactionId(digest(reference, "transaction id: 64 hex digits"))
+        stored = self._store.transaction(identifier)
+        if stored is None:
+            if self._store.base:
+                raise InspectionError(f"no block here has the transaction {reference}: {self._beginning()}")
+            raise InspectionError(f"no block has the transaction {reference}: it may still wait, or have expired")
+        header = self._store.header(stored.height)
+        return {
+            "status": "included",
+            "height": stored.height,
+            "index": stored.index,
+            "block": header.id.hex(),
+            "time_ms": header.time_ms,
+            **transaction_details(stored.transaction),
+        }
+
+    # Accounts, tasks, queue
+
+    def account(self, reference: str = "") -> chain_types.Account:
+        """An account: balance, stake, place in the queue, tasks, latest changes.
+
+        Raises:
+            InspectionError: no such account.
+        """
+        account = self.resolve_account(reference)
+        record = ACCOUNTS.get(self._state, account)
+        queue = current_queue(self._state)
+        participations = (
+            (task, PARTICIPANTS.get(self._state, participant_key(task.id, account))) for task in all_tasks(self._state)
+        )
+        return {
+            "account": account_text(account),
+            "is_own": account == self.account_id,
+            "exists": record is not None,
+            "balance": 0 if record is None else record.balance,
+            "nonce": 0 if record is None else record.nonce,
+            "stake": stake_of(self._state, account).bonded,
+            "unbonding": stake_of(self._state, account).total - stake_of(self._state, account).bonded,
+            "queue_position": queue.index(account) if account in queue else None,
+            "tasks": [participation(task, entry) for task, entry in participations if entry is not None],
+            "privacy": public_json(exposure(self._state, account, None)),
+            "history": [
+                {"height": change.height, "balance": change.balance}
+                for change in self._store.account_history(account, limit=HISTORY_LISTED)
+            ],
+        }
+
+    def accounts(self) -> list[chain_types.AccountLine]:
+        """All accounts, in order of key."""
+        return [
+            {
+                "account": account_text(AccountId(key)),
+                "is_own": key == self.account_id,
+                "balance": record.balance,
+                "nonce": record.nonce,
+                "stake": stake_of(self._state, AccountId(key)).bonded,
+            }
+            for key, record in ACCOUNTS.scan(self._state)
+        ]
+
+    def resolve_account(self, reference: str) -> AccountId:
+        """An account by its text, its 64 digits without checksum, or the first digits if they are unique.
+
+        Raises:
+            InspectionError: malformed, unknown or ambiguous.
+        """
+        text = reference.strip().lower()
+        if not text:
+            return self.account_id
+        if len(text) > 64:
+            try:
+                return parse_account(text)
+            except ValueError as error:
+                raise InspectionError(str(error)) from error
+        known = [AccountId(key) for key, _ in ACCOUNTS.scan(self._state)]
+        found = by_prefix(text, [*known, self.account_id], "account")
+        return AccountId(found)
+
+    def tasks(self) -> list[learning_types.TaskLine]:
+        """All tasks."""
+        return [task_line(task) for task in all_tasks(self._state)]
+
+    def task(self, reference: str = "") -> learning_types.Task:
+        """A task with its specification and participants.
+
+        Raises:
+            InspectionError: no such task.
+        """
+        task = self.resolve_task(reference)
+        return {**task_json(self._state, task), "prospect": prospect_json(self._state, task, self.account_id)}
+
+    def publishing(self, architecture: str, class_names: str = "") -> learning_types.Publishing:
+        """What publishing a task costs now, and who has such data; names of classes are separated by commas."""
+        names = tuple(class_names.split(",")) if class_names else ()
+        return publishing(self._state, self.account_id, architecture, names)
+
+    def result(self, task: str = "", number: str = "") -> learning_types.Result:
+        """The common model of a published task's learning round, by default the last settled one, and its file if here.
+
+        Raises:
+            InspectionError: there is none.
+        """
+        owner = self.result_task(task)
+        name, last = owner.specification.name, settled_rounds(self._state, owner)
+        if last == 0:
+            remedy = f"see `bflnode task show {owner.number}`"
+            raise InspectionError(f"no learning round of task {name} is settled yet: {remedy}")
+        settled, _ = self.find_round(number or str(last), owner.id.hex())
+        if isinstance(settled, LearningRound):
+            raise InspectionError(f"learning round {number} of task {name} still runs: {last} are settled")
+        try:
+            found = describe_result(owner, settled)
+        except Rejection as rejection:
+            fault = rejection.values["fault"]
+            raise InspectionError(f"task {name}: {fault}; `bflnode model list` shows its models") from rejection
+        origin = f"common model of learning round {settled.slot.number} of task {name}"
+        answer = inspection_models.model_json(self._sources.blobs, owner, found.output.hex(), origin)
+        return {**answer, "round": settled.slot.number, "rounds": owner.specification.rounds}
+
+    def resolve_task(self, reference: str = "") -> Task:
+        """A task by its number, name or the first digits of its id; by default the one that runs, else the latest.
+
+        Other members can move this default, so requests for a model use `model_task`.
+
+        Raises:
+            InspectionError: unknown or ambiguous.
+        """
+        tasks = all_tasks(self._state)
+        if not tasks:
+            raise InspectionError("this chain has no tasks yet: publish one with `bflnode task publish`")
+        if not reference:
+            return min(tasks, key=lambda task: (MOST_WANTED.index(task.status), -task.number))
+        return find_task(reference, tasks, self.account_id)
+
+    def model_task(self, reference: str = "") -> Task:
+        """A task as in `resolve_task`, but by default the one whose model this node serves.
+
+        Raises:
+            InspectionError: unknown or ambiguous, or no task is served.
+        """
+        if reference or not all_tasks(self._state):
+            return self.resolve_task(reference)
+        try:
+            served = served_task(self._store.genesis, self._state, self.account_id, self._sources.home)
+        except HomeError as error:
+            raise InspectionError(str(error)) from error
+        if served is None:
+            raise InspectionError("you have published or approved no task: choose one with `bflnode model use TASK`")
+        return served
+
+    def result_task(self, reference: str = "") -> Task:
+        """A task as in `model_task`. Only tasks with terms have a result: if there is just one, it is the default."""
+        contracts = [] if reference else [task for task in all_tasks(self._state) if task.terms is not None]
+        return contracts[0] if len(contracts) == 1 else self.model_task(reference)
+
+    def queue(self) -> chain_types.Queue:
+        """The packing queue, who aggregates now, who follows, and all validators."""
+        queue = current_queue(self._state)
+        current = current_round(self._state)
+        pool, supply = ADMISSION_POOL.get(self._state), SUPPLY.get(self._state)
+        return {
+            "queue": [account_text(account) for account in queue],
+            "aggregator": None if current is None else account_text(current.aggregator),
+            "line": [] if current is None else [account_text(member.account) for member in current.line],
+            "validators": self.validators(),
+            "beacon": current_beacon(self._state).hex(),
+            "admission_pool": 0 if pool is None else pool.amount,
+            "supply": 0 if supply is None else supply.amount,
+        }
+
+    def validators(self) -> list[chain_types.ValidatorLine]:
+        """Who votes on the next block, in the order that commits use, then who has a stake and doesn't vote."""
+        return validators_json(self._store.genesis, self._state, self.account_id)
+
+    def validator(self, reference: str = "") -> chain_types.Validator:
+        """An account as a validator, and what can be done about its standing.
+
+        Raises:
+            InspectionError: no such account.
+        """
+        return validator_json(self._store.genesis, self._state, self.resolve_account(reference))
+
+    def evidence(self) -> list[chain_types.Offence]:
+        """All punishments, with the proofs of double signatures."""
+        return offences_json(self._store, self._state)
+
+    # Learning rounds
+
+    def round(self, number: str = "current", task: str = "") -> learning_types.Round:
+        """A learning round, running or settled, with what this node measured in it.
+
+        Raises:
+            InspectionError: there is none with this number.
+        """
+        found, owner = self.find_round(number, task)
+        journal = [entry for entry in self._sources.journal.entries() if _is_of(entry.task, entry.number, found)]
+        told = epsilons_told(self._state, owner, found.slot.number)
+        return inspection_rounds.round_json(found, owner, told, journal)
+
+    def rounds(
+        self, task: str = "", count: int | None = None, before: int | None = None
+    ) -> list[learning_types.RoundLine]:
+        """Settled learning rounds of a task, oldest first, a line each.
+
+        Args:
+            task: a reference to it.
+            count: only so many, the last ones.
+            before: only rounds with a lower number.
+        """
+        owner = self.resolve_task(task)
+        if count is None and before is None:
+            return [inspection_rounds.round_line(settled) for _, settled in SETTLED.scan(self._state, owner.id)]
+        last = self._last_settled(owner) + 1
+        end = last if before is None else min(last, before)
+        first = max(1, end - max(0, MAX_LISTED if count is None else min(count, MAX_LISTED)))
+        found = (SETTLED.get(self._state, settled_key(owner.id, number)) for number in range(first, end))
+        return [inspection_rounds.round_line(settled) for settled in found if settled is not None]
+
+    def clusters(self, number: str = "latest", task: str = "") -> learning_types.Clusters:
+        """The clusters of a learning round and the similarities that they come from.
+
+        Raises:
+            InspectionError: no such round, or not aggregated.
+        """
+        found, _ = self.find_round(number, task)
+        if found.aggregation is None:
+            raise InspectionError(f"learning round {found.slot.number} has no clusters: it was not aggregated (yet)")
+        return inspection_rounds.clusters_json(found, found.aggregation)
+
+    def rewards(self, number: str = "latest", task: str = "") -> learning_types.Rewards:
+        """Who got what in a settled learning round.
+
+        Raises:
+            InspectionError: no such round, or not settled yet.
+        """
+        found, owner = self.find_round(number, task)
+        if isinstance(found, LearningRound):
+            running = found.slot.number
+            raise InspectionError(
+                f"learning round {running} is in {found.phase.name}: nobody is paid before it settles"
+            )
+        return inspection_rewards.rewards_json(found, owner, self._state)
+
+    def explain_reward(self, number: str = "latest", client: str = "", task: str = "") -> learning_types.Reward:
+        """Why a client got what it got in a learning round, with the transactions that show it.
+
+        Raises:
+            InspectionError: no such round or account.
+        """
+        found, owner = self.find_round(number, task)
+        account = self.resolve_account(client)
+        participant = PARTICIPANTS.get(self._state, participant_key(owner.id, account))
+        return inspection_rewards.explain(self._store, found, owner, account, participant, self._state)
+
+    def find_round(self, reference: str, task: str) -> tuple[LearningRound | SettledRound, Task]:
+        """A learning round and its task: the round by number, "current" or "latest".
+
+        Raises:
+            InspectionError: there is none with this number.
+        """
+        owner = self.resolve_task(task)
+        current = current_round(self._state)
+        if current is not None and current.slot.task != owner.id:
+            current = None
+        last = self._last_settled(owner)
+        if reference == "current" and current is not None:
+            return current, owner
+        if reference in ("current", "latest"):
+            number = last
+        elif reference.isascii() and reference.isdigit() and len(reference) < 10:
+            number = int(reference)
+        else:
+            raise InspectionError(f'{reference!r} is not a learning round: give its number, "current" or "latest"')
+        if number == 0 and reference in ("current", "latest"):
+            raise InspectionError(f"no learning round of task {owner.specification.name} is settled yet")
+        if current is not None and number == current.slot.number:
+            return current, owner
+        settled = SETTLED.get(self._state, settled_key(owner.id, number))
+        if settled is None:
+            there = f"settled are 1 to {last}" if last else "none is settled yet"
+            raise InspectionError(f"task {owner.specification.name} has no learning round {number}: {there}")
+        return settled, owner
+
+    def _last_settled(self, owner: Task) -> int:
+        """The number of a task's last settled learning round; 0 before the first."""
+        if owner.status is TaskStatus.CANCELLED and SETTLED.get(self._state, settled_key(owner.id, owner.round)):
+            return owner.round
+        return rounds_ended(self._state, owner)
+
+    # Models and journal
+
+    def models(self, *, number: str = "", task: str = "") -> list[learning_types.ModelLine]:
+        """The models and sample files of a task, in all rounds or in one, and whether they are here."""
+        owner = self.model_task(task)
+        settled = [record for _, record in SETTLED.scan(self._state, owner.id)]
+        current = current_round(self._state)
+        running = current if current is not None and current.slot.task == owner.id else None
+        rounds: list[LearningRound | SettledRound] = [*settled, *([running] if running else [])]
+        if number:
+            rounds = [self.find_round(number, owner.id.hex())[0]]
+        return inspection_models.models_json(self._sources.blobs, owner, rounds, with_task=not number)
+
+    def model(
+        self, *, identifier: str = "", client: str = "", cluster: int | None = None, number: str = "", task: str = ""
+    ) -> learning_types.Model:
+        """One model and the file it is in, if it is here.
+
+        By id, by client and round, by cluster and round; without any of these the one this account trains from next.
+
+        Raises:
+            InspectionError: no such model.
+        """
+        remembered = None
+        if identifier:
+            owner, line = self._model_by_id(identifier.lower(), task)
+            found, origin, made_in = line["id"], line["origin"], line["round"] or 0
+        elif client or cluster is not None:
+            record, owner = self.find_round(number or "latest", self.model_task(task).id.hex())
+            account = self.resolve_account(client) if client else None
+            chosen = inspection_models.choose(record, account, cluster)
+            if chosen is None:
+                raise InspectionError(inspection_models.why_not(record, account, cluster))
+            (found, origin), made_in = chosen, record.slot.number
+        else:
+            owner = self.model_task(task)
+            participant = PARTICIPANTS.get(self._state, participant_key(owner.id, self.account_id))
+            reached = replace(owner, round=settled_rounds(self._state, owner) + 1)  # also where there is no next one
+            base = newcomers_base(self._state, reached) if participant is None else participant.base
+            found, origin = base.hex(), "model that this node trains from next"
+            made_in = inspection_models.output_round(self._state, owner, base)
+            last = last_part(self._state, owner, self.account_id)
+            remembered = None if last is None or last.revealed is None else last.revealed.model
+        return inspection_models.model_json(self._sources.blobs, owner, found, origin, remembered, number=made_in)
+
+    def _model_by_id(self, prefix: str, task: str) -> tuple[Task, learning_types.ModelLine]:
+        """A model of the named task; without one, of the served task, or else of the oldest task that has it."""
+
+        def matching(*owners: Task) -> list[tuple[Task, learning_types.ModelLine]]:
+            lines = ((owner, line) for owner in owners for line in self.models(task=owner.id.hex()))
+            return [(owner, line) for owner, line in lines if line["id"].startswith(prefix)]
+
+        found = matching(self.model_task(task))
+        if not found and not task:
+            found = matching(*all_tasks(self._state))
+        by_prefix(prefix, [bytes.fromhex(line["id"]) for _, line in found], "model")  # refuses none and several
+        return found[0]
+
+    def journal(self, count: int | None = None) -> list[learning_types.JournalEntry]:
+        """What this node measured in each learning round, or in so many last ones, oldest first."""
+        return [inspection_rounds.entry_json(entry) for entry in self._sources.journal.entries(count)]
+
+
+def _is_of(task: str, number: int, found: LearningRound | SettledRound) -> bool:
+    return (task, number) == (found.slot.task.hex(), found.slot.number)

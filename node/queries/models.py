@@ -1,0 +1,152 @@
+"""Which models and sample files a task has, where they come from, and which of them are on this disk."""
+
+from collections.abc import Iterable
+
+from bflnode.consensus.economy.terms import INITIAL_MODEL, task_files
+from bflnode.consensus.economy.terms import NO_BLOB as NO_BLOB  # as released, importable from here
+from bflnode.consensus.keys import account_text
+from bflnode.consensus.state import StateReader
+from bflnode.consensus.tables import SETTLED, settled_key
+from bflnode.consensus.task import LearningRound, SettledRound, Task
+from bflnode.consensus.types import AccountId, BlobId
+from bflnode.fl.interpolation import MEMORY
+from bflnode.node.api.learning_types import Memory, Model, ModelLine
+from bflnode.node.privacy.guarantee import epsilon_asked
+from bflnode.node.workers.aggregation_jobs import has_prior
+from bflnode.storage.blob_store import BlobStore
+
+
+def models_json(
+    blobs: BlobStore, task: Task, rounds: Iterable[LearningRound | SettledRound], *, with_task: bool
+) -> list[ModelLine]:
+    """Every file of a task: its own (`with_task`), then those of the rounds; each says whether it is here."""
+    rows: list[ModelLine] = []
+    if with_task:
+        for name, blob in task_files(task.specification, task.terms).items():
+            kind = "initial" if name == INITIAL_MODEL else name.replace(" ", "-")
+            rows.append(_row(blobs, kind, blob, f"{kind.replace('-', ' ')} of task {task.specification.name}"))
+    for found in rounds:
+        rows += _round_rows(blobs, found)
+    return rows
+
+
+def choose(
+    found: LearningRound | SettledRound, account: AccountId | None, cluster: int | None
+) -> tuple[str, str] | None:
+    """Id and origin of a client's or a cluster's model in a round, or None if there is none."""
+    number = found.slot.number
+    if account is not None:
+        client = next((client for client in found.clients if client.account == account), None)
+        if client is None or client.revealed is None:
+            return None
+        return client.revealed.model.hex(), f"model of client {account_text(account)} in round {number}"
+    aggregation = found.aggregation
+    if aggregation is None or cluster is None or not 0 <= cluster < len(aggregation.outputs):
+        return None
+    return aggregation.outputs[cluster].hex(), f"model of cluster {cluster} of round {number}"
+
+
+def why_not(found: LearningRound | SettledRound, account: AccountId | None, cluster: int | None) -> str:
+    """Why `choose` found nothing, and what there is."""
+    number = found.slot.number
+    if account is not None:
+        if all(client.account != account for client in found.clients):
+            return f"{account_text(account)} was no client of learning round {number}: see `bflnode round {number}`"
+        return f"{account_text(account)} revealed no model in learning round {number}"
+    if found.aggregation is None:
+        return f"learning round {number} has no cluster models: it was not aggregated (yet)"
+    return f"learning round {number} has clusters 0 to {len(found.aggregation.outputs) - 1}, not {cluster}"
+
+
+def output_round(state: StateReader, task: Task, model: BlobId) -> int:
+    """The last learning round that has a model among its outputs; 0 for the initial model."""
+    for number in range(task.round, 0, -1):
+        settled = SETTLED.get(state, settled_key(task.id, number))
+        if settled is not None and settled.aggregation is not None and model in settled.aggregation.outputs:
+            return number
+    return 0
+
+
+def model_json(
+    blobs: BlobStore, task: Task, identifier: str, origin: str, remembered: BlobId | None = None, *, number: int = 0
+) -> Model:
+    """One model; `path` is its checked file, or None if it isn't here, and `schema_path` that of its tables' schema.
+
+    `is_initial` says that it is what the task started from: no learning round has changed it.
+
+    Args:
+        blobs: where its file would be.
+        task: that it is of; `class_names` are those that it states.
+        identifier: its id, in hexadecimal.
+        origin: who made it, and when.
+        remembered: what the node's client trained before it received this one, if it has just received it. `memory`
+            says what to predict with for that: clients of `prior-rows` do, others may.
+        number: the learning round that produced the model; 0 for the initial model.
+    """
+    is_private = epsilon_asked(task.terms) > 0
+    schema = NO_BLOB if task.terms is None else task.terms.schema
+    blob = BlobId(bytes.fromhex(identifier))
+    memory: Memory | None = None
+    if remembered is not None and not is_private and blobs.has(remembered):
+        memory = {"path": str(blobs.path(remembered).absolute()), "share": MEMORY}
+    found: Model = {
+        "id": identifier,
+        "task": task.id.hex(),
+        "task_name": task.specification.name,
+        "round": number,
+        "architecture": task.specification.architecture,
+        "class_names": [] if task.terms is None else list(task.terms.class_names),
+        "schema": "" if schema == NO_BLOB else schema.hex(),
+        "schema_path": str(blobs.path(schema).absolute()) if schema != NO_BLOB and blobs.has(schema) else None,
+        "origin": origin,
+        "is_initial": blob == task.specification.initial_model,
+        "has_prior": is_private or has_prior(task.specification),
+        "is_private": is_private,
+        "memory": memory,
+        "is_stored": False,
+        "path": None,
+        "size_bytes": None,
+    }
+    note_file(found, blobs)
+    return found
+
+
+def note_file(found: Model, blobs: BlobStore) -> None:
+    """Say where a model's file is, if it is here."""
+    blob = BlobId(bytes.fromhex(found["id"]))
+    if blobs.has(blob):
+        path = blobs.path(blob).absolute()
+        found["is_stored"], found["path"], found["size_bytes"] = True, str(path), path.stat().st_size
+
+
+def _round_rows(blobs: BlobStore, found: LearningRound | SettledRound) -> list[ModelLine]:
+    number = found.slot.number
+    rows: list[ModelLine] = []
+    for client in found.clients:
+        if client.revealed is not None:
+            origin = f"client {account_text(client.account)} in round {number}"
+            row = _row(blobs, "client", client.revealed.model, origin)
+            rows.append({**row, "round": number, "client": account_text(client.account)})
+    if found.aggregation is None:
+        return rows
+    for label, output in enumerate(found.aggregation.outputs):
+        row = _row(blobs, "cluster", output, f"cluster {label} of round {number}")
+        rows.append({**row, "round": number, "cluster": label})
+    if found.aggregation.opening is not None:
+        samples = found.aggregation.opening.samples
+        rows.append({**_row(blobs, "probe", samples, f"aggregator's probe of round {number}"), "round": number})
+    return rows
+
+
+def _row(blobs: BlobStore, kind: str, blob: BlobId, origin: str) -> ModelLine:
+    is_stored = blobs.has(blob)
+    return {
+        "kind": kind,
+        "id": blob.hex(),
+        "origin": origin,
+        "round": None,
+        "client": None,
+        "cluster": None,
+        "is_stored": is_stored,
+        "size_bytes": blobs.size(blob) if is_stored else None,
+    }

@@ -1,0 +1,432 @@
+"""Reading a node whether it runs or not: over RPC, or from its home under the home's lock.
+
+What belongs here: finding out which of the two it is, and one way to ask both. Light to import: what opens a store or a
+connection is loaded when it is needed.
+"""
+
+import json
+import math
+import time
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager, nullcontext, suppress
+from dataclasses import dataclass
+from pathlib import Path
+from threading import Event, Thread
+from typing import TYPE_CHECKING, Any, Protocol, Self, TypeVar
+
+from bflnode.node.api.chain_types import Audit, Snapshot, Status, Verification
+from bflnode.node.api.errors import ElsewhereError, RpcError, UnreachableError
+from bflnode.node.api.learning_types import ENDED, NO_CLIENT, Rewards, RoundPayout, SettledRound
+from bflnode.node.api.methods import Questions
+from bflnode.node.config.home import Home, HomeError, expanded
+from bflnode.storage.errors import InUseError
+from bflnode.storage.home_lock import find_holder, is_node, is_read_only, lock_to_read, running_pid
+from bflnode.storage.known_process import KnownProcess
+
+if TYPE_CHECKING:
+    from bflnode.node.api.client import RpcClient
+    from bflnode.node.privacy.context import Context
+
+PATIENCE_S = 10.0
+"""How long a home may be held by somebody without an RPC address: another command that reads it, a node that starts."""
+
+POLL_S = 0.05
+
+PROGRESS_EVERY_S = 0.5
+"""How often a running node is asked how far it is."""
+
+ROUND_POLL_S = 0.5
+"""How often a learning round is looked at that is waited for: it takes seconds at least."""
+
+Found = TypeVar("Found")
+
+Progress = Callable[[int, int], None]
+"""Called with the height that was checked last, and the tip's."""
+
+
+@dataclass(frozen=True, slots=True)
+class RunningNode:
+    """A node that runs on a home, as it wrote it down: process and addresses are those of its own container."""
+
+    pid: int
+    rpc: str
+    addresses: tuple[str, ...]
+    node_id: str
+
+
+class Reader(Questions, Protocol):
+    """What answers questions about a node; closed when it is left as a context, or by `close`."""
+
+    @property
+    def is_running(self) -> bool:
+        """Whether a running node answers."""
+
+    def verify(self, *, reexecute: bool) -> Verification:
+        """Verify the whole chain; may take minutes."""
+
+    def audit(self, progress: Progress) -> Audit:
+        """Find every payout of the chain again; may take minutes."""
+
+    def close(self) -> None:
+        """Let go of the node, or of its home: no node can start on a home that is being read."""
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    def payouts(self, account: str = "", task: int | str = "") -> list[RoundPayout]:
+        """What all accounts, or one, got for each settled learning round of a task, oldest first.
+
+        What models were worth is paid for the whole task: `worth_income` in `rewards` has it.
+        """
+        chosen = self.account(account)["account"] if account else None
+        owner = self.task(task)["id"]  # where none is named, it may be another one in a moment
+        answers = [self.rewards(settled["number"], owner) for settled in self.rounds(owner)]
+        return [row for answer in answers for row in _payouts(answer) if chosen in (None, row["account"])]
+
+    def wait_for_round(self, number: int, task: int | str = "", *, timeout_s: float = math.inf) -> SettledRound:
+        """Wait until a learning round is over: settled, or void in every attempt.
+
+        Raises:
+            TimeoutError: it isn't in that time.
+            UnreachableError: it isn't, and no node runs.
+            RpcError, InspectionError: the task has no such learning round.
+        """
+        deadline, owner = time.monotonic() + timeout_s, self.task(task)
+        while True:
+            if number < owner["round"] or number > owner["rounds"] or owner["status"] in ENDED:
+                found = self.round(number, owner["id"])
+                if found["status"] != "running":
+                    return found
+            if not self.is_running:
+                raise UnreachableError(f"learning round {number} isn't over, and this node is stopped: start it first")
+            if time.monotonic() > deadline:
+                raise TimeoutError(
+                    f"learning round {number} of task {owner['name']} isn't over after {timeout_s:g} s, the task is in "
+                    f"round {owner['round']}: `bflnode health` says whether something is wrong"
+                )
+            time.sleep(ROUND_POLL_S)
+            owner = self.task(owner["id"])
+
+
+def _payouts(answer: Rewards) -> Iterator[RoundPayout]:
+    """The rows of a learning round; whoever aggregated has one also where it was no client."""
+    for client in answer["clients"]:
+        yield {
+            "number": answer["number"],
+            "height": answer["height"],
+            "account": client["account"],
+            "exclusion": client["exclusion"],
+            "cluster": client["cluster"],
+            "gross": client["gross"],
+            "fee": client["fee"],
+            "net": client["net"],
+            "aggregator_income": client["aggregator_income"],
+        }
+    aggregator = answer["aggregator"]
+    if aggregator is not None and all(client["account"] != aggregator for client in answer["clients"]):
+        yield {
+            "number": answer["number"],
+            "height": answer["height"],
+            "account": aggregator,
+            "exclusion": NO_CLIENT,
+            "cluster": None,
+            "gross": 0,
+            "fee": 0,
+            "net": 0,
+            "aggregator_income": answer["aggregator_income"],
+        }
+
+
+def find_running(home: Home, *, patience_s: float = PATIENCE_S, to_ask: bool = True) -> RunningNode | None:
+    """The node that runs on a home, or None if none does.
+
+    Args:
+        home: of the node.
+        patience_s: how long to wait for its RPC address.
+        to_ask: whether it will be asked, so that its address must lead to it from here.
+
+    Raises:
+        UnreachableError: some process holds the home, but has said no RPC address in time.
+        ElsewhereError: it runs in another container, and another node or none is at its address here.
+        StorageError: the lock can't be read.
+    """
+
+    def look(pid: int) -> RunningNode | None:
+        found = _read_address_file(home)
+        if found is None or found.pid != pid:
+            return None
+        if to_ask and not _is_at_its_address(home, found):
+            raise ElsewhereError(
+                f"the node on {home.root} runs in another container, and {found.rpc} doesn't lead to it from here: "
+                "run this command there, or give --rpc with the address that it has here"
+            )
+        return found
+
+    return _awaited(home, patience_s, look)
+
+
+def find_node(home: Home) -> KnownProcess | None:
+    """The process of the node on a home, in whatever stage, to be ended; None if there is none.
+
+    Raises:
+        UnreachableError: another command uses the home, and doesn't end.
+        InUseError: the node isn't ours to signal.
+        StorageError: the lock can't be read.
+    """
+
+    def look(pid: int) -> KnownProcess | None:
+        found = _read_address_file(home)  # which a node of version 0.1 has that is up
+        is_its_node = is_node(home.root, pid) or (found is not None and found.pid == pid)
+        return find_holder(home.root, pid) if is_its_node else None
+
+    return _awaited(home, PATIENCE_S, look)
+
+
+def _awaited(home: Home, patience_s: float, look: Callable[[int], Found | None]) -> Found | None:
+    """What is found of the process that holds a home, by its id, as soon as it is; None once nobody holds it."""
+    deadline = time.monotonic() + patience_s
+    while True:
+        pid = running_pid(home.root)
+        if pid is None:
+            return None
+        found = look(pid)
+        if found is not None:
+            return found
+        if time.monotonic() > deadline:
+            if is_node(home.root, pid):
+                raise UnreachableError(
+                    f"process {pid} is a node that still starts on {home.root}: wait until it is up, or end it with "
+                    "`bflnode stop`"
+                )
+            raise UnreachableError(
+                f"process {pid} uses {home.root} but doesn't answer: it is another command reading this home: try "
+                f"again, or end it with `kill {pid}`"
+            )
+        time.sleep(POLL_S)
+
+
+def _is_at_its_address(home: Home, node: RunningNode) -> bool:
+    """Whether the node can be asked from here; in another container its address may be another node's."""
+    try:
+        with find_holder(home.root, node.pid) or nullcontext() as holder:
+            if holder is None or holder.has_our_network():
+                return True
+    except InUseError:
+        pass
+    from bflnode.node.api.client import RpcClient
+
+    try:
+        with RpcClient(node.rpc) as client:
+            answer = client.call("status")
+    except (UnreachableError, RpcError):
+        return False
+    return isinstance(answer, dict) and answer.get("node_id") == node.node_id
+
+
+def _read_address_file(home: Home) -> RunningNode | None:
+    """What the running node wrote; None while there is nothing, or the leftover of one that was killed."""
+    try:
+        content = json.loads(home.address_file.read_text(encoding="utf-8"))
+        return RunningNode(content["pid"], content["rpc"], tuple(content["addresses"]), content["node_id"])
+    except (OSError, ValueError, KeyError, TypeError):
+        return None
+
+
+def connect(node: str | Path) -> Reader:
+    """A node to ask: by the address of its RPC such as `http://127.0.0.1:26657`, or by its home, running or stopped.
+
+    Raises:
+        HomeError, UnreachableError, StorageError: as `open_reader`.
+    """
+    if str(node).startswith(("http://", "https://")):
+        from bflnode.node.api.client import RpcClient
+
+        return LiveReader(RpcClient(str(node)))
+    return _connect_home(Home(Path(expanded(node))))
+
+
+@contextmanager
+def open_reader(home: Home, *, is_state_checked: bool = True) -> Iterator[Reader]:
+    """Whatever can answer about this home's node: the node if it runs, else its files.
+
+    Args:
+        home: of the node.
+        is_state_checked: False to read a stored state that isn't what the chain says, and find out where.
+
+    Raises:
+        HomeError: not an initialised home, or it can't be used.
+        UnreachableError: some process holds the home but doesn't answer.
+        StorageError: the disk is at fault.
+    """
+    with _connect_home(home, is_state_checked=is_state_checked) as reader:
+        yield reader
+
+
+def _connect_home(home: Home, *, is_state_checked: bool = True) -> Reader:
+    home.require()
+    deadline = time.monotonic() + PATIENCE_S
+    while True:
+        running = find_running(home)
+        if running is not None:
+            from bflnode.node.api.client import RpcClient
+
+            return LiveReader(RpcClient(running.rpc))
+        opened = ExitStack()
+        with ExitStack() as failing:
+            failing.push(opened)
+            try:
+                opened.enter_context(lock_to_read(home.root))
+            except InUseError:
+                if time.monotonic() > deadline:
+                    raise
+                continue
+            reader = HomeReader(home, opened, is_state_checked=is_state_checked)
+            failing.pop_all()  # from here on it is the reader's to close
+            return reader
+
+
+class LiveReader(Reader):
+    """Asks a running node."""
+
+    is_running = True
+
+    def __init__(self, client: "RpcClient") -> None:
+        self._client = client
+
+    def call(self, method: str, **params: Any) -> Any:
+        """Ask the node; raises `UnreachableError` or `RpcError`."""
+        return self._client.call(method, **params)
+
+    def close(self) -> None:
+        """Close the connection."""
+        self._client.close()
+
+    def create_snapshot(self) -> Snapshot:
+        """Have the node make one, however long it takes."""
+        return self._client.create_snapshot()
+
+    def verify(self, *, reexecute: bool) -> Verification:
+        """Have the node verify its chain, however long it takes."""
+        answer: Verification = self._client.call("verify", timeout_s=None, reexecute=reexecute)
+        return answer
+
+    def audit(self, progress: Progress) -> Audit:
+        """Have the node find its payouts again, and ask it meanwhile how far it is."""
+        ended = Event()
+
+        def watch() -> None:
+            while not ended.wait(PROGRESS_EVERY_S):
+                with suppress(RpcError, UnreachableError):
+                    place = self._client.call("audit_progress")
+                    if place is not None and not ended.is_set():
+                        progress(*place)
+
+        watcher = Thread(target=watch, daemon=True)
+        watcher.start()
+        try:
+            answer: Audit = self._client.call("audit", timeout_s=None)
+        finally:
+            ended.set()
+        watcher.join()
+        return answer
+
+
+class HomeReader(Reader):
+    """Reads a stopped home, whose lock is held; what it opens is in `stack`, too."""
+
+    is_running = False
+
+    def __init__(self, home: Home, stack: ExitStack, *, is_state_checked: bool = True) -> None:
+        from bflnode.node.state.journal import Journal
+        from bflnode.node.state.stored_chain import store_to_read
+        from bflnode.storage.blob_store import BlobStore
+
+        from .inspector import Inspector, Sources
+
+        self._home = home
+        self._opened = stack
+        self._store = stack.enter_context(store_to_read(home, is_state_checked=is_state_checked))
+        self._blobs = BlobStore(home.blobs, is_shared=is_read_only(home.root))
+        account = home.load_account()
+        sources = Sources(self._store, self._store.load_state(), self._blobs, Journal(home.rounds), account, home)
+        self._inspector: Inspector = Inspector(sources)
+        self._sources = sources
+
+    def call(self, method: str, **params: Any) -> Any:
+        """Answer from the files; raises `InspectionError`, or `UnreachableError` for what only a running node knows."""
+        from .dispatch import INSPECTIONS, bind
+
+        if method == "privacy_context":
+            return self._context().to_json()
+        function = INSPECTIONS.get(method)
+        if function is None:
+            raise UnreachableError(f"no node runs on {self._home.root}: {self._home.how_to_start}")
+        values = bind(function, params)
+        return self._status() if method == "status" else function(self._inspector, **values)
+
+    def close(self) -> None:
+        """Close the files, and let go of the home."""
+        self._opened.close()
+
+    def verify(self, *, reexecute: bool) -> Verification:
+        """Verify the chain here."""
+        from bflnode.node.audit.verify import verify_chain
+        from bflnode.node.sync.snapshots import base_state
+        from bflnode.storage.snapshot_store import SnapshotStore
+
+        start = base_state(self._store, SnapshotStore(self._home.snapshots))
+        return verify_chain(self._store, self._blobs, reexecute=reexecute, start=start).to_json()
+
+    def audit(self, progress: Progress) -> Audit:
+        """Find the payouts again here."""
+        from bflnode.node.audit.payouts import audit_payouts
+        from bflnode.node.sync.snapshots import base_state
+        from bflnode.storage.snapshot_store import SnapshotStore
+
+        start = base_state(self._store, SnapshotStore(self._home.snapshots))
+        return audit_payouts(self._store, progress=progress, start=start).to_json()
+
+    def _context(self) -> "Context":
+        from bflnode.node.config.settings import load_configuration
+        from bflnode.node.privacy.context import ContextReader
+
+        reader = ContextReader(self._store.genesis, self._sources.account)
+        return reader.read(self._sources.state, load_configuration(self._home))
+
+    def _status(self) -> Status:
+        """The status with what a running node adds to it, as it is while it is stopped."""
+        from importlib.metadata import version
+
+        from bflnode.node.config.settings import load_configuration
+        from bflnode.node.p2p.peer_identity import peer_id_text
+        from bflnode.node.privacy.gate import Gate
+        from bflnode.node.privacy.history import import_history
+        from bflnode.node.privacy.overview import privacy_status
+        from bflnode.node.privacy.store import DatasetStore
+
+        configuration = load_configuration(self._home)
+        store, context = DatasetStore.of(self._home), self._context()
+        with suppress(HomeError):  # the status reports a damaged ledger
+            import_history(store, context, self._sources.journal, is_durable=False)
+        return {
+            **self._inspector.status(),
+            "running": False,
+            "name": configuration.name,
+            "home": str(self._home.root.absolute()),
+            "pid": None,
+            "rpc": None,
+            "node_id": peer_id_text(self._home.load_peer_seed()),
+            "addresses": [],
+            "version": version("bflnode"),
+            "uptime_ms": 0,
+            "peers": 0,
+            "syncing": False,
+            "activity": [],
+            "trainer": None,
+            "mempool": 0,
+            "network": None,
+            **privacy_status(Gate(store), context),
+        }

@@ -1,0 +1,69 @@
+"""Ids as people give them: whole, or the first digits where these are enough."""
+
+from collections.abc import Sequence
+
+from bflnode.consensus.task import Task
+from bflnode.consensus.types import AccountId, Hash
+from bflnode.node.api.errors import InspectionError
+
+MIN_PREFIX = 4
+"""Fewest digits of an abbreviated id: fewer are a typing mistake."""
+
+MAX_LISTED_TASKS = 4
+"""Tasks that the one-line error about an ambiguous reference lists."""
+
+
+def digest(text: str, wanted: str) -> Hash:
+    """A whole id; `wanted` says what was asked for."""
+    lowered = text.strip().lower()
+    if len(lowered) != 64 or lowered.strip("0123456789abcdef"):
+        raise InspectionError(f"{_shown(text)} is not a {wanted}")
+    return Hash(bytes.fromhex(lowered))
+
+
+def by_prefix(text: str, known: Sequence[bytes], what: str, other_names: str = "") -> bytes:
+    """The one identifier that starts with these digits; `other_names` says by what else it may be named."""
+    if text.strip("0123456789abcdef") or len(text) < MIN_PREFIX:
+        remedy = f"give at least {MIN_PREFIX} hex digits of its id{other_names}"
+        raise InspectionError(f"{_shown(text)} names no {what}: {remedy}")
+    found = list(dict.fromkeys(identifier for identifier in known if identifier.hex().startswith(text)))
+    if not found:
+        raise InspectionError(f"there is no {what} {_shown(text)} on this chain")
+    if len(found) > 1:
+        some = ", ".join(identifier.hex()[: len(text) + 4] for identifier in found[:4])
+        raise InspectionError(f"{len(found)} ids of a {what} begin with {text} ({some}): give more digits")
+    return found[0]
+
+
+def find_task(reference: str, tasks: Sequence[Task], account: AccountId) -> Task:
+    """The task with this number, name or id prefix, among tasks in ascending order.
+
+    Any member can give a task any name, including another task's name, number or id. A whole id always means its task,
+    and a shared name means the newest task if `account` published it. Every other collision is an error.
+
+    Raises:
+        InspectionError: unknown or ambiguous.
+    """
+    digits = reference.lower()
+    by_id = {task.id.hex(): task for task in tasks}
+    if digits in by_id:
+        return by_id[digits]
+    found = [
+        task
+        for task in tasks
+        if reference in (str(task.number), task.specification.name)
+        or (len(digits) >= MIN_PREFIX and task.id.hex().startswith(digits))
+    ]
+    if not found:
+        return by_id[by_prefix(digits, [task.id for task in tasks], "task", ", its name or its number").hex()]
+    is_name = all(task.specification.name == reference for task in found)
+    if len(found) == 1 or (is_name and found[-1].requester == account):
+        return found[-1]
+    newest = ", ".join(
+        f"{task.id.hex()} (number {task.number}, {task.status.name.lower()})" for task in found[-MAX_LISTED_TASKS:]
+    )
+    raise InspectionError(f"{_shown(reference)} matches {len(found)} tasks: give an id, such as {newest}")
+
+
+def _shown(text: str) -> str:
+    return repr(text if len(text) <= 80 else text[:77] + "...")

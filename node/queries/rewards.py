@@ -1,0 +1,378 @@
+"""Rewards as JSON-ready values: who was paid what in a settled learning round, and why it is what it is.
+
+What belongs here: amounts of every task, and the sentences for what BFLN's formula pays. Those for what is paid by
+reputation and worth are in `queries.contribution`.
+"""
+
+from collections.abc import Iterator
+from fractions import Fraction
+from typing import Any, cast
+
+from bflnode.consensus.bitmaps import has_bit
+from bflnode.consensus.economy.book import POINT
+from bflnode.consensus.economy.division import expected_division, is_by_worth
+from bflnode.consensus.economy.history import found_worths
+from bflnode.consensus.economy.tables import WORTH
+from bflnode.consensus.keys import account_text
+from bflnode.consensus.rewards import Payout, Ratio, bfln_payout
+from bflnode.consensus.state import StateReader, StateTree
+from bflnode.consensus.task import (
+    Exclusion,
+    LearningRound,
+    Participant,
+    RoundClient,
+    SettledClient,
+    SettledRound,
+    Task,
+)
+from bflnode.consensus.transaction import Available, Fault
+from bflnode.consensus.types import TOKEN, AccountId, BlobId, TransactionId
+from bflnode.node.api.learning_types import ClientReward, Place, Reward, Rewards, RewardTransactions
+from bflnode.node.formatting import listed, plain_tokens
+from bflnode.storage.chain_store import ChainStore
+
+from .contribution import reputation_json, reputation_sentences, worth_json, worth_sentences
+
+MAX_BLOCKS_SEARCHED = 500
+"""Blocks of a round that are searched for votes on a model: a round has about five, more only after long waits."""
+
+NO_STATE = StateTree()
+"""What is enough for a task that isn't paid by worth: all about its rewards is in its learning rounds."""
+
+REASONS = {
+    Exclusion.NO_COMMIT: (
+        "It sent no COMMIT before the phase closed: it was offline, its training failed, or it was among the last "
+        "while clients with more than two thirds of the samples had committed."
+    ),
+    Exclusion.NO_REVEAL: "It sent a COMMIT but no valid REVEAL before the phase closed; that costs a reputation point.",
+    Exclusion.COPY: "The model it revealed was not its own; that costs a reputation point.",
+    Exclusion.UNAVAILABLE: (
+        "It revealed a model, but members with no more than a third of the committee's stake could fetch it; "
+        "that costs a reputation point."
+    ),
+}
+"""Why a client was not paid, in words."""
+
+
+def rewards_json(settled: SettledRound, task: Task, state: StateReader = NO_STATE) -> Rewards:
+    """Who got what in a settled learning round.
+
+    Where clients are paid by reputation and worth: also their standings, in points, and for the whole task what their
+    models were worth, in micro-nats, and what they got for that. `task_reserved` is still to be paid for it.
+    """
+    rows = list(_client_rewards(settled, task, state))
+    aggregation = settled.aggregation
+    return {
+        "task": task.id.hex(),
+        "number": settled.slot.number,
+        "attempt": settled.slot.attempt,
+        "height": settled.height,
+        "status": round_status(settled),
+        "pay": pay_text(task),
+        "reward": settled.reward,
+        "reserved": expected_division(task.specification, task.terms, settled).reserved,
+        "task_reserved": task.reserved,
+        "aggregator": None if aggregation is None else account_text(aggregation.aggregator),
+        "aggregator_income": settled.aggregator_income,
+        "paid": sum(row["net"] for row in rows) + settled.aggregator_income,
+        "clients": rows,
+    }
+
+
+def _client_rewards(settled: SettledRound, task: Task, state: StateReader) -> Iterator[ClientReward]:
+    worths = found_worths(state, task.id)
+    for position, client in enumerate(settled.clients):
+        is_included = _is_included(settled, position)
+        income = _income(settled, client.account)
+        paid_for_worth = WORTH.get(state, task.id + client.account)
+        yield {
+            "account": account_text(client.account),
+            "included": is_included,
+            "exclusion": client.exclusion.name.lower(),
+            "cluster": None if client.cluster < 0 else client.cluster,
+            "gross": client.gross,
+            "fee": client.fee,
+            "net": client.gross - client.fee,
+            "aggregator_income": income,
+            "balance_before": client.balance_before,
+            "balance_after": client.balance_before + client.gross - client.fee + income,
+            "standing": client.standing / POINT if is_included and is_by_worth(task.terms) else None,
+            "worth": None if worths is None else worths.get(client.account),
+            "worth_income": None if paid_for_worth is None else paid_for_worth.amount,
+        }
+
+
+def round_status(found: LearningRound | SettledRound) -> str:
+    """Whether a learning round runs, was aggregated, or was void in every attempt."""
+    if isinstance(found, LearningRound):
+        return "running"
+    return "void" if found.aggregation is None else "settled"
+
+
+def pay_text(task: Task) -> str:
+    """By which formula a task's clients are paid."""
+    return "shapley" if is_by_worth(task.terms) else "bfln"
+
+
+def explain(
+    store: ChainStore,
+    found: LearningRound | SettledRound,
+    task: Task,
+    account: AccountId,
+    participant: Participant | None,
+    state: StateReader = NO_STATE,
+) -> Reward:
+    """Why an account got what it got in a learning round, and in the whole task where that is paid by worth.
+
+    Args:
+        store: to find the transactions that show it.
+        found: the round.
+        task: its task.
+        account: whose reward.
+        participant: its registration today, if any.
+        state: after the store's tip.
+    """
+    clients: tuple[RoundClient | SettledClient, ...] = found.clients
+    position = next((index for index, client in enumerate(clients) if client.account == account), None)
+    is_valued = is_by_worth(task.terms)
+    worth = worth_json(state, task, account) if is_valued else None
+    head = {
+        "task": task.id.hex(),
+        "number": found.slot.number,
+        "attempt": found.slot.attempt,
+        "status": round_status(found),
+        "pay": pay_text(task),
+        "client": account_text(account),
+        "in_snapshot": position is not None,
+        "worth": worth,
+    }
+    for_task = [] if worth is None else worth_sentences(worth)
+    if isinstance(found, LearningRound):
+        return cast(Reward, {**head, "net": None, "explanation": [*_progress(found, position), *for_task]})
+    income = _income(found, account)
+    if position is None:
+        before = found.aggregator_balance_before if income else store.balance_at(account, found.height - 1)
+        amounts = {"gross": 0, "fee": 0, "net": 0, "aggregator_income": income, "included": False}
+        answer = {
+            **head,
+            **amounts,
+            "balance_before": before,
+            "balance_after": before + income,
+            "transactions": _transactions(store, found, None),
+            "explanation": [*_why_absent(found, participant), *_aggregator_sentences(found, task, income), *for_task],
+        }
+        return cast(Reward, answer)
+    client = found.clients[position]
+    net = client.gross - client.fee
+    answer = {
+        **head,
+        "included": _is_included(found, position),
+        "exclusion": client.exclusion.name.lower(),
+        **_formula(found, task, position),
+        "reputation": reputation_json(state, found, task, position) if is_valued else None,
+        "gross": client.gross,
+        "fee": client.fee,
+        "net": net,
+        "aggregator_income": income,
+        "balance_before": client.balance_before,
+        "balance_after": client.balance_before + net + income,
+        "transactions": _transactions(store, found, client),
+        "explanation": [
+            *_client_sentences(store, state, found, task, position),
+            *_aggregator_sentences(found, task, income),
+            f"Its balance went from {plain_tokens(client.balance_before)} to "
+            f"{plain_tokens(client.balance_before + net + income)} tokens in block {found.height}.",
+            *for_task,
+        ],
+    }
+    return cast(Reward, answer)
+
+
+def _is_included(settled: SettledRound, position: int) -> bool:
+    return settled.aggregation is not None and position in settled.included
+
+
+def _income(settled: SettledRound, account: AccountId) -> int:
+    is_aggregator = settled.aggregation is not None and settled.aggregation.aggregator == account
+    return settled.aggregator_income if is_aggregator else 0
+
+
+def _payout(settled: SettledRound, task: Task) -> Payout | None:
+    """What BFLN's formula gives, where that has paid."""
+    if settled.aggregation is None or is_by_worth(task.terms):
+        return None
+    return bfln_payout(settled.aggregation.labels, settled.reward, task.specification.rho)
+
+
+def _formula(settled: SettledRound, task: Task, position: int) -> dict[str, Any]:
+    """The terms of BFLN's formula for a client (eq. 7-9), and whether the task's own gives what was paid."""
+    client = settled.clients[position]
+    share = expected_division(task.specification, task.terms, settled).shares.get(position)
+    matches = None if share is None else (share.gross, share.fee) == (client.gross, client.fee)
+    if settled.aggregation is None or position not in settled.included:
+        return {"cluster": None, "cluster_size": None, "kappa": None, "gamma": None, "matches_formula": matches}
+    payout = _payout(settled, task)
+    return {
+        "cluster": client.cluster,
+        "cluster_size": settled.aggregation.labels.count(client.cluster),
+        "included_clients": len(settled.included),
+        "rho": task.specification.rho,
+        "reward": settled.reward,
+        "kappa": None if payout is None else _ratio_text(payout.kappa),
+        "gamma": None if payout is None else _ratio_text(payout.clients[settled.included.index(position)].gamma),
+        "matches_formula": matches,
+    }
+
+
+def _ratio_text(ratio: Ratio) -> str:
+    """An exact quotient of micro-tokens: it may be too large for a JSON number."""
+    return f"{ratio.numerator}/{ratio.denominator}"
+
+
+def _rounded_tokens(ratio: Ratio) -> str:
+    return f"{float(Fraction(ratio.numerator, ratio.denominator * TOKEN)):.6f}"
+
+
+def _client_sentences(
+    store: ChainStore, state: StateReader, settled: SettledRound, task: Task, position: int
+) -> list[str]:
+    client = settled.clients[position]
+    if settled.aggregation is None:
+        return _unaggregated_sentences(settled, client)
+    if position not in settled.included:
+        return [
+            "It got nothing.",
+            REASONS.get(client.exclusion, "Its model was not among the aggregated ones."),
+            *_evidence(store, settled, task, position),
+        ]
+    payout = _payout(settled, task)
+    if payout is None:
+        return reputation_sentences(task, reputation_json(state, settled, task, position))
+    own = payout.clients[settled.included.index(position)]
+    sizes = [settled.aggregation.labels.count(label) for label in range(len(settled.aggregation.centroids))]
+    rho = task.specification.rho
+    weight = " + ".join(f"{size}^{rho}" for size in sizes)
+    return [
+        f"{plain_tokens(payout.reward)} tokens were divided among {len(settled.included)} clients whose revealed "
+        f"models matched their commitments, in clusters of {listed(sizes)}.",
+        f"It was in cluster {own.cluster} with {own.cluster_size} members. "
+        f"kappa = R / ({weight}) = {_rounded_tokens(payout.kappa)} tokens (eq. 8), so its cluster earned "
+        f"Gamma({own.cluster_size}) = kappa * {own.cluster_size}^{rho} = {_rounded_tokens(own.gamma)} tokens (eq. 7) "
+        f"and each member Gamma / {own.cluster_size} = {plain_tokens(own.gross)}, rounded down.",
+        f"Each client pays the aggregator kappa / {len(settled.included)} = {plain_tokens(own.fee)} (eq. 9): "
+        f"{plain_tokens(own.net)} tokens are left.",
+    ]
+
+
+def _unaggregated_sentences(settled: SettledRound, client: SettledClient) -> list[str]:
+    """Why a client got something, or nothing, in a learning round whose every attempt was void."""
+    paid = sum(other.gross > 0 for other in settled.clients)
+    if client.gross:
+        return [
+            f"No attempt at learning round {settled.slot.number} ended with an aggregation, but its models were known.",
+            f"So the clients' parts of the reward were shared alike among the {paid} whose models were available: "
+            f"{plain_tokens(client.gross)} tokens each, rounded down.",
+        ]
+    why = REASONS.get(client.exclusion)
+    who = f"only the {paid} clients were paid whose models were available" if paid else "nobody was paid"
+    void = f"Every attempt of learning round {settled.slot.number} was void, so {who}."
+    return [void] if why is None else [void, f"In the last attempt: {why}"]
+
+
+def _evidence(store: ChainStore, settled: SettledRound, task: Task, position: int) -> list[str]:
+    """What on the chain shows why a client was left out."""
+    client = settled.clients[position]
+    if client.exclusion is Exclusion.COPY and client.revealed is not None:
+        return [_original(settled, task, client, client.revealed.model)]
+    if client.exclusion is Exclusion.UNAVAILABLE:
+        had, voted = _availability(store, settled, position)
+        return [f"{had} of the {voted} committee members that voted had its model."]
+    return []
+
+
+def _original(settled: SettledRound, task: Task, client: SettledClient, model: BlobId) -> str:
+    for other in settled.clients:
+        if other.account != client.account and other.revealed is not None and other.revealed.model == model:
+            return (
+                f"Client {account_text(other.account)} revealed the same model {model.hex()} and had committed to it "
+                f"first (COMMIT number {other.committed.order if other.committed else 0} against "
+                f"{client.committed.order if client.committed else 0})."
+            )
+    same = " It is the very model it was given to train from." if model == client.base else ""
+    return f"Model {model.hex()} was seen before in task {task.specification.name}.{same}"
+
+
+def _availability(store: ChainStore, settled: SettledRound, position: int) -> tuple[int, int]:
+    """How many AVAILABLE votes of the attempt name a client's model, out of how many."""
+    had = voted = 0
+    start = max(settled.opened_height, settled.height - MAX_BLOCKS_SEARCHED)
+    for block in store.blocks(start, settled.height + 1):
+        for transaction in block.transactions:
+            body = transaction.body
+            if isinstance(body, Available) and body.slot == settled.slot:
+                voted += 1
+                had += has_bit(body.bitmap, position)
+    return had, voted
+
+
+def _aggregator_sentences(settled: SettledRound, task: Task, income: int) -> list[str]:
+    if not income:
+        return []
+    what = "its part of the reward" if is_by_worth(task.terms) else f"the fees of {len(settled.included)} clients"
+    return [f"As the aggregator it got {plain_tokens(income)} tokens: {what} and what rounding left."]
+
+
+def _why_absent(settled: SettledRound, participant: Participant | None) -> list[str]:
+    opened = f"when learning round {settled.slot.number} opened in block {settled.opened_height}"
+    if participant is None:
+        return ["It got nothing: it never registered for this task."]
+    left = (
+        " Since then it has left, by its own wish or because it missed three rounds in a row." * participant.is_leaving
+    )
+    return [
+        f"It got nothing as a client: it was not registered {opened}. Who misses three rounds in a row is taken off "
+        f"the list, and its node registers again once it runs.{left}"
+    ]
+
+
+def _progress(current: LearningRound, position: int | None) -> list[str]:
+    sentences = [
+        f"Learning round {current.slot.number} is in phase {current.phase.name}: rewards are paid when it settles."
+    ]
+    if position is None:
+        return [*sentences, "It takes no part in this round: it was not registered when the round opened."]
+    client = current.clients[position]
+    if client.exclusion is not Exclusion.NONE:
+        return [*sentences, f"It will get nothing. {REASONS[client.exclusion]}"]
+    done = (
+        "has revealed its model"
+        if client.revealed
+        else "has committed"
+        if client.committed
+        else "has not committed yet"
+    )
+    return [*sentences, f"So far it {done}."]
+
+
+def _transactions(store: ChainStore, settled: SettledRound, client: SettledClient | None) -> RewardTransactions:
+    """The transactions on chain that show what happened, with their blocks."""
+
+    def place(identifier: TransactionId) -> Place:
+        found = store.place(identifier)
+        return {"id": identifier.hex(), "height": None if found is None else found[0]}
+
+    committed = None if client is None else client.committed
+    revealed = None if client is None else client.revealed
+    return {
+        "commit": None if committed is None else place(committed.transaction),
+        "reveal": None if revealed is None else place(revealed.transaction),
+        "aggregate": None if settled.aggregation is None else place(settled.aggregation.transaction),
+        "attestations": [
+            {
+                **place(vote.transaction),
+                "account": account_text(vote.account),
+                "verdict": "good" if vote.fault is Fault.NONE else vote.fault.name.lower(),
+            }
+            for vote in settled.attestations
+        ],
+    }

@@ -1,0 +1,261 @@
+"""Learning rounds as JSON-ready values: their phases, clients and clusters.
+
+What belongs here: turning records of state into answers. Finding the records is `queries.inspector`'s; who was paid
+what, and why, is in `queries.rewards`.
+"""
+
+from collections import Counter
+from collections.abc import Mapping, Sequence
+from dataclasses import asdict
+from typing import cast
+
+from bflnode.consensus.clustering import matrix_from_triangle
+from bflnode.consensus.keys import account_text
+from bflnode.consensus.state import StateReader
+from bflnode.consensus.tables import TASKS, current_round
+from bflnode.consensus.task import (
+    Aggregation,
+    Exclusion,
+    LearningRound,
+    RoundClient,
+    SettledClient,
+    SettledRound,
+    Task,
+    held_classes,
+)
+from bflnode.consensus.types import AccountId
+from bflnode.node.api import learning_types
+from bflnode.node.api.chain_types import RoundProgress
+from bflnode.node.state.journal import RoundEntry
+from bflnode.node.workers.aggregation_jobs import rule_text
+
+from .rewards import MAX_BLOCKS_SEARCHED as MAX_BLOCKS_SEARCHED  # as released, importable from here
+from .rewards import REASONS as REASONS
+from .rewards import explain as explain
+from .rewards import rewards_json as rewards_json
+from .rewards import round_status
+
+LOST = {
+    Exclusion.NO_COMMIT: "trained nothing in time",
+    Exclusion.NO_REVEAL: "didn't show their models",
+    Exclusion.COPY: "showed a model that wasn't their own",
+    Exclusion.UNAVAILABLE: "had models that too few could fetch",
+}
+"""What became of clients that don't count."""
+
+
+NO_ROUND: RoundProgress = {
+    "task": None,
+    "round": None,
+    "attempt": None,
+    "rounds": None,
+    "rule": None,
+    "phase": "idle",
+    "phase_deadline_ms": None,
+    "aggregator": None,
+    "clients": 0,
+    "committed": 0,
+    "revealed": 0,
+    "attested": 0,
+}
+"""What is said between two learning rounds."""
+
+
+def verification_text(validators: int) -> str:
+    """What is verified in a round, and by whom."""
+    return (
+        f"every committee member re-executes every aggregation (the committee is all {validators} validators); "
+        "every node executes every block"
+    )
+
+
+def running_json(state: StateReader) -> RoundProgress:
+    """The learning round that runs, in short."""
+    current = current_round(state)
+    if current is None:
+        return NO_ROUND
+    task = TASKS.get(state, current.slot.task)
+    assert task is not None, "a learning round has a task"
+    return {
+        "task": task.id.hex(),
+        "round": current.slot.number,
+        "attempt": current.slot.attempt,
+        "rounds": task.specification.rounds,
+        "rule": rule_text(task.specification),
+        "phase": current.phase.name.lower(),
+        "phase_deadline_ms": current.deadline_header_ms,
+        "aggregator": account_text(current.aggregator),
+        "clients": len(current.clients),
+        "committed": sum(client.committed is not None for client in current.clients),
+        "revealed": sum(client.revealed is not None for client in current.clients),
+        "attested": len(current.attestations),
+    }
+
+
+def round_json(
+    found: LearningRound | SettledRound,
+    task: Task,
+    told: Mapping[AccountId, float] | None = None,
+    own: Sequence[RoundEntry] = (),
+) -> learning_types.Round:
+    """A learning round with all its clients.
+
+    Args:
+        found: the round.
+        task: whose round it is.
+        told: epsilon of what clients' models have told by then; nothing where training is ordinary.
+        own: what this node measured in it.
+    """
+    common: learning_types.RoundDetails = {
+        "task": task.id.hex(),
+        "task_name": task.specification.name,
+        "number": found.slot.number,
+        "rounds": task.specification.rounds,
+        "rule": rule_text(task.specification),
+        "attempt": found.slot.attempt,
+        "problem": "" if isinstance(found, LearningRound) else why_void(found, task.specification.clients_min),
+        "opened_height": found.opened_height,
+        "opened_ms": found.opened_header_ms,
+        "clients": [_client_json(found, position, told or {}) for position in range(len(found.clients))],
+        "included": len(found.included),
+        "probe_seed": found.probe_seed.hex(),
+        "clusters": [] if found.aggregation is None else _clusters(found, found.aggregation),
+        "aggregate": None if found.aggregation is None else found.aggregation.transaction.hex(),
+        "attestations": [
+            {
+                "account": account_text(vote.account),
+                "fault": vote.fault.name.lower(),
+                "transaction": vote.transaction.hex(),
+            }
+            for vote in found.attestations
+        ],
+        "own": [entry_json(entry) for entry in own],
+    }
+    if isinstance(found, LearningRound):
+        return {
+            **common,
+            "status": "running",
+            "phase": found.phase.name.lower(),
+            "deadline_ms": found.deadline_header_ms,
+            "is_in_grace": found.is_in_grace,
+            "is_extended": found.is_extended,
+            "aggregator": account_text(found.aggregator),
+            "line": [account_text(member.account) for member in found.line],
+            "committee": [account_text(member.account) for member in found.committee],
+            "voted_available": [account_text(vote.account) for vote in found.availability],
+        }
+    return {
+        **common,
+        "status": "void" if found.aggregation is None else "settled",
+        "phase": "settled",
+        "height": found.height,
+        "settled_ms": found.settled_header_ms,
+        "duration_ms": found.settled_header_ms - found.opened_header_ms,
+        "aggregator": None if found.aggregation is None else account_text(found.aggregation.aggregator),
+        "reward": found.reward,
+        "aggregator_income": found.aggregator_income,
+        "aggregator_balance_before": found.aggregator_balance_before,
+    }
+
+
+def why_void(settled: SettledRound, needed: int) -> str:
+    """Why no attempt at a learning round ended with an aggregation; empty for one that has one.
+
+    Args:
+        settled: the round, as its last attempt left it.
+        needed: how many clients must count.
+    """
+    if settled.aggregation is not None:
+        return ""
+    reasons = Counter(client.exclusion for client in settled.clients)
+    usable = reasons.pop(Exclusion.NONE, 0)
+    if usable >= needed:
+        return (
+            "Enough models were there, but no validator put them together in time, or the committee refused what one "
+            "did: `bflnode validator` says who is away."
+        )
+    lost = ", ".join(f"{count} {LOST[exclusion]}" for exclusion, count in sorted(reasons.items()))
+    return (
+        f"In the last attempt {usable} of {len(settled.clients)} clients had a model that counts, and {needed} were "
+        f"needed: {lost}. `bflnode health` on their nodes says what is wrong."
+    )
+
+
+def entry_json(entry: RoundEntry) -> learning_types.JournalEntry:
+    """What a node measured in an attempt."""
+    return cast(learning_types.JournalEntry, asdict(entry))
+
+
+def round_line(settled: SettledRound) -> learning_types.RoundLine:
+    """A settled learning round in a list."""
+    aggregation = settled.aggregation
+    return {
+        "number": settled.slot.number,
+        "attempt": settled.slot.attempt,
+        "status": round_status(settled),
+        "height": settled.height,
+        "opened_ms": settled.opened_header_ms,
+        "settled_ms": settled.settled_header_ms,
+        "duration_ms": settled.settled_header_ms - settled.opened_header_ms,
+        "clients": len(settled.clients),
+        "included": len(settled.included) if aggregation else 0,
+        "clusters": []
+        if aggregation is None
+        else [aggregation.labels.count(label) for label in range(len(aggregation.centroids))],
+        "aggregator": None if aggregation is None else account_text(aggregation.aggregator),
+        "reward": settled.reward,
+        "aggregate": None if aggregation is None else aggregation.transaction.hex(),
+    }
+
+
+def clusters_json(found: LearningRound | SettledRound, aggregation: Aggregation) -> learning_types.Clusters:
+    """Clusters with their members, and the similarity matrix in units of 1e-4."""
+    accounts = [account_text(found.clients[position].account) for position in found.included]
+    return {
+        "task": found.slot.task.hex(),
+        "number": found.slot.number,
+        "attempt": found.slot.attempt,
+        "clients": accounts,
+        "labels": list(aggregation.labels),
+        "clusters": _clusters(found, aggregation),
+        "similarities": matrix_from_triangle(aggregation.triangle, len(accounts)).tolist(),
+        "aggregator": account_text(aggregation.aggregator),
+        "aggregate": aggregation.transaction.hex(),
+    }
+
+
+def _client_json(
+    found: LearningRound | SettledRound, position: int, told: Mapping[AccountId, float]
+) -> learning_types.RoundClient:
+    client: RoundClient | SettledClient = found.clients[position]
+    label = None
+    if found.aggregation is not None and position in found.included:
+        label = found.aggregation.labels[found.included.index(position)]
+    return {
+        "account": account_text(client.account),
+        "samples": client.samples,
+        "classes": list(held_classes(client.classes)),
+        "base": client.base.hex(),
+        "exclusion": client.exclusion.name.lower(),
+        "reason": REASONS.get(client.exclusion, ""),
+        "commit": None if client.committed is None else client.committed.transaction.hex(),
+        "commit_order": None if client.committed is None else client.committed.order,
+        "reveal": None if client.revealed is None else client.revealed.transaction.hex(),
+        "model": None if client.revealed is None else client.revealed.model.hex(),
+        "cluster": label,
+        "epsilon": told.get(client.account),
+    }
+
+
+def _clusters(found: LearningRound | SettledRound, aggregation: Aggregation) -> list[learning_types.Cluster]:
+    accounts = [account_text(found.clients[position].account) for position in found.included]
+    return [
+        {
+            "label": label,
+            "size": aggregation.labels.count(label),
+            "members": [name for name, own in zip(accounts, aggregation.labels, strict=True) if own == label],
+            "centroid": accounts[centroid],
+            "output": aggregation.outputs[label].hex(),
+        }
+        for label, centroid in enumerate(aggregation.centroids)
+    ]

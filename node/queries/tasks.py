@@ -1,0 +1,159 @@
+"""What a chain says of its tasks: what was ordered, by whom, who has accepted it, who learns it and who could.
+
+What belongs here: JSON of tasks and participants. Finding a task by its name is `queries.inspector`'s.
+"""
+
+import math
+from collections.abc import Iterable, Sequence
+from typing import cast
+
+from bflnode.consensus.economy.book import POINT, settled_rounds, standing
+from bflnode.consensus.economy.contracts import MAX_TASKS_OF_REQUESTER, publishing_price
+from bflnode.consensus.economy.tables import MAX_OPEN_TASKS, VALUATIONS
+from bflnode.consensus.economy.turns import open_tasks
+from bflnode.consensus.keys import account_text
+from bflnode.consensus.record_json import record_to_json
+from bflnode.consensus.state import StateReader
+from bflnode.consensus.tables import PARTICIPANTS, SETTLED, TASKS, all_tasks, current_validators, settled_key
+from bflnode.consensus.task import Participant, Task, TaskStatus
+from bflnode.consensus.types import AccountId, Hash
+from bflnode.fl.architectures import UnknownArchitecture, architecture
+from bflnode.node.api import chain_types, learning_types
+from bflnode.node.privacy.guarantee import epsilons_told, privacy_text
+from bflnode.node.state.journal import RoundEntry
+from bflnode.node.workers.aggregation_jobs import rule_text
+
+
+def rounds_ended(state: StateReader, task: Task) -> int:
+    """Learning rounds that were settled: a task's `round` is the one that runs or comes next, or its last when done."""
+    if task.terms is not None:
+        return settled_rounds(state, task)
+    return task.round if task.status is TaskStatus.DONE else task.round - 1
+
+
+def task_line(task: Task) -> learning_types.TaskLine:
+    """A task in a list."""
+    specification = task.specification
+    return {
+        "id": task.id.hex(),
+        "number": task.number,
+        "name": specification.name,
+        "status": task.status.name.lower(),
+        "architecture": specification.architecture,
+        "rule": rule_text(specification),
+        "clients": task.clients,
+        "round": task.round,
+        "rounds": specification.rounds,
+        "attempt": task.attempt,
+        "reward": specification.reward,
+        "client_reward": specification.reward // max(task.clients, specification.clients_start),
+        "escrow": task.escrow,
+        "requester": account_text(task.requester),
+        "pay": None if task.terms is None else task.terms.pay.name.lower(),
+        "obstacle": "",
+    }
+
+
+def task_json(state: StateReader, task: Task) -> learning_types.TaskDetails:
+    """A task with its specification and participants; of a published one also its terms, and who has accepted it.
+
+    A participant's `epsilon` is what its models have told so far; None where training is ordinary. `closes_ms` is when
+    a task that waits for validators or participants gives up, in header time.
+    """
+    participants = [entry for _, entry in PARTICIPANTS.scan(state, task.id)]
+    told = epsilons_told(state, task)
+    is_waiting = task.status in (TaskStatus.PROPOSED, TaskStatus.REGISTRATION)
+    valuation = VALUATIONS.get(state, task.id)
+    return {
+        **task_line(task),
+        "specification": record_to_json(task.specification),
+        "participants": [_participant_json(state, task, entry, told.get(entry.account)) for entry in participants],
+        "terms": None if task.terms is None else record_to_json(task.terms),
+        "acceptance": None if task.terms is None else _acceptance(state, task),
+        "closes_ms": task.header_ms + task.registration_deadline_ms - task.clock_ms if is_waiting else None,
+        "is_cancelled": task.is_cancelled,
+        "reserved": task.reserved,
+        "valuing": None if valuation is None else valuation.stage.name.lower(),
+        "privacy": privacy_text(task.terms),
+    }
+
+
+def participation(task: Task, entry: Participant) -> chain_types.Participation:
+    """What an account does in a task."""
+    return {
+        "task": task.id.hex(),
+        "name": task.specification.name,
+        "samples": entry.samples,
+        "histogram": list(entry.histogram),
+        "base": entry.base.hex(),
+        "reputation": entry.reputation,
+        "misses": entry.misses,
+        "is_leaving": entry.is_leaving,
+    }
+
+
+def latest_entry(state: StateReader, entries: Iterable[RoundEntry]) -> RoundEntry | None:
+    """What this node measured last: tasks take turns, and journals are in order of task."""
+    by_task = {entry.task: entry for entry in entries}
+    last = {Hash(bytes.fromhex(task)): entry for task, entry in by_task.items()}
+
+    def settled_ms(task: Hash) -> float:
+        settled = SETTLED.get(state, settled_key(task, last[task].number))
+        return math.inf if settled is None else settled.settled_header_ms
+
+    known = [task for task in last if TASKS.get(state, task) is not None]
+    return last[max(known, key=settled_ms)] if known else None
+
+
+def publishing(
+    state: StateReader, account: AccountId, architecture_id: str, names: Sequence[str]
+) -> learning_types.Publishing:
+    """What whoever publishes a task has to know: its price, whether there is room, and who could take part.
+
+    Whoever has registered such data before could: of the same shape, and of the same classes as far as these are known.
+    """
+    contracts = [task for task in open_tasks(state) if task.terms is not None]
+    own = sum(task.requester == account for task in contracts)
+    alike = [task for task in all_tasks(state) if _is_alike(task, architecture_id, names)]
+    samples = {entry.account: entry.samples for task in alike for _, entry in PARTICIPANTS.scan(state, task.id)}
+    return {
+        "price": publishing_price(state),
+        "places": max(0, min(MAX_OPEN_TASKS - len(contracts), MAX_TASKS_OF_REQUESTER - own)),
+        "validators": len(current_validators(state)),
+        "candidates": [{"account": account_text(key), "samples": count} for key, count in sorted(samples.items())],
+    }
+
+
+def _acceptance(state: StateReader, task: Task) -> learning_types.Acceptance:
+    """Who has accepted a published task, and while it is proposed for whom it waits, with the stake of each."""
+    validators = current_validators(state)
+    awaited = [entry for entry in validators.validators if entry.account not in task.accepted]
+    return {
+        "accepted": [account_text(account) for account in task.accepted],
+        "awaited": [
+            {"account": account_text(entry.account), "stake": entry.stake}
+            for entry in awaited
+            if task.status is TaskStatus.PROPOSED
+        ],
+        "stake": validators.weight_of(task.accepted),
+        "total_stake": validators.total,
+    }
+
+
+def _participant_json(
+    state: StateReader, task: Task, entry: Participant, epsilon: float | None
+) -> learning_types.TaskParticipant:
+    """A participant; `standing` is what its requester's earlier tasks have shown, in points."""
+    points = None if task.terms is None else standing(state, task.requester, entry.account) / POINT
+    return cast(learning_types.TaskParticipant, {**record_to_json(entry), "standing": points, "epsilon": epsilon})
+
+
+def _is_alike(task: Task, architecture_id: str, names: Sequence[str]) -> bool:
+    """Whether a task is learnt from data as another one is."""
+    try:
+        one, other = architecture(task.specification.architecture), architecture(architecture_id)
+    except UnknownArchitecture:
+        return False
+    known = () if task.terms is None else task.terms.class_names
+    has_other_classes = bool(known and names) and tuple(names) != known
+    return (one.input_shape, one.classes) == (other.input_shape, other.classes) and not has_other_classes

@@ -1,0 +1,56 @@
+"""What a chain's edition is, and which validators could follow a later one, as JSON-ready values.
+
+What belongs here: formatting. The rule is in `bflnode.consensus.upgrade`, approvals are `bflnode.node.state.upgrades`'.
+"""
+
+from collections.abc import Mapping
+from typing import TYPE_CHECKING
+
+from bflnode.consensus.edition import LATEST_EDITION
+from bflnode.consensus.keys import account_text
+from bflnode.consensus.tables import current_edition, current_validators
+from bflnode.consensus.types import AccountId
+from bflnode.node.api import chain_types
+from bflnode.node.p2p.about import oldest_protocol
+
+from .inspector import Inspector
+
+if TYPE_CHECKING:
+    from bflnode.node.runtime.node import Node
+
+
+def edition(inspector: Inspector) -> chain_types.Edition:
+    """The chain's edition, the latest one that this version knows, and who votes.
+
+    `knows_latest` says whether a validator's node can follow the latest edition; None where that isn't known.
+    """
+    return _edition(inspector, {})
+
+
+async def live_edition(node: "Node", inspector: Inspector) -> chain_types.Edition:
+    """The same, with what the peers say of themselves."""
+    return _edition(inspector, await node.peers.protocols())
+
+
+def _edition(inspector: Inspector, protocols: Mapping[AccountId, int]) -> chain_types.Edition:
+    state, own = inspector.sources.state, inspector.account_id
+    validators = current_validators(state)
+    needed = oldest_protocol(LATEST_EDITION)
+    known = {account: protocol >= needed for account, protocol in protocols.items()}
+    known[own] = True
+    return {
+        "edition": current_edition(state),
+        "latest_edition": LATEST_EDITION,
+        "height": inspector.sources.store.tip().height,
+        "chain_id": inspector.sources.store.genesis.chain_id.hex(),
+        "stake": validators.total,
+        "validators": [
+            {
+                "account": account_text(validator.account),
+                "stake": validator.stake,
+                "is_own": validator.account == own,
+                "knows_latest": known.get(validator.account),
+            }
+            for validator in validators.validators
+        ],
+    }

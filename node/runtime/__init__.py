@@ -1,0 +1,1 @@
+"""The wiring and the health monitoring of a running node."""

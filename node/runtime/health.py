@@ -1,0 +1,348 @@
+"""What is wrong with a running node: the cause, whose it is, what to do, and when it goes on by itself.
+
+Pure: facts in, findings out. `health`, `/readyz`, the doctor, `status` and the log all say these, so a sentence is
+written here once. Who looks for the facts is `watch`'s business. No finding is no promise: it is what this node can
+know, which is why a text names what it was concluded from.
+
+A chain stands still when its next block is late. One is due when a transaction waits, a deadline has passed or the
+heartbeat is over; until then no block is as it should be.
+"""
+
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
+from enum import StrEnum
+
+from bflnode.consensus.quorum import is_quorum
+from bflnode.node.formatting import duration, listed, moment
+
+MAX_NAMED = 5
+"""Validators in one text; the others are counted."""
+
+NEARLY_FULL_BYTES = 128 * 1024**2
+"""With less disk a node is about to stop: a few blocks, or one model, and it can't write any more."""
+
+USE_NTP = "let it take the time from NTP (`timedatectl status`)"
+
+
+class Cause(StrEnum):
+    """What is wrong: stable words for programs."""
+
+    NO_PEERS = "no-peers"
+    SYNCING = "syncing"
+    NO_BLOCKS_TO_BE_HAD = "no-blocks-to-be-had"
+    MODELS_QUOTA = "models-quota"
+    DISK = "disk"
+    OWN_CLOCK = "own-clock"
+    NO_VOTE = "no-vote"
+    SIGNER = "signer"
+    NO_QUORUM = "no-quorum"
+    CLOCKS = "clocks"
+    DATE = "date"
+    STANDSTILL = "standstill"
+
+
+@dataclass(frozen=True, slots=True)
+class Finding:
+    """One thing that is wrong, in words for who runs the node; as text all of it.
+
+    Attributes:
+        cause: what it is.
+        whose: who can end it, as in "this machine" or "the operator of 548d16a26f98".
+        text: what was found.
+        remedy: what to do; empty where nothing has to be done, or `text` says it.
+        goes_on: when it goes on by itself; empty where somebody has to do something.
+    """
+
+    cause: Cause
+    whose: str
+    text: str
+    remedy: str = ""
+    goes_on: str = ""
+
+    def __str__(self) -> str:
+        found = f"{self.text}: {self.remedy}" if self.remedy else self.text
+        return f"{found}; {self.goes_on}" if self.goes_on else found
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Voter:
+    """Another validator, as this node sees it.
+
+    Attributes:
+        name: the first digits of its account.
+        is_connected: whether a peer speaks for it now.
+        has_voted: whether it has voted on the block that is due.
+        has_left: whether a peer spoke for it before, and none does now.
+        blocks_behind: how many blocks it lacks, by its own word.
+        unheard_s: how long nothing was heard of it; None if nothing was since this node's start.
+        clock_ms: how far its clock is ahead of this machine's; None where that isn't known.
+    """
+
+    name: str
+    stake: int
+    is_connected: bool = True
+    has_voted: bool = True
+    has_left: bool = False
+    blocks_behind: int = 0
+    unheard_s: float | None = 0.0
+    clock_ms: int | None = None
+
+    @property
+    def takes_part(self) -> bool:
+        """Whether its votes come. One that is no peer may send them through others."""
+        return self.has_voted and not self.has_left
+
+    @property
+    def state(self) -> str:
+        """Why its votes don't come, as far as one can tell from here."""
+        if not self.is_connected:
+            heard = "not heard of yet" if self.unheard_s is None else f"last heard of {_ago(self.unheard_s)} ago"
+            return f"away, {heard}"
+        if self.blocks_behind > 1:
+            return f"connected, but {self.blocks_behind} blocks behind"
+        return "connected, but casts no vote"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Facts:
+    """What a running node knows of itself and of the others.
+
+    Attributes:
+        height: of its last block.
+        now_ms: this machine's clock, since the epoch.
+        date_ahead_ms: how far the date of the last block is ahead of this machine's clock; below zero as a rule.
+        tolerance_ms: how far clocks may differ on this chain.
+        late_s: how long the next block has been due; 0 where none is.
+        patience_s: how long a block may take.
+        round: of agreement on the next block.
+        stake: this node's own, 0 where it is no validator.
+        others: all other validators.
+        silence: why this node's key casts no vote; None if it does, or is no validator's.
+        silent_s: for how long that has been so.
+        signer: why the signer that has this node's key doesn't answer, and what to do; None while it does.
+        peers: how many are connected.
+        is_syncing: whether peers have blocks that this node still fetches.
+        missing_blocks: why it can't fetch them; None while it can.
+        shortage: why a model could not be stored; None while there is room.
+        free_bytes: of the disk.
+    """
+
+    height: int
+    now_ms: int
+    date_ahead_ms: int = 0
+    tolerance_ms: int
+    late_s: float = 0.0
+    patience_s: float
+    round: int = 0
+    stake: int = 0
+    others: tuple[Voter, ...] = ()
+    silence: str | None = None
+    silent_s: float = 0.0
+    signer: str | None = None
+    peers: int = 1
+    is_syncing: bool = False
+    missing_blocks: str | None = None
+    shortage: str | None = None
+    free_bytes: int = 2**62
+
+    @property
+    def is_late(self) -> bool:
+        """Whether a block should have come by now. A node that fetches blocks can't know."""
+        return self.late_s > self.patience_s and not self.is_syncing
+
+    @property
+    def total_stake(self) -> int:
+        """Of all validators."""
+        return self.stake + sum(voter.stake for voter in self.others)
+
+
+def diagnose(facts: Facts) -> tuple[Finding, ...]:
+    """All that is wrong, what has to be ended first coming first; nothing where the node takes part as it should."""
+    found = (
+        _no_peers(facts),
+        _syncing(facts),
+        _own_clock(facts),
+        _signer(facts),
+        _no_vote(facts),
+        _standstill(facts),
+        _disk(facts),
+        *_told(facts),
+    )
+    return tuple(finding for finding in found if finding is not None)
+
+
+def _no_peers(facts: Facts) -> Finding | None:
+    if facts.peers or not facts.others:
+        return None
+    remedy = "check p2p.persistent_peers or give `bflnode start` a --peer"
+    return Finding(Cause.NO_PEERS, "this node", "no peer is connected", remedy)
+
+
+def _syncing(facts: Facts) -> Finding | None:
+    if not facts.is_syncing:
+        return None
+    return Finding(Cause.SYNCING, "this node", f"it is catching up with its peers, at height {facts.height}")
+
+
+def _told(facts: Facts) -> Iterable[Finding]:
+    """What other parts of the node say in whole sentences."""
+    if facts.missing_blocks is not None:
+        yield Finding(Cause.NO_BLOCKS_TO_BE_HAD, "this node", facts.missing_blocks)
+    if facts.shortage is not None:
+        yield Finding(Cause.MODELS_QUOTA, "this node", facts.shortage)
+
+
+def _disk(facts: Facts) -> Finding | None:
+    if facts.free_bytes >= NEARLY_FULL_BYTES:
+        return None
+    text = f"only {facts.free_bytes / 1e6:.0f} MB of disk are free, and a node that can't write stops"
+    remedy = "make room, or stop it and remove old models (`bflnode chain prune`)"
+    return Finding(Cause.DISK, "this machine", text, remedy)
+
+
+def _signer(facts: Facts) -> Finding | None:
+    if facts.signer is None:
+        return None
+    goes_on = "the node signs again as soon as it answers"
+    return Finding(Cause.SIGNER, "whoever runs the signer", facts.signer, goes_on=goes_on)
+
+
+def _no_vote(facts: Facts) -> Finding | None:
+    """This key has been silent for longer than a start explains."""
+    if facts.silence is None or facts.silent_s <= facts.patience_s:
+        return None
+    return Finding(Cause.NO_VOTE, "this node", f"this validator follows the chain but casts no vote: {facts.silence}")
+
+
+# Clocks
+
+
+def _clocks(facts: Facts) -> tuple[list[Voter], list[Voter]]:
+    """The validators whose clocks agree with this machine's, and those whose clocks don't."""
+    known = [voter for voter in facts.others if voter.clock_ms is not None]
+    agreeing = [voter for voter in known if abs(voter.clock_ms or 0) <= facts.tolerance_ms]
+    return agreeing, [voter for voter in known if voter not in agreeing]
+
+
+def _own_clock(facts: Facts) -> Finding | None:
+    """More stake has another time than has this one, and it agrees on it: then this machine's clock is off."""
+    agreeing, differing = _clocks(facts)
+    if _stake(differing) <= _stake(agreeing) + facts.stake:
+        return None
+    offsets = sorted(voter.clock_ms or 0 for voter in differing)
+    middle = offsets[len(offsets) // 2]
+    like_it = [voter for voter in differing if abs((voter.clock_ms or 0) - middle) <= facts.tolerance_ms]
+    if _stake(like_it) <= _stake(agreeing) + facts.stake:
+        return None
+    side = "behind" if middle > 0 else "ahead of"
+    text = (
+        f"this machine's clock is {duration(abs(middle))} {side} the clocks of {_names(like_it)}, and the chain "
+        f"tolerates {duration(facts.tolerance_ms)}"
+    )
+    return Finding(Cause.OWN_CLOCK, "this machine", text, USE_NTP, "the node takes part again as soon as it is right")
+
+
+# A chain that stands still
+
+
+def _standstill(facts: Facts) -> Finding | None:
+    """Why the next block is late: the cause that explains it best."""
+    if not facts.is_late:
+        return None
+    since = f"no new block for {_ago(facts.late_s)}, although one is due"
+    return _no_quorum(facts, since) or _differing_clocks(facts, since) or _date(facts, since) or _unknown(facts, since)
+
+
+def _no_quorum(facts: Facts, since: str) -> Finding | None:
+    """Too little stake takes part."""
+    missing = [voter for voter in facts.others if not voter.takes_part]
+    is_silent = facts.silence is not None or facts.signer is not None
+    own = 0 if is_silent else facts.stake
+    present = own + facts.total_stake - facts.stake - _stake(missing)
+    if is_quorum(present, facts.total_stake):
+        return None
+    states = [f"{voter.name} ({_share(voter.stake, facts)}, {voter.state})" for voter in _largest(missing)]
+    if facts.stake and is_silent:
+        states.insert(0, f"this node ({_share(facts.stake, facts)}, casts no vote)")
+    text = (
+        f"{since}: validators with {_share(present, facts)} of the stake take part, and more than two thirds are "
+        f"needed. Missing {'is' if len(states) == 1 else 'are'} {listed(states)}{_more(missing)}"
+    )
+    goes_on = "blocks go on by themselves as soon as enough take part"
+    if not missing:
+        return Finding(Cause.NO_QUORUM, "this node", text, "see why this node casts no vote", goes_on)
+    whose = _operators(missing)
+    start = "their operators have to start them" if len(missing) > 1 else "its operator has to start it"
+    remedy = f"{start}, or see there what `bflnode health` says"
+    if not any(voter.is_connected for voter in facts.others):
+        whose = f"this machine, or {whose}"
+        remedy = f"check this machine's network first, since no validator is connected; else {remedy}"
+    return Finding(Cause.NO_QUORUM, whose, text, remedy, goes_on)
+
+
+def _differing_clocks(facts: Facts, since: str) -> Finding | None:
+    """Other validators' clocks are off, by this machine's and those that agree with it."""
+    _, differing = _clocks(facts)
+    if not differing or _own_clock(facts) is not None:
+        return None
+    offsets = [
+        f"{voter.name} is {duration(abs(voter.clock_ms or 0))} {'ahead' if (voter.clock_ms or 0) > 0 else 'behind'}"
+        for voter in _largest(differing)
+    ]
+    text = f"{since}: clocks of validators differ. By this machine's, {listed(offsets)}{_more(differing)}"
+    remedy = "see that all of them, and this machine, take the time from NTP (`timedatectl status`)"
+    goes_on = "blocks go on by themselves as soon as the clocks agree"
+    return Finding(Cause.CLOCKS, _operators(differing), text, remedy, goes_on)
+
+
+def _date(facts: Facts, since: str) -> Finding | None:
+    """The last block comes from a clock that was ahead: released nodes refuse the next one until theirs are there."""
+    if facts.date_ahead_ms <= facts.tolerance_ms:
+        return None
+    text = (
+        f"{since}: the last one is dated {duration(facts.date_ahead_ms)} ahead of now, since a clock was wrong when it "
+        "was made, and validators with an older version wait until that time has come"
+    )
+    goes_on = f"blocks go on by themselves at {moment(facts.now_ms + facts.date_ahead_ms)}"
+    return Finding(Cause.DATE, "the operators of the validators", text, "update them, or wait", goes_on)
+
+
+def _unknown(facts: Facts, since: str) -> Finding:
+    text = (
+        f"{since}: enough validators take part, and they don't agree on block {facts.height + 1}, in round "
+        f"{facts.round} by now. Slow connections are the usual cause"
+    )
+    remedy = "look for warnings in the logs of several validators"
+    goes_on = "each round takes longer, so slow networks go on by themselves"
+    return Finding(Cause.STANDSTILL, "nobody known", text, remedy, goes_on)
+
+
+# Words
+
+
+def _stake(voters: Iterable[Voter]) -> int:
+    return sum(voter.stake for voter in voters)
+
+
+def _largest(voters: Iterable[Voter]) -> list[Voter]:
+    return sorted(voters, key=lambda voter: (-voter.stake, voter.name))[:MAX_NAMED]
+
+
+def _share(stake: int, facts: Facts) -> str:
+    return f"{100 * stake / facts.total_stake:.0f} %"
+
+
+def _ago(seconds: float) -> str:
+    return f"{seconds:.0f} s" if seconds < 120 else duration(round(1000 * seconds))
+
+
+def _more(voters: Sequence[Voter]) -> str:
+    return f", and {len(voters) - MAX_NAMED} more" if len(voters) > MAX_NAMED else ""
+
+
+def _operators(voters: Sequence[Voter]) -> str:
+    return f"the operator{'s' if len(voters) > 1 else ''} of {_names(voters)}"
+
+
+def _names(voters: Sequence[Voter]) -> str:
+    return listed([voter.name for voter in _largest(voters)]) + _more(voters)

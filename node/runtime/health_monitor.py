@@ -1,0 +1,234 @@
+"""Looks at a running node, now and again, and says once when something begins to be wrong and once when it ends.
+
+What belongs here: collecting the facts, some of which only show over time, and the lines in the log. What follows from
+the facts is `findings`' business.
+"""
+
+import logging
+import math
+import random
+import shutil
+from statistics import median_low
+from typing import Protocol
+
+import trio
+
+from bflnode.consensus.genesis import Parameters
+from bflnode.consensus.keys import AccountKey
+from bflnode.consensus.tables import current_validators
+from bflnode.consensus.types import AccountId
+from bflnode.node.bft.driver import AgreementDriver
+from bflnode.node.clock import now_ms
+from bflnode.node.config.home import Home
+from bflnode.node.formatting import duration
+from bflnode.node.keys.async_signing import KeyWatch
+from bflnode.node.p2p.peers import Peer, Peers
+from bflnode.node.state.chain import Chain
+from bflnode.node.sync.synchroniser import Synchroniser
+from bflnode.storage.blob_store import BlobStore
+
+from .health import Cause, Facts, Finding, Voter, diagnose
+
+_log = logging.getLogger(__name__)
+
+LOOK_S = 2.0
+"""How often the node is looked at: a block that is late is late by ten seconds at least."""
+
+SURE_S = 5.0
+"""What is wrong for a shorter time isn't worth a line in the log: a node that starts has no peers yet."""
+
+ASK_S = 10.0
+"""How soon validators are asked for their clocks again while something is odd: they may have been corrected. Each pause
+is longer by as much: blocks are late as well where machines are busy, and questions keep them so."""
+
+LONGEST_PAUSE_S = 60.0
+"""What those pauses grow to."""
+
+MAX_ASKED = 16
+"""Validators at a time, drawn anew: the middle of their clocks is what counts."""
+
+MAX_ERROR_MS = 500
+"""A clock that was read with a larger error isn't known: on a busy machine an answer may take ten seconds."""
+
+MIN_PATIENCE_S = 10.0
+PATIENCE_ROUNDS = 3
+"""A block is late when even three rounds of agreement, each with its time-outs, would be over: one or two leaders in a
+row may be away. And never earlier than after ten seconds: machines are busy."""
+
+ENDS = {
+    Cause.NO_PEERS: "a peer is connected again",
+    Cause.OWN_CLOCK: "this machine's clock agrees with those of the others again",
+    Cause.NO_VOTE: "this validator votes again",
+    Cause.NO_QUORUM: "blocks go on",
+    Cause.CLOCKS: "blocks go on",
+    Cause.DATE: "blocks go on",
+    Cause.STANDSTILL: "blocks go on",
+    Cause.DISK: "there is room on the disk again",
+}
+"""What the log says when a cause has gone. The other causes are logged by who finds them, or come and go."""
+
+
+class MonitoredNode(Protocol):
+    """The parts of a node that the health monitor reads."""
+
+    agreement: AgreementDriver
+    blobs: BlobStore
+    chain: Chain
+    home: Home
+    key: AccountKey
+    key_watch: KeyWatch
+    peers: Peers
+    synchroniser: Synchroniser
+
+
+class Watch:
+    """Looks at one node."""
+
+    def __init__(self, node: MonitoredNode) -> None:
+        self._node = node
+        self._due_s: tuple[int, float] | None = None
+        self._silent_s: float | None = None
+        self._seen: set[AccountId] = set()
+        self._since_s: dict[Cause, float] = {}
+        self._said: dict[Cause, float] = {}
+        self._ask_again_s = -math.inf
+        self._pause_s = 0.0
+        self._clocks_ms: dict[AccountId, int] = {}
+
+    def look(self) -> tuple[Finding, ...]:
+        """What is wrong with the node now."""
+        return diagnose(self.facts())
+
+    async def run(self) -> None:
+        """Look, and tell the log what is new, until cancelled."""
+        async with trio.open_nursery() as nursery:
+            while True:
+                facts = self.facts()
+                self._tell(diagnose(facts))
+                if self._is_time_to_ask(facts):
+                    validators = current_validators(self._node.chain.tree)
+                    peers = [peer for peer in self._node.peers.all() if peer.account in validators]
+                    for peer in random.sample(peers, min(MAX_ASKED, len(peers))):
+                        nursery.start_soon(self._read_clock, peer)
+                await trio.sleep(LOOK_S)
+
+    def _is_time_to_ask(self, facts: Facts) -> bool:
+        """Whether to ask for clocks now; if so, the next pause begins."""
+        if not self._may_clocks_differ(facts):
+            self._pause_s = 0.0
+        elif trio.current_time() >= self._ask_again_s:
+            self._pause_s = min(self._pause_s + ASK_S, LONGEST_PAUSE_S)
+            self._ask_again_s = trio.current_time() + self._pause_s
+            return True
+        return False
+
+    def _may_clocks_differ(self, facts: Facts) -> bool:
+        """Whether something hints at a clock that is off, or one was that may have been corrected."""
+        offsets = (*self._node.agreement.clock_distances_ms.values(), *self._clocks_ms.values())
+        return facts.is_late or any(abs(offset) > facts.tolerance_ms for offset in offsets)
+
+    async def _read_clock(self, peer: Peer) -> None:
+        """What greetings and blocks tell of a clock is old, or mixed with the time that they took: ask."""
+        measured = await self._node.peers.ask_again(peer.id)
+        self._clocks_ms.pop(peer.account, None)
+        if measured is not None and measured.error_ms <= MAX_ERROR_MS:
+            self._clocks_ms[peer.account] = measured.clock_offset_ms
+
+    def _tell(self, findings: tuple[Finding, ...]) -> None:
+        """Log each cause once, and once that it has ended: a standstill may change its cause before it does."""
+        now_s = trio.current_time()
+        self._since_s = {finding.cause: self._since_s.get(finding.cause, now_s) for finding in findings}
+        for finding in findings:
+            since_s = self._since_s[finding.cause]
+            if finding.cause in ENDS and finding.cause not in self._said and now_s >= since_s + SURE_S:
+                self._said[finding.cause] = since_s
+                if finding.cause is not Cause.NO_VOTE:  # agreement has said it at once
+                    _log.warning("%s", finding)
+        ended: dict[str, float] = {}
+        for cause in [cause for cause in self._said if ENDS[cause] not in map(ENDS.get, self._since_s)]:
+            ended.setdefault(ENDS[cause], self._said.pop(cause))
+        for text, since_s in ended.items():
+            _log.info("%s, after %s", text, duration(round(1000 * (now_s - since_s))))
+
+    # Facts
+
+    @property
+    def clock_offset_ms(self) -> int:
+        """How far this machine's clock is ahead of the middle one of the other validators', as last known."""
+        agreement, peers = self._node.agreement, self._node.peers.all()
+        greeted = {peer.account: peer.clock_offset_ms for peer in peers}
+        others = greeted | self._clocks_ms | agreement.clock_distances_ms
+        known = [others[account] for account in others if account in current_validators(self._node.chain.tree)]
+        return -median_low(known) if known else 0
+
+    def facts(self) -> Facts:
+        """What is known of the node and of the others now."""
+        node, now_s, time_ms = self._node, trio.current_time(), now_ms()
+        agreement, account = node.agreement, node.key.account
+        parameters = node.chain.genesis.parameters
+        if agreement.silence is None:
+            self._silent_s = None
+        elif self._silent_s is None:
+            self._silent_s = now_s
+        return Facts(
+            height=node.chain.height,
+            now_ms=time_ms,
+            date_ahead_ms=node.chain.tip_time_ms - time_ms,
+            tolerance_ms=parameters.clock_tolerance_ms,
+            late_s=self._late_s(now_s),
+            patience_s=patience_s(parameters),
+            round=agreement.machine.round,
+            stake=current_validators(node.chain.tree).stake_of(account),
+            others=self._others(now_s),
+            silence=agreement.silence,
+            silent_s=0.0 if self._silent_s is None else now_s - self._silent_s,
+            signer=node.key_watch.problem,
+            peers=len(node.peers.all()),
+            is_syncing=node.synchroniser.is_syncing,
+            missing_blocks=node.synchroniser.problem,
+            shortage=node.blobs.shortage,
+            free_bytes=shutil.disk_usage(node.home.root).free,
+        )
+
+    def _late_s(self, now_s: float) -> float:
+        """How long the next block has been due: agreement sleeps until one is."""
+        height = self._node.chain.height
+        if not self._node.agreement.machine.is_awake:
+            self._due_s = None
+        elif self._due_s is None or self._due_s[0] != height:
+            self._due_s = (height, now_s)
+        return 0.0 if self._due_s is None else now_s - self._due_s[1]
+
+    def _others(self, now_s: float) -> tuple[Voter, ...]:
+        """The other validators."""
+        node, agreement = self._node, self._node.agreement
+        validators = current_validators(node.chain.tree)
+        speakers = {peer.account: peer for peer in node.peers.all()}
+        self._seen = {account for account in (*self._seen, *speakers) if account in validators}
+        voices = agreement.machine.voices
+        found = []
+        for validator in validators.validators:
+            account, peer = validator.account, speakers.get(validator.account)
+            if account == node.key.account:
+                continue
+            heard_s = now_s if peer is not None else agreement.heard_s.get(account)
+            found.append(
+                Voter(
+                    name=account.hex()[:12],
+                    stake=validator.stake,
+                    is_connected=peer is not None,
+                    has_voted=account in voices,
+                    has_left=peer is None and account in self._seen,
+                    blocks_behind=0 if peer is None else max(0, node.chain.height - peer.height),
+                    unheard_s=None if heard_s is None else now_s - heard_s,
+                    clock_ms=None if peer is None else self._clocks_ms.get(account),
+                )
+            )
+        return tuple(found)
+
+
+def patience_s(parameters: Parameters) -> float:
+    """How long a block may take on a chain before something must be wrong."""
+    rounds = range(PATIENCE_ROUNDS)
+    first_ms = parameters.propose_timeout_ms + 2 * parameters.vote_timeout_ms
+    return max(MIN_PATIENCE_S, sum(first_ms + 3 * round_ * parameters.timeout_step_ms for round_ in rounds) / 1000)

@@ -1,0 +1,328 @@
+"""One running node: the parts and how they are connected. Nothing is decided here.
+
+network --pushes--> agreement driver --blocks--> chain --changed--> participant (duties)
+   |                     ^                                              |
+   +--transactions--> mempool <----------- transactions ---------------+
+   +--requests--> chain store, blob store
+"""
+
+import logging
+from collections.abc import AsyncIterator
+from contextlib import AsyncExitStack, asynccontextmanager
+from importlib.metadata import version
+
+import trio
+
+from bflnode.consensus.block import Block, BlockCommit
+from bflnode.consensus.rejection import Premature
+from bflnode.consensus.staking import Standing, standing
+from bflnode.consensus.tables import ACCOUNTS, current_edition, current_validators
+from bflnode.consensus.transaction import Evidence
+from bflnode.node.bft.driver import AgreementDriver, Outlets
+from bflnode.node.bft.evidence_pool import Accusations
+from bflnode.node.bft.mempool import Mempool
+from bflnode.node.bft.transaction_relay import TransactionRelay
+from bflnode.node.clock import now_ms
+from bflnode.node.config.home import Home, HomeError
+from bflnode.node.config.settings import Configuration, shard_path
+from bflnode.node.duties.context import Tools
+from bflnode.node.duties.local_baseline import Controls
+from bflnode.node.duties.requester import SealKeys
+from bflnode.node.duties.runner import DutyRunner
+from bflnode.node.keys.async_signing import KeyWatch, asked
+from bflnode.node.keys.private_files import close_to_others
+from bflnode.node.p2p.addresses import host_part
+from bflnode.node.p2p.bans import Bans
+from bflnode.node.p2p.late_nursery import LateNursery
+from bflnode.node.p2p.local_discovery import announce_locally
+from bflnode.node.p2p.messages import (
+    MAX_VERSION_LENGTH,
+    PUSHES,
+    RATES,
+    REQUESTS,
+    blocks_topic,
+    hello_payload,
+    transactions_topic,
+)
+from bflnode.node.p2p.network import Network, NetworkConfig, PeerId, TransportError
+from bflnode.node.p2p.network_key import load_network_key
+from bflnode.node.p2p.peers import RESERVED_FOR_VALIDATORS, OwnSide, make_peers
+from bflnode.node.state.chain import Chain
+from bflnode.node.state.journal import Journal
+from bflnode.node.state.pruning import Pruner
+from bflnode.node.state.recovery import begin_log, open_chain
+from bflnode.node.sync.announcements import MAX_FINALS as MAX_FINALS  # as released, importable from here
+from bflnode.node.sync.announcements import TELL_PAUSE_S as TELL_PAUSE_S
+from bflnode.node.sync.announcements import FinalBlocks
+from bflnode.node.sync.announcements import check_commit as check_commit
+from bflnode.node.sync.exchange import Exchange
+from bflnode.node.sync.snapshots import Snapshots
+from bflnode.node.sync.state_sync import parse_trust
+from bflnode.node.sync.synchroniser import Synchroniser
+from bflnode.node.workers.trainer import make_trainer
+from bflnode.node.workers.worker_start import worker_starter
+from bflnode.storage.blob_store import BlobStore, Quota
+from bflnode.storage.home_lock import HomeLock
+from bflnode.storage.signer_wal import SignerWal
+from bflnode.storage.snapshot_store import SnapshotStore
+
+from .health_monitor import Watch
+from .router import MAX_VOTE_BYTES as MAX_VOTE_BYTES
+from .router import PENDING_TIMEOUT_S as PENDING_TIMEOUT_S
+from .router import SERVING_THREADS as SERVING_THREADS
+from .router import Switchboard
+from .standing_advice import advice
+
+_log = logging.getLogger(__name__)
+
+CONTROL_NICENESS = 10
+"""The control's training takes the CPU that duties leave over, but isn't starved by them."""
+
+
+class Node:
+    """The parts of a running node, for whoever needs to look at them; made by `open_node`.
+
+    The constructor makes all of them and opens the files, `connect` lets peers in, `run` sets everything to work.
+    """
+
+    def __init__(self, home: Home, configuration: Configuration, stack: AsyncExitStack) -> None:
+        self.home = home
+        self.configuration = configuration
+        self.version = version("bflnode")[:MAX_VERSION_LENGTH]
+        self.started_ms = now_ms()
+        genesis = home.load_genesis()
+        stack.enter_context(HomeLock(home.root, is_node=True))
+        self.key = home.load_account_key()
+        self.key_watch = KeyWatch(self.key)
+        # A killed node leaves its address, and its process id may be ours: in a container both often are 1.
+        home.address_file.unlink(missing_ok=True)
+        close_to_others(home.private)
+        store = stack.enter_context(open_chain(home, self.key.account))
+        self.chain = Chain(store)
+        self.snapshots = Snapshots(SnapshotStore(home.snapshots), store, configuration.sync)
+        self.blobs = BlobStore(home.blobs)
+        self.journal = Journal(home.rounds)
+        self.journal.entries()  # which takes a second for ten thousand rounds: while nobody waits for a vote
+        self.pruner = Pruner(store, self.blobs, self.journal, configuration.storage.keep_rounds, home)
+        if configuration.storage.blob_quota > 0:
+            self.blobs.quota = Quota(configuration.storage.blob_quota, self.pruner.make_room)
+        self._wal = stack.enter_context(SignerWal(home.signer_wal, self.key, genesis.chain_id))
+        votes_anyway = configuration.signing.new_log == "vote"
+        begin_log(self._wal, self.chain, self.key.account, votes_anyway=votes_anyway)
+
+        self.network = Network(self._network_config(), self, LateNursery(), Bans(now_ms, home.bans_file))
+        self.trainer = make_trainer(home.run, worker_starter(configuration.training.threads), stack)
+        self.peers = make_peers(self.network, self._own_side(), home, configuration)
+        self.mempool = Mempool(
+            lambda transaction: self.chain.check(transaction, self.agreement.moment.expected_ms),
+            lambda rejection: isinstance(rejection, Premature),
+            trio.current_time,
+        )
+        self.agreement = AgreementDriver(self.chain, self.key.account, self._wal, self.mempool, self._outlets())
+        pin = configuration.sync.state_sync
+        trusted = parse_trust(pin) if pin else None
+        self.synchroniser = Synchroniser(self.chain, self.network, self.peers, self.agreement, trusted)
+        turn_s = genesis.parameters.propose_timeout_ms / 1000
+        self.relay = TransactionRelay(genesis.chain_id, self.network, self.peers, self.mempool, self.agreement, turn_s)
+        self.accusations = Accusations(home.evidence, self.chain, self.key, self.relay.submit)
+        self.exchange = Exchange(self.network, self.blobs, self.peers.most_wanted_first, [self.snapshots.store.blobs])
+        self.participant = self._make_participant(stack)
+        self.final_blocks = FinalBlocks(
+            self.key.account, self.chain, self.network, self.peers, self.agreement, self.synchroniser
+        )
+        self.watch = Watch(self)
+        self._standing: Standing | None = None
+        self._switchboard = Switchboard(
+            chain=self.chain,
+            network=self.network,
+            peers=self.peers,
+            agreement=self.agreement,
+            synchroniser=self.synchroniser,
+            relay=self.relay,
+            final_blocks=self.final_blocks,
+            snapshots=self.snapshots,
+            exchange=self.exchange,
+        )
+
+    def _network_config(self) -> NetworkConfig:
+        chain_id, p2p = self.chain.genesis.chain_id, self.configuration.p2p
+        return NetworkConfig(
+            identity_seed=self.home.load_peer_seed(),
+            listen=(f"{host_part(p2p.host)}/tcp/{p2p.port}",),
+            topics=(transactions_topic(chain_id), blocks_topic(chain_id)),
+            pushes=PUSHES,
+            requests=REQUESTS,
+            max_peers=p2p.max_peers,
+            reserved_peers=RESERVED_FOR_VALIDATORS,
+            max_connections_per_address=p2p.max_connections_per_address,
+            network_key=load_network_key(self.home, self.configuration),
+            rates=RATES,
+        )
+
+    def _own_side(self) -> OwnSide:
+        return OwnSide(
+            key=self.key,
+            genesis=self.chain.genesis,
+            version=self.version,
+            height=lambda: self.chain.height,
+            edition=lambda: current_edition(self.chain.tree),
+            is_validator=lambda account: account in current_validators(self.chain.tree),
+            has_account=lambda account: ACCOUNTS.get(self.chain.tree, account) is not None,
+            max_peers=self.configuration.p2p.max_peers,
+            external_host=self.configuration.p2p.external_host,
+        )
+
+    def _outlets(self) -> Outlets:
+        return Outlets(
+            push=self.network.push,
+            peers=self.peers.accounts,
+            punish=self.network.punish,
+            is_banned=self.network.is_banned,
+            decided=self._decided,
+            accuse=self._accuse,
+            now_ms=now_ms,
+        )
+
+    def _make_participant(self, stack: AsyncExitStack) -> DutyRunner:
+        training = self.configuration.training
+        tools = Tools(
+            chain_id=self.chain.genesis.chain_id,
+            key=self.key,
+            blobs=self.blobs,
+            exchange=self.exchange,
+            peers=self.peers,
+            trainer=self.trainer,
+            journal=self.journal,
+            shard=shard_path(self.home, self.configuration),
+            sets=self.home.data_sets,
+            scratch=self.home.scratch,
+            device=training.device,
+            time_ms=lambda: self.agreement.moment.chain_ms,
+        )
+        controls = None
+        if training.enabled and training.control:
+            starter = worker_starter(training.threads, CONTROL_NICENESS)
+            test_set = self.home.test_set if self.home.test_set.exists() else None
+            controls = Controls(tools, make_trainer(self.home.run / "control", starter, stack), test_set)
+        return DutyRunner(
+            self.chain,
+            self.relay,
+            tools,
+            credential=self.home.load_credential(),
+            is_client=training.enabled,
+            controls=controls,
+            tasks=self.configuration.tasks,
+            seals=SealKeys(self.home.seals),
+            epsilon=training.epsilon,
+            delta=training.delta,
+            is_far_behind=lambda: self.synchroniser.is_far_behind,
+        )
+
+    async def connect(self, stack: AsyncExitStack) -> None:
+        """Join the network, until the stack is left."""
+        # The key remembers what it has signed, so that a peer is greeted without asking for it.
+        greeting = hello_payload(self.network.peer_id, self.key.account)
+        await asked(lambda: self.key.sign("hello", self.chain.genesis.chain_id, greeting))
+        await stack.enter_async_context(self.network.opened())
+        for address in self.configuration.p2p.persistent_peers:
+            try:
+                self.peers.keep(address)
+            except TransportError as error:
+                raise HomeError(f"peer address {address!r}: {error} (--peer or p2p.persistent_peers)") from error
+
+    async def run(self) -> None:
+        """Keep everything going until cancelled."""
+        self._review()
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self.agreement.run)
+            nursery.start_soon(self.key_watch.run, self.agreement.sign_again)
+            nursery.start_soon(self.accusations.run)
+            nursery.start_soon(self.synchroniser.run)
+            nursery.start_soon(self.relay.run)
+            nursery.start_soon(self.participant.run)
+            nursery.start_soon(self.peers.run)
+            nursery.start_soon(self.snapshots.run)
+            nursery.start_soon(self.final_blocks.run)
+            nursery.start_soon(self._follow_edition)
+            nursery.start_soon(self.watch.run)
+            if self.configuration.p2p.mdns:
+                nursery.start_soon(
+                    announce_locally, self.network, self.chain.genesis.chain_id, self.peers.discovery.suggest
+                )
+            nursery.start_soon(self.pruner.run, self.chain)
+
+    def _decided(self, block: Block, commit: BlockCommit) -> None:
+        """A block is final here."""
+        _log.info("block %d %s: %d transactions", block.height, block.id.hex()[:12], len(block.transactions))
+        self.snapshots.note(block.height)
+        self.final_blocks.announce(block, commit)
+        self._review()
+
+    def _accuse(self, evidence: Evidence) -> None:
+        self.accusations.accuse(evidence)
+
+    def _review(self) -> None:
+        """At the start and after a block: say if the own standing has changed, and send what evidence still waits."""
+        found = standing(self.chain.tree, self.key.account)
+        if found is not self._standing:
+            was, self._standing = self._standing, found
+            text = advice(self.chain.genesis, self.chain.tree, self.key.account)
+            if text:
+                _log.warning("%s", text)
+            elif was is not None:
+                _log.info("this node is %s now", "a validator" if found is Standing.ACTIVE else "no validator any more")
+        self.accusations.review()
+
+    # What the network calls
+
+    def on_gossip(self, topic: str, sender: PeerId, data: bytes) -> bool:
+        """Take gossip; whether it is to be passed on."""
+        return self._switchboard.on_gossip(topic, sender, data)
+
+    def on_push(self, protocol: str, sender: PeerId, data: bytes) -> None:
+        """Take a pushed message."""
+        self._switchboard.on_push(protocol, sender, data)
+
+    async def on_request(self, protocol: str, sender: PeerId, data: bytes) -> bytes:
+        """Answer a peer."""
+        return await self._switchboard.on_request(protocol, sender, data)
+
+    async def on_connected(self, peer: PeerId) -> None:
+        """Greet a new connection."""
+        await self._switchboard.on_connected(peer)
+
+    async def on_disconnected(self, peer: PeerId) -> None:
+        """A peer is gone."""
+        await self._switchboard.on_disconnected(peer)
+
+    async def _follow_edition(self) -> None:
+        """Say that the chain was upgraded, and part with peers that can't follow it."""
+        edition = current_edition(self.chain.tree)
+        while True:
+            await self.chain.changed.wait()
+            if current_edition(self.chain.tree) != edition:
+                edition = current_edition(self.chain.tree)
+                _log.warning(
+                    "the chain was upgraded: from block %d on it follows edition %d", self.chain.height + 1, edition
+                )
+                await self.peers.part_with_outdated()
+
+
+@asynccontextmanager
+async def open_node(home: Home, configuration: Configuration) -> AsyncIterator[Node]:
+    """A node with its network open; `run` makes it go. Everything is closed with the context.
+
+    Raises:
+        HomeError: the home can't be used.
+        StorageError: the disk is at fault, or another process uses the home.
+        TransportError: it can't listen.
+    """
+    async with AsyncExitStack() as stack:
+        try:
+            node = Node(home.require(), configuration, stack)
+            await node.connect(stack)
+        except OSError as error:
+            raise HomeError(
+                f"can't use the home {home.root}: {error}: give its owner the right to write there"
+            ) from error
+        yield node

@@ -1,0 +1,184 @@
+"""Leads what peers send to the part of the node that it concerns: a table from protocol to handler for each way.
+
+Bytes become typed messages here or in that part; what follows from them is that part's business.
+"""
+
+import logging
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, field
+
+import trio
+
+from bflnode.consensus.agreement import MAX_STATUS_BYTES, AgreementStatus
+from bflnode.consensus.block import ProposalMessage, Vote
+from bflnode.consensus.rejection import Reason, Rejection
+from bflnode.node.bft.driver import AgreementDriver, MessageReceived, StatusReceived
+from bflnode.node.bft.transaction_relay import TransactionRelay
+from bflnode.node.p2p.messages import (
+    ABOUT,
+    BLOCKS,
+    BUNDLES,
+    CERTIFICATES,
+    CHUNKS,
+    HELLO,
+    LIGHT_CHAINS,
+    MANIFESTS,
+    MAX_CERTIFICATE_BYTES,
+    MAX_GOSSIP_BYTES,
+    MAX_PUSH_BYTES,
+    PEERS,
+    PENDING,
+    PROPOSALS,
+    SNAPSHOTS,
+    STATUS,
+    TRANSACTIONS,
+    UPGRADES,
+    VOTES,
+    Certificate,
+    FinalBlock,
+    transactions_topic,
+)
+from bflnode.node.p2p.network import Network, PeerId, TransportError
+from bflnode.node.p2p.peers import Peers
+from bflnode.node.state.chain import Chain
+from bflnode.node.sync.announcements import FinalBlocks
+from bflnode.node.sync.exchange import Exchange
+from bflnode.node.sync.snapshots import Snapshots, serve_light_chain
+from bflnode.node.sync.synchroniser import Synchroniser, serve_blocks
+
+_log = logging.getLogger(__name__)
+
+MAX_VOTE_BYTES = 512
+"""A vote is about 150 bytes."""
+
+SERVING_THREADS = 8
+"""Threads that read the disk for peers: others are left for the signer's log and the chain, whoever asks for what."""
+
+MAX_ASKED = 4
+"""Peers that are asked for waiting transactions, the first that come: who has one also sends it to the next leaders."""
+
+PENDING_TIMEOUT_S = 15.0
+"""How long a new peer may take to say which transactions wait at its place."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Switchboard:
+    """The parts that peers talk to. Who hasn't said hello gets an answer to HELLO and ABOUT alone."""
+
+    chain: Chain
+    network: Network
+    peers: Peers
+    agreement: AgreementDriver
+    synchroniser: Synchroniser
+    relay: TransactionRelay
+    final_blocks: FinalBlocks
+    snapshots: Snapshots
+    exchange: Exchange
+    serving: trio.CapacityLimiter = field(default_factory=lambda: trio.CapacityLimiter(SERVING_THREADS))
+
+    def on_gossip(self, topic: str, sender: PeerId, data: bytes) -> bool:
+        """Take gossip: waiting transactions, or a final block. Only what this node has checked is passed on."""
+        if topic == transactions_topic(self.chain.genesis.chain_id):
+            # One that is behind takes for good what others have seen to be worthless, and would answer for it.
+            return self.relay.receive(data, sender, is_gossip=True) and not self.agreement.is_outdated
+        return self.final_blocks.hear(FinalBlock.from_bytes(data, max_bytes=MAX_PUSH_BYTES))
+
+    def on_push(self, protocol: str, sender: PeerId, data: bytes) -> None:
+        """Take a pushed message of a greeted peer."""
+        if self.peers.get(sender) is not None:
+            _PUSHES[protocol](self, sender, data)
+
+    async def on_request(self, protocol: str, sender: PeerId, data: bytes) -> bytes:
+        """Answer a peer."""
+        if protocol == HELLO:
+            return await self.peers.answer_hello(sender, data)
+        if protocol == ABOUT:
+            return self.peers.answer_about(sender, data)
+        if self.peers.get(sender) is None:
+            raise Rejection(Reason.NOT_GREETED, protocol=protocol)
+        if protocol == CHUNKS:
+            return await self.exchange.answer_chunk(data, self.serving)
+        if protocol in _FROM_DISK:
+            return await trio.to_thread.run_sync(_FROM_DISK[protocol], self, data, limiter=self.serving)
+        if protocol in _FROM_MEMORY:
+            return _FROM_MEMORY[protocol](self, data)
+        raise Rejection(Reason.UNSUPPORTED, protocol=protocol)
+
+    async def on_connected(self, peer: PeerId) -> None:
+        """Greet a new connection, and learn what waits at its place."""
+        if not await self.peers.greet(peer):
+            return
+        known = self.peers.get(peer)
+        if known is not None:
+            self.synchroniser.notice(peer, known.height)
+        if len(self.peers.ids()) <= MAX_ASKED:
+            await self._learn_pending(peer)
+        self.relay.introduce(peer)
+        if self.agreement.gathering.is_over:
+            self.network.push(peer, STATUS, self.agreement.machine.status().to_bytes())
+
+    async def on_disconnected(self, peer: PeerId) -> None:
+        """A peer is gone."""
+        self.peers.forget(peer)
+
+    async def _learn_pending(self, peer: PeerId) -> None:
+        """Ask a peer for the transactions that wait at its place."""
+        try:
+            pending = await self.network.request(
+                peer, PENDING, b"", timeout_s=PENDING_TIMEOUT_S, max_response_bytes=MAX_GOSSIP_BYTES
+            )
+            self.relay.receive(pending, peer)
+        except TransportError as error:
+            _log.info("no pending transactions from %s: %s", peer, error)
+        except Rejection as rejection:
+            self.network.punish(peer, f"pending transactions: {rejection}")
+
+    def _take_transactions(self, sender: PeerId, data: bytes) -> None:
+        self.relay.receive(data, sender)
+
+    def _take_vote(self, sender: PeerId, data: bytes) -> None:
+        self._hear_votes(sender, Vote.from_bytes(data, max_bytes=MAX_VOTE_BYTES))
+
+    def _take_certificate(self, sender: PeerId, data: bytes) -> None:
+        self._hear_votes(sender, *Certificate.from_bytes(data, max_bytes=MAX_CERTIFICATE_BYTES).votes)
+
+    def _hear_votes(self, sender: PeerId, *votes: Vote) -> None:
+        for vote in votes:
+            self.peers.note_height(sender, vote.height - 1)  # whoever has a vote of a height is there itself
+            self._hear(MessageReceived(vote, sender))
+
+    def _take_proposal(self, sender: PeerId, data: bytes) -> None:
+        self._hear(MessageReceived(ProposalMessage.from_bytes(data, max_bytes=MAX_PUSH_BYTES), sender))
+
+    def _hear(self, message: MessageReceived) -> None:
+        if self.synchroniser.absence.may_agree:
+            self.agreement.deliver(message)
+
+    def _take_status(self, sender: PeerId, data: bytes) -> None:
+        status = AgreementStatus.from_bytes(data, max_bytes=MAX_STATUS_BYTES)
+        self.synchroniser.notice(sender, status.height - 1)
+        self.agreement.deliver(StatusReceived(status, sender))
+
+
+_PUSHES: Mapping[str, Callable[[Switchboard, PeerId, bytes], None]] = {
+    TRANSACTIONS: Switchboard._take_transactions,
+    VOTES: Switchboard._take_vote,
+    CERTIFICATES: Switchboard._take_certificate,
+    PROPOSALS: Switchboard._take_proposal,
+    STATUS: Switchboard._take_status,
+}
+
+_FROM_MEMORY: Mapping[str, Callable[[Switchboard, bytes], bytes]] = {
+    PEERS: lambda parts, _: parts.peers.answer_peers(),
+    PENDING: lambda parts, _: parts.relay.pending(),
+    UPGRADES: lambda parts, data: parts.relay.take_offer(data),
+    BUNDLES: lambda parts, data: parts.exchange.bundles.answer(data),
+}
+
+_FROM_DISK: Mapping[str, Callable[[Switchboard, bytes], bytes]] = {
+    BLOCKS: lambda parts, data: serve_blocks(parts.chain.store, data),
+    SNAPSHOTS: lambda parts, data: parts.snapshots.serve(data),
+    LIGHT_CHAINS: lambda parts, data: serve_light_chain(parts.chain.store, data),
+    MANIFESTS: lambda parts, data: parts.exchange.serve_manifest(data),
+}
+"""Answers that are read from the disk, in threads of their own."""

@@ -1,0 +1,34 @@
+"""What an account's standing as a validator means for its owner, and what to do: for the log and for commands."""
+
+from bflnode.consensus.genesis import Genesis
+from bflnode.consensus.staking import Standing, standing
+from bflnode.consensus.state import StateReader
+from bflnode.consensus.tables import stake_of
+from bflnode.consensus.types import AccountId
+from bflnode.node.formatting import tokens_text
+
+
+def advice(genesis: Genesis, reader: StateReader, account: AccountId) -> str:
+    """What an account's standing means and what to do about it; empty where there is nothing to say."""
+    stake, minimum = stake_of(reader, account), genesis.parameters.minimum_stake
+    match standing(reader, account):
+        case Standing.TOMBSTONED:
+            return (
+                "tombstoned: this account signed two different messages for one slot, lost half its stake and never "
+                "votes again; `bflnode validator unbond AMOUNT` frees the rest, a new validator needs a new account"
+            )
+        case Standing.JAILED:
+            return (
+                f"jailed for missing {genesis.parameters.missed_to_jail} of {genesis.parameters.attendance_window} "
+                "commits: it doesn't vote; once the node has caught up (`bflnode status`) and its time is over, send "
+                "`bflnode validator unjail`"
+            )
+        case Standing.WAITING if stake.bonded < minimum:
+            return (
+                f"no validator: {tokens_text(stake.bonded)} bonded, at least {tokens_text(minimum)} are needed; add "
+                "with `bflnode validator bond AMOUNT`"
+            )
+        case Standing.WAITING:
+            return "no validator: others have more at stake; add with `bflnode validator bond AMOUNT`"
+        case _:
+            return ""

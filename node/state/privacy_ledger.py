@@ -1,0 +1,219 @@
+"""The privacy ledger: an append-only log of the owner's decisions and of every release derived from a dataset.
+
+Each line is `CRC32 JSON`. The node and commands append under a file lock and sync before they act on an entry, so an
+unfinished last line stands for nothing that happened. The ledger is never pruned. `budget` adds it up.
+"""
+
+import fcntl
+import os
+import zlib
+from collections import defaultdict
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from dataclasses import dataclass, field
+from enum import StrEnum
+from pathlib import Path
+from threading import Lock
+
+from pydantic import TypeAdapter, ValidationError
+
+from bflnode.node.clock import now_ms
+from bflnode.node.config.home import Home, HomeError
+from bflnode.node.keys.private_files import make_private_folder
+from bflnode.storage.durable import sync_folder
+from bflnode.storage.errors import disk_errors
+
+
+class Event(StrEnum):
+    """The kinds of ledger entries."""
+
+    ADDED = "added"
+    REMOVED = "removed"
+    POLICY = "policy"
+    MODE = "mode"
+    """The owner chose manual or automatic approval."""
+    APPROVED = "approved"
+    REJECTED = "rejected"
+    IMPORTED = "imported"
+    """The history from before the home had a ledger has been copied into it."""
+    COUNT = "count"
+    REGISTRATION = "registration"
+    MODEL = "model"
+    PROBE = "probe"
+    RECOVERED = "recovered"
+    """A charge for a model that the chain knows and the ledger had lost."""
+
+
+RELEASES = frozenset({Event.COUNT, Event.REGISTRATION, Event.MODEL, Event.PROBE})
+"""Events with which something derived from a dataset leaves the node."""
+
+
+class Approval(StrEnum):
+    """How a task came to use a dataset."""
+
+    MANUAL = "manual"
+    AUTOMATIC = "automatic"
+    UNKNOWN = "unknown"
+    """The registration is on the chain, but predates the ledger."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Entry:
+    """One decision or release.
+
+    Attributes:
+        task: hexadecimal task id; empty for events without a task.
+        dataset: dataset name; empty where an earlier version did not record it.
+        budget: name of the privacy budget that is charged; empty for the home's.
+        version: SHA-256 of the dataset's file.
+        encoding: hash of the dataset's schema and class names.
+        rows: exact number of training rows.
+        unit: column that identifies a person; empty if the privacy unit is the row.
+        cost: privacy loss as mu² of Gaussian differential privacy; None for a release without noise.
+        reserved: mu² set aside for the task.
+        count: the published number of training units.
+        commitment: a registration's data commitment, hexadecimal.
+        round: learning round of a model or probe.
+        blob: hexadecimal id of a model or probe.
+        base: hexadecimal id of the model that training started from.
+    """
+
+    event: Event
+    time_ms: int = field(default_factory=now_ms)
+    task: str = ""
+    dataset: str = ""
+    budget: str = ""
+    version: str = ""
+    encoding: str = ""
+    rows: int = 0
+    unit: str = ""
+    approval: Approval | None = None
+    cost: float | None = 0.0
+    reserved: float = 0.0
+    count: int = 0
+    commitment: str = ""
+    round: int = 0
+    blob: str = ""
+    base: str = ""
+    note: str = ""
+
+
+_ENTRY = TypeAdapter(Entry)
+
+
+class Ledger:
+    """The ledger of one home, shared by threads and processes.
+
+    Methods raise `HomeError` if it is damaged, and `StorageError` if the disk fails.
+    """
+
+    def __init__(self, path: Path) -> None:
+        self.path = path
+        self._reading = Lock()
+        self._entries: list[Entry] = []
+        self._by_task: dict[str, list[Entry]] = defaultdict(list)
+        self._inode = 0
+        self._offset = 0
+
+    def entries(self, task: str | None = None) -> tuple[Entry, ...]:
+        """All entries, or those of one task, oldest first."""
+        with self._reading, disk_errors(self.path, "reading the privacy ledger"):
+            self._read_new()
+            return tuple(self._entries if task is None else self._by_task.get(task, ()))
+
+    def binding(self, task: str) -> Entry | None:
+        """The latest approval or registration of a task, which names its dataset; None after a rejection."""
+        last = self._last(task, Event.APPROVED, Event.REGISTRATION, Event.REJECTED)
+        return None if last is None or last.event is Event.REJECTED else last
+
+    def decision(self, task: str) -> Event | None:
+        """`APPROVED` or `REJECTED`; None if the owner has not decided, or has since registered by command."""
+        last = self._last(task, Event.APPROVED, Event.REJECTED)
+        return None if last is None or (last.event is Event.REJECTED and self.binding(task)) else last.event
+
+    @contextmanager
+    def locked(self) -> Iterator[None]:
+        """Exclude other writers between a check and the entry that depends on it. Not reentrant."""
+        with disk_errors(self.path, "locking the privacy ledger"):
+            if not self.path.parent.is_dir():
+                make_private_folder(self.path.parent)
+                sync_folder(self.path.parent.parent)
+            descriptor = os.open(self.path.with_suffix(".lock"), os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
+        try:
+            fcntl.flock(descriptor, fcntl.LOCK_EX)
+            yield
+        finally:
+            fcntl.flock(descriptor, fcntl.LOCK_UN)  # a forked child may still have the descriptor
+            os.close(descriptor)
+
+    def append(self, *entries: Entry) -> None:
+        """Add entries durably; the caller holds `locked`."""
+        texts = [_ENTRY.dump_json(entry) for entry in entries]
+        with disk_errors(self.path, "writing the privacy ledger"):
+            with self._reading:
+                self._read_new()
+                end = self._offset
+            with os.fdopen(os.open(self.path, os.O_WRONLY | os.O_CREAT | os.O_CLOEXEC, 0o600), "wb") as file:
+                file.truncate(end)  # drops a line that a crash left unfinished
+                file.seek(end)
+                file.write(b"".join(b"%08x %s\n" % (zlib.crc32(text), text) for text in texts))
+                file.flush()
+                os.fsync(file.fileno())
+            if not end:
+                sync_folder(self.path.parent)
+
+    def assume(self, entries: Sequence[Entry]) -> None:
+        """Count entries in memory only, for commands that must not write to the home."""
+        for entry in entries:
+            self._entries.append(entry)
+            self._by_task[entry.task].append(entry)
+
+    def _last(self, task: str, *events: Event) -> Entry | None:
+        return next((entry for entry in reversed(self.entries(task)) if entry.event in events), None)
+
+    def _read_new(self) -> None:
+        try:
+            status = self.path.stat()
+            inode, size = status.st_ino, status.st_size
+        except FileNotFoundError:
+            inode, size = 0, 0
+        if inode != self._inode or size < self._offset:
+            self._entries, self._by_task, self._inode, self._offset = [], defaultdict(list), inode, 0
+        if size == self._offset:
+            return
+        with self.path.open("rb") as file:
+            file.seek(self._offset)
+            for line in file:
+                if not line.endswith(b"\n"):
+                    break
+                self.assume([self._parse(line[:-1])])
+                self._offset += len(line)
+
+    def _parse(self, line: bytes) -> Entry:
+        checksum, _, text = line.partition(b" ")
+        try:
+            if checksum == b"%08x" % zlib.crc32(text):
+                return _ENTRY.validate_json(text)
+        except ValidationError:
+            pass
+        raise HomeError(
+            f"line {len(self._entries) + 1} of the privacy ledger {self.path} is damaged, so no dataset is used: "
+            "restore the file from a backup, or move it away to have the budget recovered from the chain"
+        )
+
+
+def approved_tasks(home: Home) -> frozenset[str]:
+    """Hexadecimal ids of the tasks that the owner has approved or registered for by command."""
+    approved: set[str] = set()
+    for entry in Ledger(home.privacy_ledger).entries():
+        if entry.event is Event.REJECTED:
+            approved.discard(entry.task)
+        elif entry.approval is Approval.MANUAL:
+            approved.add(entry.task)
+    return frozenset(approved)
+
+
+def bound_dataset(home: Home, task: str) -> str:
+    """The name of the dataset that a task is bound to; empty if there is none."""
+    binding = Ledger(home.privacy_ledger).binding(task)
+    return "" if binding is None else binding.dataset

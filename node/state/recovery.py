@@ -1,0 +1,154 @@
+"""What a node does at its start about a home that lost something: a damaged chain, a signer's log that is gone.
+
+A damaged chain is moved aside, never repaired, and fetched from peers anew; the signer's log stays and keeps this key
+from voting on heights that it has voted on. A log that is gone has forgotten the votes on the next height; older ones
+don't matter, since a node votes on no height that it has the block of. An old copy of a log that was put back shows
+later, when a block comes that this key has signed: see `why_silent`.
+"""
+
+import logging
+from pathlib import Path
+
+from bflnode.consensus.agreement import Step
+from bflnode.consensus.block import Vote
+from bflnode.consensus.tables import current_validators
+from bflnode.consensus.types import AccountId
+from bflnode.node.config.home import Home
+from bflnode.storage.chain_store import ChainStore
+from bflnode.storage.durable import sync_folder
+from bflnode.storage.errors import CorruptStore, from_os_error
+from bflnode.storage.signer_wal import SignerWal
+
+from .chain import Chain
+from .stored_chain import open_store
+
+_log = logging.getLogger(__name__)
+
+MAX_ASIDE = 3
+"""Damaged chains that are kept beside the new one: a disk that damages more than that must be looked at by a person."""
+
+
+def open_chain(home: Home, account: AccountId) -> ChainStore:
+    """The chain of a home, checked as a whole; a damaged one is moved aside and begun anew. The home's lock is held.
+
+    Raises:
+        HomeError: it is of another chain.
+        CorruptStore: it is damaged and isn't moved aside, because nobody else may have it, or for the fourth time.
+        StorageError: the disk is at fault.
+    """
+    try:
+        return _open_checked(home)
+    except CorruptStore as damage:
+        _require_others(home, account, damage)
+        aside = _move_aside(home.chain, damage)
+        _log.error(
+            "the chain is damaged: %s: %s. It was moved aside to %s and is fetched from peers anew; the signer's log "
+            "stays, so this node doesn't vote until it is where it was. Remove %s once all is well",
+            *(damage.path, damage.cause, aside, aside.name),
+        )
+    return _open_checked(home)
+
+
+def _open_checked(home: Home) -> ChainStore:
+    store = open_store(home)
+    try:
+        store.check()
+    except BaseException:
+        store.close()
+        raise
+    return store
+
+
+def _require_others(home: Home, account: AccountId, damage: CorruptStore) -> None:
+    """Refuse to begin anew where no other validator has the chain, once it was whole: then the log was begun."""
+    validators = [entry.account for entry in home.load_genesis().validators]
+    has_begun = home.signer_wal.exists() and home.signer_wal.stat().st_size > 0
+    if validators == [account] and has_begun:
+        remedy = (
+            "This node is the chain's only validator, so nobody else may have it: put back a copy of this folder from "
+            "a backup, or fetch it from a node that follows: move this folder aside, keep the signer's log, and start"
+        )
+        raise CorruptStore(damage.path, damage.cause, remedy) from damage
+
+
+def _move_aside(path: Path, damage: CorruptStore) -> Path:
+    """Rename a damaged store so that it is out of the way and nothing of it is lost."""
+    candidates = [path.with_name(f"{path.name}.damaged-{number}") for number in range(1, MAX_ASIDE + 1)]
+    aside = next((candidate for candidate in candidates if not candidate.exists()), None)
+    if aside is None:
+        remedy = (
+            f"{MAX_ASIDE} damaged chains lie beside it already: check this disk and its memory, then remove "
+            f"{path.parent / (path.name + '.damaged-*')} and start again"
+        )
+        raise CorruptStore(path, damage.cause, remedy) from damage
+    try:
+        path.rename(aside)
+        sync_folder(path.parent)
+    except OSError as error:
+        raise from_os_error(path, "moving the damaged chain aside", error) from error
+    return aside
+
+
+def begin_log(wal: SignerWal, chain: Chain, account: AccountId, *, votes_anyway: bool) -> None:
+    """Say in a new signer's log from which height on it knows what this key signs.
+
+    That is the next height, or, where the key may have voted on that one, the height after it. A node that is killed
+    before its first signature finds a log that is begun, and needn't be silent. Where the key is the only validator's
+    nobody else can go on, so it signs for the next height, also with an old copy of its log.
+
+    Args:
+        wal: the signer's log.
+        chain: the chain.
+        account: of this node.
+        votes_anyway: the operator knows that this key has signed nothing for the next height.
+
+    Raises:
+        StorageError: the disk is at fault.
+    """
+    validators = current_validators(chain.tree).accounts
+    if votes_anyway or validators == (account,):
+        wal.abstain(chain.height)
+    elif wal.is_new:
+        may_have_signed = chain.height > 0 and account in validators
+        if may_have_signed:
+            _log.warning(
+                "the signer's log %s is new, and what this key signed is forgotten: this node doesn't vote on height "
+                "%d. If all validators lost their logs, start them with BFLNODE_SIGNING__NEW_LOG=vote",
+                *(wal.path, chain.height + 1),
+            )
+        wal.abstain(chain.height + may_have_signed)
+
+
+WATCHED_BLOCKS = 3
+"""Blocks without a signature after which a key isn't taken to be in use elsewhere: a busy process misses one or two."""
+
+WATCHED_PART = 2
+"""And half of the time in no commit that leads to jail must have passed: two processes with one key keep each other
+from being heard for a while."""
+
+
+def why_silent(wal: SignerWal, height: int, signed: Vote | None, *, is_absent: bool = True) -> str | None:
+    """Why a validator's key must not sign at a height, in words; None if the signer's log goes along with it.
+
+    Where the chain was lost and the log was not, the log has signed later heights and forgotten this one: the node
+    follows the others without a vote until it is there again. Where one of the last blocks has a signature of this key
+    that the log lacks, the log is an old copy, or another process signs with the key: either may have voted on this
+    height.
+
+    Args:
+        wal: the signer's log.
+        height: the height after the last block.
+        signed: the key's last precommit for a final block, where it is known.
+        is_absent: whether the key has been in no commit for so long that nobody uses it elsewhere.
+    """
+    signed_height = wal.mark[0]
+    if signed_height > height or (signed_height == height and not wal.records(height)):
+        return f"this key has signed up to height {signed_height} before: it votes on the next one"
+    is_recent = signed is not None and (height <= signed.height + WATCHED_BLOCKS or not is_absent)
+    if signed is not None and is_recent and wal.mark < (signed.height, signed.round, Step.PRECOMMIT):
+        return (
+            f"this key has signed height {signed.height} and the log {wal.path} doesn't know of it: it is new, an old "
+            "copy, or another process signs with this key; if so, stop one of the two. If the network can't go on "
+            "without this vote, start with BFLNODE_SIGNING__NEW_LOG=vote"
+        )
+    return None

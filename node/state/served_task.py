@@ -1,0 +1,79 @@
+"""The task whose model a node serves when a request names none. Other members cannot change it."""
+
+from collections.abc import Sequence
+from pathlib import Path
+
+from bflnode.consensus.economy.book import settled_rounds
+from bflnode.consensus.genesis import Genesis
+from bflnode.consensus.state import StateReader
+from bflnode.consensus.tables import all_tasks
+from bflnode.consensus.task import Task, TaskStatus
+from bflnode.consensus.types import AccountId
+from bflnode.node.config.home import Home, HomeError
+from bflnode.storage.durable import write_durably
+
+from .privacy_ledger import approved_tasks
+
+
+def choice_file(home: Home) -> Path:
+    """The file that `bflnode model use` writes. It is read for each request, so a change needs no restart."""
+    return home.configuration_file.with_name("served-task")
+
+
+def read_choice(home: Home) -> str:
+    """The hexadecimal id of the task that the owner chose; empty if there is no choice.
+
+    Raises:
+        HomeError: the file cannot be read.
+    """
+    try:
+        return choice_file(home).read_text("ascii", errors="replace").strip()
+    except FileNotFoundError:
+        return ""
+    except OSError as error:
+        raise HomeError(f"cannot read {choice_file(home)}: {error.strerror}: check its permissions") from error
+
+
+def write_choice(home: Home, task: str) -> None:
+    """Store the owner's choice, a hexadecimal task id; an empty one clears it.
+
+    Raises:
+        HomeError: the file cannot be written.
+    """
+    try:
+        write_durably(choice_file(home), f"{task}\n".encode("ascii"))
+    except OSError as error:
+        raise HomeError(f"cannot write {choice_file(home)}: {error.strerror}: check disk and permissions") from error
+
+
+def trusted_tasks(genesis: Genesis, tasks: Sequence[Task], account: AccountId, home: Home | None) -> list[Task]:
+    """The tasks that are in the genesis, or that the owner published or explicitly approved."""
+    approved = frozenset() if home is None else approved_tasks(home)
+    return [
+        task
+        for task in tasks
+        if task.number < len(genesis.tasks) or task.requester == account or task.id.hex() in approved
+    ]
+
+
+def served_task(genesis: Genesis, state: StateReader, account: AccountId, home: Home | None) -> Task | None:
+    """The chosen task, else the newest trusted task with a trained model, else the first that may still get one.
+
+    Returns:
+        None if no task is chosen or trusted.
+
+    Raises:
+        HomeError: the choice or the approvals cannot be read, or the chosen task is not on the chain.
+    """
+    tasks = all_tasks(state)
+    if home is not None and (choice := read_choice(home)):
+        chosen = next((task for task in tasks if task.id.hex() == choice), None)
+        if chosen is None:
+            raise HomeError(
+                f"the task in {choice_file(home)} is not on this chain: let the node catch up, or run "
+                "`bflnode model use` with a task or --clear"
+            )
+        return chosen
+    trusted = trusted_tasks(genesis, tasks, account, home)
+    trained = [task for task in trusted if settled_rounds(state, task)]
+    return trained[-1] if trained else min(trusted, key=lambda task: task.status is TaskStatus.CANCELLED, default=None)

@@ -1,0 +1,104 @@
+"""Which published tasks a node takes, by its settings: for whom it works, and what it accepts as a validator.
+
+Everything here is a person's choice. Whether a task can be learnt at all is said in `data.datasets` and `acceptance`.
+"""
+
+import logging
+from collections.abc import Iterable, Iterator
+
+from bflnode.consensus.duties import AcceptTask, Duty, Register
+from bflnode.consensus.economy.book import present_entry
+from bflnode.consensus.economy.terms import Pay
+from bflnode.consensus.keys import account_text
+from bflnode.consensus.specification import Deadlines
+from bflnode.consensus.state import StateReader
+from bflnode.consensus.tables import TASKS
+from bflnode.consensus.task import Task, TaskSpecification
+from bflnode.consensus.types import TOKEN, AccountId, Hash
+from bflnode.node.config.home import HomeError
+from bflnode.node.config.settings import Tasks
+from bflnode.node.formatting import tokens_text
+from bflnode.node.state.privacy_ledger import Event, Ledger
+
+_log = logging.getLogger(__name__)
+
+
+class TaskPolicy:
+    """The choices of one node.
+
+    Attributes:
+        reasons: why it doesn't take a task, by the task's id, of all that it could take now.
+    """
+
+    def __init__(
+        self, settings: Tasks, account: AccountId, ledger: Ledger | None = None, founding_tasks: int = 0
+    ) -> None:
+        self._ledger = ledger
+        self._founding_tasks = founding_tasks
+        self.reasons: dict[Hash, str] = {}
+        self._settings = settings
+        self._account = account
+
+    def chosen(self, reader: StateReader, owed: Iterable[Duty]) -> tuple[Duty, ...]:
+        """The duties without those that come from a task which this node doesn't take."""
+        offered = tuple(owed)
+        found = {duty: self._reason(reader, duty) for duty in offered if isinstance(duty, (Register, AcceptTask))}
+        before, self.reasons = self.reasons, {duty.task: reason for duty, reason in found.items() if reason}
+        for duty, reason in found.items():
+            if reason and before.get(duty.task) != reason:
+                _log.info("task %r is not taken: %s", duty.specification.name, reason)
+        return tuple(duty for duty in offered if not (isinstance(duty, (Register, AcceptTask)) and found[duty]))
+
+    def _reason(self, reader: StateReader, duty: Register | AcceptTask) -> str:
+        """What speaks against a duty; empty if nothing does."""
+        reasons = costs_against(self._settings, duty.specification)
+        if isinstance(duty, AcceptTask):
+            return next(reasons, "")
+        try:
+            decision = None if self._ledger is None else self._ledger.decision(duty.task.hex())
+        except HomeError as error:
+            return str(error)
+        if decision is not None:
+            return "" if decision is Event.APPROVED else "the owner has rejected it"
+        if not self._settings.automatic:
+            return "it waits for your approval: run `bflnode task approve`, or register with `bflnode task register`"
+        task = TASKS.get(reader, duty.task)
+        assert task is not None, "a duty's task is there"
+        if task.terms is None or task.number < self._founding_tasks:
+            return ""
+        return next(reasons, "") or next(self._terms_against(reader, task), "")
+
+    def _terms_against(self, reader: StateReader, task: Task) -> Iterator[str]:
+        """What speaks against working for this requester and reward."""
+        settings, reward = self._settings, task.specification.reward
+        if settings.requesters and account_text(task.requester) not in settings.requesters:
+            yield "its requester is not among tasks.requesters"
+        if reward < settings.least_reward * TOKEN:
+            yield f"a learning round pays {tokens_text(reward)}, tasks.least_reward is {settings.least_reward:g}"
+        unpaid = task.specification.rounds if task.terms is not None and task.terms.pay is Pay.SHAPLEY else 0
+        is_known = present_entry(reader, task.requester, self._account).tasks > 0
+        if unpaid > settings.most_unpaid and not is_known:
+            yield (
+                f"its requester is unknown here and pays for worth after {unpaid} learning rounds, "
+                f"tasks.most_unpaid is {settings.most_unpaid}"
+            )
+
+
+def costs_against(settings: Tasks, specification: TaskSpecification) -> Iterator[str]:
+    """What speaks against judging a task's models."""
+    round_ms = longest_round_ms(specification.deadlines)
+    if round_ms > 1000 * settings.longest_round:
+        yield f"a learning round may take {round_ms // 1000} s, tasks.longest_round is {settings.longest_round}"
+    if 0 < settings.largest_model < specification.model_bytes:
+        yield f"its models have {specification.model_bytes} bytes, tasks.largest_model is {settings.largest_model}"
+
+
+def longest_round_ms(deadlines: Deadlines) -> int:
+    """How long one attempt at a learning round may take, if every phase lasts until its deadline."""
+    return (
+        deadlines.commit_ms
+        + deadlines.reveal_ms
+        + deadlines.available_ms
+        + deadlines.aggregate_ms
+        + deadlines.attest_ms
+    )

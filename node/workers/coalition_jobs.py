@@ -1,0 +1,88 @@
+"""The valuing of a task's models as jobs for a trainer process: what computing centres, judges and verifiers ask for.
+
+Which losses there are is said in `consensus.economy.contribution`, how one is computed in `fl.coalitions`.
+"""
+
+from collections.abc import Iterator, Mapping, Sequence
+from pathlib import Path
+
+from bflnode.consensus.economy.contribution import Coalition
+from bflnode.consensus.specification import PERMILLE, TaskSpecification
+from bflnode.consensus.task import SettledRound
+from bflnode.consensus.types import BlobId, Hash
+from bflnode.fl.architectures import Architecture
+from bflnode.fl.momentum import share_of_last_round
+from bflnode.fl.prototypes import SampleLimits, parse_samples
+from bflnode.node.keys.sealing import open_sealed
+
+from .worker_protocol import CoalitionsJob, LookAhead, ValuedClient
+
+
+class UnusableError(ValueError):
+    """A validation set that nobody can value models by, and why."""
+
+
+def open_samples(sealed: bytes, key: Hash, model: Architecture) -> bytes:
+    """The sample file in a sealed validation set.
+
+    Raises:
+        UnusableError: the key doesn't open it, or it holds no samples for this model.
+    """
+    try:
+        opened = open_sealed(sealed, key)
+        parse_samples(opened, SampleLimits(model.input_shape, model.classes))
+    except ValueError as error:
+        raise UnusableError(str(error)) from error
+    return opened
+
+
+def coalitions_job(
+    specification: TaskSpecification,
+    rounds: Sequence[SettledRound],
+    wanted: Sequence[Coalition],
+    paths: Mapping[BlobId, str],
+    data: Path,
+    *,
+    time_s: float,
+) -> CoalitionsJob:
+    """The job that finds losses of coalitions.
+
+    Args:
+        specification: of the task.
+        rounds: the valued learning rounds.
+        wanted: coalitions of one and the same of them.
+        paths: where the files of `round_files` are.
+        data: the opened validation set.
+        time_s: after which no further loss is begun.
+    """
+    index = wanted[0].round
+    number = rounds[index].slot.number
+    share = share_of_last_round(specification.momentum_permille / PERMILLE, number)
+    clients = tuple(
+        ValuedClient(paths[model], paths[base], None if before is None else LookAhead(paths[before], share))
+        for model, base, before in _round_clients(rounds, index)
+    )
+    size = (len(clients) + 7) // 8
+    masks = tuple(one.members.to_bytes(size, "little") for one in wanted)
+    return CoalitionsJob(specification.architecture, clients, str(data), masks, time_s)
+
+
+def round_files(rounds: Sequence[SettledRound], index: int) -> tuple[BlobId, ...]:
+    """What valuing one of the rounds takes: what clients sent and had received, also for the round before."""
+    clients = _round_clients(rounds, index)
+    return tuple(dict.fromkeys(blob for client in clients for blob in client if blob is not None))
+
+
+def all_files(rounds: Sequence[SettledRound]) -> dict[BlobId, None]:
+    """What valuing all rounds takes, each file once."""
+    return dict.fromkeys(blob for index in range(len(rounds)) for blob in round_files(rounds, index))
+
+
+def _round_clients(rounds: Sequence[SettledRound], index: int) -> Iterator[tuple[BlobId, BlobId, BlobId | None]]:
+    """For each included client what it sent, what it had received for that, and for the round before."""
+    earlier = rounds[index - 1].clients if index else ()
+    before = {client.account: client.base for client in earlier}
+    for position in rounds[index].included:
+        client = rounds[index].clients[position]
+        assert client.revealed is not None, "an included client has revealed its model"
+        yield client.revealed.model, client.base, before.get(client.account)

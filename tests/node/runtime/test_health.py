@@ -1,0 +1,157 @@
+"""What follows from the facts: the sentences are whole, since operators read them whole."""
+
+from dataclasses import replace
+
+import pytest
+
+from bflnode.node.runtime.health import Cause, Facts, Finding, Voter, diagnose
+
+HOUR_MS = 3_600_000
+
+OTHERS = tuple(Voter(name=name, stake=5) for name in ("aaaaaaaaaaaa", "bbbbbbbbbbbb", "cccccccccccc"))
+
+WELL = Facts(height=47, now_ms=1_700_000_000_000, tolerance_ms=5_000, patience_s=15, stake=5, others=OTHERS, peers=3)
+"""One of four validators with equal stake, in a chain that goes on."""
+
+LATE = replace(WELL, late_s=24.0, round=3)
+
+
+def with_others(facts: Facts, *changes: dict[str, object]) -> Facts:
+    """The facts with something else about the first of the others."""
+    changed = [replace(voter, **change) for voter, change in zip(OTHERS, changes, strict=False)]  # type: ignore[arg-type]  # tests name fields of the dataclass
+    return replace(facts, others=(*changed, *OTHERS[len(changes) :]))
+
+
+def away(unheard_s: float | None) -> dict[str, object]:
+    return {"is_connected": False, "has_voted": False, "has_left": True, "unheard_s": unheard_s}
+
+
+def only(facts: Facts) -> Finding:
+    (finding,) = diagnose(facts)
+    return finding
+
+
+def test_a_chain_without_work_is_well_however_old_its_last_block_is() -> None:
+    idle = with_others(WELL, *[{"has_voted": False}] * 3)
+    assert diagnose(replace(idle, date_ahead_ms=-59_000)) == ()
+
+
+def test_a_block_that_is_due_has_the_time_that_a_few_rounds_take() -> None:
+    halted = with_others(LATE, away(20), away(20))
+    assert diagnose(replace(halted, late_s=15.0)) == ()
+    assert diagnose(replace(halted, late_s=15.1)) != ()
+
+
+def test_validators_that_are_away_are_named_with_their_stake_and_since_when() -> None:
+    finding = only(with_others(LATE, away(25.4), away(None)))
+    assert (finding.cause, finding.whose) == (Cause.NO_QUORUM, "the operators of aaaaaaaaaaaa and bbbbbbbbbbbb")
+    assert str(finding) == (
+        "no new block for 24 s, although one is due: validators with 50 % of the stake take part, and more than two "
+        "thirds are needed. Missing are aaaaaaaaaaaa (25 %, away, last heard of 25 s ago) and bbbbbbbbbbbb (25 %, "
+        "away, not heard of yet): their operators have to start them, or see there what `bflnode health` says; blocks "
+        "go on by themselves as soon as enough take part"
+    )
+
+
+def test_one_of_four_that_is_away_explains_no_standstill() -> None:
+    assert only(with_others(LATE, away(25))).cause is Cause.STANDSTILL
+
+
+def test_two_thirds_are_not_enough() -> None:
+    three = replace(LATE, others=OTHERS[:2])
+    assert only(replace(three, others=(replace(OTHERS[0], **away(9)), OTHERS[1]))).cause is Cause.NO_QUORUM  # type: ignore[arg-type]  # as above
+
+
+def test_a_single_one_that_is_away_is_spoken_of_as_one() -> None:
+    finding = only(replace(with_others(LATE, away(25)), others=with_others(LATE, away(25)).others[:1]))
+    assert finding.whose == "this machine, or the operator of aaaaaaaaaaaa"
+    assert "Missing is aaaaaaaaaaaa (50 %, away, last heard of 25 s ago)" in finding.text
+    assert "its operator has to start it" in finding.remedy
+
+
+def test_a_node_that_sees_no_validator_looks_at_its_own_network_first() -> None:
+    finding = only(with_others(LATE, away(30), away(30), away(30)))
+    assert finding.whose.startswith("this machine, or the operators of")
+    assert finding.remedy.startswith("check this machine's network first")
+
+
+def test_validators_that_are_there_and_do_not_vote_are_told_from_those_that_are_away() -> None:
+    text = only(with_others(LATE, {"has_voted": False, "blocks_behind": 300}, {"has_voted": False})).text
+    assert "aaaaaaaaaaaa (25 %, connected, but 300 blocks behind)" in text
+    assert "bbbbbbbbbbbb (25 %, connected, but casts no vote)" in text
+
+
+def test_who_votes_through_others_need_not_be_a_peer() -> None:
+    far = {"is_connected": False, "unheard_s": 24.0}
+    assert only(with_others(LATE, far, far)).cause is Cause.STANDSTILL
+
+
+def test_a_key_that_may_not_vote_is_said_once_it_lasts_longer_than_a_start() -> None:
+    silent = replace(WELL, silence="another process signs with this key", silent_s=14.0)
+    assert diagnose(silent) == ()
+    finding = only(replace(silent, silent_s=16.0))
+    assert finding.cause is Cause.NO_VOTE
+    assert str(finding).endswith("casts no vote: another process signs with this key")
+
+
+def test_an_own_vote_that_is_missing_counts_as_missing_stake() -> None:
+    silent = replace(with_others(LATE, away(30)), silence="the log is new", silent_s=60.0)
+    assert [finding.cause for finding in diagnose(silent)] == [Cause.NO_VOTE, Cause.NO_QUORUM]
+    assert "Missing are this node (25 %, casts no vote) and aaaaaaaaaaaa" in diagnose(silent)[1].text
+
+
+@pytest.mark.parametrize(("offset_ms", "side"), [(HOUR_MS, "behind"), (-HOUR_MS, "ahead of")])
+def test_a_clock_that_differs_from_most_others_is_this_machines(offset_ms: int, side: str) -> None:
+    finding = only(with_others(WELL, *[{"clock_ms": offset_ms + drift} for drift in (-20, 0, 40)]))
+    assert (finding.cause, finding.whose) == (Cause.OWN_CLOCK, "this machine")
+    assert finding.text == (
+        f"this machine's clock is 60.0 min {side} the clocks of aaaaaaaaaaaa, bbbbbbbbbbbb and cccccccccccc, and the "
+        "chain tolerates 5.0 s"
+    )
+
+
+def test_one_clock_that_is_off_is_no_matter_of_this_node_while_blocks_go_on() -> None:
+    one = with_others(WELL, {"clock_ms": HOUR_MS}, {"clock_ms": 10}, {"clock_ms": -10})
+    assert diagnose(one) == ()
+
+
+def test_clocks_that_are_off_are_named_when_no_block_comes() -> None:
+    finding = only(with_others(LATE, {"clock_ms": HOUR_MS}, {"clock_ms": -90_000}, {"clock_ms": -10}))
+    assert finding.whose == "the operators of aaaaaaaaaaaa and bbbbbbbbbbbb"
+    assert "aaaaaaaaaaaa is 60.0 min ahead and bbbbbbbbbbbb is 90.0 s behind" in finding.text
+
+
+def test_a_last_block_from_a_clock_that_was_ahead_says_when_blocks_go_on() -> None:
+    right = [{"clock_ms": 3}] * 3
+    finding = only(with_others(replace(LATE, date_ahead_ms=HOUR_MS), *right))
+    assert (finding.cause, finding.whose) == (Cause.DATE, "the operators of the validators")
+    assert finding.goes_on == "blocks go on by themselves at 2023-11-14 23:13:20 UTC"
+    assert "dated 60.0 min ahead of now, since a clock was wrong when it was made" in finding.text
+
+
+def test_a_node_that_fetches_blocks_says_that_and_accuses_nobody() -> None:
+    syncing = replace(with_others(LATE, away(30), away(30)), is_syncing=True)
+    assert [str(finding) for finding in diagnose(syncing)] == ["it is catching up with its peers, at height 47"]
+
+
+def test_what_the_released_version_said_is_said_in_the_same_words() -> None:
+    alone = with_others(replace(WELL, peers=0, shortage="the quota is used up", missing_blocks="no peer has it"))
+    assert [str(finding) for finding in diagnose(alone)] == [
+        "no peer is connected: check p2p.persistent_peers or give `bflnode start` a --peer",
+        "no peer has it",
+        "the quota is used up",
+    ]
+    assert diagnose(replace(WELL, peers=0, others=())) == ()
+
+
+def test_a_disk_that_is_nearly_full_is_said_before_the_node_stops() -> None:
+    finding = only(replace(WELL, free_bytes=80_000_000))
+    assert str(finding).startswith("only 80 MB of disk are free, and a node that can't write stops: make room")
+
+
+def test_of_many_validators_the_largest_are_named_and_the_others_counted() -> None:
+    many = tuple(Voter(name=f"{number:012d}", stake=1 + number, **away(5)) for number in range(9))  # type: ignore[arg-type]  # as above
+    text = only(replace(LATE, others=many)).text
+    assert "000000000008" in text
+    assert "000000000003" not in text
+    assert text.endswith(", and 4 more")

@@ -1,0 +1,80 @@
+"""Only the owner changes which task's model a node serves."""
+
+from pathlib import Path
+
+import pytest
+
+from bflnode.consensus.tables import all_tasks
+from bflnode.node.api.errors import InspectionError
+from bflnode.node.config.home import Home
+from bflnode.node.queries.reader import open_reader
+from bflnode.node.queries.references import find_task
+from bflnode.node.state.privacy_ledger import Approval, Entry, Event, Ledger
+from bflnode.node.state.served_task import write_choice
+from tests.consensus.economy.contract_harness import REQUESTER, accept, network, ordered, publish
+from tests.consensus.harness import Harness
+from tests.node.command_line import complaint, read, run
+from tests.node.stored_homes import home_of
+
+
+@pytest.fixture(scope="module")
+def harness() -> Harness:
+    """Task 0 of the genesis is untrained; `REQUESTER` published 1 (trained) and 3 (not); actor 2 published 2."""
+    harness = ordered(rounds=1)
+    harness.play_round()
+    publish(harness, actor=2, name="tryout", rounds=1)
+    accept(harness)
+    harness.block(*(harness.register(actor, task=harness.task_id) for actor in range(3)))
+    harness.play_round()
+    publish(harness, name="pending")
+    return harness
+
+
+def ids(harness: Harness) -> list[str]:
+    return [task.id.hex() for task in all_tasks(harness.tree)]
+
+
+def record(home: Home, entry: Entry) -> None:
+    ledger = Ledger(home.privacy_ledger)
+    with ledger.locked():
+        ledger.append(entry)
+
+
+def test_the_default_is_the_newest_trained_task_that_the_owner_stands_behind(harness: Harness, tmp_path: Path) -> None:
+    home, (_, own, other, _) = home_of(tmp_path, harness, REQUESTER), ids(harness)
+    with open_reader(home) as reader:
+
+        def served() -> set[tuple[str, int]]:
+            return {(one["task"], one["round"]) for one in (reader.model(), reader.model(cluster=0), reader.result())}
+
+        record(home, Entry(event=Event.REGISTRATION, task=other, approval=Approval.AUTOMATIC))
+        assert served() == {(own, 1)}
+        assert reader.models() == reader.models(task=own)
+        assert reader.model(identifier=reader.models(task=other, number=1)[0]["id"][:12])["task"] == other
+        record(home, Entry(event=Event.APPROVED, task=other, approval=Approval.MANUAL))
+        assert served() == {(other, 1)}
+        write_choice(home, own)
+        assert served() == {(own, 1)}
+
+
+def test_an_unusable_choice_is_an_error_and_never_another_model(harness: Harness, tmp_path: Path) -> None:
+    home = home_of(tmp_path, harness)
+    use = ("model", "use", "--home", home.root)
+    assert "no trained model" in complaint(run(*use, "pending"), 1)
+    assert "not on this disk" in complaint(run(*use, "tryout"), 1)
+    assert not read(*use)["is_chosen"]
+    write_choice(home, "damaged")
+    assert "not on this chain" in complaint(run(*use), 1)
+    assert read(*use, "--clear")["model"]["task"] == ids(harness)[0]
+
+
+def test_a_name_cannot_capture_another_tasks_name_number_or_id() -> None:
+    harness = network()
+    own = publish(harness).hex()
+    for name in ("order", "1", own[:12], own):
+        publish(harness, actor=2, name=name)
+    tasks = all_tasks(harness.tree)
+    for reference in ("order", "1", own[:12]):
+        with pytest.raises(InspectionError, match=f"matches 2 tasks.*{own}"):
+            find_task(reference, tasks, harness.account(REQUESTER))
+    assert find_task(own, tasks, harness.account(2)).number == 1

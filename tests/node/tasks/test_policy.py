@@ -1,0 +1,91 @@
+"""What a person sets decides which published tasks a node takes; tasks of the genesis are its network's."""
+
+from dataclasses import replace
+from typing import Any
+
+import pytest
+
+from bflnode.consensus.duties import AcceptTask, Admit, Register
+from bflnode.consensus.economy.tables import BOOK, BookEntry, book_key
+from bflnode.consensus.economy.terms import BFLN_TERMS, Pay, Terms
+from bflnode.consensus.genesis import default_deadlines
+from bflnode.consensus.keys import account_text
+from bflnode.consensus.state import StateView
+from bflnode.consensus.tables import TASKS
+from bflnode.consensus.types import AccountId
+from bflnode.node.config.settings import Tasks
+from bflnode.node.tasks.policy import TaskPolicy, longest_round_ms
+from tests.consensus.harness import Harness
+
+WORTH = replace(BFLN_TERMS, pay=Pay.SHAPLEY)
+ROUND_S = 240
+
+
+def reason(settings: dict[str, Any], *, terms: Terms | None = BFLN_TERMS, is_known: bool = False) -> str:
+    """Why a node with these settings doesn't register for a task of three learning rounds that pay 20 tokens each."""
+    harness = Harness()
+    requester, account = harness.account(0), harness.account(1)
+    view = StateView(harness.tree)
+    task = replace(harness.task, terms=terms, requester=requester)
+    TASKS.put(view, task.id, task)
+    if is_known:
+        BOOK.put(view, book_key(requester, account), BookEntry(good=0, bad=0, tasks=1, noted=0))
+    policy = TaskPolicy(Tasks(**settings), account)
+    duty = Register(task.id, task.specification, task.terms)
+    chosen = policy.chosen(view, (Admit(), duty))
+    assert chosen == ((Admit(),) if policy.reasons else (Admit(), duty))
+    return policy.reasons.get(task.id, "")
+
+
+def test_everything_that_fits_is_taken_unless_somebody_says_otherwise() -> None:
+    assert reason({}) == ""
+    assert reason({}, terms=WORTH) == ""
+
+
+@pytest.mark.parametrize(
+    ("settings", "expected"),
+    [
+        ({"automatic": False}, "`bflnode task register`"),
+        ({"requesters": (account_text(AccountId(bytes(32))),)}, "tasks.requesters"),
+        ({"least_reward": 20.5}, "tasks.least_reward is 20.5"),
+        ({"longest_round": ROUND_S - 1}, "may take 240 s, tasks.longest_round is 239"),
+        ({"largest_model": 999}, "1000 bytes, tasks.largest_model is 999"),
+    ],
+)
+def test_a_contract_is_measured_by_each_setting(settings: dict[str, Any], expected: str) -> None:
+    assert expected in reason(settings)
+
+
+def test_what_a_contract_just_satisfies_is_enough() -> None:
+    own = account_text(Harness().account(0))
+    limits = {"least_reward": 20, "longest_round": ROUND_S, "largest_model": 1000, "requesters": (own,)}
+    assert reason(limits) == ""
+
+
+def test_a_requester_is_trusted_with_unpaid_rounds_once_it_is_known() -> None:
+    assert "after 3 learning rounds, tasks.most_unpaid is 2" in reason({"most_unpaid": 2}, terms=WORTH)
+    assert reason({"most_unpaid": 2}, terms=WORTH, is_known=True) == ""
+    assert reason({"most_unpaid": 3}, terms=WORTH) == ""
+    assert reason({"most_unpaid": 0}, terms=BFLN_TERMS) == "", "each learning round is paid when it ends"
+
+
+def test_tasks_of_the_genesis_are_measured_by_nothing_but_whether_one_registers_at_all() -> None:
+    limits = {"least_reward": 21, "longest_round": 1, "requesters": (account_text(AccountId(bytes(32))),)}
+    assert reason(limits, terms=None) == ""
+    assert reason({"automatic": False}, terms=None) != ""
+
+
+def test_a_validator_accepts_by_what_judging_costs_it_alone() -> None:
+    harness = Harness()
+    duty = AcceptTask(harness.task_id, harness.task.specification, harness.account(0))
+    for settings, is_taken in (
+        ({"automatic": False, "least_reward": 21, "most_unpaid": 0}, True),
+        ({"longest_round": ROUND_S - 1}, False),
+        ({"largest_model": 999}, False),
+    ):
+        policy = TaskPolicy(Tasks(**settings), harness.account(1))
+        assert bool(policy.chosen(harness.tree, [duty])) == is_taken
+
+
+def test_a_default_task_is_within_the_default_limits() -> None:
+    assert longest_round_ms(default_deadlines()) < 1000 * Tasks().longest_round

@@ -18,6 +18,8 @@ from bflnode.fl.tables.translation import Translated
 from bflnode.fl.training import Prediction
 from bflnode.fl.unlabelled import Unlabelled
 
+from .text_file import atomic_text
+
 MAX_REASONS = 3
 """Columns that are named as what speaks for a class."""
 
@@ -70,17 +72,12 @@ class Predictions:
         Raises:
             OSError: it can't be written; nothing is left of it then.
         """
-        partial = path.with_name(path.name + ".partial")
-        try:
-            if path.suffix.lower() == ".json":
-                partial.write_text(json.dumps(list(self.records()), indent=2, ensure_ascii=False), "utf-8")
-            else:
-                with partial.open("w", encoding="utf-8-sig", newline="") as file:  # spreadsheets need the mark
-                    csv.writer(file).writerows(self._cells())
-            partial.replace(path)
-        except OSError:
-            partial.unlink(missing_ok=True)
-            raise
+        if path.suffix.lower() == ".json":
+            with atomic_text(path) as file:
+                file.write(json.dumps(list(self.records()), indent=2, ensure_ascii=False))
+        else:
+            with atomic_text(path, "utf-8-sig") as file:  # spreadsheets need the mark
+                csv.writer(file).writerows(self._cells())
 
     def _cells(self) -> Iterator[list[object]]:
         names = [column.name for column in self.kept]

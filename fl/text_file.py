@@ -4,10 +4,13 @@ What belongs here: from a file's bytes to its text, and from text in TOML to its
 business.
 """
 
+import os
 import tomllib
+from collections.abc import Iterator
+from contextlib import contextmanager
 from json import detect_encoding
 from pathlib import Path
-from typing import Any
+from typing import Any, TextIO
 
 NO_BREAK_SPACE = "\N{NO-BREAK SPACE}"
 """What web pages and word processors put in the place of blanks; TOML has no such thing but in quotes."""
@@ -66,3 +69,21 @@ def parse_toml_text(text: str) -> dict[str, Any]:
         if NO_BREAK_SPACE not in text:
             raise
         return tomllib.loads(text.replace(NO_BREAK_SPACE, " "))
+
+
+@contextmanager
+def atomic_text(path: Path, encoding: str = "utf-8") -> Iterator[TextIO]:
+    """A text file that replaces `path` when the block ends; `storage.durable.atomic_file` for `fl`, which stands alone.
+
+    Raises:
+        OSError: it cannot be written; `path` is then unchanged.
+    """
+    partial = path.with_name(path.name + ".partial")
+    try:
+        with partial.open("w", encoding=encoding, newline="") as file:
+            yield file
+            file.flush()
+            os.fsync(file.fileno())
+        partial.replace(path)
+    finally:
+        partial.unlink(missing_ok=True)

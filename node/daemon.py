@@ -23,6 +23,7 @@ from bflnode.node.rpc.server import serve
 from bflnode.node.runtime.node import Node, open_node
 from bflnode.node.sync.state_sync import sync_state
 from bflnode.storage import failpoints
+from bflnode.storage.durable import write_for_now
 from bflnode.storage.errors import StorageError, disk_errors
 
 from .exception_groups import first_leaf as first_leaf  # as released, importable from here
@@ -107,11 +108,9 @@ def _write_address_file(home: Home, started: Started) -> None:
         "addresses": list(started.addresses),
         "node_id": started.node_id,
     }
-    temporary = home.address_file.with_suffix(".tmp")
     with disk_errors(home.address_file, "writing the node's address"):
         make_private_folder(home.run)
-        temporary.write_text(json.dumps(content) + "\n", encoding="utf-8")
-        temporary.replace(home.address_file)
+        write_for_now(home.address_file, f"{json.dumps(content)}\n".encode())
 
 
 def run_until_stopped(home: Home, flags: dict[str, Any], announce: Callable[[Started], None]) -> None:

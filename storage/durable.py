@@ -4,12 +4,53 @@ Models, the chain and the signer's log have their own ways; here are keys, setti
 """
 
 import os
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager, suppress
 from pathlib import Path
+from typing import BinaryIO
 
 from .failpoints import Operation, after, before
 
 TEMPORARY_SUFFIX = ".new"
+
+
+@contextmanager
+def atomic_file(
+    path: Path, *, mode: int = 0o666, suffix: str = ".partial", is_durable: bool = True, buffering: int = -1
+) -> Iterator[BinaryIO]:
+    """A temporary file that replaces `path` when the block ends. After an error or Ctrl-C, `path` is unchanged.
+
+    Args:
+        path: the file to write; its folder exists.
+        mode: permissions of the new file, before the umask.
+        suffix: added to the name of the temporary file.
+        is_durable: whether to sync the file and its folder, so that the result survives a power failure.
+        buffering: as for `open`.
+
+    Raises:
+        OSError: the disk fails.
+    """
+    temporary = path.with_name(path.name + suffix)
+    temporary.unlink(missing_ok=True)  # a crash may have left one, with other permissions
+    try:
+        before(Operation.FILE_WRITE)
+        with open(temporary, "xb", buffering, opener=lambda name, flags: os.open(name, flags, mode)) as file:
+            yield file
+            file.flush()
+            after(Operation.FILE_WRITE)
+            if is_durable:
+                before(Operation.FILE_FSYNC)
+                os.fsync(file.fileno())
+                after(Operation.FILE_FSYNC)
+        before(Operation.FILE_RENAME)
+        temporary.replace(path)
+    except BaseException:
+        with suppress(OSError):
+            temporary.unlink()
+        raise
+    if is_durable:
+        sync_folder(path.parent)
+    after(Operation.FILE_RENAME)
 
 
 def write_durably(path: Path, data: bytes, *, mode: int = 0o644) -> None:
@@ -23,21 +64,8 @@ def write_durably(path: Path, data: bytes, *, mode: int = 0o644) -> None:
     Raises:
         OSError: the disk fails.
     """
-    temporary = path.with_name(path.name + TEMPORARY_SUFFIX)
-    temporary.unlink(missing_ok=True)  # a crash may have left one, with other permissions
-    before(Operation.FILE_WRITE)
-    descriptor = os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, mode)
-    with os.fdopen(descriptor, "wb") as file:
+    with atomic_file(path, mode=mode, suffix=TEMPORARY_SUFFIX) as file:
         file.write(data)
-        file.flush()
-        after(Operation.FILE_WRITE)
-        before(Operation.FILE_FSYNC)
-        os.fsync(file.fileno())
-        after(Operation.FILE_FSYNC)
-    before(Operation.FILE_RENAME)
-    temporary.replace(path)
-    sync_folder(path.parent)
-    after(Operation.FILE_RENAME)
 
 
 def write_for_now(path: Path, data: bytes) -> None:
@@ -48,13 +76,8 @@ def write_for_now(path: Path, data: bytes) -> None:
     Raises:
         OSError: the disk fails.
     """
-    temporary = path.with_name(path.name + TEMPORARY_SUFFIX)
-    before(Operation.FILE_WRITE)
-    temporary.write_bytes(data)
-    after(Operation.FILE_WRITE)
-    before(Operation.FILE_RENAME)
-    temporary.replace(path)
-    after(Operation.FILE_RENAME)
+    with atomic_file(path, suffix=TEMPORARY_SUFFIX, is_durable=False) as file:
+        file.write(data)
 
 
 def sync_files(paths: Iterable[Path]) -> None:

@@ -20,7 +20,7 @@ from pathlib import Path
 from typing import Any
 
 from bflnode.fl.samples import DatasetError, printable
-from bflnode.fl.text_file import TextFileError, decode, parse_toml_text, read_text
+from bflnode.fl.text_file import TextFileError, atomic_text, decode, parse_toml_text, read_text
 
 from .columns import text_of
 from .table import Reading
@@ -98,9 +98,8 @@ def add_answers(path: Path, lines: Iterable[str]) -> Answers:
         separator = "" if before.endswith("\n") or not before else "\n"
         content = before + separator + "".join(f"{line}\n" for line in lines)
         answers = parse_answers(content.encode(), path)
-        partial = path.with_suffix(".partial")
-        partial.write_text(content, "utf-8")
-        partial.replace(path)
+        with atomic_text(path) as file:
+            file.write(content)
     except OSError as error:
         raise DatasetError(f"cannot write {path}: {error.strerror}: name another file with --answers") from error
     except TextFileError as error:

@@ -36,7 +36,7 @@ def data_report(output: Path | None, force: bool, given: Path | None, home: "Hom
     other members.
     """
     from bflnode.node.privacy.report import signed_report
-    from bflnode.storage.durable import write_durably
+    from bflnode.storage.durable import atomic_file
 
     if given is not None:
         if output is not None:
@@ -51,7 +51,8 @@ def data_report(output: Path | None, force: bool, given: Path | None, home: "Hom
     remark = "-o FILE writes the signed report, with every single release"
     if output is not None:
         try:
-            write_durably(output, json.dumps(document, indent=2).encode(), mode=0o600)
+            with atomic_file(output, mode=0o600) as file:
+                file.write(json.dumps(document, indent=2).encode())
         except OSError as error:
             raise CommandError(f"cannot write {output}: {error.strerror}") from error
         remark = f"an auditor checks it with `bflnode data report --verify {output}`"

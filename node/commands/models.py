@@ -188,10 +188,11 @@ def _program(home: "Home", found: "learning_types.Model", content: bytes, form: 
 
 
 def _write(output: Path, content: bytes) -> None:
-    partial = output.with_name(output.name + ".partial")
+    from bflnode.storage.durable import atomic_file
+
     try:
-        partial.write_bytes(content)
-        partial.replace(output)
+        with atomic_file(output) as file:
+            file.write(content)
     except OSError as error:
         raise CommandError(f"cannot write {output}: {error.strerror}") from error
 

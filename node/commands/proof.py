@@ -139,16 +139,17 @@ def write_proof(reader: "Reader", output: Path, **asked: Any) -> dict[str, Any]:
     Raises:
         CommandError: the proof doesn't hold, or can't be written.
     """
+    from bflnode.storage.durable import atomic_file
+
     from .proof_report import proven_json
 
     data = _proof_bytes(reader.proof(**asked))
     checked = _checked_by_its_start(data)
     proven = proven_json(checked.proven)
     _require_what_was_asked(proven, **asked)
-    partial = output.with_name(output.name + ".partial")
     try:
-        partial.write_bytes(data)
-        partial.replace(output)
+        with atomic_file(output) as file:
+            file.write(data)
     except OSError as error:
         raise CommandError(f"cannot write {output}: {error.strerror}") from error
     header, trusted = checked.verified.header, checked.verified.trusted

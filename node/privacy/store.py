@@ -17,7 +17,7 @@ from bflnode.node.config.settings import load_configuration, shard_path
 from bflnode.node.data.datasets import MAX_REMEMBERED, SUFFIX, DataSets, summary
 from bflnode.node.keys.private_files import make_private_folder
 from bflnode.node.state.privacy_ledger import RELEASES, Entry, Event, Ledger
-from bflnode.storage.durable import sync_files, sync_folder, write_durably
+from bflnode.storage.durable import atomic_file, write_durably
 from bflnode.storage.errors import disk_errors
 
 from .policy import Policy, PolicyError, load_policies, save_policy
@@ -257,13 +257,7 @@ def _version(path: Path, _written_ns: int, _size_bytes: int) -> str:
 
 
 def _write(path: Path, shard: Shard) -> None:
-    partial = path.with_suffix(".partial")
     with disk_errors(path, "writing a dataset"):
         make_private_folder(path.parent)
-        try:
-            save_shard(partial, shard)
-            sync_files([partial])
-            partial.replace(path)
-        finally:
-            partial.unlink(missing_ok=True)
-        sync_folder(path.parent)
+        with atomic_file(path) as file:
+            save_shard(Path(file.name), shard)

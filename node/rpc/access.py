@@ -4,7 +4,6 @@ What belongs here: the token, and which calls ask for it. A transaction doesn't:
 """
 
 import ipaddress
-import os
 import re
 import secrets
 from collections.abc import Awaitable, Callable, Mapping
@@ -13,6 +12,7 @@ from typing import Any
 
 from bflnode.node.api.errors import ForbiddenError
 from bflnode.node.config.home import Home, HomeError
+from bflnode.storage.durable import write_durably
 
 Call = Callable[[str, dict[str, Any]], Awaitable[Any]]
 
@@ -36,11 +36,7 @@ def token_of(home: Home) -> str:
         if path.is_file() and TOKEN.fullmatch(found := path.read_text(encoding="ascii", errors="replace").strip()):
             return found
         token = secrets.token_hex(32)
-        temporary = path.with_suffix(".tmp")
-        temporary.unlink(missing_ok=True)
-        with open(os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "w", encoding="ascii") as file:  # noqa: PTH123  # a mode from the start
-            file.write(f"{token}\n")
-        temporary.replace(path)
+        write_durably(path, f"{token}\n".encode(), mode=0o600)
     except OSError as error:
         raise HomeError(f"can't keep the token of RPC in {path}: {error.strerror}") from error
     return token

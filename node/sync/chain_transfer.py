@@ -5,7 +5,6 @@ peer, and is appended durably before the next is read. So it may end anywhere an
 The format is `bflnode.storage.archive`'s.
 """
 
-import os
 import sys
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
@@ -28,6 +27,7 @@ from bflnode.storage.archive import (
     write_blocks,
 )
 from bflnode.storage.chain_store import ChainStore
+from bflnode.storage.durable import atomic_file
 from bflnode.storage.errors import StorageError, from_os_error
 
 STANDARD_STREAM = Path("-")
@@ -88,17 +88,11 @@ def _writing(target: Path) -> Iterator[BinaryIO]:
         yield sys.stdout.buffer
         sys.stdout.buffer.flush()
         return
-    partial = target.with_name(target.name + ".partial")
     try:
-        with partial.open("wb", buffering=BUFFER_BYTES) as file:
+        with atomic_file(target, buffering=BUFFER_BYTES) as file:
             yield file
-            file.flush()
-            os.fsync(file.fileno())
-        partial.replace(target)
     except OSError as error:
         raise from_os_error(target, "writing the archive", error) from error
-    finally:
-        partial.unlink(missing_ok=True)
 
 
 @contextmanager

@@ -25,7 +25,7 @@ from bflnode.fl.robust import RobustRule
 from bflnode.fl.rules import PRIOR_ROWS, AggregationRule, Contribution, outputs
 from bflnode.fl.samples import Inputs, LabelledData, load_shard
 from bflnode.fl.weights import InvalidWeights, Tensor, parse, serialize
-from bflnode.storage.durable import sync_folder
+from bflnode.storage.durable import atomic_file
 from bflnode.storage.errors import disk_errors
 
 from .worker_protocol import (
@@ -447,12 +447,6 @@ def _naming(path: Path) -> Iterator[None]:
 
 def _write(path: Path, data: bytes) -> int:
     """Write a file that appears whole or not at all, even if the machine stops; returns its size."""
-    partial = path.with_name(path.name + PARTIAL_SUFFIX)
-    with disk_errors(path, "writing the result of a job"):
-        with partial.open("wb") as file:
-            file.write(data)
-            file.flush()
-            os.fsync(file.fileno())
-        partial.replace(path)
-        sync_folder(path.parent)
+    with disk_errors(path, "writing the result of a job"), atomic_file(path, suffix=PARTIAL_SUFFIX) as file:
+        file.write(data)
     return len(data)

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from bflnode.storage import failpoints
-from bflnode.storage.durable import sync_files, sync_folder, sync_tree, write_durably, write_for_now
+from bflnode.storage.durable import atomic_file, sync_files, sync_folder, sync_tree, write_durably, write_for_now
 
 
 @pytest.fixture(autouse=True)
@@ -70,3 +70,15 @@ def test_a_tree_is_synced_to_its_last_file(tmp_path: Path, monkeypatch: pytest.M
     assert len(synced) == 4
     sync_folder(tmp_path)
     assert len(synced) == 5
+
+
+def test_an_interrupted_write_leaves_the_old_file_and_nothing_else(tmp_path):
+    def interrupted():
+        with atomic_file(tmp_path / "model") as file:
+            file.write(b"new")
+            raise KeyboardInterrupt
+
+    (tmp_path / "model").write_bytes(b"old")
+    with pytest.raises(KeyboardInterrupt):
+        interrupted()
+    assert {path.name: path.read_bytes() for path in tmp_path.iterdir()} == {"model": b"old"}

@@ -1,4 +1,4 @@
-"""What clients' models are worth, and what cheats earn by that: the measurements of docs/economy.md.
+"""What clients' models are worth, and what cheats earn by that: the measurements of docs/explanation/economy.md.
 
     python -m benchmarks.economy [values] [cost] [cheats] [--seeds 3] [--json FILE]
 

@@ -1,4 +1,4 @@
-"""All that a GPU changes in docs/performance.md, measured by one command: time, memory, mixed precision.
+"""All that a GPU changes in docs/explanation/performance.md, measured by one command: time, memory, mixed precision.
 
     python -m benchmarks.gpu --pfl /tmp/pfl/bin/python --flower /tmp/flower/bin/python
     python -m benchmarks.gpu --device cpu --cases digits --seeds 1    # tries the command without a GPU

@@ -26,7 +26,7 @@ COLUMNS = 100
 """Most of a line of prose."""
 
 LINK = re.compile(r"\[[^\]]*\]\(([^)\s]+)\)")
-RECORD_LINK = re.compile(r"\[ADR (\d+)\]\((?:adr/|docs/adr/)?(\d+)-")
+RECORD_LINK = re.compile(r"\[ADR (\d+)\]\((?:adr/|docs/adr/|\.\./adr/)?(\d+)-")
 INLINE = re.compile(r"(?<!`)`(bflnode [^`]+)`(?!`)")
 SUBSTITUTION = re.compile(r"\$\((bflnode [^|)]*)[^$]*\)")
 SHELL_END = {"|", "||", "&", "&&", ";", ">", ">>", "<", "2>", "2>&1"}
@@ -144,11 +144,11 @@ def test_links_lead_somewhere(page: Path) -> None:
 
 
 def test_a_broken_link_is_noticed() -> None:
-    page = DOCS / "protocol.md"
+    page = DOCS / "reference/protocol.md"
 
-    assert _link_fault(page, "nowhere.md") == "docs/protocol.md: nowhere.md is not there"
-    assert _link_fault(page, "learning.md#nothing") == "docs/protocol.md: learning.md#nothing names no heading"
-    assert _link_fault(page, "../../elsewhere") == "docs/protocol.md: ../../elsewhere is not there"
+    assert _link_fault(page, "nowhere.md") == "docs/reference/protocol.md: nowhere.md is not there"
+    assert _link_fault(page, "wire.md#nothing") == "docs/reference/protocol.md: wire.md#nothing names no heading"
+    assert _link_fault(page, "../../elsewhere") == "docs/reference/protocol.md: ../../elsewhere is not there"
 
 
 @pytest.mark.parametrize("page", PAGES, ids=_name)
@@ -202,7 +202,7 @@ def test_readme_and_tutorial_show_command_lines() -> None:
     shown = {_name(page): sum(line.is_whole for line in _command_lines(page)) for page in PAGES}
 
     assert shown["README.md"] >= 3
-    assert shown["docs/tutorial.md"] >= 10
+    assert shown["docs/tutorials/testnet.md"] >= 10
 
 
 def test_decision_records_have_numbers_of_their_own() -> None:
@@ -229,7 +229,7 @@ def test_decision_records_are_named_by_their_numbers() -> None:
 
 
 def test_protocol_has_the_default_parameters() -> None:
-    text = (DOCS / "protocol.md").read_text(encoding="utf-8")
+    text = (DOCS / "reference/protocol.md").read_text(encoding="utf-8")
     rows = re.findall(r"^\| (`\w+`(?:, `\w+`)*) \| ([^|]+) \|", text, re.MULTILINE)
     shown = {
         name: int(value.replace(",", "").removesuffix(" tokens")) * (TOKEN if value.endswith("tokens") else 1)
@@ -244,7 +244,7 @@ def test_protocol_has_the_default_parameters() -> None:
 def test_protocol_s_example_of_a_payout_is_what_the_code_pays() -> None:
     labels = [label for label, size in enumerate((12, 5, 3)) for _ in range(size)]
     payout = bfln_payout(labels, 20 * TOKEN, 2)
-    text = (DOCS / "protocol.md").read_text(encoding="utf-8").replace(",", "")
+    text = (DOCS / "reference/protocol.md").read_text(encoding="utf-8").replace(",", "")
 
     for client in {payout.clients[0], payout.clients[12], payout.clients[17]}:
         assert f"= {client.gross} - {client.fee} = {client.net} each" in re.sub(r" +", " ", text)
@@ -255,19 +255,19 @@ def test_threat_model_s_example_of_sybils_is_what_the_code_pays() -> None:
     labels = [label for label, size in enumerate((7, 5, 5, 5)) for _ in range(size)]
     net = bfln_payout(labels, 20 * TOKEN, 2).clients[0].net
 
-    assert f"3 x {net / TOKEN:.6f} = {3 * net / TOKEN:.2f} tokens" in (DOCS / "threat-model.md").read_text(
+    assert f"3 x {net / TOKEN:.6f} = {3 * net / TOKEN:.2f} tokens" in (DOCS / "explanation/threat-model.md").read_text(
         encoding="utf-8"
     )
 
 
 def test_learning_page_lists_every_kind_of_data() -> None:
-    text = (DOCS / "learning.md").read_text(encoding="utf-8")
+    text = (DOCS / "explanation/learning.md").read_text(encoding="utf-8")
 
     assert [kind for kind in KINDS if f"`{kind}`" not in text] == []
 
 
 def test_learning_page_has_the_architectures_sizes() -> None:
-    text = (DOCS / "learning.md").read_text(encoding="utf-8")
+    text = (DOCS / "explanation/learning.md").read_text(encoding="utf-8")
     rows = re.findall(r"^\| `([a-z0-9]+/[\dx]+/\d+)` \|.*\| (\d+) \| ([\d,]+) \| ([\d,]+) \|$", text, re.MULTILINE)
 
     assert len(rows) >= 6

@@ -1,4 +1,4 @@
-"""Write a table of patients for each of four hospitals, for docs/hospitals.md.
+"""Write a table of patients for each of four hospitals, for docs/tutorials/hospitals.md.
 
 python tables.py FOLDER              made-up patients
 python tables.py FOLDER DOWNLOADS    those of the UCI heart disease data: its files have no names of columns

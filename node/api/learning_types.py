@@ -14,7 +14,7 @@ Json: TypeAlias = dict[str, Any]
 
 
 class Evaluation(TypedDict):
-    """How good a model is on some data; docs/learning.md says how that is measured."""
+    """How good a model is on some data; docs/explanation/learning.md says how that is measured."""
 
     accuracy: float
     loss: float
@@ -422,8 +422,8 @@ class Reward(TypedDict):
     """Why a client got what it got in a learning round: `explanation` in sentences, the rest in numbers.
 
     While the round runs there are no amounts. An account that wasn't a client of it has no terms of the formula
-    (docs/protocol.md, payout): `cluster_size` is n_i, `included_clients` N, `reward` R; `kappa` and `gamma` are exact
-    quotients of micro-tokens. `pay` is "shapley" where `reputation` and `worth` pay instead.
+    (docs/reference/protocol.md, payout): `cluster_size` is n_i, `included_clients` N, `reward` R; `kappa` and `gamma`
+    are exact quotients of micro-tokens. `pay` is "shapley" where `reputation` and `worth` pay instead.
     """
 
     task: str

@@ -127,7 +127,7 @@ def test_a_node_of_format_3_and_an_updated_one_finish_a_private_task_and_run_a_n
 
 def update(home: Home, old: Released, folder: Path) -> None:
     """Update a running node by the commands of the page, of which `pip install` brings the present version."""
-    page = (REPOSITORY / "docs" / "operations.md").read_text(encoding="utf-8")
+    page = (REPOSITORY / "docs" / "how-to/operations.md").read_text(encoding="utf-8")
     block = page.partition("## Updating a running network")[2].partition("```console\n")[2].partition("```")[0]
     programs = {
         "bflnode": f'test -e {folder}/new && exec {ready_python()} -m bflnode.node.cli "$@"\n'

@@ -1,4 +1,4 @@
-"""docs/wire.md is what other implementations are written from: its ids, kinds, limits and examples are the code's."""
+"""docs/reference/wire.md specifies other implementations: its ids, kinds, limits and examples are the code's."""
 
 import re
 import types
@@ -26,7 +26,7 @@ from bflnode.node.p2p.notices import NOTICE
 from bflnode.node.p2p.peer_identity import peer_id_text
 from bflnode.node.p2p.streams import framed
 
-PAGE = (Path(__file__).resolve().parents[2] / "docs" / "wire.md").read_text(encoding="utf-8")
+PAGE = (Path(__file__).resolve().parents[2] / "docs" / "reference/wire.md").read_text(encoding="utf-8")
 ROWS = [
     tuple(cell.strip() for cell in line.strip("|").split("|")) for line in PAGE.splitlines() if line.startswith("|")
 ]

@@ -16,7 +16,7 @@ from tests.fork_server import forking
 from tests.ready_python import ready_python
 
 ROOT = Path(__file__).parent.parent.parent
-PAGE = ROOT / "docs" / "hospitals.md"
+PAGE = ROOT / "docs" / "tutorials/hospitals.md"
 HOSPITALS = ("cleveland", "budapest", "zurich", "longbeach")
 
 

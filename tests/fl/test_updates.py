@@ -101,7 +101,7 @@ def test_all_is_common_where_clusters_differ_no_more_than_members_or_nothing_can
 
 @pytest.mark.parametrize("hostile", ["noise", "against all"])
 def test_one_odd_client_lowers_what_all_share(hostile: str) -> None:
-    """A known limit (docs/threat-model.md): F is of all clusters together. What a task sets is the least part."""
+    """A known limit (see the threat model): F is of all clusters together. What a task sets is the least part."""
     generator = np.random.default_rng(7)
     common = generator.normal(size=500)
     steps = [{"w": (common + 0.65 * generator.normal(size=500)).astype(np.float32)} for _ in range(18)]

@@ -29,7 +29,7 @@ from tests.node.command_line import complaint, read, run
 from tests.node.learning_chain import ARCHITECTURE
 from tests.node.stored_homes import ABSENT, faulty_home, learning_home
 
-PAGE = Path(__file__).parents[3] / "docs" / "cli.md"
+PAGE = Path(__file__).parents[3] / "docs" / "reference/cli.md"
 
 
 def verbs(group: click.Group = bflnode, *path: str) -> Iterator[tuple[str, ...]]:

@@ -14,7 +14,7 @@ from bflnode.node.experiments.store import make_folder
 
 ROOT = Path(__file__).parents[3]
 EXAMPLES = ROOT / "examples" / "experiments"
-PAGE = ROOT / "docs" / "experiments.md"
+PAGE = ROOT / "docs" / "how-to/experiments.md"
 
 SMALLEST = 'name = "small"\n[[methods]]\nname = "fedavg"\n'
 

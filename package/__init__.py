@@ -1,6 +1,6 @@
-"""The package `bflnode`: its version, and `load_model`. What it consists of are the folders beside this one.
+"""A peer-to-peer node for blockchain-based federated learning; docs/reference/python-api.md lists the public API.
 
-It can't be called `bflnode`: from the checkout's root Python would look for all other packages in it.
+This folder cannot be named `bflnode`: from the checkout's root, Python would look for the subpackages inside it.
 """
 
 from importlib.metadata import version
@@ -11,24 +11,26 @@ if TYPE_CHECKING:
 
     from bflnode.fl.loaded_model import LoadedModel
 
+__all__ = ["__version__", "load_model"]
+
 __version__ = version("bflnode")
 
 
 def load_model(source: "str | Path | bytes", *, architecture: str = "") -> "LoadedModel":
-    """A model of a network as a torch module that takes images and knows its classes.
+    """Load a trained model as a torch module in evaluation mode.
 
     Args:
-        source: a file of `bflnode model get`, its bytes, or the address of a node's RPC such as
+        source: a file written by `bflnode model get`, its bytes, or a node's model URL such as
             `http://127.0.0.1:26657/model?cluster=0`.
-        architecture: such as `mlp/1x8x8/10`, for a file that doesn't say it.
+        architecture: an architecture id such as `mlp/1x8x8/10`; required for a file without metadata.
 
     Returns:
         A module from images (samples, channels, height, width) to logits, with `input_shape` and `class_names`.
 
     Raises:
-        OSError: the file can't be read.
-        ValueError: it is no model, or damaged; the message says what to do.
-        bflnode.node.api.errors.UnreachableError: no node answers.
+        OSError: the file cannot be read.
+        ValueError: the file is not a model or is damaged; the message says what to do.
+        bflnode.client.UnreachableError: the node does not respond.
     """
     from bflnode.node.data.model_files import load_model  # loads torch, which nobody else should have to wait for
 

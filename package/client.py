@@ -1,4 +1,4 @@
-"""Asking nodes and experiments from a program.
+"""Public API for querying nodes and experiment results.
 
     from bflnode.client import column, connect
 
@@ -6,49 +6,70 @@
         measured, paid = node.journal(), node.payouts()
     plot(column(measured, "number"), column(measured, "post_accuracy"))
 
-Answers are plain JSON with types: lists of them are what `pandas.DataFrame` takes. What belongs here: the names that
-programs import. Questions are `node.rpc.questions`', keys and units of answers are in `node.rpc.answers`.
+Responses are typed dictionaries of JSON values, so `pandas.DataFrame` accepts a list of them. See
+docs/reference/python-api.md.
 """
 
 import math
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Protocol
 
-from bflnode.node.api.chain_types import Account as Account
-from bflnode.node.api.chain_types import Block as Block
-from bflnode.node.api.chain_types import Status as Status
-from bflnode.node.api.errors import QuestionError as QuestionError
-from bflnode.node.api.learning_types import Clusters as Clusters
-from bflnode.node.api.learning_types import JournalEntry as JournalEntry
-from bflnode.node.api.learning_types import Measured as Measured
-from bflnode.node.api.learning_types import Rewards as Rewards
-from bflnode.node.api.learning_types import Round as Round
-from bflnode.node.api.learning_types import RoundLine as RoundLine
-from bflnode.node.api.learning_types import RoundPayout as RoundPayout
-from bflnode.node.api.learning_types import SettledRound as SettledRound
-from bflnode.node.api.learning_types import Task as Task
-from bflnode.node.experiments.run_reader import RunReader as RunReader
-from bflnode.node.experiments.run_reader import read_runs as read_runs
-from bflnode.node.queries.reader import Reader as Reader
-from bflnode.node.queries.reader import connect as connect
+from bflnode.node.api.chain_types import Account, Block, Status
+from bflnode.node.api.errors import QuestionError, UnreachableError
+from bflnode.node.api.learning_types import (
+    Clusters,
+    JournalEntry,
+    Measured,
+    Rewards,
+    Round,
+    RoundLine,
+    RoundPayout,
+    SettledRound,
+    Task,
+)
+from bflnode.node.experiments.run_reader import RunReader, read_runs
+from bflnode.node.queries.reader import Reader, connect
 
 if TYPE_CHECKING:
     import numpy as np
     from numpy.typing import NDArray
 
+__all__ = [
+    "Account",
+    "Block",
+    "Clusters",
+    "JournalEntry",
+    "Learned",
+    "Measured",
+    "QuestionError",
+    "Reader",
+    "Rewards",
+    "Round",
+    "RoundLine",
+    "RoundPayout",
+    "RunReader",
+    "SettledRound",
+    "Status",
+    "Task",
+    "UnreachableError",
+    "column",
+    "connect",
+    "read_runs",
+]
+
 
 class Learned(Protocol):
-    """What a node and a run of an experiment both tell, so that one program draws either."""
+    """The interface shared by a node and an experiment run, so that one program can read both."""
 
     def journal(self) -> Sequence[Measured]:
-        """What was measured in each learning round."""
+        """The metrics of each learning round."""
 
     def payouts(self) -> Sequence[RoundPayout]:
-        """What each account got for each learning round."""
+        """Each account's payout for each learning round."""
 
 
 def column(rows: Sequence[Mapping[str, Any]], name: str) -> "NDArray[np.float64]":
-    """The numbers under a key of some answers; NaN where there is none."""
+    """Collect one key of each row into an array, with NaN for None."""
     import numpy as np
 
     return np.array([math.nan if row[name] is None else row[name] for row in rows], dtype=np.float64)

@@ -1,0 +1,18 @@
+"""Public API for custom datasets; see docs/reference/python-api.md.
+
+A loader takes a path and `LoadOptions` and returns a `Shard`. Register it in the entry point group `bflnode.datasets`.
+"""
+
+from bflnode.fl.datasets import LoadOptions, load, split_off_tests
+from bflnode.fl.samples import DatasetError, LabelledData, Shard, load_shard, save_shard
+
+__all__ = [
+    "DatasetError",
+    "LabelledData",
+    "LoadOptions",
+    "Shard",
+    "load",
+    "load_shard",
+    "save_shard",
+    "split_off_tests",
+]

@@ -1,0 +1,38 @@
+"""Public API for custom federated learning methods; see docs/reference/python-api.md.
+
+Subclass `Method` and register the class in the entry point group `bflnode.methods`. Importing this module imports
+torch.
+"""
+
+from typing import TypeAlias
+
+from bflnode.fl.fitting import TrainingConfig, TrainingError, Work
+from bflnode.fl.methods import method as _method
+from bflnode.fl.methods.method import FedAvg, Method, MethodError, Update, by_cluster, merged, same_for_all
+from bflnode.fl.training import learn, learning
+from bflnode.fl.weights import Tensors
+
+__all__ = [
+    "AggregationInput",
+    "AggregationResult",
+    "ClientContext",
+    "ClientUpdate",
+    "FedAvg",
+    "Method",
+    "MethodError",
+    "Tensors",
+    "TrainingConfig",
+    "TrainingError",
+    "Update",
+    "Work",
+    "by_cluster",
+    "learn",
+    "learning",
+    "merged",
+    "same_for_all",
+]
+
+ClientContext: TypeAlias = _method.Local
+ClientUpdate: TypeAlias = _method.Sent
+AggregationInput: TypeAlias = _method.Gathered
+AggregationResult: TypeAlias = _method.Given

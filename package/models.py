@@ -1,0 +1,22 @@
+"""Public API for model architectures and weights; see docs/reference/python-api.md.
+
+Importing this module imports torch.
+"""
+
+from bflnode import load_model
+from bflnode.fl.architectures import Architecture, UnknownArchitecture, architecture
+from bflnode.fl.loaded_model import LoadedModel
+from bflnode.fl.networks import Classifier, get_tensors, set_tensors
+from bflnode.fl.weights import InvalidWeights
+
+__all__ = [
+    "Architecture",
+    "Classifier",
+    "InvalidWeights",
+    "LoadedModel",
+    "UnknownArchitecture",
+    "architecture",
+    "get_tensors",
+    "load_model",
+    "set_tensors",
+]

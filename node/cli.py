@@ -9,6 +9,7 @@ from bflnode.node.commands.accounts import account, keys, queue, transfer
 from bflnode.node.commands.approval import task_approve, task_pending, task_reject
 from bflnode.node.commands.blobs import model_pin, model_unpin
 from bflnode.node.commands.chain import block, chain, clusters, learning_round, learning_rounds, tx
+from bflnode.node.commands.command_list import SectionedRoot, keep_summaries_whole
 from bflnode.node.commands.completion import completion
 from bflnode.node.commands.data import data
 from bflnode.node.commands.data_policy import data_policy
@@ -22,7 +23,7 @@ from bflnode.node.commands.init import init
 from bflnode.node.commands.keys import keys_protect, keys_unprotect
 from bflnode.node.commands.models import model
 from bflnode.node.commands.node import health, journal, start, status, stop
-from bflnode.node.commands.options import Root, examples
+from bflnode.node.commands.options import examples
 from bflnode.node.commands.page import page
 from bflnode.node.commands.peers import peers
 from bflnode.node.commands.predictions import model_predict
@@ -40,30 +41,36 @@ from bflnode.node.commands.validators import evidence, validator
 
 
 @click.group(
-    cls=Root,
+    cls=SectionedRoot,
     context_settings={"help_option_names": ["-h", "--help"], "max_content_width": 110},
     epilog=examples(
-        "bflnode status", "bflnode round current", "bflnode reward explain --round 3", "bflnode chain verify"
+        "bflnode testnet run",
+        "bflnode status",
+        "bflnode round current",
+        "bflnode reward explain --round 3",
+        "bflnode chain verify",
     ),
 )
 @click.version_option(package_name="bflnode", prog_name="bflnode")
 def bflnode() -> None:
     """A peer-to-peer node for blockchain-based federated learning.
 
-    Every verb takes --home (or BFLNODE_HOME); reading verbs take --json and work on a running node as on a stopped one.
-    Exit codes: 0 ok, 1 failure, 2 usage, 3 node unreachable, 4 verification failed, 5 not ready.
+    To try it, train a model on a local test network (no setup needed):
+
+      bflnode testnet run
+
+    Commands that use a node find its home folder through --home or BFLNODE_HOME. Queries take --json, and chain queries
+    work whether the node is running or stopped. `bflnode COMMAND --help` shows a command's options and examples.
+
+    Exit codes: 0 success, 1 failure, 2 usage error, 3 node unreachable, 4 verification failed, 5 not ready.
     """
 
 
-for _command in (
-    *(init, found, join, start, stop, status, health, page, peers, doctor, journal),
-    *(keys, signer, account, data, task, queue, transfer),
-    *(validator, evidence),
-    *(chain, block, tx, learning_round, learning_rounds, clusters),
-    *(model, reward, reputation, proof, snapshot, testnet, experiment, completion, debug),
-):
-    bflnode.add_command(_command)
-
+bflnode.add_section("Getting started", testnet, init, found, join, completion)
+bflnode.add_section("Node", start, stop, status, health, page, peers, doctor, debug)
+bflnode.add_section("Training", data, task, model, learning_round, learning_rounds, clusters, journal, experiment)
+bflnode.add_section("Chain", chain, block, tx, queue, validator, evidence, proof, snapshot)
+bflnode.add_section("Accounts", account, transfer, reward, reputation, keys, signer)
 
 for _command in (chain_check, chain_export, chain_import, chain_prune, chain_rollback, chain_upgrade):
     chain.add_command(_command)
@@ -76,6 +83,7 @@ for _command in (data_schema, data_check, data_policy, data_report):
 for _command in (task_pending, task_approve, task_reject):
     task.add_command(_command)
 evidence.add_command(evidence_extract)
+keep_summaries_whole(bflnode)
 
 
 def main() -> None:

@@ -33,7 +33,10 @@ if TYPE_CHECKING:
 @local_options
 @click.pass_context
 def keys(context: click.Context, home: "Home", as_json: bool) -> None:
-    """Show this node's account and peer id; admit accounts, take an admission."""
+    """Show and protect this node's keys, and admit accounts.
+
+    Without a subcommand, shows the node's account and peer id.
+    """
     if context.invoked_subcommand is None:
         emit(_identity(home), as_json, lambda answer: facts((name.replace("_", " "), answer[name]) for name in answer))
 
@@ -55,7 +58,10 @@ def _identity(home: "Home") -> dict[str, Any]:
 @keys.command("show", epilog=examples("bflnode keys show --json"))
 @local_options
 def keys_show(home: "Home", as_json: bool) -> None:
-    """Show the account and the peer id; secret keys are never shown."""
+    """Show this node's account and peer id.
+
+    Secret keys are never shown.
+    """
     emit(_identity(home), as_json, lambda answer: facts((name.replace("_", " "), answer[name]) for name in answer))
 
 
@@ -67,13 +73,16 @@ def keys_show(home: "Home", as_json: bool) -> None:
     ),
 )
 @click.argument("account")
-@click.option("--admission-key", type=OwnPath(), help="The network's admission key; default: this node's own.")
+@click.option(
+    "--admission-key", type=OwnPath(), help="File with the network's admission key; default: this node's account key."
+)
 @click.option("--out", type=OwnPath(), help="Where to write the credential; default: standard output.")
 @home_option
 def keys_admit(account: str, admission_key: Path | None, out: Path | None, home: "Home") -> None:
-    """Sign an account in: make the credential that opens it with its first tokens.
+    """Create an admission credential for a new account.
 
-    On a private network it also has the network's key, encrypted for that account alone.
+    The credential opens ACCOUNT with its initial tokens. On a private network it also contains the pre-shared network
+    key, encrypted for that account alone.
     """
     from bflnode.consensus.keys import account_text, parse_account
     from bflnode.node.config.settings import load_configuration
@@ -83,13 +92,13 @@ def keys_admit(account: str, admission_key: Path | None, out: Path | None, home:
     try:
         admitted = parse_account(account)
     except ValueError as error:
-        raise CommandError(f"{error}; the newcomer sees it with `bflnode keys`") from error
+        raise CommandError(f"{error}; `bflnode keys` on the new member's node shows the account") from error
     genesis = home.require().load_genesis()
     if admission_key is None:
         if home.load_account() != genesis.admission_key:
             raise CommandError(
-                f"only account {account_text(genesis.admission_key)[:12]} lets newcomers in: ask its owner, or name "
-                "the file of its key with --admission-key"
+                f"only account {account_text(genesis.admission_key)[:12]} can admit new members: ask its owner, or "
+                "give its key file with --admission-key"
             )
         admission_key = home.account_key_file
     network_key = load_network_key(home, load_configuration(home)) or ""
@@ -101,14 +110,17 @@ def keys_admit(account: str, admission_key: Path | None, out: Path | None, home:
         out.write_text(text, encoding="utf-8")
     except OSError as error:
         raise CommandError(f"cannot write {out}: {error.strerror}") from error
-    click.echo(f"wrote {out}: give it to the newcomer, who runs `bflnode keys accept {out.name}`")
+    click.echo(f"wrote {out}: give it to the new member, who runs `bflnode keys accept {out.name}`")
 
 
 @keys.command("accept", epilog=examples("bflnode keys accept admission.json"))
 @click.argument("file", type=OwnPath())
 @home_option
 def keys_accept(file: Path, home: "Home") -> None:
-    """Take the credential that opens this node's account; the node uses it when it starts next."""
+    """Install the admission credential for this node's account.
+
+    FILE comes from `bflnode keys admit`. The node uses the credential at its next start.
+    """
     from bflnode.node.founding.admission import check_credential, take_network_key, write_credential
 
     home.require()
@@ -124,7 +136,10 @@ def keys_accept(file: Path, home: "Home") -> None:
 @click.option("--all", "show_all", is_flag=True, help="List all accounts.")
 @reading_options
 def account(account_id: str, show_all: bool, home: "Home", as_json: bool) -> None:
-    """Show an account (this node's, or by the first digits of its id): balance, stake, tasks, latest changes."""
+    """Show an account's balance, stake, tasks and recent changes.
+
+    ID is an account id or a prefix of one; default: this node's account.
+    """
     if show_all:
         with reading(home) as reader:
             accounts = reader.accounts()
@@ -152,10 +167,13 @@ def _render_account(answer: "chain_types.Account") -> None:
     facts(
         [
             ("account", answer["account"]),
-            ("balance", tokens_text(answer["balance"]) + ("" if answer["exists"] else ", it does not exist yet")),
+            (
+                "balance",
+                tokens_text(answer["balance"]) + ("" if answer["exists"] else ", the account does not exist yet"),
+            ),
             ("stake", tokens_text(answer["stake"])),
             ("nonce", answer["nonce"]),
-            ("packing queue", "not in it" if position is None else f"position {position}"),
+            ("packing queue", "not queued" if position is None else f"position {position}"),
             *(
                 (f"task {task['name']}", f"{task['samples']} samples, reputation {task['reputation']}")
                 for task in answer["tasks"]
@@ -166,14 +184,14 @@ def _render_account(answer: "chain_types.Account") -> None:
     table(
         ["from block", "balance"],
         [(change["height"], plain_tokens(change["balance"])) for change in answer["history"]],
-        empty="its balance has never changed",
+        empty="the balance has never changed",
     )
 
 
 @click.command(epilog=examples("bflnode queue", "bflnode queue --json"))
 @reading_options
 def queue(home: "Home", as_json: bool) -> None:
-    """Show the packing queue, who aggregates now and who is next, and the validators."""
+    """Show the packing queue, aggregator order and validators."""
     with reading(home) as reader:
         answer = reader.queue()
     emit(answer, as_json, _render_queue)
@@ -186,7 +204,7 @@ def _render_queue(answer: "chain_types.Queue") -> None:
         [
             ("packing queue", " ".join(short(entry) for entry in answer["queue"]) or "empty"),
             ("aggregator", short(answer["aggregator"])),
-            ("next in line", " ".join(short(entry) for entry in answer["line"][1:]) or "-"),
+            ("failover order", " ".join(short(entry) for entry in answer["line"][1:]) or "-"),
             ("admission pool", tokens_text(answer["admission_pool"])),
             ("supply", tokens_text(answer["supply"])),
         ]
@@ -206,13 +224,13 @@ def _render_queue(answer: "chain_types.Queue") -> None:
         "bflnode transfer --to 3fa9 --amount 0.25", "bflnode transfer --to 3fa9… --amount 2 --no-wait --json"
     )
 )
-@click.option("--to", "recipient", required=True, metavar="ACCOUNT", help="Who gets it; first digits do.")
-@click.option("--amount", required=True, metavar="TOKENS", help="How much, such as 2 or 0.25.")
+@click.option("--to", "recipient", required=True, metavar="ACCOUNT", help="Recipient's account id, or a prefix of it.")
+@click.option("--amount", required=True, metavar="TOKENS", help="Number of tokens to send, such as 2 or 0.25.")
 @sending_options
 def transfer(recipient: str, amount: str, wait: bool, home: "Home", as_json: bool) -> None:
-    """Send tokens from this node's account through the running node.
+    """Send tokens from this node's account.
 
-    A transfer that no block has taken after an hour is void.
+    The node must be running. A transfer expires if no block includes it within an hour.
     """
     from bflnode.node.formatting import parse_tokens
 
@@ -234,5 +252,5 @@ def _send(reader: "Reader", home: "Home", recipient: str, micro_tokens: int, *, 
     own, to = reader.account(), reader.account(reference=recipient)
     if own["balance"] < micro_tokens:
         free, wanted = tokens_text(own["balance"]), tokens_text(micro_tokens)
-        raise CommandError(f"insufficient-funds: {free} are free, {wanted} were to be sent: send less")
+        raise CommandError(f"insufficient-funds: {free} are available, the transfer needs {wanted}: send less")
     return send(reader, home, Transfer(parse_account(to["account"]), micro_tokens), own, wait=wait)

@@ -22,14 +22,18 @@ MAX_REASON = 500
 approval_option = click.option(
     "--approval",
     type=click.Choice(["manual", "automatic"]),
-    help="Whether tasks published later wait for `bflnode task approve`, or are taken up to the privacy limit.",
+    help="Approval of tasks published later: manual waits for `bflnode task approve`; automatic accepts tasks until "
+    "the privacy budget is used up.",
 )
 
 
 @click.command("pending", epilog=examples("bflnode task pending", "bflnode task pending --json"))
 @reading_options
 def task_pending(home: "Home", as_json: bool) -> None:
-    """List the tasks that wait for your approval, with requester, dataset, privacy cost and net pay."""
+    """List the tasks that wait for your approval.
+
+    Shows each task's requester, dataset, privacy cost and net pay.
+    """
     with reading(home) as reader:
         status = reader.status()
     if status.get("privacy_fault"):
@@ -58,7 +62,7 @@ def task_approve(reference: str, name: str, home: "Home", as_json: bool) -> None
         binding = gate.ledger.binding(task.key)
         name = name or (binding.dataset if binding else "")
         if not name and task.takes_part:
-            raise CommandError("this node is registered for the task: say with --data NAME which dataset it was")
+            raise CommandError("this node is registered for the task: give the registered dataset with --data NAME")
         usable = [name] if name else usable_datasets(gate, context, task)
         if len(usable) > 1:
             raise CommandError(f"the datasets {', '.join(usable)} all fit the task: choose one with --data NAME")
@@ -74,7 +78,10 @@ def task_approve(reference: str, name: str, home: "Home", as_json: bool) -> None
 @click.option("--reason", default="", help="A note for the audit report; the requester does not see it.")
 @local_options
 def task_reject(reference: str, reason: str, home: "Home", as_json: bool) -> None:
-    """Keep this node out of a task. `task approve` reverses the decision."""
+    """Keep this node out of a task.
+
+    `task approve` reverses the decision.
+    """
     from bflnode.node.privacy.enrolment import reject
 
     if len(reason) > MAX_REASON:
@@ -124,7 +131,7 @@ def refusals(action: str) -> Iterator[None]:
 def require_dataset(gate: "Gate", name: str) -> None:
     """Raise `CommandError` unless a dataset exists."""
     if name not in gate.store.names():
-        raise CommandError(f"there is no data set {name!r}: `bflnode data list` shows them")
+        raise CommandError(f"there is no dataset {name!r}: `bflnode data list` shows them")
 
 
 def pending_facts(home: "Home", status: "chain_types.Status") -> list[tuple[str, object]]:
@@ -195,4 +202,4 @@ def _require_room(context: "Context", task: "TaskView") -> None:
     if task.participant is not None and task.participant.misses < MISSES_BEFORE_LEAVING:
         raise PolicyError(f"this node has left it: return with `bflnode task register {short(task.key)}`")
     if task.clients >= task.specification.clients_max:
-        raise PolicyError(f"all its {task.clients} places are taken: try again if a participant leaves")
+        raise PolicyError(f"all its {task.clients} participant slots are taken: try again if a participant leaves")

@@ -22,9 +22,10 @@ ID_DIGITS = 64
 @click.argument("identifier", metavar="ID", default="")
 @local_options
 def model_pin(identifier: str, home: "Home", as_json: bool) -> None:
-    """Never remove a model or sample file from this disk, however old it gets; without ID list what is pinned.
+    """Protect a model or sample file from pruning.
 
-    ID is 64 digits, or the first digits of a model that `bflnode model list` shows. Works on a running node too.
+    ID is a 64-digit content id, or a prefix of a model id from `bflnode model list`. Without ID, lists the pinned
+    files. Also works while the node is running.
     """
     from bflnode.storage.blob_store import Pins
 
@@ -40,7 +41,10 @@ def model_pin(identifier: str, home: "Home", as_json: bool) -> None:
 @click.argument("identifier", metavar="ID")
 @local_options
 def model_unpin(identifier: str, home: "Home", as_json: bool) -> None:
-    """Take a pin back: the model goes when it is old enough, or when its room is wanted."""
+    """Allow a pinned model or sample file to be pruned.
+
+    The file is removed once it is old enough, or when its disk space is needed.
+    """
     _change(home.require(), identifier, as_json, is_pin=False)
 
 
@@ -51,7 +55,7 @@ def _change(home: "Home", identifier: str, as_json: bool, *, is_pin: bool) -> No
     blob = _pinned(pins, identifier) if not is_pin else _known(home, identifier)
     is_changed = pins.add(blob) if is_pin else pins.remove(blob)
     answer: dict[str, Any] = {"id": blob.hex(), "is_pinned": is_pin, "is_changed": is_changed}
-    state = "pinned" if is_pin else "not pinned any more"
+    state = "pinned" if is_pin else "no longer pinned"
     emit(answer, as_json, lambda shown: click.echo(f"{shown['id']} is {state}" + ("" if is_changed else ", as before")))
 
 

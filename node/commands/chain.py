@@ -17,13 +17,13 @@ SHOWN_BODY = 160
 
 @click.group(epilog=examples("bflnode chain head", "bflnode chain list --count 5", "bflnode chain verify --reexecute"))
 def chain() -> None:
-    """Look at the chain and verify it."""
+    """Inspect, verify, back up and upgrade the chain."""
 
 
 @chain.command("head", epilog=examples("bflnode chain head", "bflnode chain head --json"))
 @reading_options
 def chain_head(home: "Home", as_json: bool) -> None:
-    """Show the last block in a few words."""
+    """Show a summary of the latest block."""
     with reading(home) as reader:
         answer = reader.head()
     emit(
@@ -43,10 +43,10 @@ def chain_head(home: "Home", as_json: bool) -> None:
 
 @chain.command("list", epilog=examples("bflnode chain list", "bflnode chain list --count 50 --before 1000"))
 @reading_options
-@click.option("--count", default=20, show_default=True, type=click.IntRange(1, 100), help="How many blocks.")
-@click.option("--before", type=click.IntRange(1), help="Only blocks below this height.")
+@click.option("--count", default=20, show_default=True, type=click.IntRange(1, 100), help="Number of blocks to list.")
+@click.option("--before", type=click.IntRange(1), help="List only blocks below this height.")
 def chain_list(home: "Home", as_json: bool, count: int, before: int | None) -> None:
-    """List the last blocks, newest first."""
+    """List the latest blocks, newest first."""
     with reading(home) as reader:
         answer = reader.blockchain(count=count, before=before)
     emit(answer, as_json, lambda blocks: _render_blocks(blocks, before))
@@ -66,7 +66,7 @@ def _render_blocks(blocks: "list[chain_types.BlockLine]", before: int | None) ->
             )
             for block in blocks
         ],
-        empty="no block is here yet" if before is None else f"no block below {before} is here",
+        empty="this node has no blocks yet" if before is None else f"this node has no blocks below height {before}",
     )
 
 
@@ -77,12 +77,15 @@ def _kinds_text(kinds: list[str]) -> str:
 
 @chain.command("verify", epilog=examples("bflnode chain verify", "bflnode chain verify --reexecute --json"))
 @reading_options
-@click.option("--reexecute", is_flag=True, help="Also aggregate every learning round again from the stored models.")
+@click.option(
+    "--reexecute", is_flag=True, help="Also recompute the aggregation of every learning round from the stored models."
+)
 def chain_verify(home: "Home", as_json: bool, reexecute: bool) -> None:
-    """Verify the whole chain: hashes, signatures, commits, roots, payouts; exit code 4 names the first fault.
+    """Verify the whole chain by re-executing every block.
 
-    Every block is executed again from the genesis. With --reexecute every aggregation is computed again too: the output
-    models bit for bit, the similarities within the task's tolerance. A running node does it itself.
+    Checks hashes, signatures, commits, Merkle roots and payouts from the genesis on. With --reexecute every aggregation
+    is recomputed too: output models must match bit for bit, and similarities within the task's tolerance. If the node
+    is running, it does the verification. Reports the first fault with exit code 4.
     """
     with reading(home) as reader:
         answer = reader.verify(reexecute=reexecute)
@@ -104,24 +107,26 @@ def _render_verification(answer: "chain_types.Verification") -> None:
     if base:
         click.echo(f"from block {base + 1} on: this node's chain starts from a snapshot at height {base}")
     for task in answer["reexecution"]:
-        line = f"task {short(task['task'])}: {task['reexecuted']} of {task['settled']} learning rounds aggregated again"
+        line = f"task {short(task['task'])}: {task['reexecuted']} of {task['settled']} learning rounds recomputed"
         if task["missing"]:
             since = task["possible_from"]
             line += (
-                f"; models of older rounds are gone, complete from round {since}" if since else "; models are missing"
+                f"; models of older rounds are no longer stored, complete from round {since}"
+                if since
+                else "; models are missing"
             )
         click.echo(line)
         if task["losses"]:
-            click.echo(f"task {short(task['task'])}: {task['recomputed']} of {task['losses']} losses found again")
+            click.echo(f"task {short(task['task'])}: {task['recomputed']} of {task['losses']} losses recomputed")
     if answer["is_valid"]:
-        click.echo("everything is right")
+        click.echo("the chain is valid")
 
 
 @click.command(epilog=examples("bflnode block latest", "bflnode block 12", "bflnode block 12 --json"))
 @click.argument("reference", metavar="HEIGHT|ID|latest", default="latest")
 @reading_options
 def block(reference: str, home: "Home", as_json: bool) -> None:
-    """Show a block, its transactions and who signed it."""
+    """Show a block with its transactions and signatures."""
     with reading(home) as reader:
         answer = reader.block(reference=reference)
     emit(answer, as_json, _render_block)
@@ -136,7 +141,7 @@ def _render_block(answer: "chain_types.Block") -> None:
             ("parent", header["parent"]),
             ("time", moment(answer["time_ms"])),
             ("proposer", answer["proposer"]),
-            ("agreement round", answer["agreement_round"]),
+            ("consensus round", answer["agreement_round"]),
             ("signatures", f"{len(answer['commit']['signatures'])} in the commit"),
             ("state root", answer["state_root"]),
             ("size", f"{answer['size_bytes']} bytes"),
@@ -153,7 +158,7 @@ def _render_block(answer: "chain_types.Block") -> None:
 @click.argument("identifier", metavar="ID")
 @reading_options
 def tx(identifier: str, home: "Home", as_json: bool) -> None:
-    """Show a transaction and the block it is in."""
+    """Show a transaction and the block that includes it."""
     with reading(home) as reader:
         answer = reader.tx(reference=identifier)
     emit(answer, as_json, _render_transaction)
@@ -168,11 +173,11 @@ def _render_transaction(answer: "chain_types.Transaction") -> None:
     if answer["status"] == "included":
         place = f"block {answer['height']}, position {answer['index']}, {moment(answer['time_ms'])}"
     else:
-        place = f"waits, {answer['obstacle']}" if answer["obstacle"] else "waits for a block"
+        place = f"pending, {answer['obstacle']}" if answer["obstacle"] else "pending, not yet in a block"
     facts(
         [
             ("transaction", answer["id"]),
-            ("where", place),
+            ("status", place),
             ("kind", answer["kind"]),
             ("sender", answer["sender"]),
             ("nonce", answer["nonce"]),
@@ -189,7 +194,10 @@ def _render_transaction(answer: "chain_types.Transaction") -> None:
 @reading_options
 @task_option
 def learning_round(number: str, home: "Home", as_json: bool, task: str) -> None:
-    """Show a learning round: phase, clients, who was left out and why, clusters, who attested."""
+    """Show the details of a learning round.
+
+    Shows the phase, clients, exclusions with their reasons, clusters and attestations.
+    """
     with reading(home) as reader:
         answer = reader.round(number=number, task=task)
     emit(answer, as_json, _render_round)
@@ -204,14 +212,14 @@ def _render_round(answer: "learning_types.Round") -> None:
             f"{answer['number']} of {answer['rounds']}, attempt {answer['attempt'] + 1}, {answer['status']}",
         ),
         ("task", f"{answer['task_name']} {answer['task']}"),
-        ("rule", answer["rule"]),
+        ("strategy", answer["rule"]),
         ("opened", f"block {answer['opened_height']}, {moment(answer['opened_ms'])}"),
         ("aggregator", answer["aggregator"]),
     ]
     if answer["status"] == "running":
         lines += [
             ("phase", f"{answer['phase']}, until {moment(answer['deadline_ms'])} at the latest"),
-            ("next in line", ", ".join(short(account) for account in answer["line"][1:]) or "-"),
+            ("failover order", ", ".join(short(account) for account in answer["line"][1:]) or "-"),
         ]
     else:
         lines.append(("settled", f"block {answer['height']}, after {duration(answer['duration_ms'])}"))
@@ -224,11 +232,11 @@ def _render_round(answer: "learning_types.Round") -> None:
     ]
     for entry in answer["own"]:
         measured = f"received {percent(entry['received_accuracy'])}, after training {percent(entry['post_accuracy'])}"
-        lines.append(("own accuracy", measured))
+        lines.append(("local accuracy", measured))
     facts(lines)
     heading = epsilon_heading(answer["clients"])
     table(
-        ["client", "samples", "committed", "revealed", *heading, "model id", "cluster", "left out"],
+        ["client", "samples", "committed", "revealed", *heading, "model id", "cluster", "excluded"],
         [
             (
                 short(client["account"]),
@@ -257,7 +265,7 @@ def learning_rounds(home: "Home", as_json: bool, task: str) -> None:
 
 def _render_rounds(rounds: "list[learning_types.RoundLine]") -> None:
     table(
-        ["round", "status", "attempt", "block", "took", "included", "clusters", "aggregator"],
+        ["round", "status", "attempt", "block", "duration", "included", "clusters", "aggregator"],
         [
             (
                 entry["number"],
@@ -280,7 +288,10 @@ def _render_rounds(rounds: "list[learning_types.RoundLine]") -> None:
 @reading_options
 @task_option
 def clusters(number: str, home: "Home", as_json: bool, task: str) -> None:
-    """Show the clusters of a learning round, their centroids and models; --json has the similarities too."""
+    """Show a learning round's clusters, centroids and models.
+
+    With --json the output also has the similarity matrix.
+    """
     with reading(home) as reader:
         answer = reader.clusters(number=number, task=task)
     emit(answer, as_json, _render_clusters)

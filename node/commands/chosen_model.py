@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from bflnode.node.config.home import Home
     from bflnode.node.workers.worker_protocol import Memory
 
-UNTRAINED = "begins with this model, and no learning round has changed it: it guesses, unless it was trained before"
+UNTRAINED = "still has its initial model, which no learning round has changed: it guesses, unless it was pretrained"
 
 FETCH_WAIT_S = 10.0
 """How long a running node is given to fetch the model that it trains from next: a learning round has just ended."""
@@ -28,10 +28,20 @@ POLL_S = 0.2
 def choice_options(function: Function) -> Function:
     """Which model; without any of them the one that this node trains from next."""
     for option in (
-        click.option("--id", "identifier", default="", metavar="HASH", help="By its id; first digits do."),
-        click.option("--client", default="", metavar="ACCOUNT", help="The model that a client revealed in --round."),
-        click.option("--cluster", type=click.IntRange(0), help="The model of a cluster in --round."),
-        click.option("--round", "number", default="", metavar="N", help="Learning round; default: the latest."),
+        click.option(
+            "--id",
+            "identifier",
+            default="",
+            metavar="HASH",
+            help="Select a model by its content id, or a prefix of it.",
+        ),
+        click.option(
+            "--client", default="", metavar="ACCOUNT", help="Select the model that this client revealed in --round."
+        ),
+        click.option("--cluster", type=click.IntRange(0), help="Select this cluster's aggregated model in --round."),
+        click.option(
+            "--round", "number", default="", metavar="N", help="Learning round of the model; default: the latest."
+        ),
     ):
         function = option(function)
     return function
@@ -39,7 +49,7 @@ def choice_options(function: Function) -> Function:
 
 def model_task_option(function: Function) -> Function:
     """`--task` for commands whose default is the served task."""
-    text = "Number, name or first digits of the task's id; default: see `bflnode model use`."
+    text = "Task number, name or id prefix; default: the task that `bflnode model use` shows."
     return click.option("--task", default="", metavar="TASK", help=text)(function)
 
 
@@ -69,7 +79,8 @@ def path_of(found: "learning_types.Model") -> str:
     if found["path"] is None:
         raise CommandError(
             f"the {found['origin']} ({found['id']}) is not on this disk: it was never fetched or has been pruned; "
-            f"`bflnode model list` shows what is here, `bflnode task result {found['task'][:12]}` gets what was learnt"
+            f"`bflnode model list` shows the stored models, `bflnode task result {found['task'][:12]}` fetches the "
+            "task's result"
         )
     return found["path"]
 
@@ -80,8 +91,8 @@ def memory_of(found: "learning_types.Model", *, is_wanted: bool | None) -> "Memo
 
     if is_wanted and found["memory"] is None:
         raise CommandError(
-            f"no memory goes with the {found['origin']}: only with what this node trains from next, if what it "
-            "revealed in the learning round before is on this disk; leave out --memory"
+            f"--memory does not apply to the {found['origin']}: it needs the model that this node trains from next, "
+            "with the node's revealed model of the previous learning round on this disk; leave out --memory"
         )
     is_used = found["has_prior"] if is_wanted is None else is_wanted
     return Memory(**found["memory"]) if found["memory"] and is_used else None

@@ -19,7 +19,7 @@ COMPLETION_VARIABLE = "_BFLNODE_COMPLETE"
 @click.argument("shell", type=click.Choice(["bash", "zsh", "fish"]))
 @click.pass_context
 def completion(context: click.Context, shell: str) -> None:
-    """Print the completion script of a shell."""
+    """Print a shell completion script."""
     kind = get_completion_class(shell)
     assert kind is not None, f"click completes for {shell}"
     click.echo(kind(context.find_root().command, {}, "bflnode", COMPLETION_VARIABLE).source())

@@ -36,7 +36,11 @@ _NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,59}")
 @local_options
 @click.pass_context
 def data(context: click.Context, home: "Home", as_json: bool) -> None:
-    """List this node's data sets; with a verb, add or remove one. It takes part in a task with the first that fits."""
+    """Manage this node's datasets and their privacy policies.
+
+    Without a subcommand, lists the datasets. Unless you choose a dataset for a task, the node uses the first one that
+    fits the task and whose policy allows it.
+    """
     if context.invoked_subcommand is None:
         _list_data(home, as_json)
     else:
@@ -46,7 +50,10 @@ def data(context: click.Context, home: "Home", as_json: bool) -> None:
 @data.command("list", epilog=examples("bflnode data list", "bflnode data list --json"))
 @local_options
 def data_list(home: "Home", as_json: bool) -> None:
-    """List the datasets with shape, classes, samples, policy and privacy budget."""
+    """List this node's datasets.
+
+    Shows each dataset's shape, classes, samples, policy and privacy budget.
+    """
     _list_data(home, as_json)
 
 
@@ -85,7 +92,7 @@ def _render_list(rows: list[dict[str, Any]]) -> None:
         [
             (
                 row["name"],
-                "x".join(map(str, row["input_shape"] or ())) or "can't be read",
+                "x".join(map(str, row["input_shape"] or ())) or "unreadable",
                 len(row["class_names"]),
                 row["train"],
                 row["test"],
@@ -114,20 +121,30 @@ def _render_list(rows: list[dict[str, Any]]) -> None:
 )
 @click.argument("name")
 @click.argument("source", metavar="FILE|FOLDER|KIND")
-@click.option("--classes", metavar="NAME,NAME", help="All classes of the task in its order, if your data lack some.")
-@click.option("--task", default="", metavar="TASK", help="Take classes and image size from this task.")
+@click.option(
+    "--classes",
+    metavar="NAME,NAME",
+    help="All class names of the task, in the task's order; needed if your data lacks some classes.",
+)
+@click.option(
+    "--task",
+    default="",
+    metavar="TASK",
+    help="Take the classes, image size and table schema from this task (number, name or id prefix).",
+)
 @table_options
 @unit_option
 @policy_options
-@click.option("--force", is_flag=True, help="Replace a data set of that name.")
+@click.option("--force", is_flag=True, help="Replace an existing dataset of the same name.")
 @local_options
 def data_add(
     name: str, source: str, classes: str | None, task: str, force: bool, home: "Home", as_json: bool, **table: Any
 ) -> None:
-    """Add a data set, in the form that training takes; a running node registers with it by itself.
+    """Import a dataset and preprocess it for training.
 
-    It is an .npz with arrays x and y, a folder or archive with a folder of images for each class, a table, or a kind
-    such as digits or mnist:FOLDER.
+    The source is an .npz file with arrays x and y, a folder or archive with one image folder per class, a table, or a
+    dataset kind such as digits or mnist:FOLDER. With automatic approval, a running node then registers for the tasks
+    that the dataset fits.
     """
     from bflnode.fl.samples import DatasetError
     from bflnode.node.config.settings import load_configuration
@@ -137,13 +154,13 @@ def data_add(
     from bflnode.node.privacy.report import policy_json
 
     if not _NAME.fullmatch(name):
-        fault = f"{name!r} can't name a data set: use letters, digits, dots and dashes"
+        fault = f"{name!r} is not a valid dataset name: use letters, digits, dots and dashes"
         raise click.BadParameter(fault, param_hint="NAME")
     if classes is not None and task:
         raise click.UsageError("give --classes or --task, not both.")
     target = _file_of(home.require(), name)
     if target.exists() and not force:
-        raise CommandError(f"there is a data set {name} already: choose another name, or give --force")
+        raise CommandError(f"dataset {name} already exists: choose another name, or give --force")
     policy = changed_policy(home, name, **{option: table.pop(option) for option in POLICY_OPTIONS if option in table})
     store, context = _open_store(home)
     try:
@@ -235,22 +252,25 @@ def _options(
 def _render_added(answer: dict[str, Any], home: "Home") -> None:
     facts(
         [
-            ("data set", answer["name"]),
+            ("dataset", answer["name"]),
             ("shape", "x".join(map(str, answer["input_shape"]))),
             ("classes", ", ".join(answer["class_names"])),
-            ("samples", f"{answer['train']} to train on, {answer['test']} to test"),
+            ("samples", f"{answer['train']} for training, {answer['test']} for testing"),
             *policy_facts(home, answer["policy"]),
         ]
     )
     if not answer["is_enabled"]:
-        click.echo("This node doesn't train: set training.enabled to true in its config.toml, and restart it.")
+        click.echo("This node does not train: set training.enabled to true in its config.toml, and restart it.")
 
 
 @data.command("remove", epilog=examples("bflnode data remove photos", "bflnode data remove photos --json"))
 @click.argument("name")
 @local_options
 def data_remove(name: str, home: "Home", as_json: bool) -> None:
-    """Remove a dataset. Tasks that are bound to it stop training; its policy and spent budget stay."""
+    """Remove a dataset.
+
+    Tasks that are bound to the dataset stop training. Its policy and spent privacy budget are kept.
+    """
     named(data_sets(home), name)
     path = _file_of(home, name)
     _open_store(home)[0].remove(name)
@@ -307,7 +327,7 @@ def named(sets: "DataSets", name: str) -> Path:
     first, *further = sets.files()
     found = {FIRST: first} | {path.stem: path for path in further}
     if name not in found or not found[name].is_file():
-        raise CommandError(f"there is no data set {name!r}: `bflnode data list` shows them")
+        raise CommandError(f"there is no dataset {name!r}: `bflnode data list` shows them")
     return found[name]
 
 
@@ -324,7 +344,10 @@ def _file_of(home: "Home", name: str) -> Path:
         return home.data_sets / f"{name}{SUFFIX}"
     path = shard_path(home, load_configuration(home))
     if path != home.shard:
-        raise CommandError(f"training.shard names {path} as this data set: change the file yourself, or the setting")
+        raise CommandError(
+            f"the setting training.shard points to {path} for this dataset: change that file yourself, or change the "
+            "setting"
+        )
     return path
 
 

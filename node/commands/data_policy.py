@@ -28,9 +28,11 @@ def policy_options(function: Function) -> Function:
         "--requesters", metavar="NAME,NAME|any", help="The members whose tasks may use the dataset, by name or account."
     )
     disjoint = click.option(
-        "--disjoint", is_flag=True, help="Its people are in no other dataset: give it a separate privacy budget."
+        "--disjoint",
+        is_flag=True,
+        help="Declare that the dataset's people are in no other dataset, which gives it a separate privacy budget.",
     )
-    budget = click.option("--budget", metavar="DATASET", help="Share the privacy budget of this dataset.")
+    budget = click.option("--budget", metavar="DATASET", help="Share the privacy budget of DATASET.")
     return privacy(requesters(disjoint(budget(function))))
 
 
@@ -73,7 +75,7 @@ def _account(home: "Home", text: str) -> str:
         return known.get(text) or account_text(parse_account(text))
     except ValueError as error:
         names = f", or one of {', '.join(sorted(known))}" if known else ""
-        raise click.BadParameter(f"{error}: give a whole account{names}", param_hint="--requesters") from error
+        raise click.BadParameter(f"{error}: give a full account id{names}", param_hint="--requesters") from error
 
 
 @click.command(
@@ -88,9 +90,10 @@ def _account(home: "Home", text: str) -> str:
 @policy_options
 @local_options
 def data_policy(name: str, home: "Home", as_json: bool, **given: Any) -> None:
-    """Show or change the policy of a dataset. No task can weaken it.
+    """Show or change the privacy policy of a dataset.
 
-    A change applies at once, also to running tasks. NAME is `shard`, the dataset from `init`, by default.
+    No task can weaken a policy. A change applies at once, also to running tasks. NAME defaults to `shard`, the dataset
+    from `init`.
     """
     from bflnode.node.privacy.overview import budget_json
     from bflnode.node.privacy.report import policy_json

@@ -27,10 +27,15 @@ MAX_REPORT_BYTES = 512 * 1024 * 1024
 )
 @click.option("-o", "--output", type=OwnPath(), help="Also write the signed report to this JSON file.")
 @click.option("--force", is_flag=True, help="Overwrite an existing file.")
-@click.option("--verify", "given", type=OwnPath(), help="Check and show a report file instead; needs no node.")
+@click.option(
+    "--verify",
+    "given",
+    type=OwnPath(),
+    help="Verify and show this report file instead of creating a report; needs no node.",
+)
 @local_options
 def data_report(output: Path | None, force: bool, given: Path | None, home: "Home", as_json: bool) -> None:
-    """Give an auditor a signed record of every use of each dataset.
+    """Create a signed audit report of every use of each dataset.
 
     The report has exact row counts and dataset hashes, which differential privacy does not cover: do not send it to
     other members.

@@ -16,19 +16,27 @@ if TYPE_CHECKING:
 
 @click.group(epilog=examples("bflnode debug dump", "bflnode debug dump --home node0 -o report.tar.gz"))
 def debug() -> None:
-    """Collect what a bug report needs."""
+    """Collect diagnostics for a bug report."""
 
 
 @debug.command("dump", epilog=examples("bflnode debug dump", "bflnode debug dump -o report.tar.gz --json"))
-@click.option("-o", "--output", type=OwnPath(), help="File to write; default: here, with the time.")
-@click.option("--force", is_flag=True, help="Write over an existing file.")
+@click.option(
+    "-o",
+    "--output",
+    type=OwnPath(),
+    help="Archive to write; default: bflnode-debug-DATE-TIME.tar.gz in the current folder.",
+)
+@click.option("--force", is_flag=True, help="Overwrite an existing file.")
 @local_options
 def debug_dump(output: Path | None, force: bool, home: "Home", as_json: bool) -> None:
-    """Write an archive (.tar.gz) for a bug report, of a running or a stopped node.
+    """Write a diagnostic archive (.tar.gz) for a bug report.
 
-    In it: versions, machine, settings, status, peers, agreement, learning rounds, recent blocks, the ends of the logs,
-    metrics, journal, names and sizes of files, and of a running node what each of its tasks is doing. Never in it:
-    keys, credentials, secrets in settings, models, training data. Logs and peers name addresses: look before you send.
+    Works on a running or stopped node. The archive contains versions, machine details, settings, status, peers,
+    consensus state, learning rounds, recent blocks, log tails, metrics, the journal, file names and sizes, and the
+    activity of a running node's async tasks.
+
+    It never contains keys, credentials, secret settings, models or training data. Logs and peer lists include network
+    addresses: review the archive before you send it.
     """
     from bflnode.node.diagnosis.debug_dump import write_dump
 
@@ -38,7 +46,7 @@ def debug_dump(output: Path | None, force: bool, home: "Home", as_json: bool) ->
         done = write_dump(home, target)
     except OSError as error:
         raise CommandError(
-            f"cannot make {target}: {error.strerror or error} ({error.filename or home.root})"
+            f"cannot create {target}: {error.strerror or error} ({error.filename or home.root})"
         ) from error
     emit(asdict(done), as_json, _render)
 
@@ -47,4 +55,4 @@ def _render(answer: dict[str, Any]) -> None:
     state = "a running" if answer["is_running"] else "a stopped"
     click.echo(f"wrote {answer['file']}: {len(answer['parts'])} parts of {state} node, without keys and data")
     for name, error in answer["errors"].items():
-        click.echo(f"  not in it: {name}: {error}")
+        click.echo(f"  not included: {name}: {error}")

@@ -24,10 +24,11 @@ MARKS = {"ok": "ok      ", "warning": "WARNING ", "failed": "FAILED  "}
 @click.argument("addresses", nargs=-1, metavar="[MULTIADDR]...")
 @local_options
 def doctor(addresses: tuple[str, ...], home: "Home", as_json: bool) -> None:
-    """Say why this node and others don't see each other, or no blocks come: each check, and what to do.
+    """Diagnose connection problems and a halted chain.
 
-    Looks at the peers named, else at those of the settings. Works on a running node, which is asked and dialled by a
-    throw-away identity, and on a stopped one, which is stood in for. Nothing is changed. Exit code 1 if a check failed.
+    Shows the result of each check and how to fix failures. Checks the given peers, or else the configured ones. A
+    running node is queried, and dialled from a temporary identity; for a stopped node the command connects in its
+    place. Changes nothing. Exit code 1 if a check failed.
     """
     import trio
 
@@ -78,4 +79,4 @@ def _render(answer: dict[str, Any]) -> None:
         click.echo(f"  {MARKS[check['verdict']]}{check['check']}: {printable(check['text'])}")
         if check["advice"]:
             click.echo(f"            -> {printable(check['advice'])}")
-    click.echo("all is well" if answer["ok"] else "something is wrong: see the lines with FAILED")
+    click.echo("no check failed" if answer["ok"] else "some checks failed: see the lines marked FAILED")

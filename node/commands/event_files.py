@@ -19,7 +19,7 @@ def tensorboard_option(function: Function) -> Function:
         "--tensorboard",
         metavar="DIR",
         type=OwnPath(),
-        help="Also write event files for TensorBoard there; needs bflnode[tensorboard].",
+        help="Also write TensorBoard event files to this folder; needs bflnode[tensorboard].",
     )(function)
 
 

@@ -30,7 +30,10 @@ MAX_JOBS = 1024
     )
 )
 def experiment() -> None:
-    """Compare methods of federated learning: many clients in one process, with the network's own code."""
+    """Compare federated learning methods in simulation.
+
+    An experiment simulates many clients in one process, with the same learning code as a real network.
+    """
 
 
 def _worker_options(function: Function) -> Function:
@@ -39,7 +42,7 @@ def _worker_options(function: Function) -> Function:
         type=click.IntRange(1, MAX_JOBS),
         default=1,
         show_default=True,
-        help="Clients that train at the same time.",
+        help="Number of clients that train in parallel.",
     )
     ray = click.option(
         "--ray",
@@ -61,7 +64,9 @@ _directory = click.argument("directory", metavar="DIR", type=OwnPath())
     )
 )
 @click.argument("file", metavar="FILE", type=OwnPath())
-@click.option("-o", "directory", metavar="DIR", type=OwnPath(), help="Results; default: the name.")
+@click.option(
+    "-o", "directory", metavar="DIR", type=OwnPath(), help="Folder for the results; default: the experiment's name."
+)
 @_worker_options
 def run(
     file: Path,
@@ -71,7 +76,10 @@ def run(
     as_json: bool,
     tensorboard: Path | None,
 ) -> None:
-    """Run the experiment that FILE describes. Results don't depend on --jobs and --ray."""
+    """Run the experiment that FILE describes.
+
+    Results do not depend on --jobs or --ray.
+    """
     from bflnode.node.experiments.file import read_experiment
     from bflnode.node.experiments.run import checked_methods
     from bflnode.node.experiments.store import make_folder
@@ -86,7 +94,7 @@ def run(
 @_directory
 @_worker_options
 def resume(directory: Path, jobs: int, ray_address: str | None, as_json: bool, tensorboard: Path | None) -> None:
-    """Go on with an experiment that was stopped, after its last learning round."""
+    """Resume a stopped experiment after its last learning round."""
     from bflnode.node.experiments.store import open_folder
 
     _play(open_folder(directory), jobs, ray_address, as_json, tensorboard)
@@ -96,12 +104,15 @@ def resume(directory: Path, jobs: int, ray_address: str | None, as_json: bool, t
 @click.argument("directory", metavar="[DIR]", type=OwnPath(), default=".")
 @json_option
 def list_experiments(directory: Path, as_json: bool) -> None:
-    """Show the experiments in a folder (default: this one), or the runs of one experiment."""
+    """List experiments, or the runs of one experiment.
+
+    DIR is a folder of experiments or one experiment's folder; default: the current folder.
+    """
     from bflnode.node.experiments.file import ExperimentError
     from bflnode.node.experiments.store import describe, describe_all, open_folder
 
     if not directory.is_dir():
-        raise ExperimentError(f"{directory} is no folder: give one that has experiments")
+        raise ExperimentError(f"{directory} is not a folder: give a folder that contains experiments")
     if (directory / "experiment.toml").exists():
         emit(describe(open_folder(directory)), as_json, _show_runs)
         return
@@ -112,11 +123,14 @@ def list_experiments(directory: Path, as_json: bool) -> None:
     epilog=examples("bflnode experiment report digits", "bflnode experiment report first second -o report")
 )
 @click.argument("directories", metavar="DIR...", type=OwnPath(), nargs=-1, required=True)
-@click.option("-o", "output", metavar="DIR", type=OwnPath(), help="Folder of the report; default: the first DIR.")
+@click.option("-o", "output", metavar="DIR", type=OwnPath(), help="Folder for the report; default: the first DIR.")
 @click.option("--plots/--no-plots", default=True, help="Draw plots; needs matplotlib (bflnode[experiments]).")
 @json_option
 def report(directories: tuple[Path, ...], output: Path | None, plots: bool, as_json: bool) -> None:
-    """Write report.md: tables over seeds and plots, of one experiment or of several."""
+    """Write report.md for one or more experiments.
+
+    The report has tables aggregated over seeds, and plots.
+    """
     from bflnode.node.experiments.report import write_report
     from bflnode.node.experiments.store import open_folder
 
@@ -150,13 +164,13 @@ def _play(
                 note(run)
     except KeyboardInterrupt as error:
         raise CommandError(
-            f"stopped: go on with `bflnode experiment resume {folder.path}`", exit_code=INTERRUPTED
+            f"stopped: continue with `bflnode experiment resume {folder.path}`", exit_code=INTERRUPTED
         ) from error
     finally:
         signal.signal(signal.SIGTERM, before)
     emit(describe(folder), as_json, _show_runs)
     if not as_json:
-        click.echo(f"tables are in {folder.path}; `bflnode experiment report {folder.path}` makes a report")
+        click.echo(f"tables are in {folder.path}; `bflnode experiment report {folder.path}` writes a report")
 
 
 def _show_progress(progress: "Progress") -> None:
@@ -204,5 +218,5 @@ def _show_experiments(answers: Any) -> None:
             )
             for answer in answers
         ),
-        empty="no experiments here: `bflnode experiment run FILE.toml` makes one",
+        empty="no experiments here: `bflnode experiment run FILE.toml` starts one",
     )

@@ -26,10 +26,16 @@ if TYPE_CHECKING:
     "extract", epilog=examples("bflnode evidence extract forged.proof", "bflnode evidence extract forged.proof --send")
 )
 @click.argument("file", type=OwnPath())
-@click.option("--send", "is_sent", is_flag=True, help="Send what was found, so that a block punishes the offenders.")
+@click.option(
+    "--send", "is_sent", is_flag=True, help="Submit the evidence to the chain, so that the offenders are slashed."
+)
 @reading_options
 def evidence_extract(file: Path, is_sent: bool, home: "Home", as_json: bool) -> None:
-    """Compare the blocks in a proof file with this node's chain, and say who signed two in one round of agreement."""
+    """Extract double-signing evidence from a forged proof file.
+
+    Compares the blocks in FILE with this node's chain, and lists the validators that signed two different blocks in the
+    same consensus round.
+    """
     from bflnode.consensus.forgery import find_forgeries
     from bflnode.consensus.rejection import Rejection
     from bflnode.consensus.types import ChainId
@@ -43,10 +49,12 @@ def evidence_extract(file: Path, is_sent: bool, home: "Home", as_json: bool) -> 
             real = {step.header.height: _known(reader, step.header.height) for step in chain.steps}
             forgeries = find_forgeries(chain_id, chain, real.get)
         except Rejection as rejection:
-            raise CommandError(f"{file} can't be compared: {rejection}", VERIFICATION_FAILED) from rejection
+            raise CommandError(f"{file} cannot be compared: {rejection}", VERIFICATION_FAILED) from rejection
         compared = sum(found is not None for found in real.values())
         if not compared:
-            raise CommandError(f"this node has none of the blocks in {file}: ask one that has the whole chain (--home)")
+            raise CommandError(
+                f"this node has none of the blocks in {file}: use a node that has the whole chain (--home)"
+            )
         answer = {
             "blocks": compared,
             "forged": [_described(forgery) for forgery in forgeries],
@@ -115,9 +123,9 @@ def _render(answer: dict[str, Any]) -> None:
         )
         if not forged["offenders"]:
             why = (
-                "nobody signed both"
+                "no validator signed both blocks"
                 if forged["forged_round"] == forged["real_round"]
-                else "the two are of different rounds of agreement, in which a correct validator may vote differently"
+                else "the blocks are from different consensus rounds, in which an honest validator may vote differently"
             )
             click.echo(f"  no evidence: {why}")
     for sent in answer["sent"]:

@@ -32,26 +32,31 @@ FILE = OwnPath()
 @click.option(
     "-o", "--output", type=FILE, default="genesis.json", show_default=True, help="Where to write the genesis."
 )
-@click.option("--force", is_flag=True, help="Write over a file that is there.")
+@click.option("--force", is_flag=True, help="Overwrite an existing file.")
 @click.option(
     "--draft",
     is_flag=False,
     flag_value="digits",
     metavar="[DATA]",
-    help="Print a network's file to begin with instead, for data such as imagefolder:PATH or a schema of tables.",
+    help="Print a draft network.toml instead of creating a genesis. DATA is a dataset such as imagefolder:PATH, or a "
+    "table schema file; default: digits.",
 )
-@click.option("--founders", metavar="NAME,NAME", help="With --draft: what the founders are called.")
+@click.option("--founders", metavar="NAME,NAME", help="Names of the founders, for --draft.")
 @json_option
 def found(network: Path | None, members: tuple[Path, ...], output: Path, as_json: bool, **given: Any) -> None:
-    """Found a network: make its genesis of the file that all founders have, and of their member files.
+    """Create the genesis file of a new network.
 
-    Anybody can do it, and everybody gets the same chain. The genesis goes to all founders, who check it and `join`.
+    NETWORK is the network.toml that all founders share. MEMBERS are their member files from `bflnode init --network`.
+    Anybody can run this command, and the same files give the same chain. Send the genesis to all founders, who verify
+    it with `bflnode join`.
     """
     if given["draft"] is not None:
         click.echo(_draft(given["draft"], given["founders"]), nl=False)
         return
     if network is None or not members:
-        raise click.UsageError("give the network's file and the founders' member files; --draft prints the first one")
+        raise click.UsageError(
+            "give the network file and the founders' member files; --draft prints a network file to start from"
+        )
     from bflnode.node.clock import now_ms
     from bflnode.node.founding.founding_file import comparison_code, founding_text
     from bflnode.node.founding.genesis import found as make_genesis
@@ -122,14 +127,14 @@ def _show_founded(answer: dict[str, Any]) -> None:
     click.echo(
         f"Send {answer['file']} to all founders, yourself included: each runs\n"
         f"  bflnode join {Path(answer['file']).name} --home ITS-HOME\n"
-        "and sees the code above. Another code means another network: compare it by phone."
+        "and sees the code above. A different code means a different network: compare it by phone."
     )
 
 
 def _show_founders(founders: Sequence[dict[str, Any]]) -> None:
     table(
         ("founder", "rows", "account", "address"),
-        ((row["name"], row["rows"], short(row["account"]), row["address"] or "calls the others") for row in founders),
+        ((row["name"], row["rows"], short(row["account"]), row["address"] or "outbound only") for row in founders),
     )
 
 
@@ -139,14 +144,19 @@ def _show_founders(founders: Sequence[dict[str, Any]]) -> None:
     )
 )
 @click.argument("genesis", type=FILE)
-@click.option("--yes", is_flag=True, help="Don't ask. Approval is then automatic, unless --approval says otherwise.")
+@click.option(
+    "--yes",
+    is_flag=True,
+    help="Skip all prompts. Task approval is then automatic, unless --approval was given here or to `init`.",
+)
 @approval_option
 @home_option
 @json_option
 def join(genesis: Path, yes: bool, home: "Home", as_json: bool, approval: str | None = None) -> None:
-    """Join the network that you founded with others: check its genesis, show what it is, and take it.
+    """Join a new network as one of its founders.
 
-    Your node computes the genesis again from what you agreed to and from what all founders have signed.
+    Verifies GENESIS, shows the network's terms and installs the genesis in your home. To verify it, the node recomputes
+    the genesis from your network file and the member files that all founders signed.
     """
     from bflnode.node.founding.founding_file import comparison_code
     from bflnode.node.founding.joining import check_genesis
@@ -161,10 +171,10 @@ def join(genesis: Path, yes: bool, home: "Home", as_json: bool, approval: str | 
         _show_network(answer)
     approval = approval or chosen_approval(home)
     if not yes:
-        require_terminal("look at it here, and give --yes")
-        click.confirm("Join it?", abort=True)
+        require_terminal("review the network's terms, then give --yes")
+        click.confirm("Join this network?", abort=True)
         approval = approval or click.prompt(
-            "Approve each later task yourself (manual), or let the node take tasks up to its privacy limit",
+            "Approve each later task yourself (manual), or let the node accept tasks within its privacy budget",
             type=click.Choice(["manual", "automatic"]),
             default="manual",
         )
@@ -203,21 +213,21 @@ def _show_network(answer: dict[str, Any]) -> None:
     _show_founders(answer["founders"])
     classes = ", ".join(answer["class_names"]) or "numbered classes"
     learnt = f"{printable(answer['target'])} from {answer['columns']} columns, " if answer["target"] else ""
-    newcomers = f"{answer['admits']} can let in {answer['newcomers']}" if answer["newcomers"] else "none"
+    newcomers = f"{answer['admits']} can admit {answer['newcomers']}" if answer["newcomers"] else "none"
     start = f", starting from model {short(answer['initial_model'])}" if answer["initial_model"] else ""
-    seen = "only who has the network's key can connect" if answer["private"] else "anybody can connect"
+    seen = "only nodes with the pre-shared network key can connect" if answer["private"] else "anybody can connect"
     facts(
         [
             ("network", answer["name"]),
             ("chain", answer["chain_id"]),
-            ("compare", f"{answer['code']}: the other founders must see the same, ask them by phone"),
+            ("compare", f"{answer['code']}: the other founders must see the same code, ask them by phone"),
             ("edition", answer["edition"]),
             ("you are", answer["own"]),
-            ("learns", f"{learnt}{answer['architecture']}: {classes}; {answer['rounds']} learning rounds{start}"),
-            ("pays", f"{tokens_text(answer['reward'])} a learning round, to all together"),
+            ("task", f"{learnt}{answer['architecture']}: {classes}; {answer['rounds']} learning rounds{start}"),
+            ("reward", f"{tokens_text(answer['reward'])} per learning round, shared among all participants"),
             ("votes", f"one of {len(answer['founders'])}: each founder stakes {tokens_text(answer['stake'])}"),
-            ("newcomers", newcomers),
-            ("who sees", f"{seen}; all members see each model that your node trains, nobody sees your data"),
+            ("new members", newcomers),
+            ("visibility", f"{seen}; all members see each model that your node trains, nobody sees your data"),
             *_privacy(answer),
         ]
     )

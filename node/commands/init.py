@@ -25,35 +25,77 @@ FILE = OwnPath()
     )
 )
 @home_option
-@click.option("--genesis", type=FILE, help="The chain's genesis, from whoever runs the network that you join.")
-@click.option("--network", type=FILE, help="Instead: the file of the network that you found with others.")
-@click.option("--name", default="node", show_default=True, help="A name for people.")
-@click.option("--account-key", type=FILE, help="Take over this key file instead of making a new key.")
-@click.option("--admission", type=FILE, help="Credential that opens the account of --account-key.")
-@click.option("--admission-key", type=FILE, help="The network's admission key, if you have it: admits the new account.")
-@click.option("--shard", type=FILE, help="Own data as .npz: x_train, y_train, x_test, y_test, class_names.")
 @click.option(
-    "--data", metavar="PATH|KIND[:PATH]", help="Own data: a table, a folder of images, or a kind such as mnist:FOLDER."
+    "--genesis", type=FILE, help="Genesis file of an existing network to join; get it from the network's operator."
 )
-@click.option("--classes", metavar="NAME,NAME", help="All classes of the task in order, if your data lacks some.")
+@click.option(
+    "--network",
+    type=FILE,
+    help="Network file (network.toml) of a new network that you found with others; replaces --genesis.",
+)
+@click.option(
+    "--name",
+    default="node",
+    show_default=True,
+    help="Display name of the node; with --network, your name in the list of founders.",
+)
+@click.option("--account-key", type=FILE, help="Use this account key file instead of generating a new key.")
+@click.option("--admission", type=FILE, help="Admission credential for the account of --account-key.")
+@click.option(
+    "--admission-key", type=FILE, help="File with the network's admission key, if you hold it: admits the new account."
+)
+@click.option(
+    "--shard", type=FILE, help="Local dataset as an .npz file with x_train, y_train, x_test, y_test and class_names."
+)
+@click.option(
+    "--data",
+    metavar="PATH|KIND[:PATH]",
+    help="Local dataset: a table, a folder of images, or a dataset kind such as mnist:FOLDER.",
+)
+@click.option(
+    "--classes",
+    metavar="NAME,NAME",
+    help="All class names of the task, in the task's order; needed if your data lacks some classes.",
+)
 @table_options
 @unit_option
 @approval_option
-@click.option("--test-set", type=FILE, help="Global test data as .npz, for `model eval --on global`.")
-@click.option("--blobs", type=FILE, help="Folder with initial model and probe set; else they are fetched from peers.")
-@click.option("--peer", "peers", multiple=True, metavar="MULTIADDR", help="Peer to connect to; may be repeated.")
-@click.option("--bootstrap", multiple=True, metavar="MULTIADDR", help="Dialled while there are no peers; repeatable.")
-@click.option("--mdns", is_flag=True, help="Look for nodes of the same chain on the local network.")
-@click.option("--network-key", type=FILE, help="Key of a private network, 64 hexadecimal digits: is copied.")
-@click.option("--address", help="IP address or name at which others call this node; none if nobody can.")
-@click.option("--host", help="Address to listen on for peers (default 127.0.0.1, or all with --address).")
-@click.option("--port", type=click.IntRange(0, 65535), help="Port for peers (default 26656; 0 takes a free one).")
-@click.option("--rpc-port", type=click.IntRange(0, 65535), help="Port for RPC (default 26657; 0 takes a free one).")
+@click.option("--test-set", type=FILE, help="Global test set as an .npz file, for `model eval --on global`.")
+@click.option(
+    "--blobs",
+    type=FILE,
+    help="Folder with the initial model and the probe set; by default they are fetched from peers.",
+)
+@click.option("--peer", "peers", multiple=True, metavar="MULTIADDR", help="Persistent peer to connect to; repeatable.")
+@click.option(
+    "--bootstrap",
+    multiple=True,
+    metavar="MULTIADDR",
+    help="Bootstrap peer, dialled while the node has no peers; repeatable.",
+)
+@click.option("--mdns", is_flag=True, help="Discover nodes of the same chain on the local network with mDNS.")
+@click.option(
+    "--network-key",
+    type=FILE,
+    help="File with a private network's pre-shared key (64 hexadecimal digits), which is copied into the home.",
+)
+@click.option(
+    "--address",
+    help="IP address or host name at which peers reach this node; omit it if the node accepts no inbound connections.",
+)
+@click.option("--host", help="Address to listen on for peers (default 127.0.0.1, or all interfaces with --address).")
+@click.option(
+    "--port", type=click.IntRange(0, 65535), help="Port for peer connections (default 26656; 0 picks a free port)."
+)
+@click.option(
+    "--rpc-port", type=click.IntRange(0, 65535), help="Port for JSON-RPC (default 26657; 0 picks a free port)."
+)
 @json_option
 def init(home: "Home", as_json: bool, data: str | None, classes: str | None, **given: Any) -> None:
-    """Make the home of a new node: keys, genesis, settings, and your own data in the form that training takes.
+    """Create the home folder of a new node.
 
-    Everything is checked first; the data must fit a task of the chain. Keys are made here and never leave this folder.
+    The home holds the keys, genesis, settings and your preprocessed dataset. All inputs are validated first, and the
+    dataset must fit a task of the chain. Keys are generated locally and never leave the home.
     """
     from bflnode.fl.samples import DatasetError
     from bflnode.node.data.datasets import TABLE, kind_and_place
@@ -114,7 +156,8 @@ def _introduce(home: "Home", data: dict[str, Any], as_json: bool, given: dict[st
     superfluous = next((name for name in _FOR_JOINING if given.pop(name)), None)
     if superfluous is not None:
         raise click.UsageError(
-            f"--{superfluous.replace('_', '-').removesuffix('s')} is for a network that exists already."
+            f"--{superfluous.replace('_', '-').removesuffix('s')} is only for joining an existing network: leave it "
+            "out."
         )
     del given["genesis"]
     source = Source(shard=given.pop("shard"), **data)
@@ -146,8 +189,8 @@ def _render_founder(answer: dict[str, Any]) -> None:
     samples = answer["samples"]
     data = "none: the node will follow the chain and vote, and train once you run this again with --data"
     if samples is not None:
-        data = f"{samples['train']} samples to train on, {samples['test']} to test; they stay here"
-    address = answer["address"] or "none: this node calls the others"
+        data = f"{samples['train']} samples for training, {samples['test']} for testing; they stay on this machine"
+    address = answer["address"] or "none: this node makes outbound connections only"
     if answer["is_local"]:
         address += " (this machine only: give --address for others)"
     rows = [("home", answer["home"]), ("account", answer["account"]), ("address", address), ("data", data)]
@@ -160,7 +203,7 @@ def _render_founder(answer: dict[str, Any]) -> None:
     click.echo(
         f"Send {answer['member_file']} to the other founders{others}: it holds no secret, and of your data only the "
         "number of rows (with noise if the task is private).\n"
-        "Whoever has all of these files runs\n"
+        "One founder collects all member files, runs\n"
         "  bflnode found network.toml *.member\n"
         f"and sends everybody genesis.json. Then run `bflnode join genesis.json --home {answer['home']}`."
     )
@@ -177,9 +220,9 @@ def _classes(answer: dict[str, Any]) -> str:
 
 def _render(answer: dict[str, Any], is_new: bool) -> None:
     samples = answer["samples"]
-    data = "none yet: the node follows the chain, and trains once it has some (`bflnode data add`)"
+    data = "none yet: the node follows the chain, and trains once it has a dataset (`bflnode data add`)"
     if samples is not None:
-        data = f"{samples['train']} samples to train on, {samples['test']} to test, for task {answer['task']}"
+        data = f"{samples['train']} samples for training, {samples['test']} for testing, for task {answer['task']}"
     rows = [("home", answer["home"]), ("account", answer["account"]), ("chain", answer["chain_id"]), ("data", data)]
     if answer["class_names"]:
         rows.append(("classes", _classes(answer)))
@@ -188,10 +231,10 @@ def _render(answer: dict[str, Any], is_new: bool) -> None:
     facts([*rows, *approval_facts(answer)])
     if not answer["is_member"]:
         who, key = (answer["admits"], "") if answer["admits"] else ("the network's operator", "--admission-key FILE ")
-        which = "This account" if is_new else "If this account isn't on the chain yet, it"
+        which = "This account" if is_new else "If this account is not on the chain yet, it"
         click.echo(
             f"{which} must be admitted before it can take part: have {who} run\n"
             f"  bflnode keys admit {key}--out admission.json {answer['account']}\n"
             f"and then run `bflnode keys accept admission.json --home {answer['home']}`."
         )
-    click.echo(f"Start it with `bflnode start --home {answer['home']}`.")
+    click.echo(f"Start the node with `bflnode start --home {answer['home']}`.")

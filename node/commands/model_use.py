@@ -21,11 +21,11 @@ if TYPE_CHECKING:
     "use", epilog=examples("bflnode model use", "bflnode model use heart", "bflnode model use --clear --json")
 )
 @click.argument("reference", metavar="[TASK]", default="")
-@click.option("--clear", is_flag=True, help="Forget the choice and return to the default.")
+@click.option("--clear", is_flag=True, help="Clear the chosen task and serve the default task's model.")
 @home_option
 @json_option
 def model_use(reference: str, clear: bool, home: "Home", as_json: bool) -> None:
-    """Choose the task whose model this node serves; without TASK, show it.
+    """Choose or show the task whose model this node serves.
 
     TASK is a number, name or id. The choice applies at once to `model predict`, `eval`, `get` and `list`, and to
     /model. The default is the newest task with a model that is in the genesis, or that you published or approved.

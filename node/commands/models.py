@@ -53,18 +53,24 @@ SHOWN_MODELS = 100
     )
 )
 def model() -> None:
-    """List, export, measure and use models. Also works while the node is stopped."""
+    """List, export and evaluate models, and make predictions.
+
+    These commands also work while the node is stopped.
+    """
 
 
 model.add_command(model_use)
 
 
 @model.command("list", epilog=examples("bflnode model list", "bflnode model list --round 3 --json"))
-@click.option("--round", "number", default="", metavar="N", help="Only of this learning round.")
+@click.option("--round", "number", default="", metavar="N", help="List only the models of this learning round.")
 @reading_options
 @model_task_option
 def model_list(number: str, home: "Home", as_json: bool, task: str) -> None:
-    """List the models and sample files of a task, and which of them are on this disk."""
+    """List the models and sample files of a task.
+
+    Also shows which of them are stored on this node.
+    """
     with reading(home) as reader:
         answer = reader.models(number=number, task=task)
     emit(answer, as_json, _show_models)
@@ -73,9 +79,11 @@ def model_list(number: str, home: "Home", as_json: bool, task: str) -> None:
 def _show_models(rows: "list[learning_types.ModelLine]") -> None:
     """The last ones, which are those of the last learning rounds."""
     if len(rows) > SHOWN_MODELS:
-        click.echo(f"{len(rows) - SHOWN_MODELS} earlier ones are left out: --round N lists a round's, --json lists all")
+        click.echo(
+            f"{len(rows) - SHOWN_MODELS} earlier models are omitted: --round N lists one round, --json lists all"
+        )
     table(
-        ["model id", "what", "here", "bytes"],
+        ["model id", "origin", "stored", "bytes"],
         [(row["id"], row["origin"], row["is_stored"], row["size_bytes"]) for row in rows[-SHOWN_MODELS:]],
     )
 
@@ -90,10 +98,10 @@ def _show_models(rows: "list[learning_types.ModelLine]") -> None:
     ),
 )
 @choice_options
-@click.option("-o", "--output", required=True, type=OwnPath(), help="File to write.")
-@click.option("--force", is_flag=True, help="Write over an existing file.")
+@click.option("-o", "--output", required=True, type=OwnPath(), help="Model file to write.")
+@click.option("--force", is_flag=True, help="Overwrite an existing file.")
 @click.option(
-    "--described", is_flag=True, help="Write the input's shape and the class names into it, for `bflnode.load_model`."
+    "--described", is_flag=True, help="Embed the input shape and class names in the file, for `bflnode.load_model`."
 )
 @click.option(
     "--format",
@@ -101,12 +109,14 @@ def _show_models(rows: "list[learning_types.ModelLine]") -> None:
     type=click.Choice(["safetensors", "torch", "onnx"]),
     default="safetensors",
     show_default=True,
-    help="Weights, or a program that takes images or a table's values and runs without bflnode.",
+    help="Export format: safetensors holds the weights; torch and onnx are standalone models that take images or "
+    "table values and run without bflnode.",
 )
 @click.option(
     "--prior",
     is_flag=True,
-    help="Fit that program to this node's own data, as the node predicts; then keep it at home.",
+    help="With --format torch or onnx: export the personalised model, adapted to the local dataset as for this node's "
+    "predictions. It is outside the privacy guarantee: do not share it.",
 )
 @reading_options
 @model_task_option
@@ -116,7 +126,7 @@ def model_get(
     """Export a model, checked against its content id."""
     url = rpc_url()
     if prior and (form == "safetensors" or url is not None):
-        raise click.UsageError("--prior is for --format torch and onnx, and for a model of this home.")
+        raise click.UsageError("--prior needs --format torch or onnx, and cannot be used with --rpc.")
     is_described = described or form != "safetensors"
     if url is None:
         found = find_model(home, **choice)
@@ -169,9 +179,9 @@ def _fetched(url: str, found: "learning_types.Model", is_described: bool) -> byt
     try:
         weights, said = checked_model(content)
     except ModelFileError as error:
-        raise CommandError(f"what {url} sent {error}") from error
+        raise CommandError(f"the model from {url} {error}") from error
     if said is None or said.id != found["id"]:
-        raise CommandError(f"{url} sent another model than {found['id']}: ask another node")
+        raise CommandError(f"{url} sent a model other than {found['id']}: ask another node")
     return content if is_described else weights
 
 
@@ -202,33 +212,40 @@ def _write(output: Path, content: bytes) -> None:
 )
 @choice_options
 @click.option(
-    "--on", "data", type=click.Choice(["own", "global"]), default="own", show_default=True, help="Which data."
+    "--on",
+    "data",
+    type=click.Choice(["own", "global"]),
+    default="own",
+    show_default=True,
+    help="Test set to evaluate on: the local dataset's test split (own) or the global test set.",
 )
 @click.option(
     "--prior/--no-prior",
     default=None,
-    help="Add the label prior of the own data; default: on own data, where the task's clients train with it.",
+    help="Adjust the logits with the local label prior; for a differentially private task, fine-tune on the local "
+    "dataset. Default: on for --on own if the task's clients use the prior.",
 )
 @click.option(
     "--memory/--no-memory",
     default=None,
-    help="Predict half way to what this node trained last; default: on own data, where the task's clients do.",
+    help="Average the model with this node's last locally trained model. Default: on for --on own if the task's "
+    "clients do so.",
 )
 @home_option
 @json_option
 @model_task_option
 def model_eval(data: str, prior: bool | None, memory: bool | None, home: "Home", as_json: bool, **choice: Any) -> None:
-    """Measure a model on the test part of this node's own data, or on the global test set."""
+    """Evaluate a model on the local or the global test set."""
     from bflnode.fl.evaluation import margin
     from bflnode.node.workers.worker_protocol import EvaluateJob, EvaluateResult
 
     if data == "global" and prior:
-        raise CommandError("the global test set is everybody's, and no node's label prior fits it: leave out --prior")
+        raise CommandError("a local label prior does not apply to the global test set: leave out --prior")
     found = find_model(home, **choice)
     path = own_data(home, found) if data == "own" else home.test_set
     if not path.is_file():
         what = (
-            "own data (`bflnode init --shard` or --data)"
+            "local dataset (`bflnode init --shard` or --data)"
             if data == "own"
             else "global test set (`bflnode init --test-set`)"
         )
@@ -255,15 +272,14 @@ def _render_evaluation(answer: dict[str, Any]) -> None:
             ("model", f"{answer['id']} ({answer['origin']})"),
             (
                 "accuracy",
-                f"{percent(answer['accuracy'])} ± {percent(answer['margin'])} of {answer['samples']} test samples "
-                f"({answer['on']}"
-                f"{', with its label prior' if answer['has_prior'] else ''}"
-                f"{', with its memory' if answer['has_memory'] else ''})",
+                f"{percent(answer['accuracy'])} ± {percent(answer['margin'])} of {answer['samples']} test samples ("
+                f"{answer['on']}{', with the local label prior' if answer['has_prior'] else ''}"
+                f"{', averaged with the last local model' if answer['has_memory'] else ''})",
             ),
-            ("always the most frequent class", percent(answer["baseline"])),
+            ("majority-class baseline", percent(answer["baseline"])),
             ("AUC", area(answer["auc"])),
             ("loss", f"{answer['loss']:.4f} nats"),
-            ("by class", recalls(answer["class_accuracies"], answer["class_names"])),
+            ("recall by class", recalls(answer["class_accuracies"], answer["class_names"])),
         ]
     )
 

@@ -54,16 +54,30 @@ LOG_LINES = 3
     )
 )
 @home_option
-@click.option("--peer", "peers", multiple=True, metavar="MULTIADDR", help="Also connect to this peer; may be repeated.")
-@click.option("--bootstrap", multiple=True, metavar="MULTIADDR", help="Dialled while there are no peers; repeatable.")
-@click.option("--mdns", is_flag=True, help="Look for nodes of the same chain on the local network.")
-@click.option("--port", type=click.IntRange(0, 65535), help="Port for peers; 0 takes a free one.")
-@click.option("--rpc-port", type=click.IntRange(0, 65535), help="Port for RPC; 0 takes a free one.")
-@click.option("--log-level", type=click.Choice(["debug", "info", "warning", "error"]), help="How much is logged.")
+@click.option(
+    "--peer",
+    "peers",
+    multiple=True,
+    metavar="MULTIADDR",
+    help="Persistent peer to connect to, in addition to the configured ones; repeatable.",
+)
+@click.option(
+    "--bootstrap",
+    multiple=True,
+    metavar="MULTIADDR",
+    help="Bootstrap peer, dialled while the node has no peers; repeatable.",
+)
+@click.option("--mdns", is_flag=True, help="Discover nodes of the same chain on the local network with mDNS.")
+@click.option("--port", type=click.IntRange(0, 65535), help="Port for peer connections; 0 picks a free port.")
+@click.option("--rpc-port", type=click.IntRange(0, 65535), help="Port for JSON-RPC; 0 picks a free port.")
+@click.option(
+    "--log-level", type=click.Choice(["debug", "info", "warning", "error"]), help="Minimum severity of logged messages."
+)
 @click.option(
     "--state-sync",
     metavar="HEIGHT:HASH",
-    help="A block to trust. Without a chain: start from a peer's snapshot; with an old one: follow others up to it.",
+    help="Trusted block for state sync. A node without a chain starts from a peer's snapshot; a node with an outdated "
+    "chain syncs up to this block.",
 )
 @click.option(
     "--state-sync-peer",
@@ -71,10 +85,13 @@ LOG_LINES = 3
     "state_sync_peers",
     multiple=True,
     metavar="MULTIADDR",
-    help="Ask this peer for snapshots too; may be repeated.",
+    help="Additional peer to request snapshots from; repeatable.",
 )
 @click.option(
-    "--background/--foreground", "--detach/--attach", "background", help="Return once it is up, log to a file."
+    "--background/--foreground",
+    "--detach/--attach",
+    "background",
+    help="Run in the background: log to a file and return once the node is up. Default: foreground.",
 )
 def start(
     home: "Home",
@@ -88,10 +105,12 @@ def start(
     mdns: bool,
     background: bool,
 ) -> None:
-    """Run the node: join the network, learn, vote, answer RPC.
+    """Start the node.
 
-    Ctrl-C or SIGTERM ends it cleanly. Settings come from flags, then BFLNODE_* in the environment (BFLNODE_P2P__PORT),
-    then config/config.toml in the home.
+    The node connects to the network, trains, votes and serves JSON-RPC. Ctrl-C or SIGTERM shuts it down cleanly.
+
+    Flags override BFLNODE_* environment variables (such as BFLNODE_P2P__PORT), which override config/config.toml in the
+    home.
     """
     from bflnode.node.queries.reader import find_running
     from bflnode.storage.home_lock import HomeLock
@@ -239,7 +258,8 @@ def _wait_until_up(home: "Home", process: subprocess.Popen[bytes], log_start: in
             click.echo(f"? {printable(warning)}", err=True)
         time.sleep(POLL_S)
     message = (
-        f"the node did not come up within {START_DEADLINE_S:g} s; process {process.pid} goes on, log: {home.log_file}"
+        f"the node did not come up within {START_DEADLINE_S:g} s; process {process.pid} is still running, log: "
+        f"{home.log_file}"
     )
     raise CommandError(message, NOT_READY)
 
@@ -265,9 +285,11 @@ def _found(home: "Home") -> "RunningNode | None":
 
 @click.command(epilog=examples("bflnode stop", "bflnode stop --home node0 --timeout 60"))
 @home_option
-@click.option("--timeout", default=30.0, show_default=True, type=FiniteRange(min=0), help="Seconds to wait for it.")
+@click.option(
+    "--timeout", default=30.0, show_default=True, type=FiniteRange(min=0), help="Seconds to wait for the node to exit."
+)
 def stop(home: "Home", timeout: float) -> None:
-    """End the running node cleanly and wait until it has ended."""
+    """Shut down the running node and wait until it exits."""
     from bflnode.node.queries.reader import find_node
 
     process = find_node(home.require())
@@ -283,14 +305,17 @@ def _end_process(process: "KnownProcess", timeout_s: float) -> None:
     process.signal(signal.SIGTERM)
     if not process.wait(timeout_s):
         raise CommandError(
-            f"process {process.pid} still runs after {timeout_s:g} s: try again, or `kill -9 {process.pid}`"
+            f"process {process.pid} is still running after {timeout_s:g} s: try again, or `kill -9 {process.pid}`"
         )
 
 
 @click.command(epilog=examples("bflnode status", "bflnode status --home node0 --json"))
 @reading_options
 def status(home: "Home", as_json: bool) -> None:
-    """Show the node and its chain at a glance: height, learning round, peers, balance, what is verified by whom."""
+    """Show the status of the node and its chain.
+
+    Includes the height, learning round, peers, balance, privacy budget and how aggregations are verified.
+    """
     with reading(home) as reader:
         answer = reader.status()
     emit(answer, as_json, lambda _: _render_status(answer, home))
@@ -312,7 +337,7 @@ def _render_status(answer: "chain_types.Status", home: "Home") -> None:
         ("balance", tokens_text(answer["balance"]) + ("" if answer["is_admitted"] else ", not admitted yet")),
         ("stake", tokens_text(answer["stake"])),
         ("validator", {"active": "yes", "none": "no"}.get(answer["standing"], f"no, {answer['standing']}")),
-        *([("to do", answer["advice"])] if answer["advice"] else []),
+        *([("next step", answer["advice"])] if answer["advice"] else []),
         ("chain", f"{answer['chain']} {answer['chain_id']}"),
         (
             "height",
@@ -328,14 +353,15 @@ def _render_status(answer: "chain_types.Status", home: "Home") -> None:
             ("peers", answer["peers"]),
             ("activity", ", ".join(answer["activity"]) or "nothing to do"),
             ("trainer", f"{trainer['job']} {percent(trainer['fraction'])}" if trainer and trainer["job"] else "idle"),
-            ("waiting", f"{answer['mempool']} transactions"),
+            ("mempool", f"{answer['mempool']} transactions"),
             ("RPC", answer["rpc"]),
             *(("listening", address) for address in answer["addresses"]),
         ]
     if accuracy:
         measured = (
-            f"received {percent(accuracy['received_accuracy'])}, post {percent(accuracy['post_accuracy'])}, "
-            f"control {percent(accuracy['control_accuracy'])}, global {percent(accuracy['global_accuracy'])}"
+            f"received {percent(accuracy['received_accuracy'])}, after training {percent(accuracy['post_accuracy'])}, "
+            f"local-only baseline {percent(accuracy['control_accuracy'])}, global test set "
+            f"{percent(accuracy['global_accuracy'])}"
         )
         lines.append(("accuracy", f"round {accuracy['number']}: {measured}"))
     if answer["privacy"]:
@@ -350,7 +376,7 @@ def _render_status(answer: "chain_types.Status", home: "Home") -> None:
 
 def _round_text(answer: "chain_types.Status") -> str:
     if answer["round"] is None:
-        return f"none runs, {answer['settled_rounds']} settled"
+        return f"none running, {answer['settled_rounds']} settled"
     return (
         f"{answer['round']} of {answer['rounds']} by {answer['rule']}, phase {answer['phase']}: "
         f"{answer['clients']} clients, {answer['committed']} committed, {answer['revealed']} revealed, "
@@ -361,7 +387,10 @@ def _round_text(answer: "chain_types.Status") -> str:
 @click.command(epilog=examples("bflnode health && echo ready", "bflnode health --json"))
 @reading_options
 def health(home: "Home", as_json: bool) -> None:
-    """Say whether the node is ready: exit code 0 if it is, 5 if it is not, 3 if it can't be reached."""
+    """Check whether the node is ready.
+
+    Exit code 0 if the node is ready, 5 if it is not, 3 if it is unreachable.
+    """
     from bflnode.node.api.client import RpcClient
     from bflnode.node.config.account_names import Names, with_names
     from bflnode.node.queries.reader import find_running
@@ -388,8 +417,8 @@ def _how_to_start(home: "Home") -> str:
     if free_bytes >= NEARLY_FULL_BYTES:
         return home.how_to_start
     return (
-        f"only {free_bytes / 1e6:.0f} MB of disk are free there; make room (`bflnode chain prune --home {home.root}`), "
-        f"then {home.how_to_start}"
+        f"only {free_bytes / 1e6:.0f} MB of disk are free there; free some space (`bflnode chain prune --home "
+        f"{home.root}`), then {home.how_to_start}"
     )
 
 
@@ -399,7 +428,12 @@ def _how_to_start(home: "Home") -> str:
 @tensorboard_option
 @reading_options
 def journal(home: "Home", as_json: bool, tensorboard: Path | None) -> None:
-    """Show what this node measured in each learning round: accuracies before and after training, and time."""
+    """Show this node's metrics for each learning round.
+
+    Accuracy on the local test set is shown before local training (received), after it (post) and for the local-only
+    baseline (local only); global is the accuracy on the global test set. AUC and log loss are measured after local
+    training. The last columns are the training loss and time.
+    """
     with reading(home) as reader:
         answer = reader.journal()
     with event_files(tensorboard) as update:
@@ -410,7 +444,7 @@ def journal(home: "Home", as_json: bool, tensorboard: Path | None) -> None:
 
 def _render_journal(entries: "list[learning_types.JournalEntry]") -> None:
     table(
-        ["round", "attempt", "received", "post", "control", "global", "AUC", "log loss", "loss", "training"],
+        ["round", "attempt", "received", "post", "local only", "global", "AUC", "log loss", "loss", "training"],
         [
             (
                 entry["number"],
@@ -425,5 +459,5 @@ def _render_journal(entries: "list[learning_types.JournalEntry]") -> None:
             )
             for entry in entries
         ],
-        empty="this node has trained in no learning round yet",
+        empty="this node has not trained in any learning round yet",
     )

@@ -59,14 +59,14 @@ def require_free(target: Path, is_forced: bool) -> None:
         CommandError: it is taken, or its folder doesn't exist.
     """
     if not target.parent.is_dir():
-        raise CommandError(f"{target.parent} is no folder: make it, or choose another")
+        raise CommandError(f"{target.parent} is not a folder: create it, or choose another")
     if not target.exists():
         return
     if not target.is_file():
-        kind = "a folder" if target.is_dir() else "no file"
+        kind = "a folder" if target.is_dir() else "not a regular file"
         raise CommandError(f"{target} is {kind}: choose another name")
     if not is_forced:
-        raise CommandError(f"{target} is there already: choose another name, or give --force")
+        raise CommandError(f"{target} already exists: choose another name, or give --force")
 
 
 def require_valid(answer: "Verification | Audit") -> None:
@@ -88,7 +88,7 @@ def require_terminal(instead: str) -> None:
         click.UsageError: standard input is no terminal.
     """
     if not sys.stdin.isatty():
-        raise click.UsageError(f"there is no terminal to ask on: {instead}.")
+        raise click.UsageError(f"cannot prompt without a terminal: {instead}.")
 
 
 def examples(*lines: str) -> str:
@@ -134,7 +134,7 @@ def _as_home(_context: click.Context, _parameter: click.Parameter, value: Path) 
 
 def home_option(function: Function) -> Function:
     """`--home`, given to the verb as a `Home`."""
-    return folder_option("home", "BFLNODE_HOME", DEFAULT_HOME, "The node's folder.")(function)
+    return folder_option("home", "BFLNODE_HOME", DEFAULT_HOME, "The node's home folder.")(function)
 
 
 def folder_option(name: str, variable: str, default: str, text: str) -> Callable[[Function], Function]:
@@ -159,7 +159,7 @@ def json_option(function: Function) -> Function:
 def task_option(function: Function) -> Function:
     """`--task`, by number, name or id."""
     return click.option(
-        "--task", default="", metavar="TASK", help="Number, name or first digits of the id; default: the one that runs."
+        "--task", default="", metavar="TASK", help="Task number, name or id prefix; default: the running task."
     )(function)
 
 
@@ -175,13 +175,13 @@ def reading_options(function: Function) -> Function:
         metavar="URL",
         expose_value=False,
         callback=_note_rpc,
-        help="Ask the node that answers there instead of the one of --home.",
+        help="JSON-RPC URL of a node to use instead of the node in --home.",
     )(local_options(function))
 
 
 def _note_rpc(context: click.Context, _parameter: click.Parameter, value: str | None) -> None:
     if value is not None and not value.startswith(("http://", "https://")):
-        raise click.BadParameter(f"{value!r} is no URL: give one like http://127.0.0.1:26657")
+        raise click.BadParameter(f"{value!r} is not a URL: give one like http://127.0.0.1:26657")
     context.meta[RPC_URL] = value
 
 
@@ -194,7 +194,7 @@ def writing_options(function: Function) -> Function:
         show_envvar=True,
         expose_value=False,
         callback=_note_token_file,
-        help="For --rpc on another machine: a copy of run/rpc.token from that node's home.",
+        help="Access token for --rpc to another machine: a copy of run/rpc.token from that node's home.",
     )(reading_options(function))
 
 
@@ -216,7 +216,9 @@ def require_options_after_verb(context: click.Context) -> None:
     """
     given = [name for name in ("home", "as_json") if context.get_parameter_source(name) is ParameterSource.COMMANDLINE]
     if given or rpc_url() is not None:
-        raise click.UsageError(f"options go after the verb: {context.command_path} {context.invoked_subcommand} …")
+        raise click.UsageError(
+            f"options go after the subcommand: {context.command_path} {context.invoked_subcommand} …"
+        )
 
 
 @contextmanager
@@ -286,7 +288,7 @@ def _outcome(run: Callable[[], Any]) -> int:
         return FAILURE
     except Exception as error:  # the edge: whatever it is, a person gets one line
         if isinstance(error, OSError) and error.errno in UNWRITABLE and error.filename is None:
-            _complain(f"cannot write the output: {error.strerror}: make room, or send it elsewhere")
+            _complain(f"cannot write the output: {error.strerror}: free some space, or send it elsewhere")
             return FAILURE
         known = _exit_code_of(error)
         if os.environ.get(DEBUG_VARIABLE):
@@ -294,7 +296,9 @@ def _outcome(run: Callable[[], Any]) -> int:
         if known is None:
             if logging.root.handlers:  # a daemon's log is where its operator looks for the traceback
                 _log.error("unexpected error", exc_info=error)
-            _complain(f"unexpected {type(error).__name__}: {error} ({DEBUG_VARIABLE}=1 shows where; please report it)")
+            _complain(
+                f"unexpected {type(error).__name__}: {error} ({DEBUG_VARIABLE}=1 shows the traceback; please report it)"
+            )
             return FAILURE
         _complain(str(error))
         return known

@@ -16,11 +16,20 @@ ANY_ADDRESS = {"http://0.0.0.0:": "http://127.0.0.1:", "http://[::]:": "http://[
 
 
 @click.command("page", epilog=examples("bflnode page", "bflnode page --no-open"))
-@click.option("--open/--no-open", "is_opened", default=True, show_default=True, help="Open it in the browser.")
+@click.option(
+    "--open/--no-open",
+    "is_opened",
+    default=True,
+    show_default=True,
+    help="Open the dashboard in the browser, as well as printing its URL.",
+)
 @home_option
 @json_option
 def page(home: "Home", is_opened: bool, as_json: bool) -> None:
-    """Look at the node in a browser: is all well, is taking part worth it, who got what and why."""
+    """Open the node's dashboard in a browser.
+
+    The dashboard shows the node's health, the benefit of taking part, and the rewards with their reasons.
+    """
     from bflnode.node.queries.reader import find_running
 
     address = rpc_url()

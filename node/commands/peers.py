@@ -35,7 +35,10 @@ SECONDS = {"s": 1, "m": 60, "h": 3600, "d": 86_400}
 @reading_options
 @click.pass_context
 def peers(context: click.Context, home: "Home", as_json: bool) -> None:
-    """List the connected peers; with a verb, ban some or let them in again."""
+    """List, ban and unban peers.
+
+    Without a subcommand, lists the connected peers.
+    """
     if context.invoked_subcommand is None:
         _list_connected(home, as_json)
         return
@@ -44,9 +47,11 @@ def peers(context: click.Context, home: "Home", as_json: bool) -> None:
 
 @peers.command("list", epilog=examples("bflnode peers list", "bflnode peers list --banned --json"))
 @reading_options
-@click.option("--banned", is_flag=True, help="List who is banned instead: by misbehaving, or by you.")
+@click.option(
+    "--banned", is_flag=True, help="List the banned peers instead, whether banned for protocol violations or by you."
+)
 def peers_list(home: "Home", as_json: bool, banned: bool) -> None:
-    """List the connected peers, or those that are banned."""
+    """List the connected or the banned peers."""
     if not banned:
         _list_connected(home, as_json)
         return
@@ -71,11 +76,16 @@ def peers_list(home: "Home", as_json: bool, banned: bool) -> None:
     ),
 )
 @click.argument("target", metavar="PEER_ID|ADDRESS")
-@click.option("--for", "duration", metavar="TIME", help="How long, such as 90s, 30m, 12h, 7d; else for ever.")
-@click.option("--reason", default="", help="For people; the peer is told too.")
+@click.option(
+    "--for", "duration", metavar="TIME", help="Duration of the ban, such as 90s, 30m, 12h or 7d; default: permanent."
+)
+@click.option("--reason", default="", help="Reason for the ban, shown in the ban list and sent to the peer.")
 @writing_options
 def peers_ban(target: str, duration: str | None, reason: str, home: "Home", as_json: bool) -> None:
-    """Ban a peer or an IP address, and end its connections. Works on a stopped node too, and outlives restarts."""
+    """Ban a peer or an IP address, and close its connections.
+
+    Bans persist across restarts. Also works while the node is stopped.
+    """
     from bflnode.node.queries.peers import ban_line
 
     seconds = None if duration is None else _seconds(duration)
@@ -94,7 +104,7 @@ def peers_ban(target: str, duration: str | None, reason: str, home: "Home", as_j
 @click.argument("target", metavar="PEER_ID|ADDRESS")
 @writing_options
 def peers_unban(target: str, home: "Home", as_json: bool) -> None:
-    """End a ban; the peer may connect again at once."""
+    """Lift a ban, so that the peer can reconnect at once."""
     target = _target(target)
     with asking(home) as client:
         if client is not None:
@@ -103,8 +113,8 @@ def peers_unban(target: str, home: "Home", as_json: bool) -> None:
             with _stored_bans(home) as bans:
                 answer = {"target": target, "was_banned": bans.unban(target)}
     if not answer["was_banned"]:
-        raise CommandError(f"{target} is not banned: `bflnode peers list --banned` shows who is")
-    emit(answer, as_json, lambda found: facts([("not banned any more", found["target"])]))
+        raise CommandError(f"{target} is not banned: `bflnode peers list --banned` lists the bans")
+    emit(answer, as_json, lambda found: facts([("unbanned", found["target"])]))
 
 
 def _target(text: str) -> str:
@@ -131,7 +141,7 @@ def _stored_bans(home: "Home") -> Iterator["Bans"]:
 def _seconds(text: str) -> int:
     number, unit = text[:-1], text[-1:]
     if unit not in SECONDS or not number.isascii() or not number.isdigit() or not 0 < int(number) < 10**6:
-        raise click.BadParameter(f"{text!r} is no length of time: write 90s, 30m, 12h or 7d", param_hint="--for")
+        raise click.BadParameter(f"{text!r} is not a duration: write 90s, 30m, 12h or 7d", param_hint="--for")
     return int(number) * SECONDS[unit]
 
 
@@ -147,7 +157,7 @@ def _list_connected(home: "Home", as_json: bool) -> None:
 
 def _render_peers(answer: "chain_types.Network") -> None:
     table(
-        ["peer id", "account", "height", "validator", "version", "clock", "address"],
+        ["peer id", "account", "height", "validator", "version", "clock skew", "address"],
         [
             (
                 peer["node_id"],
@@ -160,13 +170,13 @@ def _render_peers(answer: "chain_types.Network") -> None:
             )
             for peer in answer["peers"]
         ],
-        empty="no peers: give the node one with `bflnode start --peer MULTIADDR`; `bflnode doctor` says why",
+        empty="no peers: add one with `bflnode start --peer MULTIADDR`; `bflnode doctor` diagnoses connection problems",
     )
 
 
 def _render_bans(bans: "list[chain_types.Ban]") -> None:
     table(
-        ["banned id", "until", "times", "reason"],
+        ["banned id", "until", "bans", "reason"],
         [(ban["target"], _until(ban["until_ms"]), ban["count"], ban["reason"] or "-") for ban in bans],
-        empty="nobody is banned",
+        empty="no peers are banned",
     )

@@ -41,15 +41,24 @@ SHOWN_PREDICTIONS = 50
     ),
 )
 @click.argument("path", metavar="FILE", type=OwnPath())
-@click.option("--keep", multiple=True, metavar="COLUMN", help="Repeat this column of the table; repeatable.")
-@click.option("-o", "--output", type=OwnPath(), help="File to write, .csv or .json.")
-@click.option("--force", is_flag=True, help="Write over an existing file.")
 @click.option(
-    "--prior", is_flag=True, help="Expect classes as often as in this node's own training data; default for tables."
+    "--keep", multiple=True, metavar="COLUMN", help="Copy this column of the input table to the output; repeatable."
 )
-@click.option("--no-prior", is_flag=True, help="Expect them as often as in the data that the model was made for.")
+@click.option("-o", "--output", type=OwnPath(), help="Write the predictions to this .csv or .json file.")
+@click.option("--force", is_flag=True, help="Overwrite an existing file.")
 @click.option(
-    "--memory", is_flag=True, help="Predict half way between the model it trains from next and what it trained last."
+    "--prior",
+    is_flag=True,
+    help="Personalise the model with the local label prior; for a differentially private task, fine-tune it on "
+    "the local dataset. This is the default for tables.",
+)
+@click.option(
+    "--no-prior", is_flag=True, help="Do not personalise the model: keep the class frequencies that it was trained for."
+)
+@click.option(
+    "--memory",
+    is_flag=True,
+    help="Predict with the average of the model that this node trains from next and its last locally trained model.",
 )
 @choice_options
 @home_option
@@ -67,11 +76,14 @@ def model_predict(
     home: "Home",
     **choice: Any,
 ) -> None:
-    """Classify samples. FILE is a table, an image, a folder or archive of images, or an .npz.
+    """Classify samples with a model.
 
-    A table needs no classes. Its columns are understood like those that this node learns from. What speaks most for a
-    class is said with it: "pain 4 (x3.1)" means that its odds are 3.1 times what they would be if pain wasn't known.
-    In an .npz the array `inputs` is (samples, channels, height, width).
+    FILE is a table, an image, a folder or archive of images, or an .npz file whose array `inputs` has the shape
+    (samples, channels, height, width).
+
+    A table needs no target column, and is read with the column mapping of this node's dataset. Each prediction lists
+    the features that support it most: "pain 4 (x3.1)" means that the odds of the class are 3.1 times what they would be
+    if pain were a missing value.
     """
     from bflnode.fl.predictions import SUFFIXES
     from bflnode.fl.tables.loading import MisfitError
@@ -137,12 +149,12 @@ def _predictions(
     with reading_bar() as progress:
         samples = read_unlabelled(path, chosen.input_shape, schema, shard.answers if shard else b"", progress)
     if samples.rows is None and keep:
-        raise CommandError(f"{path} is no table: leave out --keep")
+        raise CommandError(f"{path} is not a table: leave out --keep")
     has_prior = is_prior_wanted
     if has_prior is None:  # rows are mostly of the same people as those that the node learns from
         has_prior = schema is not None and shard is not None and shard.schema == schema.to_bytes()
     if has_prior and shard is None:
-        raise CommandError(f"this home has no own data to take a prior from: {own} is missing; leave out --prior")
+        raise CommandError(f"this home has no local dataset to take a prior from: {own} is missing; leave out --prior")
     if shard is None and schema is not None and (name := bound_dataset(home, found["task"])):
         click.echo(f"? the task's dataset {name} is gone: predicting without its column mapping and prior", err=True)
     remembered = memory_of(found, is_wanted=True) if has_memory else None
@@ -172,7 +184,7 @@ def _render(predictions: "Predictions") -> None:
     samples, kept = predictions.samples, [column.name for column in predictions.kept]
     is_table = samples.rows is not None
     table(
-        [samples.kind, *kept, "class", "probability", *(["what speaks for it"] if is_table else [])],
+        [samples.kind, *kept, "class", "probability", *(["supporting features"] if is_table else [])],
         [
             (
                 *(record["sample"], *record["kept"].values(), record["name"], percent(record["probability"])),

@@ -95,7 +95,7 @@ def summary(testnet: Testnet, statuses: Sequence[NodeStatus]) -> str:
     """Where the node that is furthest ahead is, in a line."""
     known = [found.status for found in statuses if found.status is not None]
     if not known:
-        return "no node answers"
+        return "no node responds"
     front = max(known, key=lambda status: status["height"])
     down = [found.name for found in statuses if found.pid is None]
     suffix = f" · {', '.join(down)} down" if down else ""
@@ -114,8 +114,19 @@ def summary(testnet: Testnet, statuses: Sequence[NodeStatus]) -> str:
 def nodes_table(statuses: Sequence[NodeStatus]) -> Table:
     """A row a node."""
     table = Table(box=box.SIMPLE_HEAD, pad_edge=False)
-    for heading in ("node", "height", "round", "phase", "now", "committed", "revealed", "received", "post", "balance"):
-        table.add_column(heading, justify="left" if heading in ("node", "phase", "now") else "right")
+    for heading in (
+        "node",
+        "height",
+        "round",
+        "phase",
+        "activity",
+        "committed",
+        "revealed",
+        "received",
+        "post",
+        "balance",
+    ):
+        table.add_column(heading, justify="left" if heading in ("node", "phase", "activity") else "right")
     for found in statuses:
         table.add_row(*_cells(found))
     return table

@@ -46,7 +46,7 @@ def _as_milliseconds(_context: click.Context, _parameter: click.Parameter, value
         return None
     found = re.fullmatch(r"(\d{1,9})([smhd])", value)
     if found is None:
-        raise click.BadParameter(f"{value!r} is no length of time: write one like 90s, 10m, 12h or 14d.")
+        raise click.BadParameter(f"{value!r} is not a duration: write one like 90s, 10m, 12h or 14d.")
     return int(found[1]) * DURATION_UNITS_MS[found[2]]
 
 
@@ -58,14 +58,22 @@ def _as_milliseconds(_context: click.Context, _parameter: click.Parameter, value
     )
 )
 def proof() -> None:
-    """Prove a balance, a model or a transaction to somebody who doesn't follow the chain, and check such a proof."""
+    """Create and verify light-client proofs.
+
+    A proof lets somebody who does not follow the chain verify a balance, a model or a transaction.
+    """
 
 
 def _making_options(function: Function) -> Function:
     """What all verbs have that make a proof."""
     for option in (
-        click.option("--force", is_flag=True, help="Write over an existing file."),
-        click.option("-o", "--output", type=OwnPath(), help="File to write; default: a name by kind."),
+        click.option("--force", is_flag=True, help="Overwrite an existing file."),
+        click.option(
+            "-o",
+            "--output",
+            type=OwnPath(),
+            help="Proof file to write; default: balance.proof, model.proof or tx.proof, after the command.",
+        ),
         click.option(
             "--from",
             "start",
@@ -73,7 +81,7 @@ def _making_options(function: Function) -> Function:
             default=0,
             show_default=True,
             metavar="HEIGHT",
-            help="Block that the proof starts from, which its reader trusts; 0 is the genesis.",
+            help="Height of the block that the verifier trusts, where the proof starts; 0 is the genesis.",
         ),
     ):
         function = option(function)
@@ -92,9 +100,10 @@ def _making_options(function: Function) -> Function:
 @_making_options
 @reading_options
 def proof_balance(account: str, start: int, output: Path | None, force: bool, home: "Home", as_json: bool) -> None:
-    """Prove the balance of ACCOUNT after the last block, or that there is no such account; default: this node's.
+    """Prove an account's balance, or that it does not exist.
 
-    An account that doesn't exist must be given whole, with its checksum.
+    The proof is for the state after the latest block. ACCOUNT defaults to this node's account. An account that does not
+    exist must be given in full, with its checksum.
     """
     _make(home, as_json, output or Path("balance.proof"), force, kind="balance", reference=account, start=start)
 
@@ -103,13 +112,28 @@ def proof_balance(account: str, start: int, output: Path | None, force: bool, ho
     "model",
     epilog=examples("bflnode proof model --round 3", "bflnode proof model --client 3fa9 --round 3 -o model.proof"),
 )
-@click.option("--client", default="", metavar="ACCOUNT", help="Whose model; first digits do; default: this node's.")
-@click.option("--round", "number", default="latest", show_default=True, metavar="N", help="Which learning round.")
+@click.option(
+    "--client",
+    default="",
+    metavar="ACCOUNT",
+    help="Client's account id, or a prefix of it; default: this node's account.",
+)
+@click.option(
+    "--round",
+    "number",
+    default="latest",
+    show_default=True,
+    metavar="N",
+    help="Learning round in which the model was aggregated.",
+)
 @_making_options
 @reading_options
 @task_option
 def proof_model(home: "Home", as_json: bool, output: Path | None, force: bool, client: str, **asked: Any) -> None:
-    """Prove that a client's model is in a global model: both ids, cluster, weight and payout."""
+    """Prove that a client's model is part of a global model.
+
+    The proof covers both model ids, the cluster, the aggregation weight and the payout.
+    """
     _make(home, as_json, output or Path("model.proof"), force, kind="model", reference=client, **asked)
 
 
@@ -118,7 +142,7 @@ def proof_model(home: "Home", as_json: bool, output: Path | None, force: bool, c
 @_making_options
 @reading_options
 def proof_tx(identifier: str, start: int, output: Path | None, force: bool, home: "Home", as_json: bool) -> None:
-    """Prove that a transaction is in a block that is final."""
+    """Prove that a transaction is in a finalised block."""
     _make(home, as_json, output or Path("tx.proof"), force, kind="tx", reference=identifier, start=start)
 
 
@@ -172,7 +196,7 @@ def _proof_bytes(answer: Any) -> bytes:
     try:
         return bytes.fromhex(text if isinstance(text, str) else "-")
     except ValueError as error:
-        raise CommandError("the node's answer holds no proof: ask another node", VERIFICATION_FAILED) from error
+        raise CommandError("the node's response contains no proof: ask another node", VERIFICATION_FAILED) from error
 
 
 def _require_what_was_asked(proven: dict[str, Any], *, kind: str, reference: str, number: str = "", **_: Any) -> None:
@@ -182,7 +206,7 @@ def _require_what_was_asked(proven: dict[str, Any], *, kind: str, reference: str
     if number.isdigit():
         is_right = is_right and proven.get("round") == int(number)
     if not is_right:
-        raise CommandError("the node proves something else than was asked for: ask another node", VERIFICATION_FAILED)
+        raise CommandError("the node's proof does not match the request: ask another node", VERIFICATION_FAILED)
 
 
 def _render_made(answer: dict[str, Any]) -> None:
@@ -190,7 +214,10 @@ def _render_made(answer: dict[str, Any]) -> None:
 
     lines = proven_facts(answer["kind"], answer["proven"])
     facts([*lines, ("as of", f"block {answer['height']}, {moment(answer['time_ms'])}")])
-    click.echo(f"wrote {answer['output']}, {answer['size_bytes']} bytes; who trusts this start checks it with")
+    click.echo(
+        f"wrote {answer['output']}, {answer['size_bytes']} bytes; anybody who trusts its starting block can verify it "
+        "with"
+    )
     click.echo(f"  bflnode proof check {answer['output']} --trust {answer['trust']}")
 
 
@@ -203,18 +230,26 @@ def _render_made(answer: dict[str, Any]) -> None:
     ),
 )
 @click.argument("file", type=OwnPath())
-@click.option("--trust", metavar="HEIGHT:ID|CHAIN", default="", help="The block, or the chain's id, that you trust.")
-@click.option("--genesis", type=OwnPath(), help="The genesis file that you trust.")
+@click.option(
+    "--trust",
+    metavar="HEIGHT:ID|CHAIN",
+    default="",
+    help="Trusted block (HEIGHT:ID) or trusted chain id to verify the proof against.",
+)
+@click.option("--genesis", type=OwnPath(), help="Trusted genesis file to verify the proof against.")
 @click.option(
     "--trusting-period",
     metavar="TIME|any",
     callback=_as_trusting_period,
-    help="Refuse if the trusted block is older; default: two thirds of `unbonding_ms` (without a genesis 14d).",
+    help="Maximum age of the trusted block; default: two thirds of the unbonding period (`unbonding_ms`), or 14d "
+    "without a genesis.",
 )
 @click.option(
-    "--max-age", metavar="TIME", callback=_as_milliseconds, help="Refuse if what is proven is older, such as 10m."
+    "--max-age", metavar="TIME", callback=_as_milliseconds, help="Maximum age of the proven block, such as 10m."
 )
-@click.option("--model", type=OwnPath(), help="Also say which proven model this safetensors file is.")
+@click.option(
+    "--model", type=OwnPath(), help="Also check that this safetensors file is a model in the proof, and show which."
+)
 @json_option
 def proof_check(
     file: Path,
@@ -225,10 +260,12 @@ def proof_check(
     model: Path | None,
     as_json: bool,
 ) -> None:
-    """Check a proof offline, and say what it proves, as of when; exit code 4 names the first fault.
+    """Verify a proof offline.
 
-    It takes something that you trust already, from a source other than who gave you the proof: the genesis file of the
-    network, its chain id, or the height and id of a block.
+    Shows the proven statement with its block and time, or reports the first fault with exit code 4.
+
+    You need a trust anchor from a source other than the proof's sender: the network's genesis file, its chain id, or
+    the height and id of a block.
     """
     from bflnode.consensus.light import Clock
     from bflnode.consensus.proof_file import check_proof
@@ -237,7 +274,7 @@ def proof_check(
     from .proof_report import check_json, refusal_text
 
     if bool(trust) == bool(genesis):
-        raise click.UsageError("say what you trust: either --trust HEIGHT:ID, --trust CHAIN or --genesis FILE.")
+        raise click.UsageError("give exactly one trust anchor: --trust HEIGHT:ID, --trust CHAIN or --genesis FILE.")
     now_ms = time.time_ns() // 1_000_000
     try:
         body = read_proof(file)
@@ -245,12 +282,12 @@ def proof_check(
         checked = check_proof(body, trusted, Clock(now_ms, trusting_period))
     except Rejection as rejection:
         fault = refusal_text(rejection)
-        raise CommandError(f"{file} proves nothing to you: {fault}", VERIFICATION_FAILED) from rejection
+        raise CommandError(f"{file} failed verification: {fault}", VERIFICATION_FAILED) from rejection
     answer = check_json(checked, now_ms, _unbonding_ms(body, trusted))
     if max_age is not None and answer["age_ms"] > max_age:
         raise CommandError(
-            f"{file} is about block {answer['height']}, {duration(answer['age_ms'])} old, and you want at most "
-            f"{duration(max_age)}: ask for a new proof, or another node",
+            f"{file} is about block {answer['height']}, {duration(answer['age_ms'])} old, but --max-age is "
+            f"{duration(max_age)}: ask for a new proof, or ask another node",
             VERIFICATION_FAILED,
         )
     if model is not None:
@@ -288,7 +325,7 @@ def _parse_trust(text: str) -> "Trust":
 
     found = re.fullmatch(r"(?:(\d{1,15}):)?([0-9a-fA-F]{64})", text.strip())
     if found is None:
-        raise click.UsageError(f"--trust {text[:90]!r} is neither HEIGHT:ID nor a chain's id: an id has 64 hex digits.")
+        raise click.UsageError(f"--trust {text[:90]!r} is neither HEIGHT:ID nor a chain id: an id has 64 hex digits.")
     return Trust(int(found[1] or 0), BlockId(bytes.fromhex(found[2])))
 
 
@@ -320,7 +357,7 @@ def _checked_by_its_start(data: bytes) -> "CheckedProof":
         return check_proof(body, trust, Clock(time.time_ns() // 1_000_000, ANY_AGE_MS))
     except Rejection as rejection:
         raise CommandError(
-            f"the node's proof doesn't hold ({rejection}): see `bflnode chain verify`, or ask another node",
+            f"the node's proof is invalid ({rejection}): see `bflnode chain verify`, or ask another node",
             VERIFICATION_FAILED,
         ) from rejection
 
@@ -334,12 +371,13 @@ def _render_check(answer: dict[str, Any]) -> None:
         ("as of", f"block {answer['height']}, {moment(answer['time_ms'])}, {duration(answer['age_ms'])} ago"),
         ("block", answer["block"]),
         ("chain", answer["chain_id"]),
-        ("trusted", f"{trusted}, {duration(answer['trusted_age_ms'])} old; steps from there: {answer['steps']}"),
+        ("trusted", f"{trusted}, {duration(answer['trusted_age_ms'])} old; verification steps: {answer['steps']}"),
     ]
     unbonding_ms = answer["unbonding_ms"]
     if unbonding_ms is not None and answer["trusted_age_ms"] > unbonding_ms:
         caution = (
-            f"stake stays bound for {duration(unbonding_ms)} only: its validators may have left; trust a newer block"
+            f"the unbonding period is only {duration(unbonding_ms)}: the trusted block's validators may have left; "
+            "trust a newer block"
         )
         lines.append(("caution", caution))
     if answer["model_file"] is not None:
@@ -354,7 +392,7 @@ def _which_model(file: Path, answer: dict[str, Any]) -> str:
     from bflnode.fl.model_file import ModelFileError, read_model
 
     if answer["kind"] not in ("model", "result"):
-        raise CommandError(f"--model needs a proof of a model, and this one is of a {answer['kind']}")
+        raise CommandError(f"--model needs a model proof, but this is a {answer['kind']} proof")
     try:
         found = manifest_of([read_model(file.read_bytes())[0]]).id.hex()
     except OSError as error:
@@ -362,7 +400,7 @@ def _which_model(file: Path, answer: dict[str, Any]) -> str:
     except ModelFileError as error:
         raise CommandError(f"{file} {error}", VERIFICATION_FAILED) from error
     except Rejection as rejection:
-        raise CommandError(f"{file} is no model of this network: {rejection}", VERIFICATION_FAILED) from rejection
+        raise CommandError(f"{file} is not a model of this network: {rejection}", VERIFICATION_FAILED) from rejection
     proven = answer["proven"]
     if found == proven["output"]:
         return "global model" if answer["kind"] == "model" else "common model"
@@ -375,7 +413,7 @@ def _which_model(file: Path, answer: dict[str, Any]) -> str:
     if found == proven["model"]:
         return "client's model"
     raise CommandError(
-        f"{file} ({found[:16]}) is neither the client's model ({proven['model'][:16]}) nor the global model "
-        f"({proven['output'][:16]}): compare with a file of `bflnode model get`",
+        f"{file} ({found[:16]}) is neither the client's model ({proven['model'][:16]}) nor the global model ("
+        f"{proven['output'][:16]}): compare with a file from `bflnode model get`",
         VERIFICATION_FAILED,
     )

@@ -24,16 +24,16 @@ SHOWN_FIELD = 160
 """Characters of a field of a transaction's body in a terminal: a similarity matrix has 130,000."""
 
 REMEDIES = {
-    Reason.EXPIRED: "stake of that time may be free again: get a newer block to trust, not from who gave the file,"
-    " or say with --trusting-period (a time, or `any`) for how long you believe its validators",
+    Reason.EXPIRED: "the trusted block's validators may have unbonded: get a newer block to trust from a source "
+    "other than the proof's sender, or extend --trusting-period (a duration, or `any`)",
     Reason.MALFORMED: "get the file again, it may be damaged",
-    Reason.NOT_TRUSTED: "too few of the validators that you trust signed the later block: get a newer one to trust",
-    Reason.TOO_LARGE: "no proof is as large as that",
+    Reason.NOT_TRUSTED: "too few of the validators that you trust signed the later block: get a newer block to trust",
+    Reason.TOO_LARGE: "the file exceeds the size limit for proofs",
     Reason.UNSUPPORTED: "check it with a later version of bflnode",
-    Reason.WRONG_CHAIN: "it is of another chain, or doesn't start from the genesis",
-    Reason.WRONG_HASH: "its blocks or validators are others than those that you trust",
+    Reason.WRONG_CHAIN: "the proof is for another chain, or does not start from the genesis",
+    Reason.WRONG_HASH: "the proof's blocks or validators differ from those that you trust",
     Reason.WRONG_HEIGHT: "ask for a proof made with --from and the height that you trust",
-    Reason.WRONG_TIME: "see whether this machine's clock is right",
+    Reason.WRONG_TIME: "check this machine's clock",
 }
 
 
@@ -178,12 +178,12 @@ def proven_facts(kind: str, proven: dict[str, Any]) -> list[tuple[str, object]]:
 
 def _model_facts(proven: dict[str, Any]) -> list[tuple[str, object]]:
     part, whole = proven["weight"]
-    approvals = f"{proven['approvals']} of the committee found the aggregation good"
+    approvals = f"{proven['approvals']} of the committee approved the aggregation"
     return [
         ("proven", f"the client's model is in the global model of cluster {proven['cluster']}"),
         ("client", proven["client"]),
-        ("its model", proven["model"]),
-        ("global model", f"{proven['output']}, of {proven['members']} models by {proven['rule']}"),
+        ("client model", proven["model"]),
+        ("global model", f"{proven['output']}, aggregated from {proven['members']} models by {proven['rule']}"),
         ("weight", f"{part} of {whole}"),
         ("payout", tokens_text(proven["net"])),
         ("learning round", f"{proven['round']} of task {proven['task_name']} ({proven['architecture']})"),
@@ -192,10 +192,10 @@ def _model_facts(proven: dict[str, Any]) -> list[tuple[str, object]]:
 
 
 def _result_facts(proven: dict[str, Any]) -> list[tuple[str, object]]:
-    approvals = f"{proven['approvals']} of the committee found the aggregation good"
+    approvals = f"{proven['approvals']} of the committee approved the aggregation"
     return [
-        ("proven", f"this is the common model of learning round {proven['round']} of {proven['rounds']}"),
-        ("model", f"{proven['output']}, of {proven['members']} clients"),
+        ("proven", f"this is the global model of learning round {proven['round']} of {proven['rounds']}"),
+        ("model", f"{proven['output']}, aggregated from {proven['members']} clients"),
         ("task", f"{proven['task_name']} ({proven['architecture']}), {proven['task']}"),
         ("requester", proven["requester"]),
         ("paid", f"{tokens_text(proven['reward'])} for this learning round"),

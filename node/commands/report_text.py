@@ -19,15 +19,15 @@ def print_report(report: dict[str, Any]) -> None:
         f"{options['clusters']} clusters, seed {options['seed']}"
     )
     if options.get("sites"):
-        learnt = f"sites of {printable(options['sites'])}"
+        learnt = f"sites from {printable(options['sites'])}"
     click.echo(f"{chain['nodes']} nodes, {learnt}; chain {short(chain['id'])} at height {chain['height']}")
     if chain.get("privacy"):
-        click.echo(f"What nodes are told of privacy: {chain['privacy']}.")
+        click.echo(f"Privacy: {chain['privacy']}.")
     _print_rounds(report["rounds"])
     click.echo("Accuracies are means over nodes: received = before a client's local training, post = after it,")
     click.echo(
-        "local only = without the network; these on the client's own test data. "
-        "global = of the model it gets, on everybody's."
+        "local only = the local-only baseline, all on the client's test set; global = the client's aggregated model "
+        "on the global test set."
     )
     _print_worth([line["measured"] for line in report["rounds"] if line["measured"].get("post")][-1:])
     _print_balances(report["balances"])
@@ -36,7 +36,7 @@ def print_report(report: dict[str, Any]) -> None:
     failed = [check["id"] for check in report["checks"] if not check["ok"]]
     count = len(report["checks"])
     took = f" Took {_timings(report['timings'])}." if "timings" in report else ""
-    click.echo(f"\n{len(failed)} of {count} checks FAILED." if failed else f"\nAll {count} checks hold.{took}")
+    click.echo(f"\n{len(failed)} of {count} checks FAILED." if failed else f"\nAll {count} checks passed.{took}")
 
 
 def mark(is_ok: bool) -> str:
@@ -77,19 +77,19 @@ def _print_worth(last: list[dict[str, Any]]) -> None:
     """Whether joining was worth it, by all that was measured in the last learning round."""
     for measured in last:
         post, alone = measured["post"], measured["control"]
-        lines = [("with the network", post), ("training alone", alone)]
+        lines = [("federated", post), ("local-only baseline", alone)]
         table(
             (f"last round, {post['samples']} test samples of {post['owners']} nodes", *MEASURES),
             (
                 *((name, *measures(found)) for name, found in lines if found),
-                ("always the most frequent class", *baseline(post)),
+                ("majority-class baseline", *baseline(post)),
             ),
         )
 
 
 def _print_balances(balances: list[dict[str, Any]]) -> None:
     table(
-        ("node", "account", "before", "earned", "after", "stake", "why"),
+        ("node", "account", "before", "earned", "after", "stake", "reason"),
         (
             (
                 line["node"],

@@ -15,10 +15,10 @@ if TYPE_CHECKING:
 Function = TypeVar("Function", bound=Callable[..., Any])
 
 SHOWN = {
-    "good": "good: it helped in at least half of the results",
-    "bad": "bad: it broke more commitments than it kept",
-    "nothing": "nothing: it helped too seldom, or was worth nothing",
-    None: "it took no part",
+    "good": "good: contributed to at least half of the results",
+    "bad": "bad: broke more commitments than it kept",
+    "nothing": "neutral: contributed too rarely, or not at all",
+    None: "did not take part",
 }
 """What a task has shown of an account."""
 
@@ -29,16 +29,17 @@ def requester_option(function: Function) -> Function:
         "--requester",
         default="",
         metavar="ACCOUNT",
-        help="Whose book; first digits do; default: who ordered the task that runs, or the latest.",
+        help="Account id or prefix of the requester whose reputation table to use; default: the requester of the "
+        "running or latest task.",
     )(function)
 
 
 @click.group(epilog=examples("bflnode reputation show", "bflnode reputation history 3fa9"))
 def reputation() -> None:
-    """See what a requester's tasks have shown of accounts.
+    """Show the reputation scores of accounts.
 
-    Each requester has a book of its own: it decides who may take part in its tasks, and who gets which part of the pay
-    for reputation. Anybody can read it.
+    Each requester has a separate, public reputation table, built from the outcomes of its tasks. The table decides
+    which accounts may take part in those tasks, and their shares of the reputation reward.
     """
 
 
@@ -47,7 +48,7 @@ def reputation() -> None:
 @reading_options
 @requester_option
 def reputation_show(account: str, home: "Home", as_json: bool, requester: str) -> None:
-    """Show a requester's book: the standing of all accounts, or of one."""
+    """Show a requester's reputation table, or one account's score."""
     with reading(home) as reader:
         answer = reader.reputation(account=account, requester=requester)
     emit(answer, as_json, _render_book)
@@ -56,7 +57,7 @@ def reputation_show(account: str, home: "Home", as_json: bool, requester: str) -
 def _render_book(answer: "learning_types.Reputation") -> None:
     facts([("requester", answer["requester"]), ("ended tasks", answer["ended_tasks"])])
     table(
-        ["account", "standing", "good tasks", "bad tasks", "advance", "barred"],
+        ["account", "score", "good tasks", "bad tasks", "advance", "barred"],
         [
             (
                 short(entry["account"]) + " (own)" * entry["is_own"],
@@ -68,11 +69,11 @@ def _render_book(answer: "learning_types.Reputation") -> None:
             )
             for entry in answer["accounts"]
         ],
-        empty="its tasks have shown nothing of anybody yet",
+        empty="this requester's tasks have not rated any account yet",
     )
     click.echo(
-        f"Who isn't in the book has {answer['new']:.3f}. A bad task costs {answer['bad_cost']} points. "
-        f"Who has less than {answer['bar']:g} without the advance is barred."
+        f"Unlisted accounts have a score of {answer['new']:.3f}. A bad task costs {answer['bad_cost']} points. An "
+        f"account whose score without the advance is below {answer['bar']:g} is barred."
     )
 
 
@@ -81,7 +82,10 @@ def _render_book(answer: "learning_types.Reputation") -> None:
 @reading_options
 @requester_option
 def reputation_history(account: str, home: "Home", as_json: bool, requester: str) -> None:
-    """Show which of a requester's tasks made an account's standing, by default this node's."""
+    """Show how a requester's tasks changed an account's score.
+
+    ACCOUNT defaults to this node's account.
+    """
     with reading(home) as reader:
         answer = reader.reputation_history(account=account, requester=requester)
     emit(answer, as_json, _render_history)
@@ -92,11 +96,11 @@ def _render_history(answer: "learning_types.ReputationHistory") -> None:
         [
             ("requester", answer["requester"]),
             ("account", answer["account"]),
-            ("standing", f"{answer['standing']:.3f}{', barred' * answer['is_barred']}"),
+            ("score", f"{answer['standing']:.3f}{', barred' * answer['is_barred']}"),
         ]
     )
     table(
-        ["task", "task id", "has shown", "good", "bad", "advance", "standing then"],
+        ["task", "task id", "outcome", "good", "bad", "advance", "score after"],
         [
             (
                 step["name"],
@@ -109,5 +113,5 @@ def _render_history(answer: "learning_types.ReputationHistory") -> None:
             )
             for step in answer["tasks"]
         ],
-        empty=f"no task of this requester has ended: everybody has the {answer['new']:.3f} of who is new",
+        empty=f"no task of this requester has ended: every account has the initial score of {answer['new']:.3f}",
     )

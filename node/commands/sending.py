@@ -25,7 +25,9 @@ POLL_S = 0.2
 
 def sending_options(function: Function) -> Function:
     """What every verb has that sends a transaction."""
-    wait = click.option("--wait/--no-wait", default=True, show_default=True, help="Wait until a block has it.")
+    wait = click.option(
+        "--wait/--no-wait", default=True, show_default=True, help="Wait until a block includes the transaction."
+    )
     return wait(home_option(json_option(function)))
 
 
@@ -84,7 +86,7 @@ def _wait_for_block(reader: "Reader", identifier: str) -> "chain_types.Sent":
         time.sleep(POLL_S)
     why = f", {obstacle}" if obstacle else ""
     raise CommandError(
-        f"transaction {identifier} still waits after {WAIT_S:g} s{why}: look later with `bflnode tx`", NOT_READY
+        f"transaction {identifier} is still pending after {WAIT_S:g} s{why}: check later with `bflnode tx`", NOT_READY
     )
 
 
@@ -97,4 +99,4 @@ def _render_sent(answer: "chain_types.Sent") -> None:
     if answer["status"] == "included":
         click.echo(f"transaction {answer['id']} is in block {answer['height']}")
     else:
-        click.echo(f"transaction {answer['id']} waits for a block")
+        click.echo(f"transaction {answer['id']} is waiting for a block")

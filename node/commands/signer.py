@@ -15,13 +15,18 @@ ACTS = ("transfer", "bond", "unbond", "publish", "cancel", "upgrade", "admit")
 """See `signing.permissions.Act`."""
 
 
-signer_home_option = folder_option("signer_home", "BFLNODE_SIGNER_HOME", "~/.bflnode-signer", "The signer's folder.")
+signer_home_option = folder_option(
+    "signer_home", "BFLNODE_SIGNER_HOME", "~/.bflnode-signer", "The signer's home folder."
+)
 """`--home` of a signer."""
 
 
 @click.group(epilog=examples("bflnode signer init --from ~/.bflnode", "bflnode signer start", "bflnode start"))
 def signer() -> None:
-    """Keep the account's key out of the node: another process signs, and nothing twice."""
+    """Keep the account key in a remote signer process.
+
+    The signer runs separately from the node, signs on its behalf and prevents double signing.
+    """
 
 
 @signer.command(
@@ -30,12 +35,21 @@ def signer() -> None:
         "bflnode signer init --from node0 --home signer0 --socket /run/bflnode-signer.sock",
     )
 )
-@click.option("--from", "node", type=OwnPath(), required=True, help="The stopped node's folder.")
-@click.option("--socket", type=OwnPath(), help="Where the node finds its signer; default: run/signer.sock in --home.")
+@click.option(
+    "--from", "node", type=OwnPath(), required=True, help="Home folder of the stopped node whose key is moved."
+)
+@click.option(
+    "--socket",
+    type=OwnPath(),
+    help="Unix socket on which the node reaches the signer; default: run/signer.sock in --home.",
+)
 @signer_home_option
 @json_option
 def init(node: Path, socket: Path | None, signer_home: "Home", as_json: bool) -> None:
-    """Move a node's key into a signer's folder, with the log of what it has signed."""
+    """Move a node's account key and signer WAL to a signer's home.
+
+    The signer write-ahead log (WAL) records the messages that the key has signed.
+    """
     from bflnode.consensus.keys import account_text
     from bflnode.node.config.home import Home
     from bflnode.node.signing.moving import move_key
@@ -52,14 +66,18 @@ def init(node: Path, socket: Path | None, signer_home: "Home", as_json: bool) ->
 
 def _render_moved(answer: dict[str, Any]) -> None:
     click.echo(f"the key of {answer['account']} is in {answer['signer']}")
-    click.echo(f"{answer['node']} asks for signatures at {answer['socket']}")
-    click.echo("Copies made earlier, backups too, still hold the key: delete them")
+    click.echo(f"{answer['node']} requests signatures at {answer['socket']}")
+    click.echo("Earlier copies, including backups, still hold the key: delete them")
 
 
 @signer.command(epilog=examples("bflnode signer start", "bflnode signer start --home signer0"))
 @signer_home_option
 def start(signer_home: "Home") -> None:
-    """Sign for the node. Ctrl-C or SIGTERM ends it; the node goes on without signing, and finds it again."""
+    """Start the signer.
+
+    Ctrl-C or SIGTERM stops the signer. The node then keeps running without signing, and reconnects when the signer is
+    back.
+    """
     import trio
 
     from bflnode.node.exception_groups import unwrapped_errors
@@ -73,12 +91,20 @@ def start(signer_home: "Home") -> None:
 
 @signer.command(epilog=examples("bflnode signer allow transfer", "bflnode signer allow bond unbond --minutes 60"))
 @click.argument("acts", metavar="ACT...", nargs=-1, required=True, type=click.Choice(ACTS))
-@click.option("--minutes", default=10.0, show_default=True, type=click.FloatRange(min=0), help="For how long.")
+@click.option(
+    "--minutes",
+    default=10.0,
+    show_default=True,
+    type=click.FloatRange(min=0),
+    help="Duration of the permission in minutes; 0 revokes it.",
+)
 @signer_home_option
 def allow(acts: tuple[str, ...], minutes: float, signer_home: "Home") -> None:
-    """Let the node have signed for a while what it never needs by itself, and nothing else of that kind.
+    """Temporarily allow the signer to sign operator actions.
 
-    ACT is transfer, bond, unbond, publish, cancel (tasks), upgrade or admit. 0 minutes take a permission back.
+    ACT is transfer, bond, unbond, publish (a task), cancel (a task), upgrade or admit. A node never needs these actions
+    by itself, so the signer refuses them by default. Each call replaces the previous permission; --minutes 0 revokes
+    it.
     """
     from bflnode.node.signing.permissions import Act
     from bflnode.node.signing.service import permissions
@@ -91,9 +117,10 @@ def allow(acts: tuple[str, ...], minutes: float, signer_home: "Home") -> None:
 @click.argument("height", type=click.IntRange(min=0))
 @signer_home_option
 def begin(height: int, signer_home: "Home") -> None:
-    """Begin a lost log of signatures: nothing is signed for blocks up to HEIGHT.
+    """Start a new signer WAL after the old one was lost.
 
-    Take the height after the network's last block (`bflnode status`): the key may have voted on that one.
+    The signer then signs nothing for blocks up to HEIGHT. Use the network's latest height (`bflnode status`) plus one,
+    because the key may already have voted at that height.
     """
     from bflnode.node.signing.service import begin_log
 

@@ -31,13 +31,16 @@ class _Snapshots(Protocol):
 
 @click.group(epilog=examples("bflnode snapshot list", "bflnode snapshot create", "bflnode snapshot delete 1200"))
 def snapshot() -> None:
-    """Look at, make and remove snapshots of the state, from which other nodes may start."""
+    """Manage the snapshots that other nodes use for state sync."""
 
 
 @snapshot.command("list", epilog=examples("bflnode snapshot list", "bflnode snapshot list --json"))
 @reading_options
 def snapshot_list(home: "Home", as_json: bool) -> None:
-    """List the snapshots that this node has, with the HEIGHT:HASH for `bflnode start --state-sync`."""
+    """List this node's snapshots.
+
+    Each row has the HEIGHT:HASH for `bflnode start --state-sync`.
+    """
     with _opened(home, to_read=True) as snapshots:
         answer = snapshots.snapshots()
     emit(answer, as_json, _render_list)
@@ -56,16 +59,17 @@ def _render_list(answer: "list[chain_types.Snapshot]") -> None:
             )
             for entry in answer
         ],
-        empty="no snapshots: make one with `bflnode snapshot create`, or set sync.snapshot_interval",
+        empty="no snapshots: create one with `bflnode snapshot create`, or set sync.snapshot_interval",
     )
 
 
 @snapshot.command("create", epilog=examples("bflnode snapshot create", "bflnode snapshot create --json"))
 @writing_options
 def snapshot_create(home: "Home", as_json: bool) -> None:
-    """Make a snapshot of the state as it is now; a running node does it itself and goes on meanwhile.
+    """Create a snapshot of the current state.
 
-    Of the older ones the last stay, as sync.snapshots_kept says.
+    A running node creates the snapshot without pausing. The setting sync.snapshots_kept limits how many recent
+    snapshots are kept.
     """
     with _opened(home) as snapshots:
         answer = snapshots.create_snapshot()
@@ -88,10 +92,13 @@ def _render_created(answer: "chain_types.Snapshot") -> None:
 @click.argument("height", type=click.IntRange(1))
 @writing_options
 def snapshot_delete(height: int, home: "Home", as_json: bool) -> None:
-    """Remove the snapshot of a height; other nodes can't start from it any more."""
+    """Delete the snapshot at a height.
+
+    Other nodes can then no longer start from that snapshot.
+    """
     with _opened(home) as snapshots:
         answer = snapshots.delete_snapshot(height)
-    emit(answer, as_json, lambda deleted: click.echo(f"the snapshot of height {deleted['height']} is gone"))
+    emit(answer, as_json, lambda deleted: click.echo(f"deleted the snapshot at height {deleted['height']}"))
 
 
 @contextmanager

@@ -53,14 +53,15 @@ def _say(answer: dict[str, Any], as_json: bool, text: str, *, to_stderr: bool = 
     ),
 )
 @click.argument("file", type=FILE)
-@click.option("--from", "first", type=HEIGHT, help="First height; default: the first that is here.")
-@click.option("--to", "last", type=HEIGHT, help="Last height; default: the tip.")
-@click.option("--force", is_flag=True, help="Write over an existing file.")
+@click.option("--from", "first", type=HEIGHT, help="First height to export; default: the earliest stored block.")
+@click.option("--to", "last", type=HEIGHT, help="Last height to export; default: the latest block.")
+@click.option("--force", is_flag=True, help="Overwrite an existing file.")
 @local_options
 def chain_export(file: Path, first: int | None, last: int | None, force: bool, home: "Home", as_json: bool) -> None:
-    """Write the blocks of a stopped node into FILE, with the commits that make them final; `-` is standard output.
+    """Export a stopped node's blocks and their commits to a file.
 
-    The file has all of the chain that others need to verify it, but no models, no keys and no settings.
+    FILE may be `-` for standard output. The export has everything needed to verify the chain, but no models, keys or
+    settings.
     """
     from bflnode.node.state.stored_chain import stopped, store_to_read
     from bflnode.node.sync.chain_transfer import STANDARD_STREAM, export_chain, export_range
@@ -69,7 +70,7 @@ def chain_export(file: Path, first: int | None, last: int | None, force: bool, h
     if not is_stream:
         require_free(file, force)
     if is_stream and sys.stdout.isatty():
-        raise click.UsageError("blocks are no text: send standard output into a file or another program.")
+        raise click.UsageError("the export is binary: redirect standard output to a file or another program.")
     with stopped(home, to_read=True), store_to_read(home) as store:
         head = export_range(store, first, last)
         started_s = time.monotonic()
@@ -94,11 +95,13 @@ def chain_export(file: Path, first: int | None, last: int | None, force: bool, h
 @click.argument("file", type=FILE)
 @local_options
 def chain_import(file: Path, home: "Home", as_json: bool) -> None:
-    """Verify the blocks in FILE and append those that a stopped node lacks; `-` is standard input.
+    """Verify exported blocks and append them to a stopped node.
 
-    Nothing in the file is believed: every block is executed, every commit's signatures and every root are checked.
-    An import may be interrupted at any time: what was appended stays, and the same command goes on from there. Exit
-    code 4 comes with the first block that is wrong, 1 with a file that is cut off or of another chain.
+    FILE may be `-` for standard input. Only missing blocks are appended. The file is untrusted: every block is
+    executed, and all commit signatures and Merkle roots are checked. You can interrupt an import at any time: appended
+    blocks are kept, and the same command resumes from there.
+
+    Exit code 4 at the first invalid block; 1 if the file is truncated or belongs to another chain.
     """
     from bflnode.node.state.stored_chain import open_store, stopped
     from bflnode.node.sync.chain_transfer import ImportFaultError, import_chain, open_archive
@@ -114,19 +117,28 @@ def chain_import(file: Path, home: "Home", as_json: bool) -> None:
         seconds = time.monotonic() - started_s
     appended = done.after - done.before
     answer = {**asdict(done), "appended": appended, "seconds": seconds}
-    _say(answer, as_json, f"imported up to block {done.after}: {_speed(appended, seconds)}; {done.known} known before")
+    _say(
+        answer, as_json, f"imported up to block {done.after}: {_speed(appended, seconds)}; {done.known} already stored"
+    )
 
 
 @click.command("prune", epilog=examples("bflnode chain prune --keep-rounds 10 --dry-run", "bflnode chain prune"))
-@click.option("--keep-rounds", type=click.IntRange(1), help="Settled rounds to keep; default: storage.keep_rounds.")
-@click.option("--dry-run", is_flag=True, help="Only say what would go.")
+@click.option(
+    "--keep-rounds",
+    type=click.IntRange(1),
+    help="Number of settled learning rounds to keep; default: the setting storage.keep_rounds.",
+)
+@click.option("--dry-run", is_flag=True, help="Show how much would be removed, without removing anything.")
 @local_options
 def chain_prune(keep_rounds: int | None, dry_run: bool, home: "Home", as_json: bool) -> None:
-    """Remove the models and journal entries of old learning rounds from a stopped node.
+    """Remove old models and journal entries from a stopped node.
 
-    The chain itself stays whole: blocks, commits and state. What the running round, the last one, late joiners and
-    pins need stays too. A running node does the same by itself after each round, by storage.keep_rounds. What has gone
-    can't be executed again: `chain verify --reexecute` says from which round on it could. It works on a full disk.
+    Blocks, commits and state are kept, as are pinned files and the files needed by the current learning round, the
+    previous round and late joiners. A running node prunes automatically after each round, according to
+    storage.keep_rounds.
+
+    Pruned rounds cannot be recomputed: `chain verify --reexecute` reports the first round that still can. Pruning also
+    works on a full disk.
     """
     from bflnode.node.config.settings import load_configuration
     from bflnode.node.state.journal import Journal
@@ -158,19 +170,23 @@ def chain_prune(keep_rounds: int | None, dry_run: bool, home: "Home", as_json: b
 
 
 @click.command("rollback", epilog=examples("bflnode chain rollback", "bflnode chain rollback --to 1200 --yes --json"))
-@click.option("--to", "height", type=click.IntRange(0), help="The new tip; default: one block less.")
-@click.option("--yes", is_flag=True, help="Don't ask.")
+@click.option(
+    "--to", "height", type=click.IntRange(0), help="Height to roll back to; default: one below the latest block."
+)
+@click.option("--yes", is_flag=True, help="Skip the confirmation prompt.")
 @local_options
 def chain_rollback(height: int | None, yes: bool, home: "Home", as_json: bool) -> None:
-    """Take the last blocks off a stopped node, for a node whose state is broken by a bug. Read this before.
+    """Roll back a stopped node whose state a bug has corrupted.
 
-    Blocks are final: this undoes nothing in the network, and the node gets the same blocks back from its peers. It only
-    helps where this node computed something wrong and a corrected version computes it right. The state is computed
-    again from the genesis; with --to at the present tip that is all that happens.
+    Read this first. Blocks are final: a rollback undoes nothing in the network, and the node fetches the same blocks
+    from its peers again. It helps only if this node computed a wrong state and a fixed version computes the right one.
+    The latest blocks are removed and the state is recomputed from the genesis; with --to at the current height, no
+    block is removed.
 
-    Danger: a chain that more than a third of the stake forgets at once stands still, or worse, if the signer's log is
-    lost with it. So never do it on several validators at a time, never delete data/signer.wal, and make a backup first
-    (`bflnode chain export`). The signer's log isn't touched: the node doesn't vote until it is beyond what it signed.
+    Danger: if validators with more than a third of the stake roll back at once, the chain halts, and it may fork if
+    their signer write-ahead logs (WAL) are lost too. Never roll back several validators at a time, never delete
+    data/signer.wal, and make a backup first (`bflnode chain export`). The signer WAL is not changed: the node does not
+    vote until it has passed the last height that it signed.
     """
     from bflnode.node.state.stored_chain import ReplayFaultError, open_store, replay, stopped
 
@@ -178,10 +194,12 @@ def chain_rollback(height: int | None, yes: bool, home: "Home", as_json: bool) -
         tip = store.tip().height
         target = max(0, tip - 1) if height is None else height
         if target > tip:
-            raise CommandError(f"the chain here ends with block {tip}: --to {target} is beyond it")
+            raise CommandError(f"this node's chain ends with block {tip}: --to {target} is beyond it")
         if not yes:
             _confirm(
-                f"Take blocks {target + 1} to {tip} off this chain?" if target < tip else "Compute the state again?"
+                f"Remove blocks {target + 1} to {tip} from this node's chain?"
+                if target < tip
+                else "Recompute the state?"
             )
         started_s = time.monotonic()
         with _progress("executing", 1, target) as progress:
@@ -195,8 +213,8 @@ def chain_rollback(height: int | None, yes: bool, home: "Home", as_json: bool) -
     _say(
         answer,
         as_json,
-        f"the chain ends with block {target} now, {tip - target} less, in {seconds:.1f} s. The node gets the blocks "
-        "back from its peers, and votes again beyond what it has signed",
+        f"rolled back to block {target} ({tip - target} removed) in {seconds:.1f} s. The node fetches the blocks from "
+        "its peers again, and resumes voting after the last height that it signed",
     )
 
 
@@ -206,13 +224,14 @@ def _confirm(question: str) -> None:
 
 
 @click.command("check", epilog=examples("bflnode chain check", "bflnode chain check --models --json"))
-@click.option("--models", is_flag=True, help="Also read all models; changed ones are moved aside.")
+@click.option("--models", is_flag=True, help="Also check all stored models, and quarantine corrupt ones.")
 @local_options
 def chain_check(models: bool, home: "Home", as_json: bool) -> None:
-    """Check what a stopped node has on its disk: checksums, no height missing, links between blocks, indexes, state.
+    """Check a stopped node's storage for corruption.
 
-    Nothing is executed, so this is quick; it finds damage, not deceit. `chain verify` finds both. A node checks
-    checksums, heights, tip and state whenever it starts. Exit code 4 comes with the first fault.
+    Checks checksums, missing heights, links between blocks, indexes and state. No block is executed, so the check is
+    quick, and detects corruption but not forgery; `chain verify` detects both. A node checks checksums, heights, tip
+    and state at every start. Reports the first fault with exit code 4.
     """
     from bflnode.node.state.stored_chain import open_store, stopped
     from bflnode.storage.blob_store import BlobStore
@@ -253,18 +272,18 @@ def chain_check(models: bool, home: "Home", as_json: bool) -> None:
     if corrupt:
         aside = home.blobs / "corrupt"
         message = (
-            f"{len(corrupt)} models had changed on disk, or lost their end, and are in {aside} now: a running node "
-            "fetches them again"
+            f"{len(corrupt)} models were corrupt or truncated, and were moved to {aside}: a running node fetches them "
+            "again"
         )
         raise CommandError(message, VERIFICATION_FAILED)
 
 
 def _render_check(answer: dict[str, Any]) -> None:
-    models = f"{answer['models']}" + ("" if answer["models_checked"] else ", not read (--models)")
+    models = f"{answer['models']}" + ("" if answer["models_checked"] else ", not checked (use --models)")
     facts(
         [
-            ("blocks", f"{answer['base'] + 1} to {answer['height']}, all there and linked"),
+            ("blocks", f"{answer['base'] + 1} to {answer['height']}, complete and linked"),
             ("models", models),
-            ("took", f"{answer['seconds']:.1f} s"),
+            ("duration", f"{answer['seconds']:.1f} s"),
         ]
     )

@@ -30,7 +30,7 @@ if TYPE_CHECKING:
 FILE = OwnPath()
 
 answers_option = click.option(
-    "--answers", type=FILE, help="What you know about the table; default: the file beside it, NAME.toml."
+    "--answers", type=FILE, help="Column mapping file of the table; default: NAME.toml beside the table."
 )
 
 unit_option = click.option(
@@ -44,11 +44,9 @@ unit_option = click.option(
 def table_options(function: Function) -> Function:
     """`--schema`, `--target` and `--answers`, for verbs that take any kind of data; `known_table` reads them."""
     schema = click.option(
-        "--schema", type=FILE, help="For tables: what all sites have in common; default: the network's."
+        "--schema", type=FILE, help="For tables: the schema file that all sites share; default: the network's schema."
     )
-    target = click.option(
-        "--target", default="", metavar="COLUMN", help="For tables: what the predicted column is called."
-    )
+    target = click.option("--target", default="", metavar="COLUMN", help="For tables: the name of the target column.")
     return schema(target(answers_option(function)))
 
 
@@ -71,7 +69,9 @@ def known_table(
 
     if not is_table:
         if schema or target or answers:
-            raise click.UsageError("--schema, --target and --answers are about tables: name yours as table:FILE.")
+            raise click.UsageError(
+                "--schema, --target and --answers apply only to tables: give your data as table:FILE."
+            )
         if unit:
             raise click.UsageError("--unit names a column of a table: name your data as table:FILE.")
         return TableOptions()
@@ -105,8 +105,10 @@ def table_of_task(home: "Home", schema: bytes, known: "TableOptions") -> "TableO
     try:
         return replace(known, schema=Schema.from_bytes(BlobStore(home.blobs, is_shared=True).get(wanted)))
     except MissingError as error:
-        fault = "isn't that of the task" if known.schema is not None else "is missing"
-        raise CommandError(f"the schema {fault}: ask for the network's file, and name it with --schema") from error
+        fault = "does not match the task's schema" if known.schema is not None else "is missing"
+        raise CommandError(
+            f"the schema {fault}: ask for the network's schema file, and give it with --schema"
+        ) from error
 
 
 @click.command(
@@ -118,22 +120,27 @@ def table_of_task(home: "Home", schema: bytes, known: "TableOptions") -> "TableO
     ),
 )
 @click.argument("file", type=FILE)
-@click.option("--target", required=True, metavar="COLUMN", help="What is to be predicted.")
+@click.option("--target", required=True, metavar="COLUMN", help="Name of the target column, which the model predicts.")
 @click.option(
-    "--cut", "cuts", type=FiniteRange(), multiple=True, metavar="NUMBER", help="Cut numbers into classes; repeatable."
+    "--cut",
+    "cuts",
+    type=FiniteRange(),
+    multiple=True,
+    metavar="NUMBER",
+    help="Threshold for binning a numeric target into classes; repeatable.",
 )
-@click.option("--classes", metavar="NAME,NAME", help="What the classes are called, in the order of values.")
-@click.option("-o", "--output", type=FILE, help="File to write; default: standard output.")
-@click.option("--force", is_flag=True, help="Replace the file.")
+@click.option("--classes", metavar="NAME,NAME", help="Class names, in the order of the target's values.")
+@click.option("-o", "--output", type=FILE, help="Schema file to write; default: standard output.")
+@click.option("--force", is_flag=True, help="Overwrite an existing file.")
 @answers_option
 @unit_option
 @json_option
 def data_schema(
     file: Path, target: str, cuts: tuple[float, ...], classes: str | None, as_json: bool, **given: Any
 ) -> None:
-    """Draft what all sites of a network must have in common about their tables, from your own.
+    """Draft a network's shared schema from your table.
 
-    It says which columns there are, their units, ranges and levels, and what the classes are. The draft is outside
+    The schema defines the columns, their units, ranges and categorical levels, and the classes. The draft is outside
     the differential privacy guarantee: it has rounded statistics, and values that at least five persons have, without
     noise. Review and correct it, then give all sites that file.
     """
@@ -184,7 +191,7 @@ def _render_draft(answer: dict[str, Any], draft: "Draft") -> None:
     click.echo(
         f"{answer['path']}: {len(draft.schema.columns)} columns to predict {printable(draft.schema.target)} from"
     )
-    click.echo("Correct it, and give all sites the same file: `bflnode data check` tells each what doesn't fit.")
+    click.echo("Review the schema and give all sites the same file: `bflnode data check` validates each site's table.")
 
 
 @click.command(
@@ -198,20 +205,20 @@ def _render_draft(answer: dict[str, Any], draft: "Draft") -> None:
     "--schema",
     "place",
     type=FILE,
-    help="File that has it; default: genesis.json, schema.toml or network.toml here.",
+    help="File that contains the schema; default: genesis.json, schema.toml or network.toml in the current folder.",
 )
-@click.option("--accept", is_flag=True, help="Write down every answer that is suggested.")
+@click.option("--accept", is_flag=True, help="Accept all suggestions and save them in the column mapping file.")
 @answers_option
 @unit_option
 @json_option
 def data_check(
     file: Path, place: Path | None, accept: bool, answers: Path | None, as_json: bool, *, unit: str = ""
 ) -> None:
-    """Hold your table against the schema of a network, and say what to do where it doesn't fit.
+    """Validate a table against a network's schema.
 
-    Columns may have other names here, units and words may differ. Your answers are kept in a file beside the table,
-    which `init` and `data add` read again; nobody else gets it. In a terminal each suggestion is asked about.
-    Exit code 4 if something must be settled first.
+    Suggests a fix for each mismatch: your column names, units and category labels may differ from the schema's. In a
+    terminal you confirm each suggestion. Accepted suggestions are saved in the column mapping file beside the table,
+    which `init` and `data add` read and which is never shared. Exit code 4 if a mismatch must be resolved first.
     """
     from bflnode.fl.samples import DatasetError
     from bflnode.fl.tables.answers import add_answers, answers_beside
@@ -270,7 +277,7 @@ def _schema(place: Path | None) -> "Schema":
         return read_schema(place)
     found = _settled(place)
     if found is None:
-        raise CommandError(f"{place} has no schema of tables: ask who runs the network for it")
+        raise CommandError(f"{place} has no table schema: ask the network's operator for it")
     return found
 
 
@@ -287,7 +294,7 @@ def _is_right(finding: "Finding") -> bool:
     if not (sys.stdin.isatty() and sys.stdout.isatty()):
         return False
     lines = "".join(f"\n    {printable(line)}" for line in finding.answers)
-    return click.confirm(f"{printable(f'{finding.column} {finding.text}'.strip())}{lines}\n  Right?", default=None)
+    return click.confirm(f"{printable(f'{finding.column} {finding.text}'.strip())}{lines}\n  Accept?", default=None)
 
 
 def _remarks(table: "Table") -> dict[str, Any]:
@@ -316,8 +323,8 @@ def show_findings(findings: list[dict[str, Any]], *, is_error: bool = False) -> 
 def _render_check(answer: dict[str, Any]) -> None:
     _render_remarks(answer)
     counts = ", ".join(f"{count} {printable(name)}" for name, count in answer["rows"].items())
-    without = [f"{answer['unlabelled']} without a class"] if answer["unlabelled"] else []
-    without += [f"{answer['left_out']} left out by your answers"] if answer["left_out"] else []
+    without = [f"{answer['unlabelled']} without a label"] if answer["unlabelled"] else []
+    without += [f"{answer['left_out']} excluded by the column mapping file"] if answer["left_out"] else []
     click.echo(f"rows: {', '.join([counts, *without])}")
     show_findings(answer["findings"])
     if answer["accepted"]:
@@ -328,5 +335,5 @@ def _render_check(answer: dict[str, Any]) -> None:
         click.echo("The table fits the schema.")
     else:
         is_suggested = any(finding["is_serious"] and finding["answers"] for finding in answer["findings"])
-        remedy = f"write lines into {answer['answers_file']}{', or give --accept' if is_suggested else ''}"
-        click.echo(f"Settle what is marked with ! first: {remedy}.")
+        remedy = f"add mappings to {answer['answers_file']}{', or give --accept' if is_suggested else ''}"
+        click.echo(f"Resolve the findings marked with ! first: {remedy}.")

@@ -11,35 +11,35 @@ from bflnode.node.formatting import plain_tokens, tokens_text
 from .output import facts, moment, short, size_text, table
 
 PARTS = {
-    "value": "participants, by what their models were worth; paid at the end",
-    "reputation": "participants, by what this requester's tasks have shown of them; paid each learning round",
+    "value": "participants, by contribution (approximate Shapley value); paid at the end",
+    "reputation": "participants, by reputation with this requester; paid each learning round",
     "aggregator": "aggregators, each learning round",
-    "centre": "the computing centre that says what models were worth",
+    "centre": "the computing centre, which evaluates contributions",
 }
 """Who gets which part of a reward, by the names that a task's terms have for them."""
 
 NO_FILE = "0" * 64
 """In the place of a sample file's id where a task has none."""
 
-BY_CLUSTERS = "participants, by the size of their clusters, and a fee of each to the aggregator"
+BY_CLUSTERS = "participants, by cluster size; each pays a fee to the aggregator"
 
 ELECTIONS = {
-    "cacc": "centroids of clusters aggregate",
-    "race": "all validators may aggregate, in places drawn by stake and reputation",
+    "cacc": "cluster centroids aggregate (CACC)",
+    "race": "all validators may aggregate, in an order drawn by stake and reputation",
     "stake": "validators drawn by stake aggregate",
 }
 
 STATUSES = {
-    "proposed": "proposed: validators haven't accepted it yet",
-    "valuing": "learned: it is being found out what models were worth",
+    "proposed": "proposed: validators have not accepted it yet",
+    "valuing": "trained: contributions are being evaluated",
 }
 """What a status means, where the word alone doesn't say it."""
 
 SHOWN_CANDIDATES = 10
 
 CAUTIONS = (
-    "several accounts of one owner count as several participants: whoever admits accounts prevents that",
-    "validators may approve results without looking, which is harmless below a third of the stake",
+    "Sybil attack: several accounts of one owner count as several participants; admission must prevent that",
+    "validators may approve results without verifying them, which is harmless below a third of the stake",
     "the requester chooses the validation set: participants that know it are paid more than others",
 )
 """What no rule prevents. The last holds where models are valued."""
@@ -79,17 +79,17 @@ def render_plan(plan: Plan) -> None:
     facts(
         [
             ("task", f"{plan['name']}: {plan['architecture']}, {plan['rounds']} learning rounds"),
-            ("classes", ", ".join(plan["class_names"]) or "without names: participants can't tell whether data fit"),
-            ("costs", tokens_text(plan["cost"])),
-            ("  escrow", f"{plain_tokens(plan['escrow'])}, {plain_tokens(plan['reward'])} a learning round"),
+            ("classes", ", ".join(plan["class_names"]) or "unnamed: participants cannot tell whether their data fits"),
+            ("cost", tokens_text(plan["cost"])),
+            ("  escrow", f"{plain_tokens(plan['escrow'])}, {plain_tokens(plan['reward'])} per learning round"),
             *((f"    {_part(plan, amount)}", PARTS[name]) for name, amount in plan["parts"].items() if amount),
             *([] if any(plan["parts"].values()) else [("    all of it", BY_CLUSTERS)]),
-            ("  publishing", f"{plain_tokens(plan['price'])}, never comes back"),
+            ("  publishing", f"{plain_tokens(plan['price'])}, not refundable"),
             ("balance", tokens_text(plan["balance"])),
-            ("participants", f"{expected} are expected, {fewest} are enough, {most} at most"),
+            ("participants", f"{expected} expected, minimum {fewest}, maximum {most}"),
             *([("", plan["waiting"])] if "waiting" in plan else []),
             ("files", f"{size_text(plan['files_bytes'])}, for {plan['validators']} validators to fetch"),
-            ("could take part", _candidates(plan["candidates"])),
+            ("candidates", _candidates(plan["candidates"])),
             *(
                 (f"  {short(account)}", f"has committed epsilon {spent['agreed_epsilon']:.3g} to other tasks")
                 for account, spent in list(plan.get("spent", {}).items())[:SHOWN_CANDIDATES]
@@ -97,12 +97,12 @@ def render_plan(plan: Plan) -> None:
             ("privacy", plan["privacy"] or "none: datasets that require differential privacy will not take part"),
         ]
     )
-    click.echo("Each site decides by its own policy and privacy limit (epsilon 4 by default), which are not public.")
+    click.echo("Each site decides by its own policy and privacy budget (epsilon 4 by default), which are not public.")
     if plan.get("unprotected_files"):
         click.echo(unprotected_text(plan))
-    click.echo("What learning rounds don't earn comes back when the task ends, or when you cancel it.")
+    click.echo("Unspent escrow is refunded when the task ends, or when you cancel it.")
     if plan["obstacle"]:
-        click.echo(f"It can't be published now: {plan['obstacle']}.")
+        click.echo(f"The task cannot be published now: {plan['obstacle']}.")
 
 
 def unprotected_text(plan: Plan) -> str:
@@ -117,9 +117,9 @@ def _part(plan: Plan, amount: int) -> str:
 
 def _candidates(candidates: list[learning_types.Candidate]) -> str:
     if not candidates:
-        return "nobody has registered such data on this chain yet; others may have some"
+        return "no account has registered matching data on this chain yet; members may still have some"
     shown = (f"{short(entry['account'])} ({entry['samples']} samples)" for entry in candidates[:SHOWN_CANDIDATES])
-    return f"{len(candidates)} accounts have registered such data: {', '.join(shown)}"
+    return f"{len(candidates)} accounts have registered matching data: {', '.join(shown)}"
 
 
 def render_task(answer: learning_types.Task) -> None:
@@ -143,7 +143,7 @@ def render_task(answer: learning_types.Task) -> None:
             ),
         ]
     )
-    rating = [] if answer["terms"] is None else ["standing"]
+    rating = [] if answer["terms"] is None else ["score"]
     heading = epsilon_heading(answer["participants"])
     table(
         ["participant", "samples", "reputation", *rating, "misses", "leaving", *heading, "base model id"],
@@ -160,7 +160,7 @@ def render_task(answer: learning_types.Task) -> None:
             )
             for entry in answer["participants"]
         ],
-        empty="nobody has registered yet",
+        empty="no participant has registered yet",
     )
 
 
@@ -174,27 +174,27 @@ def _contract_facts(answer: learning_types.Task) -> list[tuple[str, object]]:
     terms, acceptance = answer["terms"], answer["acceptance"]
     found: list[tuple[str, object]] = []
     if answer["obstacle"]:
-        found.append(("not taken here", answer["obstacle"]))
+        found.append(("refused by this node", answer["obstacle"]))
     if terms is None or acceptance is None:
         return found
     if answer["status"] == "proposed":
         share = 100 * acceptance["stake"] // acceptance["total_stake"]
         waiting = ", ".join(short(entry["account"]) for entry in acceptance["awaited"])
-        found.append(("accepted", f"by {share} % of the stake; it takes more than two thirds"))
+        found.append(("accepted", f"by {share} % of the stake; more than two thirds are required"))
         found.append(("not accepted by", waiting))
     if answer["closes_ms"] is not None:
         found.append(("waits until", moment(answer["closes_ms"])))
     if answer["is_cancelled"]:
-        found.append(("cancelled", "the learning round that runs is its last"))
+        found.append(("cancelled", "the current learning round is the last"))
     is_valued = terms["pay"] == "shapley"
     found += [
-        ("pay", "by what models were worth" if is_valued else BY_CLUSTERS),
+        ("pay", "by contribution (approximate Shapley value)" if is_valued else BY_CLUSTERS),
         *((f"  {terms[name] / 100:g} %", who) for name, who in PARTS.items() if terms[name]),
         *_prospect_facts(answer),
         ("election", ELECTIONS[terms["election"]]),
         ("class names", ", ".join(terms.get("class_names", ())) or "-"),
         *([("privacy", answer["privacy"])] if answer["privacy"] else []),
-        *(("be aware", text) for text in CAUTIONS[: 2 + is_valued] if answer["status"] in learning_types.OPEN),
+        *(("caution", text) for text in CAUTIONS[: 2 + is_valued] if answer["status"] in learning_types.OPEN),
     ]
     return found
 
@@ -205,6 +205,13 @@ def _prospect_facts(answer: learning_types.Task) -> list[tuple[str, object]]:
     if prospect is None or answer["status"] not in learning_types.OPEN:
         return []
     if prospect["is_barred"]:
-        return [("your reputation", "barred: `bflnode reputation history` shows by which of the requester's tasks")]
+        return [
+            ("your reputation", "barred: `bflnode reputation history` shows which of the requester's tasks caused this")
+        ]
     part, amount = f"{100 * prospect['part']:.0f} %", plain_tokens(prospect["amount"])
-    return [("your reputation", f"{prospect['standing']:.3f} points: {part} of its part, {amount} a learning round")]
+    return [
+        (
+            "your reputation",
+            f"{prospect['standing']:.3f} points: {part} of the reputation reward, {amount} per learning round",
+        )
+    ]

@@ -49,16 +49,19 @@ WHOLE = 10_000
 @click.group(
     invoke_without_command=True,
     epilog=examples(
-        "bflnode task", "bflnode task show digits", "bflnode task publish order.toml", "bflnode task result digits"
+        "bflnode task", "bflnode task show digits", "bflnode task publish task.toml", "bflnode task result digits"
     ),
 )
 @reading_options
 @click.pass_context
 def task(context: click.Context, home: "Home", as_json: bool) -> None:
-    """List the learning tasks; with a verb, order a model as requester, or take part as participant.
+    """Publish, approve and take part in learning tasks.
 
-    The requester pays in advance into the task's escrow. Participants learn the model on their own data, aggregation
-    nodes combine what they have learnt, and a computing centre says what it was worth, if the task pays by that.
+    Without a subcommand, lists the tasks.
+
+    The requester pays in advance into the task's escrow. Participants train the model on their local data, and
+    aggregators combine their models. If the task pays by contribution, a computing centre evaluates each contribution
+    (approximate Shapley value).
     """
     if context.invoked_subcommand is None:
         _list_tasks(home, as_json)
@@ -83,7 +86,19 @@ def _render_tasks(tasks: "list[learning_types.TaskLine]") -> None:
     from bflnode.node.formatting import plain_tokens
 
     table(
-        ["number", "name", "task id", "status", "architecture", "rule", "pay", "clients", "round", "reward", "escrow"],
+        [
+            "number",
+            "name",
+            "task id",
+            "status",
+            "architecture",
+            "strategy",
+            "pay",
+            "clients",
+            "round",
+            "reward",
+            "escrow",
+        ],
         [
             (
                 entry["number"],
@@ -108,7 +123,10 @@ def _render_tasks(tasks: "list[learning_types.TaskLine]") -> None:
 @click.argument("reference", metavar="[TASK]", default="")
 @reading_options
 def task_show(reference: str, home: "Home", as_json: bool) -> None:
-    """Show a task by number, name or id: what was ordered, who has accepted it, and its participants."""
+    """Show a task's settings, acceptance and participants.
+
+    TASK is a task number, name or id prefix.
+    """
     from .task_report import render_task
 
     with reading(home) as reader:
@@ -120,18 +138,23 @@ def task_show(reference: str, home: "Home", as_json: bool) -> None:
     "publish",
     epilog=examples(
         "bflnode task publish examples/orders/digits.toml --dry-run",
-        "bflnode task publish order.toml",
-        "bflnode task publish order.toml --yes --json",
+        "bflnode task publish task.toml",
+        "bflnode task publish task.toml --yes --json",
     ),
 )
 @click.argument("file", metavar="FILE.toml", type=OwnPath())
-@click.option("--dry-run", is_flag=True, help="Only say what it costs, who gets what, and who could take part today.")
-@click.option("--yes", is_flag=True, help="Don't ask.")
+@click.option(
+    "--dry-run",
+    is_flag=True,
+    help="Show the cost, the reward split and the current candidate participants, without publishing.",
+)
+@click.option("--yes", is_flag=True, help="Skip the confirmation prompt.")
 @sending_options
 def task_publish(file: Path, dry_run: bool, yes: bool, wait: bool, home: "Home", as_json: bool) -> None:
-    """Order a model: pay for all its learning rounds, and have validators accept the task.
+    """Publish a task and pay for all its learning rounds.
 
-    FILE says what is wanted. This node serves the task's files until validators have them; then it may go offline.
+    FILE.toml is the task file. Validators must accept the task. This node serves the task's files until the validators
+    have them; then it may go offline.
     """
     from bflnode.node.tasks.publish import draft
     from bflnode.node.tasks.task_file import read_order
@@ -139,7 +162,7 @@ def task_publish(file: Path, dry_run: bool, yes: bool, wait: bool, home: "Home",
     from .task_report import render_plan, unprotected_text
 
     if as_json and not (yes or dry_run):
-        raise click.UsageError("--json asks nobody: give --yes, or --dry-run.")
+        raise click.UsageError("--json cannot prompt for confirmation: give --yes, or --dry-run.")
     with reading_bar() as progress:
         order = draft(read_order(file), file.parent, progress)
     with reading(home) as reader:
@@ -151,9 +174,9 @@ def task_publish(file: Path, dry_run: bool, yes: bool, wait: bool, home: "Home",
         if plan["obstacle"]:
             raise CommandError(plan["obstacle"])
         if not yes:
-            require_terminal("look at it with --dry-run, then give --yes")
+            require_terminal("review the task with --dry-run, then give --yes")
             render_plan(plan)
-            click.confirm("Publish it?", abort=True)
+            click.confirm("Publish this task?", abort=True)
         elif plan["unprotected_files"] and not as_json:
             click.echo(unprotected_text(plan), err=True)
         _keep_files(home, order)
@@ -210,13 +233,13 @@ def _obstacle(plan: "Plan") -> str:
     if not rules_of(plan["edition"]).has_contracts:
         return (
             f"this chain has edition {plan['edition']}, in which all tasks are in the genesis: its validators can "
-            "have it upgraded, see `bflnode chain upgrade status`"
+            "upgrade it, see `bflnode chain upgrade status`"
         )
     if plan["balance"] < plan["cost"]:
         free, wanted = tokens_text(plan["balance"]), tokens_text(plan["cost"])
-        return f"insufficient-funds: {free} are free, the task costs {wanted}: lower rounds or reward"
+        return f"insufficient-funds: {free} are available, the task costs {wanted}: lower rounds or reward"
     if not plan["places"]:
-        return "too many published tasks are open, of all or of yours: wait until one has ended"
+        return "too many published tasks are open, on the chain or from your account: wait until one has ended"
     return ""
 
 
@@ -232,7 +255,7 @@ def _keep_files(home: "Home", order: "Draft") -> None:
         try:
             SealKeys(home.seals).keep(order.key)
         except OSError as error:
-            raise CommandError(f"cannot keep the validation set's key in {home.seals}: {error.strerror}") from error
+            raise CommandError(f"cannot store the validation set's key in {home.seals}: {error.strerror}") from error
 
 
 def _wait_for_acceptance(reader: "Reader", identifier: str) -> "learning_types.Task":
@@ -242,7 +265,7 @@ def _wait_for_acceptance(reader: "Reader", identifier: str) -> "learning_types.T
         found = reader.task(reference=identifier)
         acceptance = found["acceptance"]
         assert acceptance is not None, "it was published"
-        text = f"accepted by {len(acceptance['accepted'])} validators, {len(acceptance['awaited'])} haven't answered"
+        text = f"accepted by {len(acceptance['accepted'])} validators, {len(acceptance['awaited'])} have not responded"
         if found["status"] != "proposed" or time.monotonic() > deadline:
             return found
         if text != said:
@@ -254,16 +277,16 @@ def _wait_for_acceptance(reader: "Reader", identifier: str) -> "learning_types.T
 def _render_published(answer: dict[str, Any]) -> None:
     found: learning_types.Task | None = answer.get("task")
     if found is None:
-        click.echo(f"transaction {answer['id']} waits for a block")
+        click.echo(f"transaction {answer['id']} is waiting for a block")
         return
     click.echo(f"task {found['name']} ({short(found['id'])}) is in block {answer['height']}")
     if found["status"] == "proposed":
         click.echo(
             f"validators have until {moment(found['closes_ms'])} to accept it; keep this node running until then: "
-            f"`bflnode task show {short(found['id'])}` says who hasn't"
+            f"`bflnode task show {short(found['id'])}` lists the missing validators"
         )
     else:
-        click.echo("validators have accepted it and have its files: this node may go offline")
+        click.echo("validators have accepted the task and have its files: this node may go offline")
         click.echo(f"get the model with `bflnode task result {short(found['id'])}`")
 
 
@@ -271,7 +294,10 @@ def _render_published(answer: dict[str, Any]) -> None:
 @click.argument("reference", metavar="TASK")
 @sending_options
 def task_cancel(reference: str, wait: bool, home: "Home", as_json: bool) -> None:
-    """End your own task, and get back what it hasn't spent; the learning round that runs is still paid."""
+    """Cancel a task that you published.
+
+    Unspent escrow is refunded. The current learning round is still paid.
+    """
     from bflnode.consensus.transaction import TaskCancel
 
     with reading(home) as reader:
@@ -279,7 +305,7 @@ def task_cancel(reference: str, wait: bool, home: "Home", as_json: bool) -> None
         found, own = reader.task(reference=reference), reader.account()
         _require_open(found)
         if found["terms"] is None:
-            raise CommandError(f"task {found['name']} is in the genesis, and can't be cancelled")
+            raise CommandError(f"task {found['name']} is in the genesis, and cannot be cancelled")
         if found["requester"] != own["account"]:
             raise CommandError(f"only its requester can cancel task {found['name']}: {found['requester']}")
         answer = send(reader, home, TaskCancel(_id(found)), own, wait=wait)
@@ -288,17 +314,26 @@ def task_cancel(reference: str, wait: bool, home: "Home", as_json: bool) -> None
 
 @task.command("register", epilog=examples("bflnode task register", "bflnode task register digits --data photos --json"))
 @click.argument("reference", metavar="[TASK]", default="")
-@click.option("--data", "name", default="", metavar="NAME", help="Which data set; default: the first that fits.")
+@click.option(
+    "--data",
+    "name",
+    default="",
+    metavar="NAME",
+    help="Dataset to train on; default: the dataset already bound to the task, or else the first usable one.",
+)
 @sending_options
 def task_register(reference: str, name: str, wait: bool, home: "Home", as_json: bool) -> None:
-    """Take part in a task from its next learning round on. Nodes do so by themselves unless tasks.automatic is off."""
+    """Take part in a task from its next learning round on.
+
+    Nodes register automatically unless the setting tasks.automatic is off.
+    """
     with reading(home) as reader:
         require_running(reader, home)
         own = reader.account()
         found = reader.task(reference=reference or _only_task(reader, own, is_joined=False))
         _require_open(found)
         if _takes_part(found, own["account"]):
-            raise CommandError(f"this node takes part in task {found['name']} already")
+            raise CommandError(f"this node already takes part in task {found['name']}")
         answer = send(reader, home, _registration(home, reader, found, name), own, wait=wait)
     emit_sent(answer, as_json)
 
@@ -313,7 +348,7 @@ def _registration(home: "Home", reader: "Reader", found: "learning_types.Task", 
     gate, context = open_gate(home, reader)
     view, binding = context.task(found["id"]), gate.ledger.binding(found["id"])
     assert view is not None, "the node has just shown the task"
-    with refusals(f"can't take part in task {found['name']}"):
+    with refusals(f"cannot take part in task {found['name']}"):
         name = name or (binding and binding.dataset) or usable_datasets(gate, context, view)[0]
         require_dataset(gate, name)
         return register(gate, context, view, name, Approval.MANUAL)
@@ -323,7 +358,10 @@ def _registration(home: "Home", reader: "Reader", found: "learning_types.Task", 
 @click.argument("reference", metavar="[TASK]", default="")
 @sending_options
 def task_leave(reference: str, wait: bool, home: "Home", as_json: bool) -> None:
-    """Stop taking part in a task after the learning round that runs; `task register` takes it back."""
+    """Leave a task after the current learning round.
+
+    `task register` rejoins the task.
+    """
     from bflnode.consensus.transaction import TaskLeave
 
     with reading(home) as reader:
@@ -332,7 +370,7 @@ def task_leave(reference: str, wait: bool, home: "Home", as_json: bool) -> None:
         found = reader.task(reference=reference or _only_task(reader, own, is_joined=True))
         _require_open(found)
         if not _takes_part(found, own["account"]):
-            raise CommandError(f"this node takes no part in task {found['name']}")
+            raise CommandError(f"this node does not take part in task {found['name']}")
         answer = send(reader, home, TaskLeave(_id(found)), own, wait=wait)
     emit_sent(answer, as_json)
 
@@ -346,15 +384,16 @@ def task_leave(reference: str, wait: bool, home: "Home", as_json: bool) -> None:
     ),
 )
 @click.argument("reference", metavar="[TASK]", default="")
-@click.option("-o", "--output", type=OwnPath(), help="File to write; default: the task's name.")
-@click.option("--force", is_flag=True, help="Write over existing files.")
-@click.option("--wait", is_flag=True, help="Wait until its last learning round is over.")
+@click.option("-o", "--output", type=OwnPath(), help="Model file to write; default: the task's name with .safetensors.")
+@click.option("--force", is_flag=True, help="Overwrite existing files.")
+@click.option("--wait", is_flag=True, help="Wait until the task's last learning round is over.")
 @home_option
 @json_option
 def task_result(reference: str, output: Path | None, force: bool, wait: bool, home: "Home", as_json: bool) -> None:
-    """Get the model that a task has learnt so far, with a proof that it is this one that was paid for.
+    """Fetch a task's latest global model, with a proof.
 
-    Without TASK it is that of your latest one. The proof is written beside the model, and is checked offline.
+    TASK defaults to the latest task that you published. The proof shows that this is the model that was paid for. It is
+    written beside the model, and `bflnode proof check` verifies it offline.
     """
     from .models import copy_model
     from .proof import write_proof
@@ -398,7 +437,7 @@ def _wait_for_end(reader: "Reader", reference: str) -> None:
     said = ""
     while (found := reader.task(reference=reference))["status"] not in ENDED:
         if not reader.is_running:
-            raise CommandError(f"task {found['name']} isn't over, and this node is stopped: start it")
+            raise CommandError(f"task {found['name']} is not over, and this node is stopped: start it")
         text = f"learning round {found['round']} of {found['rounds']}"
         if text != said:
             said = text
@@ -424,7 +463,9 @@ def _render_result(answer: dict[str, Any]) -> None:
     from .proof_report import proven_facts
 
     facts(proven_facts("result", answer["proven"]))
-    click.echo(f"wrote {answer['output']}, and the proof {answer['proof']}; who trusts this chain checks them with")
+    click.echo(
+        f"wrote {answer['output']}, and the proof {answer['proof']}; anybody who trusts this chain can verify them with"
+    )
     click.echo(f"  bflnode proof check {answer['proof']} --trust {answer['trust']} --model {answer['output']}")
 
 

@@ -30,18 +30,21 @@ VALID_BLOCKS = 100_000
     ),
 )
 def chain_upgrade() -> None:
-    """Have a running chain follow the corrected rules of a later edition.
+    """Upgrade the chain to a later edition (hard fork).
 
-    Chains keep the rules that they began with until validators with more than two thirds of the stake approve later
-    ones. All nodes need a version that knows them first: one that doesn't stops at the upgrade, and goes on once it is
-    updated. There is no way back.
+    An edition is a version of the consensus rules. A chain keeps its edition until validators with more than two thirds
+    of the stake approve a later one. First update all nodes to a version that supports the new edition: an outdated
+    node halts at the upgrade, and continues once it is updated. An upgrade cannot be undone.
     """
 
 
 @chain_upgrade.command("status", epilog=examples("bflnode chain upgrade status", "bflnode chain upgrade status --json"))
 @reading_options
 def upgrade_status(home: "Home", as_json: bool) -> None:
-    """Show the chain's edition, what a later one corrects, and which validators' nodes know it."""
+    """Show the chain's edition and its readiness for an upgrade.
+
+    Lists the corrections in the latest edition, and which validators' nodes support it.
+    """
     from bflnode.node.state.upgrades import corrections
 
     with reading(home) as reader:
@@ -55,21 +58,21 @@ def _render_status(answer: "chain_types.Edition", corrected: dict[str, str]) -> 
 
     present, latest = answer["edition"], answer["latest_edition"]
     if present == latest:
-        click.echo(f"this chain has edition {present}, the latest that this version knows")
+        click.echo(f"this chain has edition {present}, the latest that this version supports")
         return
     ready = sum(entry["stake"] for entry in answer["validators"] if entry["knows_latest"])
     facts(
         [
-            ("edition", f"{present}; this version knows {latest}"),
+            ("edition", f"{present}; this version supports {latest}"),
             (
-                f"nodes that know {latest}",
+                f"nodes that support {latest}",
                 f"have {plain_tokens(ready)} of {plain_tokens(answer['stake'])} tokens at stake",
             ),
         ]
     )
     _show_corrections(latest, corrected)
     table(
-        ["validator id", "stake", f"knows edition {latest}", "own"],
+        ["validator id", "stake", f"supports edition {latest}", "own"],
         [
             (entry["account"], plain_tokens(entry["stake"]), entry["knows_latest"], entry["is_own"])
             for entry in answer["validators"]
@@ -78,7 +81,7 @@ def _render_status(answer: "chain_types.Edition", corrected: dict[str, str]) -> 
 
 
 def _show_corrections(edition: int, found: dict[str, str]) -> None:
-    click.echo(f"what edition {edition} corrects on this chain:")
+    click.echo(f"corrections in edition {edition} for this chain:")
     for name, text in found.items():
         click.echo(textwrap.fill(f"{name}: {text}", 110, initial_indent="  ", subsequent_indent="    "))
 
@@ -90,20 +93,26 @@ def _show_corrections(edition: int, found: dict[str, str]) -> None:
         "bflnode chain upgrade approve --edition 2 --last-block 300000 -o mine.json --json",
     ),
 )
-@click.option("--edition", type=click.IntRange(2), help="Which edition; default: the latest that this version knows.")
+@click.option(
+    "--edition", type=click.IntRange(2), help="Edition to approve; default: the latest that this version supports."
+)
 @click.option(
     "--valid-blocks",
     default=VALID_BLOCKS,
     show_default=True,
     type=click.IntRange(1, 10**12),
     metavar="N",
-    help="For how many more blocks it counts, rounded up to a multiple, so that others who approve soon agree.",
+    help="Minimum number of further blocks for which the approval is valid. The last height is rounded up to a "
+    "multiple of N, so that approvals signed at about the same time match.",
 )
 @click.option(
-    "--last-block", type=click.IntRange(1, 10**15), metavar="HEIGHT", help="The last block for which it counts."
+    "--last-block",
+    type=click.IntRange(1, 10**15),
+    metavar="HEIGHT",
+    help="Last height at which the approval is valid; overrides --valid-blocks.",
 )
 @click.option("-o", "--out", required=True, type=FILE, help="Where to write the approval.")
-@click.option("--force", is_flag=True, help="Write over an existing file.")
+@click.option("--force", is_flag=True, help="Overwrite an existing file.")
 @reading_options
 def upgrade_approve(
     edition: int | None,
@@ -114,7 +123,10 @@ def upgrade_approve(
     home: "Home",
     as_json: bool,
 ) -> None:
-    """Sign this validator's approval of an upgrade into a file, for whoever applies it."""
+    """Sign this validator's approval of an upgrade.
+
+    Send the approval file to the operator who runs `bflnode chain upgrade apply`.
+    """
     from bflnode.consensus.keys import account_text
     from bflnode.consensus.types import ChainId
     from bflnode.node.state.upgrades import approve, corrections
@@ -125,12 +137,14 @@ def upgrade_approve(
     present, latest = chain["edition"], chain["latest_edition"]
     edition = latest if edition is None else edition
     if edition > latest:
-        raise CommandError(f"this version knows no edition after {latest}: update bflnode first")
+        raise CommandError(f"this version supports no edition after {latest}: update bflnode first")
     if edition <= present:
         raise CommandError(f"this chain has edition {present} already: there is nothing to approve")
     key = home.load_account_key()
     if account_text(key.account) not in {entry["account"] for entry in chain["validators"]}:
-        raise CommandError("this account is no validator, its approval counts nothing: see `bflnode validator show`")
+        raise CommandError(
+            "this account is not a validator, so its approval does not count: see `bflnode validator show`"
+        )
     last = last_block or (chain["height"] // valid_blocks + 2) * valid_blocks
     approval = approve(key, ChainId(bytes.fromhex(chain["chain_id"])), edition, last)
     try:
@@ -150,8 +164,8 @@ def upgrade_approve(
 def _render_approval(answer: dict[str, Any]) -> None:
     _show_corrections(answer["edition"], answer["corrections"])
     click.echo(
-        f"wrote {answer['file']}, which approves edition {answer['edition']} up to block {answer['last_height']}: give "
-        "it to whoever applies the upgrade with `bflnode chain upgrade apply`"
+        f"wrote {answer['file']}, which approves edition {answer['edition']} up to block {answer['last_height']}: "
+        "give it to the operator who applies the upgrade with `bflnode chain upgrade apply`"
     )
 
 
@@ -165,9 +179,10 @@ def _render_approval(answer: dict[str, Any]) -> None:
 @click.argument("files", nargs=-1, required=True, type=FILE)
 @sending_options
 def upgrade_apply(files: tuple[Path, ...], wait: bool, home: "Home", as_json: bool) -> None:
-    """Put approvals together, and have the running node hand the upgrade to whoever makes the next blocks.
+    """Combine validators' approvals and submit the upgrade.
 
-    It goes to no node of an earlier version, which would take it for an attack.
+    The running node sends the upgrade to the proposers of the next blocks. It is not sent to nodes of earlier versions,
+    which would treat it as a protocol violation.
     """
     from bflnode.consensus.transaction import sign_transaction
     from bflnode.node.state.upgrades import put_together, read_approval
@@ -205,8 +220,8 @@ def _require_versions(chain: "chain_types.Edition") -> None:
     stake = sum(entry["stake"] for entry in outdated)
     if not is_quorum(chain["stake"] - stake, chain["stake"]):
         raise CommandError(
-            f"the nodes of {', '.join(short(entry['account']) for entry in outdated)} don't know the edition, and have "
-            f"{plain_tokens(stake)} of {plain_tokens(chain['stake'])} tokens at stake: update them first"
+            f"the nodes of {', '.join(short(entry['account']) for entry in outdated)} do not support the edition, and "
+            f"have {plain_tokens(stake)} of {plain_tokens(chain['stake'])} tokens at stake: update them first"
         )
 
 
@@ -227,13 +242,13 @@ def _weigh(body: "Upgrade", chain: "chain_types.Edition") -> dict[str, Any]:
     have = f"validators with {plain_tokens(weight)} of {plain_tokens(total)} tokens at stake have approved"
     lacking = ", ".join(f"{short(entry['account'])} ({plain_tokens(entry['stake'])})" for entry in missing)
     if not is_quorum(weight, total):
-        raise CommandError(f"{have}, more than two thirds must: ask {lacking} for theirs")
+        raise CommandError(f"{have}, but more than two thirds are required: ask {lacking} for approval")
     if missing:
         click.echo(f"{have}; missing: {lacking}", err=True)
     if missing and not is_quorum(weight - max(given), total):
         click.echo(
-            "warning: the chain stands still as soon as one of those that approved restarts, until the missing ones "
-            "have a version that knows the edition: see `bflnode chain upgrade status`",
+            "warning: if an approving validator restarts, the chain halts until the missing validators run a version "
+            "that supports the edition: see `bflnode chain upgrade status`",
             err=True,
         )
     return {"approved": weight, "stake": total, "missing": [entry["account"] for entry in missing]}
@@ -241,8 +256,8 @@ def _weigh(body: "Upgrade", chain: "chain_types.Edition") -> dict[str, Any]:
 
 def _render_applied(answer: dict[str, Any]) -> None:
     if answer["status"] == "included":
-        click.echo(f"block {answer['height']} has the upgrade: from the next one on the chain follows its new rules")
+        click.echo(f"block {answer['height']} includes the upgrade: the new rules apply from the next block on")
     elif answer["status"] == "superseded":
-        click.echo(f"another validator's node was quicker: the chain has edition {answer['edition']}")
+        click.echo(f"another validator's node applied the upgrade first: the chain has edition {answer['edition']}")
     else:
-        click.echo(f"the upgrade waits for a block: see `bflnode tx {answer['id']}`")
+        click.echo(f"the upgrade is waiting for a block: see `bflnode tx {answer['id']}`")

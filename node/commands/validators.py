@@ -20,13 +20,13 @@ ALL = "all"
 
 @click.group(epilog=examples("bflnode validator list", "bflnode validator bond 5", "bflnode validator unjail"))
 def validator() -> None:
-    """Show the validators and their stake; add to this node's stake, take from it, leave jail."""
+    """Show validators; bond, unbond or unjail this node's stake."""
 
 
 @validator.command("list", epilog=examples("bflnode validator list", "bflnode validator list --json"))
 @reading_options
 def list_validators(home: "Home", as_json: bool) -> None:
-    """List who votes on the next block, and who has a stake but doesn't vote."""
+    """List the active validators and other accounts with stake."""
     with reading(home) as reader:
         answer = reader.validators()
     emit(answer, as_json, _render_list)
@@ -36,7 +36,7 @@ def _render_list(answer: "list[chain_types.ValidatorLine]") -> None:
     from bflnode.node.formatting import plain_tokens
 
     table(
-        ["index", "account id", "stake", "share of votes", "standing", "missed", "unbonding", "queue position", "own"],
+        ["index", "account id", "stake", "voting power", "standing", "missed", "unbonding", "queue position", "own"],
         [
             (
                 entry["index"],
@@ -58,7 +58,10 @@ def _render_list(answer: "list[chain_types.ValidatorLine]") -> None:
 @click.argument("account", default="")
 @reading_options
 def show(account: str, home: "Home", as_json: bool) -> None:
-    """Show an account as a validator (this node's, or by the first digits of its id), and what to do about it."""
+    """Show an account's validator status and any action needed.
+
+    ACCOUNT is an account id or a prefix of one; default: this node's account.
+    """
     with reading(home) as reader:
         answer = reader.validator(reference=account)
     emit(answer, as_json, _render_validator)
@@ -72,16 +75,16 @@ def _render_validator(answer: "chain_types.Validator") -> None:
             ("account", answer["account"]),
             ("standing", answer["standing"]),
             ("stake", tokens_text(answer["stake"])),
-            ("share of votes", percent(answer["share"]) if answer["votes"] else "none"),
+            ("voting power", percent(answer["share"]) if answer["votes"] else "none"),
             ("index in commits", answer["index"]),
             ("queue position", answer["queue_position"]),
             ("missed", f"{answer['missed']} of the last {answer['window']} commits"),
             ("jailed until", moment(answer["jailed_until_ms"])),
             *(
-                ("unbonding", f"{tokens_text(entry['amount'])}, free at {moment(entry['release_ms'])}")
+                ("unbonding", f"{tokens_text(entry['amount'])}, released at {moment(entry['release_ms'])}")
                 for entry in answer["unbonding"]
             ),
-            *([("to do", answer["advice"])] if answer["advice"] else []),
+            *([("next step", answer["advice"])] if answer["advice"] else []),
         ]
     )
 
@@ -90,7 +93,10 @@ def _render_validator(answer: "chain_types.Validator") -> None:
 @click.argument("amount", metavar="TOKENS")
 @sending_options
 def bond(amount: str, wait: bool, home: "Home", as_json: bool) -> None:
-    """Add free tokens to this node's stake; with enough of them it votes from the next block on."""
+    """Bond tokens from this node's balance as stake.
+
+    With enough stake, the node votes from the next block on.
+    """
     from bflnode.consensus.transaction import Bond
     from bflnode.node.formatting import tokens_text
 
@@ -100,7 +106,7 @@ def bond(amount: str, wait: bool, home: "Home", as_json: bool) -> None:
         own = reader.account()
         if own["balance"] < micro_tokens:
             free, wanted = tokens_text(own["balance"]), tokens_text(micro_tokens)
-            raise CommandError(f"insufficient-funds: {free} are free, {wanted} were to be bonded: bond less")
+            raise CommandError(f"insufficient-funds: {free} are available, the bond needs {wanted}: bond less")
         answer = send(reader, home, Bond(micro_tokens), own, wait=wait)
     emit_sent(answer, as_json)
 
@@ -109,9 +115,10 @@ def bond(amount: str, wait: bool, home: "Home", as_json: bool) -> None:
 @click.argument("amount", metavar="TOKENS|all")
 @sending_options
 def unbond(amount: str, wait: bool, home: "Home", as_json: bool) -> None:
-    """Take tokens out of this node's stake; they are free after the unbonding time, and can be slashed until then.
+    """Unbond tokens from this node's stake.
 
-    While other validators are away, only as much can go as leaves those present a quorum.
+    The tokens are released after the unbonding period, and can be slashed until then. While other validators are
+    offline, the amount is limited so that the online validators keep a quorum.
     """
     from bflnode.consensus.transaction import Unbond
     from bflnode.node.formatting import tokens_text
@@ -121,11 +128,11 @@ def unbond(amount: str, wait: bool, home: "Home", as_json: bool) -> None:
         require_running(reader, home)
         stake = reader.validator()["stake"]
         if not stake:
-            raise CommandError("insufficient-stake: this node has none bonded")
+            raise CommandError("insufficient-stake: this node has no bonded stake")
         micro_tokens = stake if wanted_tokens is None else wanted_tokens
         if stake < micro_tokens:
             bonded, wanted = tokens_text(stake), tokens_text(micro_tokens)
-            raise CommandError(f"insufficient-stake: {bonded} are bonded, {wanted} were to be unbonded: unbond less")
+            raise CommandError(f"insufficient-stake: {bonded} are bonded, {wanted} were requested: unbond less")
         answer = send(reader, home, Unbond(micro_tokens), reader.account(), wait=wait)
     emit_sent(answer, as_json)
 
@@ -133,7 +140,10 @@ def unbond(amount: str, wait: bool, home: "Home", as_json: bool) -> None:
 @validator.command(epilog=examples("bflnode validator unjail", "bflnode validator unjail --json"))
 @sending_options
 def unjail(wait: bool, home: "Home", as_json: bool) -> None:
-    """End this node's time in jail, once it may; it votes again from the next block on."""
+    """Unjail this validator once its jail period is over.
+
+    The node votes again from the next block on.
+    """
     from bflnode.consensus.transaction import Unjail
 
     with reading(home) as reader:
@@ -144,9 +154,11 @@ def unjail(wait: bool, home: "Home", as_json: bool) -> None:
         if not found["jailed"]:
             raise CommandError(f"not-jailed: the account's standing is {found['standing']}: nothing to do")
         if chain["syncing"]:
-            raise CommandError("the node still catches up, and would be jailed again: wait until it has")
+            raise CommandError("the node is still catching up, and would be jailed again: wait until it has caught up")
         if max(chain["head_time_ms"], time.time_ns() // 1_000_000) < (found["jailed_until_ms"] or 0):
-            raise CommandError(f"jailed: not before {moment(found['jailed_until_ms'])}: send it again then")
+            raise CommandError(
+                f"jailed: the jail period lasts until {moment(found['jailed_until_ms'])}: try again then"
+            )
         answer = send(reader, home, Unjail(), reader.account(), wait=wait)
     emit_sent(answer, as_json)
 
@@ -159,19 +171,22 @@ def _amount(text: str) -> int:
     except ValueError as error:
         raise click.BadParameter(str(error), param_hint="TOKENS") from error
     if not micro_tokens:
-        raise click.BadParameter("it is nothing: give an amount above 0", param_hint="TOKENS")
+        raise click.BadParameter("the amount is zero: give an amount above 0", param_hint="TOKENS")
     return micro_tokens
 
 
 @click.group(epilog=examples("bflnode evidence list", "bflnode evidence extract forged.proof --send"))
 def evidence() -> None:
-    """Show who was slashed, and the proofs; find such proofs in a forged proof file."""
+    """List slashings and extract double-signing evidence."""
 
 
 @evidence.command("list", epilog=examples("bflnode evidence list", "bflnode evidence list --json"))
 @reading_options
 def list_evidence(home: "Home", as_json: bool) -> None:
-    """List all punishments of this chain; --json has the signed messages that prove a double signature."""
+    """List all slashings on this chain.
+
+    With --json the output includes the signed messages that prove double signing.
+    """
     with reading(home) as reader:
         answer = reader.evidence()
     emit(answer, as_json, _render_evidence)
@@ -194,5 +209,5 @@ def _render_evidence(answer: "list[chain_types.Offence]") -> None:
             )
             for entry in answer
         ],
-        empty="nobody was slashed",
+        empty="no validator has been slashed",
     )

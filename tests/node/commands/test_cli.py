@@ -144,7 +144,7 @@ def test_a_long_list_of_models_ends_with_the_last_ones_and_says_how_to_see_the_o
     models = read("model", "list", "--home", faulty[0])
     monkeypatch.setattr("bflnode.node.commands.models.SHOWN_MODELS", 2)
     words = run("model", "list", "--home", faulty[0]).stdout
-    assert f"{len(models) - 2} earlier ones are left out: --round N" in words
+    assert f"{len(models) - 2} earlier models are omitted: --round N" in words
     assert [model["id"] in words for model in models[-3:]] == [False, True, True]
 
 
@@ -266,7 +266,7 @@ def test_model_is_measured_with_the_label_prior_of_the_own_data(learned: Path) -
     assert (plain["has_prior"], with_prior["has_prior"]) == (False, True)
     assert plain["loss"] != with_prior["loss"]
     refused = run("model", "eval", "--on", "global", "--prior", "--home", learned)
-    assert "no node's label prior fits it: leave out --prior" in complaint(refused, 1)
+    assert "a local label prior does not apply to the global test set: leave out --prior" in complaint(refused, 1)
 
 
 def test_model_is_measured_with_what_the_node_trained_last(learned: Path) -> None:
@@ -274,9 +274,9 @@ def test_model_is_measured_with_what_the_node_trained_last(learned: Path) -> Non
     default, with_memory, plain = (read("model", "eval", *choice, "--home", learned) for choice in choices)
     assert (default["has_memory"], with_memory["has_memory"], plain["has_memory"]) == (False, True, False)
     assert default["loss"] == plain["loss"] != with_memory["loss"]
-    assert "with its memory" in run("model", "eval", "--memory", "--home", learned).output
+    assert "averaged with the last local model" in run("model", "eval", "--memory", "--home", learned).output
     older = ("--cluster", "0", "--round", "1", "--home", learned)
-    assert "no memory goes with the model of cluster 0" in complaint(run("model", "eval", "--memory", *older), 1)
+    assert "--memory does not apply to the model of cluster 0" in complaint(run("model", "eval", "--memory", *older), 1)
 
 
 def test_own_data_is_measured_as_the_tasks_clients_do(tmp_path: Path) -> None:
@@ -305,7 +305,7 @@ def test_model_classifies_a_persons_samples(learned: Path, tmp_path: Path) -> No
 def test_a_model_that_no_learning_round_has_changed_is_said_to_guess(tmp_path: Path) -> None:
     home = learning_home(tmp_path / "home", rounds=0)
     taken = run("model", "get", "-o", tmp_path / "model", "--home", home.root)
-    assert taken.stderr.startswith("? task test begins with this model, and no learning round has changed it")
+    assert taken.stderr.startswith("? task test still has its initial model, which no learning round has changed")
 
 
 @pytest.mark.parametrize("shell", ["bash", "zsh", "fish"])

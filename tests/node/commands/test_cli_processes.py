@@ -129,7 +129,7 @@ def test_stake_is_bonded_and_unbonded_through_the_running_node(background: tuple
     assert [entry["amount"] for entry in shown["unbonding"]] == [500_000]
     assert read(home, "account")["balance"] == 1_500_000
     for arguments, message in (
-        (("bond", "2"), "insufficient-funds: 1.500000 tokens (1500000 micro-tokens) are free"),
+        (("bond", "2"), "insufficient-funds: 1.500000 tokens (1500000 micro-tokens) are available"),
         (("unbond", "2"), "insufficient-stake: 1.000010 tokens"),
         (("unbond", "all"), "last-validator"),
         (("unjail",), "not-jailed: the account's standing is active"),

@@ -69,7 +69,7 @@ def test_a_file_of_the_owner_is_neither_replaced_nor_removed(home: Home, tmp_pat
     home.shard.rename(own)
     home.configuration_file.write_text(f'[training]\nshard = "{own}"\n')
     for verb in (("add", "shard", "digits", "--force"), ("remove", "shard")):
-        assert "change the file yourself" in complaint(run("data", *verb, "--home", home.root), 1)
+        assert "change that file yourself" in complaint(run("data", *verb, "--home", home.root), 1)
     assert own.exists()
 
 
@@ -78,7 +78,7 @@ def test_a_damaged_data_set_is_listed_with_its_fault(home: Home) -> None:
     (home.data_sets / "old.npz").write_bytes(b"damaged")
     (listed,) = read("data", "list", "--home", home.root)
     assert "can't be read as .npz" in listed["fault"]
-    assert "can't be read" in run("data", "list", "--home", home.root).stdout
+    assert "unreadable" in run("data", "list", "--home", home.root).stdout
 
 
 def test_what_cannot_be_a_data_set_is_said_with_what_to_do(home: Home, tmp_path: Path) -> None:

@@ -73,5 +73,5 @@ def test_a_signal_stops_an_experiment_and_the_message_says_how_to_go_on(
         run_file(tmp_path)
 
     assert caught.value.code == INTERRUPTED
-    assert caught.value.message == f"stopped: go on with `bflnode experiment resume {tmp_path / 'results'}`"
+    assert caught.value.message == f"stopped: continue with `bflnode experiment resume {tmp_path / 'results'}`"
     assert signal.getsignal(signal.SIGTERM) == before

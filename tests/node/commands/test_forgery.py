@@ -72,7 +72,7 @@ def test_blocks_of_two_rounds_are_no_evidence_and_the_reason_is_said(
 ) -> None:
     result = run("evidence", "extract", forged_file(harness, home, tmp_path, round_=1), "--home", home.root)
     assert result.exit_code == 0
-    assert "no evidence: the two are of different rounds of agreement" in result.stdout
+    assert "no evidence: the blocks are from different consensus rounds" in result.stdout
 
 
 def test_a_real_proof_and_a_broken_one_are_told_apart(harness: Harness, home: Home, tmp_path: Path) -> None:
@@ -85,7 +85,7 @@ def test_a_real_proof_and_a_broken_one_are_told_apart(harness: Harness, home: Ho
     (tmp_path / "broken.proof").write_bytes(b"garbage")
     broken = run("evidence", "extract", tmp_path / "broken.proof", "--home", home.root)
     assert broken.exit_code == 4
-    assert "can't be compared: malformed" in broken.stderr
+    assert "cannot be compared: malformed" in broken.stderr
     stopped = run("evidence", "extract", tmp_path / "forged.proof", "--send", "--home", home.root)
     assert stopped.exit_code == 3
     assert "bflnode start" in stopped.stderr

@@ -38,7 +38,7 @@ def test_a_device_is_not_replaced_by_a_file_even_with_force(
 
     said = complaint(run(*verb, pipe, "--force", "--home", learned.root), 1)
 
-    assert f"{pipe} is no file: choose another name" in said
+    assert f"{pipe} is not a regular file: choose another name" in said
     assert pipe.is_fifo()
     assert list(tmp_path.iterdir()) == [pipe]
 
@@ -48,11 +48,11 @@ def test_a_name_is_free_or_is_refused_in_words(tmp_path: Path) -> None:
     require_free(file, is_forced=False)
     file.touch()
     require_free(file, is_forced=True)
-    with pytest.raises(CommandError, match="file is there already: choose another name, or give --force"):
+    with pytest.raises(CommandError, match="file already exists: choose another name, or give --force"):
         require_free(file, is_forced=False)
     with pytest.raises(CommandError, match="is a folder: choose another name"):
         require_free(tmp_path, is_forced=True)
-    with pytest.raises(CommandError, match="nowhere is no folder: make it, or choose another"):
+    with pytest.raises(CommandError, match="nowhere is not a folder: create it, or choose another"):
         require_free(tmp_path / "nowhere" / "file", is_forced=False)
 
 
@@ -62,7 +62,7 @@ def test_a_passphrase_is_not_asked_for_where_nobody_can_answer(tmp_path: Path) -
     said = complaint(run("keys", "protect", "--key-file", tmp_path / "some.key"), 2)
 
     assert said.startswith(
-        "bflnode: there is no terminal to ask on: name a file that has the passphrase in BFLNODE_PAS"
+        "bflnode: cannot prompt without a terminal: set BFLNODE_PASSPHRASE_FILE to a file that contains the passphrase"
     )
 
 
@@ -83,7 +83,9 @@ def test_a_task_that_isnt_there_may_be_named_in_three_ways(learned: Home) -> Non
 
 
 def test_no_blocks_below_a_height_isnt_no_blocks(learned: Home) -> None:
-    assert run("chain", "list", "--before", 1, "--home", learned.root).stdout == "no block below 1 is here\n"
+    assert (
+        run("chain", "list", "--before", 1, "--home", learned.root).stdout == "this node has no blocks below height 1\n"
+    )
 
 
 def _types(command: click.Command) -> Iterator[click.ParamType]:

@@ -59,7 +59,7 @@ def test_output_that_a_full_disk_refuses_is_no_unexpected_error(capsys: pytest.C
 
     assert _outcome(write) == FAILURE
     assert capsys.readouterr().err == (
-        "bflnode: cannot write the output: No space left on device: make room, or send it elsewhere\n"
+        "bflnode: cannot write the output: No space left on device: free some space, or send it elsewhere\n"
     )
 
 

@@ -29,7 +29,7 @@ def home(tmp_path: Path) -> Home:
 
 def test_a_stopped_node_bans_lists_and_unbans(home: Home) -> None:
     assert json.loads(run(home, "peers", "list", "--banned", "--json").stdout) == []
-    assert "nobody is banned" in run(home, "peers", "list", "--banned").stdout
+    assert "no peers are banned" in run(home, "peers", "list", "--banned").stdout
     banned = json.loads(run(home, "peers", "ban", PEER, "--reason", "floods", "--json").stdout)
     assert banned == {"target": PEER, "until_ms": None, "reason": "floods", "count": 1}
     assert run(home, "peers", "ban", "192.0.2.7", "--for", "2h").exception is None
@@ -45,9 +45,9 @@ def test_a_stopped_node_bans_lists_and_unbans(home: Home) -> None:
     [
         (("peers", "ban", "nonsense"), "neither a peer id"),
         (("peers", "unban", "nonsense"), "neither a peer id"),
-        (("peers", "ban", PEER, "--for", "soon"), "no length of time"),
-        (("peers", "ban", PEER, "--for", "0h"), "no length of time"),
-        (("peers", "ban", PEER, "--for", ""), "no length of time"),
+        (("peers", "ban", PEER, "--for", "soon"), "not a duration"),
+        (("peers", "ban", PEER, "--for", "0h"), "not a duration"),
+        (("peers", "ban", PEER, "--for", ""), "not a duration"),
         (("peers", "ban"), "Missing argument"),
     ],
 )
@@ -59,7 +59,7 @@ def test_what_makes_no_sense_is_refused_in_words(home: Home, arguments: tuple[st
 
 def test_options_before_the_verb_are_not_silently_ignored(home: Home) -> None:
     done = CliRunner().invoke(bflnode, ["peers", "--home", str(home.root), "ban", PEER], standalone_mode=False)
-    assert "options go after the verb: bflnode peers ban" in str(done.exception)
+    assert "options go after the subcommand: bflnode peers ban" in str(done.exception)
 
 
 async def test_a_running_node_bans_a_connected_peer_and_tells_it(home: Home) -> None:

@@ -61,11 +61,11 @@ def test_a_chain_is_exported_and_imported(learned: Home, fresh: Home, tmp_path: 
         "blocks": BLOCKS,
         "seconds": 0,
     }
-    assert "is there already" in complaint(run("chain", "export", archive, "--home", learned.root), 1)
+    assert "already exists" in complaint(run("chain", "export", archive, "--home", learned.root), 1)
     assert run("chain", "export", archive, "--force", "--home", learned.root).exit_code == 0
     result = run("chain", "import", archive, "--home", fresh.root)
     assert result.stdout.startswith(f"imported up to block {BLOCKS}: {BLOCKS} blocks in ")
-    assert "blocks/s; 0 known before" in result.stdout
+    assert "blocks/s; 0 already stored" in result.stdout
     heads = [read("chain", "head", "--home", root) for root in (learned.root, fresh.root)]
     assert heads[0] == heads[1]
     again = read("chain", "import", archive, "--home", fresh.root)
@@ -124,7 +124,7 @@ def test_old_models_are_pruned_and_verification_says_from_when_on_it_could(home:
     assert result.stdout == "removed 9 models and sample files, 45.6 KiB, and 0 journal entries\n"
     verified = run("chain", "verify", "--reexecute", "--home", home.root)
     assert verified.exit_code == 0
-    assert "1 of 3 learning rounds aggregated again; models of older rounds are gone, complete from round 3" in (
+    assert "1 of 3 learning rounds recomputed; models of older rounds are no longer stored, complete from round 3" in (
         verified.stdout
     )
 
@@ -138,8 +138,8 @@ def test_a_full_disk_is_named_and_old_models_are_pruned_on_it(learned: Home, tmp
     done = subprocess.run(command, capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stderr
     assert done.stdout.startswith("removed 9 models and sample files, 45.6 KiB, and 0 journal entries\n")
-    assert f"1 to {BLOCKS}, all there and linked" in done.stdout
-    assert "only 0 MB of disk are free there; make room (`bflnode chain prune --home" in done.stderr
+    assert f"1 to {BLOCKS}, complete and linked" in done.stdout
+    assert "only 0 MB of disk are free there; free some space (`bflnode chain prune --home" in done.stderr
 
 
 def test_a_node_that_never_ran_has_nothing_to_prune(fresh: Home) -> None:
@@ -191,7 +191,7 @@ def test_blocks_are_taken_off_and_come_back(learned: Home, home: Home, tmp_path:
 
 
 def test_a_rollback_asks_first_and_knows_where_the_chain_ends(home: Home) -> None:
-    assert "no terminal to ask on: give --yes" in complaint(run("chain", "rollback", "--home", home.root), 2)
+    assert "cannot prompt without a terminal: give --yes" in complaint(run("chain", "rollback", "--home", home.root), 2)
     beyond = run("chain", "rollback", "--to", 99, "--yes", "--home", home.root)
     assert "ends with block 16: --to 99 is beyond it" in complaint(beyond, 1)
     assert read("chain", "head", "--home", home.root)["height"] == BLOCKS
@@ -219,13 +219,13 @@ def test_a_sound_home_passes_the_check_and_a_changed_model_does_not(home: Home) 
         "corrupt_models": [],
         "seconds": 0,
     }
-    assert "1 to 16, all there and linked" in run("chain", "check", "--home", home.root).stdout
+    assert "1 to 16, complete and linked" in run("chain", "check", "--home", home.root).stdout
     model = next(home.blobs.glob("[0-9a-f][0-9a-f]/*"))
     model.write_bytes(b"")  # as a power cut may leave it
     assert read("chain", "check", "--models", "--home", home.root)["corrupt_models"] == []
     model.write_bytes(b"something else")
     changed = run("chain", "check", "--models", "--home", home.root)
-    assert "1 models had changed on disk" in complaint(changed, 4)
+    assert "1 models were corrupt or truncated" in complaint(changed, 4)
     assert model.name in changed.stdout or not model.exists()
     database = plyvel.DB(str(home.chain))
     database.delete(b"c" + (3).to_bytes(8))

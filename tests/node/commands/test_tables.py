@@ -49,7 +49,7 @@ def test_a_draft_is_printed_or_written(tmp_path: Path) -> None:
     answer = read("data", "schema", site, "--target", "ill", "-o", file)
     assert file.read_text() == printed
     assert Schema.from_document(answer["schema"]).class_names == ("no", "yes")
-    assert "is there already" in complaint(run("data", "schema", site, "--target", "ill", "-o", file), 1)
+    assert "already exists" in complaint(run("data", "schema", site, "--target", "ill", "-o", file), 1)
     assert "has no column 'il'" in complaint(run("data", "schema", site, "--target", "il"), 1)
 
 
@@ -87,7 +87,9 @@ def test_a_table_becomes_a_data_set_by_the_schema(schema: Path, tmp_path: Path) 
     shard = load_shard(home.data_sets / "mine.npz")
     assert shard.schema == content
     assert b"factor.chol = 38.67" in shard.answers
-    assert "are about tables" in complaint(run("data", "add", "x", "digits", "--target", "y", "--home", home.root), 2)
+    assert "apply only to tables" in complaint(
+        run("data", "add", "x", "digits", "--target", "y", "--home", home.root), 2
+    )
 
     own = ("data", "add", "own", f"table:{site}", "--home", home.root, "--target", "ill")
     read(*own)

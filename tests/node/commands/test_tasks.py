@@ -44,7 +44,7 @@ def test_a_dry_run_says_what_everything_costs_and_writes_nothing(tmp_path: Path,
     assert not home.blobs.exists() or not list(home.blobs.glob("??/*"))
     shown = run("task", "publish", order, "--dry-run", "--home", home.root).stdout
     assert "12.100000 tokens" in shown
-    assert "the size of their clusters" in shown
+    assert "participants, by cluster size" in shown
 
 
 def test_a_dry_run_says_what_each_part_goes_to(tmp_path: Path, order: Path) -> None:
@@ -55,7 +55,7 @@ def test_a_dry_run_says_what_each_part_goes_to(tmp_path: Path, order: Path) -> N
     plan = read("task", "publish", order, "--dry-run", "--home", home.root)
     assert sum(plan["parts"].values()) == plan["escrow"]
     shown = run("task", "publish", order, "--dry-run", "--home", home.root).stdout
-    for part in ("65 %", "25 %", "by what their models were worth", "the computing centre"):
+    for part in ("65 %", "25 %", "by contribution (approximate Shapley value)", "the computing centre"):
         assert part in shown
 
 
@@ -64,7 +64,7 @@ def test_a_dry_run_says_why_a_task_can_not_be_published(tmp_path: Path, order: P
     assert "insufficient-funds" in read("task", "publish", order, "--dry-run", "--home", poor.root)["obstacle"]
     old = home_of(tmp_path / "old", idle(edition=1))
     shown = run("task", "publish", order, "--dry-run", "--home", old.root).stdout
-    assert "It can't be published now: this chain has edition 1" in shown
+    assert "The task cannot be published now: this chain has edition 1" in shown
 
 
 def test_publishing_needs_a_running_node_and_an_order_that_makes_sense(tmp_path: Path, order: Path) -> None:
@@ -83,7 +83,7 @@ def test_without_a_verb_tasks_and_data_are_listed(tmp_path: Path) -> None:
         listed = read(group, "--home", home.root)
         assert listed == read(group, "list", "--home", home.root)
         assert len(listed) > 0
-        assert "options go after the verb" in complaint(run(group, "--home", home.root, "list"), 2)
+        assert "options go after the subcommand" in complaint(run(group, "--home", home.root, "list"), 2)
 
 
 def test_show_says_who_has_not_accepted_a_task(tmp_path: Path) -> None:
@@ -91,16 +91,16 @@ def test_show_says_who_has_not_accepted_a_task(tmp_path: Path) -> None:
     publish(harness)
     accept(harness, 0, 1)
     shown = run("task", "show", "order", "--home", requesters_home(tmp_path, harness).root).stdout
-    assert "validators haven't accepted it yet" in shown
+    assert "validators have not accepted it yet" in shown
     (waiting,) = [line for line in shown.splitlines() if line.startswith("not accepted by")]
     assert [harness.account(actor).hex()[:12] in waiting for actor in range(4)] == [False, False, True, True]
-    assert "be aware" in shown
+    assert "caution" in shown
 
 
 def test_show_has_the_standing_of_participants_for_published_tasks_alone(tmp_path: Path) -> None:
     home = requesters_home(tmp_path, ordered())
-    assert "standing" in run("task", "show", "order", "--home", home.root).stdout
-    assert "standing" not in run("task", "show", "task", "--home", home.root).stdout
+    assert "score" in run("task", "show", "order", "--home", home.root).stdout
+    assert "score" not in run("task", "show", "task", "--home", home.root).stdout
     assert [entry["standing"] for entry in read("task", "show", "order", "--home", home.root)["participants"]] == [
         2.0
     ] * 3

@@ -96,7 +96,7 @@ def test_who_cannot_approve_is_told_why(homes: tuple[Home, ...], tmp_path: Path)
 def test_an_account_without_a_stake_cannot_approve(tmp_path: Path) -> None:
     _, newcomer = add_node(small_network(tmp_path, edition=1))
     result = run("chain", "upgrade", "approve", "-o", tmp_path / "a.json", "--home", newcomer.root)
-    assert "this account is no validator" in complaint(result, 1)
+    assert "this account is not a validator" in complaint(result, 1)
 
 
 def test_only_a_running_node_upgrades_its_chain(homes: tuple[Home, ...], tmp_path: Path) -> None:

@@ -7,7 +7,7 @@
 A table in docs/results.md stands between `<!-- KIND ARGUMENTS -->` and `<!-- end -->`:
 
     accuracies METRIC,... NAME...     mean ± standard deviation over seeds, of the last round: the methods in COMPARED,
-                                      and the best of the papers'
+                                      and the best published baseline, on the seeds that all of them share
     differences METRIC,... NAME...    the first method minus itself without each of PARTS, on the same alpha and seed
 
 Plots need matplotlib (`pip install 'bflnode[experiments]'`).
@@ -21,7 +21,7 @@ import shutil
 import tomllib
 from collections import defaultdict
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
 from statistics import correlation, fmean, stdev
@@ -107,11 +107,11 @@ COMPARISONS: Mapping[str, Sequence[str]] = {
 """Experiments whose methods belong together. The first method is the one that the others are compared with."""
 
 METHODS: Mapping[str, str] = {
-    "prior-rows-uniform": "**`prior-rows`**, told of the tests",
+    "prior-rows-uniform": "**`prior-rows`**, uniform prior",
     "prior-rows": "**`prior-rows`**",
-    "prior-rows-one-model": "the same, one model for all",
+    "prior-rows-one-model": "the same, single global model",
     "prior-rows-prototypes": "the same, clusters by prototypes",
-    "local": "training alone",
+    "local": "local-only",
     "fedavg": "FedAvg",
     "fedprox": "FedProx",
     "fedhkd": "FedHKD",
@@ -125,7 +125,7 @@ METHODS: Mapping[str, str] = {
     "apfl": "APFL",
     "fedper": "FedPer",
     "fedrep": "FedRep",
-    "fedrod-uniform": "FedRoD, told",
+    "fedrod-uniform": "FedRoD, uniform prior",
     "fedrod": "FedRoD",
 }
 """Methods and what the page calls them."""
@@ -137,12 +137,12 @@ PAPERS = tuple(method for method in METHODS if method != "local" and not method.
 """The papers' methods, of which the page's tables name the best."""
 
 PARTS: Mapping[str, str] = {
-    "no-prior": "itself without its prior",
+    "no-prior": "without logit adjustment",
     "no-momentum": "without momentum",
     "no-interpolation": "without interpolation",
     "no-memory": "without memory",
-    "prior-rows-one-model-rate-3": "without models by cluster",
-    "no-rows": "without rows by holders",
+    "prior-rows-one-model-rate-3": "without per-cluster models",
+    "no-rows": "without class-wise aggregation",
     "no-mask": "without the mask of absent classes",
 }
 """Methods that lack a part of `prior-rows`."""
@@ -178,6 +178,17 @@ class Column:
     """The method that others are compared with."""
 
     values: Mapping[str, Mapping[int, float]]
+
+    @property
+    def shared_seeds(self) -> Sequence[int]:
+        """The seeds with which every method was run."""
+        return sorted(set.intersection(*(set(seeds) for seeds in self.values.values() if seeds)))
+
+    def on_shared_seeds(self, methods: Collection[str]) -> "Column":
+        """Restrict to some methods and their shared seeds: means over different seeds can reverse a ranking."""
+        values = {method: seeds for method, seeds in self.values.items() if method in methods and seeds}
+        shared = replace(self, values=values).shared_seeds
+        return replace(self, values={method: {seed: values[method][seed] for seed in shared} for method in values})
 
     def accuracy(self, method: str) -> str:
         """Mean and spread, with a mark unless the first method is better by more than the spread."""
@@ -234,12 +245,20 @@ def accuracies(metrics: str, *names: str) -> str:
 
 
 def summary(metrics: str, *names: str) -> str:
-    """The methods that the page compares, and the best of the papers'; a row a metric and alpha."""
-    shown = list(columns(metrics.split(","), names))
+    """The methods that the page compares, and the best published baseline; one row per metric and alpha."""
+    shown = [column.on_shared_seeds({*COMPARED, *PAPERS}) for column in columns(metrics.split(","), names)]
     methods = [method for method in COMPARED if any(method in column.values for column in shown)]
     return table(
-        ("", *(METHODS[method] for method in methods), "the papers' best"),
-        [(row.title, *(row.accuracy(method) for method in methods), row.best(PAPERS)) for row in shown],
+        ("", *(METHODS[method] for method in methods), "best published baseline", "seeds"),
+        [
+            (
+                row.title,
+                *(row.accuracy(method) for method in methods),
+                row.best(PAPERS),
+                " ".join(map(str, row.shared_seeds)),
+            )
+            for row in shown
+        ],
     )
 
 

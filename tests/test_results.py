@@ -100,9 +100,22 @@ def test_the_page_names_the_best_of_the_papers_methods(
     monkeypatch.setattr(results, "TABLES", tmp_path)
 
     assert results.summary("post", "made").splitlines() == [
-        "|  | **`prior-rows`** | FedAvg | the papers' best |",
-        "| --- | --- | --- | --- |",
-        "| POST | .500 | .250 | Ditto .400 |",
+        "|  | **`prior-rows`** | FedAvg | best published baseline | seeds |",
+        "| --- | --- | --- | --- | --- |",
+        "| POST | .500 | .250 | Ditto .400 | 1 |",
+    ]
+
+
+def test_a_baseline_does_not_lead_by_lacking_the_hardest_seed(
+    results: ModuleType, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    runs = {"prior-rows": (0.8, 0.8, 0.2), "fedavg": (0.75, 0.75, 0.1), "fedper": (0.7, 0.7), "unlisted": (0.9,)}
+    rows = [f"{method},0.1,{seed},1,0,{post},,1" for method in runs for seed, post in enumerate(runs[method], 1)]
+    (tmp_path / "made.csv").write_text(HEADER + "\n".join(rows) + "\n")
+    monkeypatch.setattr(results, "TABLES", tmp_path)
+
+    assert results.summary("post", "made").splitlines()[2:] == [
+        "| POST | .800 ± .000 | .750 ± .000 | FedAvg .750 ± .000 | 1 2 |"
     ]
 
 

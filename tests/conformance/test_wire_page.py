@@ -54,7 +54,7 @@ def test_the_page_names_every_kind_of_transaction_with_its_number() -> None:
     ("name", "size"),
     [
         ("request", streams.MAX_REQUEST_BYTES),
-        ("answer", streams.MAX_ANSWER_BYTES),
+        ("response", streams.MAX_ANSWER_BYTES),
         ("push", streams.MAX_PUSH_BYTES),
         ("gossip message", messages.MAX_GOSSIP_BYTES),
     ],
@@ -166,7 +166,7 @@ def test_choices_have_the_codes_numbers(field: str, choices: type[IntEnum]) -> N
 
 
 def test_the_protocol_of_the_page_is_the_codes() -> None:
-    assert f"The protocol of this page is {messages.PROTOCOL_VERSION}." in PAGE
+    assert f"This page describes protocol version {messages.PROTOCOL_VERSION}." in PAGE
 
 
 def test_the_example_of_the_encoding_is_right() -> None:
@@ -186,5 +186,5 @@ def test_the_examples_are_right() -> None:
         framed(messages.BlocksRequest(1, 32).to_bytes()).hex(),
         *(manifest.to_bytes().hex(), manifest.id.hex()),
     ]
-    examples = PAGE.split("## Examples")[1]
+    examples = PAGE.split("## Test vectors")[1]
     assert re.findall(r"\| `([0-9A-Za-z]+)` \|$", examples, flags=re.MULTILINE) == expected

@@ -436,6 +436,8 @@ class Reward(TypedDict):
     worth: WorthTerms | None
     net: int | None
     explanation: list[str]
+    contribution_summary: NotRequired[str | None]
+    """The sentence of `explanation` that summarises `worth`; None if the task does not pay by contribution."""
     gross: NotRequired[int]
     fee: NotRequired[int]
     aggregator_income: NotRequired[int]

@@ -1,4 +1,4 @@
-"""The verbs about rewards: who got what in a learning round, and why."""
+"""The `reward` commands: show, explain and audit payouts."""
 
 from typing import TYPE_CHECKING
 
@@ -18,15 +18,15 @@ if TYPE_CHECKING:
     )
 )
 def reward() -> None:
-    """See who was paid what, and why, and check it."""
+    """Show, explain and audit payouts."""
 
 
 @reward.command("show", epilog=examples("bflnode reward show", "bflnode reward show --round 3 --json"))
-@click.option("--round", "number", default="latest", show_default=True, metavar="N", help="Which learning round.")
+@click.option("--round", "number", default="latest", show_default=True, metavar="N", help="Learning round number.")
 @reading_options
 @task_option
 def reward_show(number: str, home: "Home", as_json: bool, task: str) -> None:
-    """Show what each client got in a learning round."""
+    """Show each client's payout for a learning round."""
     with reading(home) as reader:
         answer = reader.rewards(number=number, task=task)
     emit(answer, as_json, _render_rewards)
@@ -36,20 +36,20 @@ def _render_rewards(answer: "learning_types.Rewards") -> None:
     from bflnode.node.formatting import plain_tokens, tokens_text
 
     is_by_worth = answer.get("pay") == "shapley"
-    aggregator = f"{short(answer['aggregator'])} got {tokens_text(answer['aggregator_income'])}"
+    aggregator = f"{short(answer['aggregator'])} received {tokens_text(answer['aggregator_income'])}"
     lines: list[tuple[str, object]] = [
         ("learning round", f"{answer['number']}, {answer['status']} in block {answer['height']}"),
         ("reward", tokens_text(answer["reward"])),
         ("aggregator", aggregator if answer["aggregator"] else None),
     ]
     if is_by_worth:
-        lines.append(("reserved", f"{tokens_text(answer['reserved'])} for what models are worth in the whole task"))
+        lines.append(("reserved", f"{tokens_text(answer['reserved'])} for the task's contribution pool"))
     facts(lines)
     if is_by_worth:
         _render_worth(answer["clients"])
         return
     table(
-        ["client", "cluster", "gross", "fee", "net", "as aggregator", "balance before", "after", "left out"],
+        ["client", "cluster", "gross", "fee", "net", "as aggregator", "balance before", "after", "excluded"],
         [
             (
                 short(client["account"]),
@@ -72,7 +72,7 @@ def _render_worth(clients: "list[learning_types.ClientReward]") -> None:
     from bflnode.node.formatting import plain_tokens
 
     table(
-        ["client", "standing", "for reputation", "as aggregator", "worth in nats", "for worth, whole task", "left out"],
+        ["client", "reputation", "round payout", "as aggregator", "contribution (nats)", "task payout", "excluded"],
         [
             (
                 short(client["account"]),
@@ -80,7 +80,7 @@ def _render_worth(clients: "list[learning_types.ClientReward]") -> None:
                 plain_tokens(client["net"]),
                 plain_tokens(client["aggregator_income"]),
                 None if client["worth"] is None else f"{client['worth'] / 10**6:.4f}",
-                "not yet" if client["worth_income"] is None else plain_tokens(client["worth_income"]),
+                "pending" if client["worth_income"] is None else plain_tokens(client["worth_income"]),
                 _left_out(client),
             )
             for client in clients
@@ -93,14 +93,26 @@ def _left_out(client: "learning_types.ClientReward") -> str:
 
 
 @reward.command(
-    "explain", epilog=examples("bflnode reward explain", "bflnode reward explain --round 3 --client 3fa9", "… --json")
+    "explain",
+    epilog=examples(
+        "bflnode reward explain", "bflnode reward explain --round 3 --client 3fa9", "bflnode reward explain --json"
+    ),
 )
-@click.option("--round", "number", default="latest", show_default=True, metavar="N", help="Which learning round.")
-@click.option("--client", default="", metavar="ACCOUNT", help="Whose reward; first digits do; default: this node's.")
+@click.option("--round", "number", default="latest", show_default=True, metavar="N", help="Learning round number.")
+@click.option(
+    "--client",
+    default="",
+    metavar="ACCOUNT",
+    help="Account ID or ID prefix of the client. Default: this node's account.",
+)
 @reading_options
 @task_option
 def reward_explain(number: str, client: str, home: "Home", as_json: bool, task: str) -> None:
-    """Explain a client's reward step by step, with the transactions that show it; or why it got nothing."""
+    """Explain how a client's payout was calculated.
+
+    Shows each step of the formula or the reason for exclusion, and the supporting transactions. For a task that pays by
+    contribution (approximate Shapley value), also lists the client's contribution by round.
+    """
     with reading(home) as reader:
         answer = reader.reward(number=number, client=client, task=task)
     emit(answer, as_json, _render_explanation)
@@ -108,6 +120,7 @@ def reward_explain(number: str, client: str, home: "Home", as_json: bool, task: 
 
 def _render_explanation(answer: "learning_types.Reward") -> None:
     from bflnode.node.formatting import tokens_text
+    from bflnode.node.pages.contribution import HEADERS, LEGEND, contribution_rows
 
     lines: list[tuple[str, object]] = [
         ("learning round", f"{answer['number']}, {answer['status']}"),
@@ -124,11 +137,15 @@ def _render_explanation(answer: "learning_types.Reward") -> None:
         ]
     worth = answer.get("worth")
     if worth is not None and worth["amount"] is not None:
-        lines.append(("for worth, whole task", tokens_text(worth["amount"])))
+        lines.append(("contribution payout", tokens_text(worth["amount"])))
     facts(lines)
     click.echo()
     for sentence in answer["explanation"]:
         click.echo(sentence)
+    if worth is not None and worth.get("included") and worth["rounds"]:
+        click.echo()
+        table(HEADERS, contribution_rows(worth["rounds"]))
+        click.echo(LEGEND)
     places = answer.get("transactions")
     if places is None:
         return
@@ -136,18 +153,19 @@ def _render_explanation(answer: "learning_types.Reward") -> None:
     rows = [(name, place["height"], place["id"]) for name, place in named if place is not None]
     rows += [(f"attest: {vote['verdict']}", vote["height"], vote["id"]) for vote in places["attestations"]]
     click.echo()
-    table(["shown by", "block", "transaction id"], rows)
+    table(["evidence", "block", "transaction id"], rows)
 
 
 @reward.command("audit", epilog=examples("bflnode reward audit", "bflnode reward audit --json"))
 @reading_options
 def reward_audit(home: "Home", as_json: bool) -> None:
-    """Compute every payout of the chain again; exit code 4 names the first that is wrong.
+    """Recompute and check every payout.
 
-    All blocks are executed again from the genesis. What each learning round and each valued task has paid, and what was
-    refunded, is compared with what the node has stored, number by number. A running node does it itself. The state of a
-    stopped one is read even if the node refuses to start with it. Of payouts before a snapshot from which the chain
-    starts here the formula alone is checked.
+    Replays all blocks from the genesis and compares each round payout, contribution payout and refund with the stored
+    amount. Reports the first mismatch and exits with code 4.
+
+    A running node performs the audit itself. A stopped node's state is read even if the node refuses to start with it.
+    If the local chain starts from a snapshot, earlier payouts are checked only against the payout formula.
     """
     with reading(home, is_state_checked=False) as reader, progress_bar("payouts") as progress:
         answer = reader.audit(progress)
@@ -166,11 +184,11 @@ def _render_audit(answer: "chain_types.Audit") -> None:
         ]
     )
     if answer["base"]:
-        click.echo(f"older payouts by their formula alone: the chain starts from a snapshot at height {answer['base']}")
+        click.echo(f"payouts before the snapshot at height {answer['base']} were checked only against the formula")
     if not answer["is_valid"]:
         return
     table(
-        ["task", "rounds", "funded", "clients", "aggregators", "worth", "centre", "refunded", "held"],
+        ["task", "rounds", "funded", "clients", "aggregators", "contribution", "centre", "refunded", "escrow"],
         [
             (
                 task["name"],
@@ -185,6 +203,6 @@ def _render_audit(answer: "chain_types.Audit") -> None:
             )
             for task in answer["tasks"]
         ],
-        empty="no task was paid yet",
+        empty="no payouts yet",
     )
-    click.echo("every payout is right")
+    click.echo("all payouts are correct")

@@ -12,8 +12,8 @@ HALF = 0.5
 """Accuracies above this have a line for each tenth, others for every second one."""
 
 LINES: tuple[tuple[Literal["post_accuracy", "control_accuracy"], str, str], ...] = (
-    ("post_accuracy", "with the network", "network"),
-    ("control_accuracy", "trained alone", "alone"),
+    ("post_accuracy", "federated learning", "network"),
+    ("control_accuracy", "local-only baseline", "alone"),
 )
 """Fields of the journal, what they are called, and the class of their style."""
 

@@ -7,17 +7,25 @@ function localTimes() {
   }
 }
 
+// A refresh must not close an open section or scroll a table back to its start.
+function replaceKeepingView(old, fresh) {
+  const selector = "details, .wide";
+  const views = [...old.querySelectorAll(selector)].map(({ open, scrollLeft, scrollTop }) => ({ open, scrollLeft, scrollTop }));
+  old.replaceWith(fresh);
+  fresh.querySelectorAll(selector).forEach((element, index) => Object.assign(element, views[index]));
+}
+
 async function follow() {
   const shown = document.querySelector("main");
   if (document.hidden || shown.contains(document.activeElement) || !getSelection().isCollapsed) return;
   try {
     const answer = await fetch(location.href);
     const page = new DOMParser().parseFromString(await answer.text(), "text/html");
-    shown.replaceWith(page.querySelector("main"));
+    replaceKeepingView(shown, page.querySelector("main"));
     document.querySelector("footer").replaceWith(page.querySelector("footer"));
     localTimes();
   } catch {
-    document.querySelector("footer").textContent = "The node doesn't answer; this page goes on when it does.";
+    document.querySelector("footer").textContent = "The node is not responding. Retrying.";
   }
 }
 

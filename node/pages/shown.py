@@ -48,11 +48,13 @@ def worth(journal: Sequence[JournalEntry]) -> str:
     if not known:
         return ""
     joined, alone, own = known[-1]
-    compared = f"{percent(joined)} right with the network and {percent(alone)} alone"
-    samples = "" if own is None else f", on {own['samples']} samples of its own"
+    compared = f"{percent(joined)} accuracy federated, {percent(alone)} local-only"
+    samples = "" if own is None else f", on {own['samples']} test samples"
     if own is not None and abs(joined - alone) < margin([Evaluation(own["accuracy"], own["loss"], own["samples"], ())]):
-        return f"No clear difference yet: {compared}{samples}. So few samples can't tell more."
-    verdict = "Taking part is worth it" if joined > alone else "Training alone is better so far"
+        return f"No clear difference yet: {compared}{samples} (within the 95 % confidence interval)."
+    if joined == alone:
+        return f"No clear difference yet: {compared}{samples}."
+    verdict = "Federated learning is better" if joined > alone else "Local-only training is better so far"
     return f"{verdict}: {compared}{samples}."
 
 
@@ -70,15 +72,15 @@ def task_state(task: TaskLine) -> str:
     """What a task does, in words."""
     status = task["status"]
     if status == "registration" and task["clients"]:
-        return "waits for its turn"
+        return "queued"
     return STATES.get(status, status)
 
 
 STATES = {
-    "proposed": "waits for validators",
-    "registration": "waits for clients",
-    "running": "learns",
-    "valuing": "finds what models were worth",
+    "proposed": "waiting for validators",
+    "registration": "waiting for clients",
+    "running": "training",
+    "valuing": "evaluating contributions",
 }
 
 
@@ -98,7 +100,7 @@ def heat_map(found: Clusters, said: Callable[[str], str]) -> Markup:
                 f"<title>{names[y]} and {names[x]}: {value:.2f}</title></rect>"
             )
     size = len(order)
-    label = "Similarities of clients, by cluster"
+    label = "Client similarity matrix, ordered by cluster"
     return Markup(
         f'<svg class="map" viewBox="0 0 {size} {size}" role="img" aria-label="{label}">{"".join(squares)}</svg>'
     )

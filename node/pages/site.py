@@ -24,7 +24,7 @@ from bflnode.node.api.errors import InspectionError, ParameterError
 from bflnode.node.api.methods import Questions
 from bflnode.node.config.account_names import with_names
 
-from . import shown
+from . import contribution, shown
 from .chart import chart
 
 Call = Callable[[str, dict[str, Any]], Awaitable[Any]]
@@ -92,6 +92,7 @@ class Pages:
             lstrip_blocks=True,
         )
         self._templates.filters |= {**shown.FILTERS, "said": self._said}
+        self._templates.globals["contribution"] = contribution
         self._pages: dict[str, Callable[[Request], Awaitable[Context]]] = {
             "/": self._home,
             "/me": self._me,
@@ -258,8 +259,8 @@ class Pages:
         wanted = request.query_params.get("q", "").strip()
         found = await self._found(wanted) if wanted else "/"
         if found is None:
-            known = "a block's height, an id or its first digits, or a task's name"
-            fault = f"Nothing here is called {wanted[:100]!r}: give {known}."
+            known = "a block height, an ID or ID prefix, or the name of a task or account"
+            fault = f"No results for {wanted[:100]!r}: enter {known}."
             return await self._page("missing.html", request, {"fault": fault}, status=404)
         return RedirectResponse(found, 303, HEADERS)
 

@@ -28,10 +28,10 @@ MICRO = 10**6
 """Micro-nats in a nat."""
 
 WAITS = {
-    "learning": "It still learns.",
-    "unseal": "The key of its validation set is waited for.",
-    "value": "A computing centre finds out what its models are worth.",
-    "judge": "The committee checks what the computing centre has found.",
+    "learning": "the task is still training",
+    "unseal": "the requester has not revealed the key of the validation set",
+    "value": "a computing centre is evaluating the models",
+    "judge": "the committee is verifying the computing centre's results",
 }
 """Why a task isn't paid by worth yet, by stage."""
 
@@ -60,19 +60,19 @@ def reputation_sentences(task: Task, terms: ReputationTerms | None) -> list[str]
     assert task.terms is not None, "only contracts are paid by worth"
     assert terms is not None, "it was included"
     reward, split = task.specification.reward, task.terms
-    standing = f"Its standing with the requester was {terms['standing']:.3f} points"
+    standing = f"The client's reputation score with the requester was {terms['standing']:.3f} points"
     if terms["good"] is not None and terms["bad"] is not None:
         standing += f": {_counted(terms['good'], 'good task')}, {_counted(terms['bad'], 'bad task')}"
-        standing += f" (each costs {BAD_WEIGHT} points), and {terms['advance']:.3f} advanced"
+        standing += f" (each costs {BAD_WEIGHT} points), and a newcomer credit of {terms['advance']:.3f}"
     pot, amount = plain_tokens(terms["pot"]), plain_tokens(terms["amount"])
-    shared = f"The {terms['clients']} included clients had {terms['standings']:.3f} points together"
+    shared = f"The {terms['clients']} included clients had {terms['standings']:.3f} points in total"
     if terms["standings"]:
         part = _share(max(terms["standing"], 0), terms["standings"])
-        shared += f", so it got {part} of the {pot} tokens for reputation: {amount}, rounded down."
+        shared += f", so this client received {part} of the {pot} tokens for reputation: {amount}, rounded down."
     else:
-        shared = f"No included client had more than 0, so all shared the {pot} tokens for reputation alike: {amount}."
+        shared = f"No included client had a positive score, so each received {amount} of the {pot} reputation tokens."
     return [
-        f"{plain_tokens(reward)} tokens were divided: {_percent(split.value)} by what models are worth, "
+        f"{plain_tokens(reward)} tokens were split: {_percent(split.value)} by contribution, "
         f"{_percent(split.reputation)} by reputation, {_percent(split.aggregator)} to the aggregator, "
         f"{_percent(split.centre)} to the computing centre.",
         f"{standing}.",
@@ -131,29 +131,30 @@ def worth_json(state: StateReader, task: Task, account: AccountId) -> WorthTerms
 
 
 def worth_sentences(terms: WorthTerms) -> list[str]:
-    """What `worth_json` says."""
+    """The summary of an account's contribution payout, and its income as the computing centre."""
+    sentences = [summarise_contribution(terms)]
+    if income := terms.get("centre_income"):
+        sentences.append(f"As the task's computing centre, the account received {plain_tokens(income)} tokens.")
+    return sentences
+
+
+def summarise_contribution(terms: WorthTerms) -> str:
+    """One sentence on an account's contribution to a whole task, and the resulting payout."""
     if terms["stage"] != "done":
         reserved = plain_tokens(terms["reserved"])
-        return [f"For what models are worth {reserved} tokens of this task are reserved. {WAITS[terms['stage']]}"]
-    assert terms["amount"] is not None, "the task is valued"
-    centre = (
-        [f"As the task's computing centre it got {plain_tokens(terms['centre_income'])} tokens."]
-        if terms["centre_income"]
-        else []
-    )
+        return f"Contributions are not evaluated yet ({reserved} tokens reserved): {WAITS[terms['stage']]}."
     if not terms["included"]:
-        return centre
-    pot, amount = plain_tokens(terms["pot"]), plain_tokens(terms["amount"])
+        return "No model of this account was aggregated in the task, so it has no contribution payout."
+    assert terms["amount"] is not None, "the task is evaluated"
+    paid = f"{plain_tokens(terms['amount'])} of the {plain_tokens(terms['pot'])} tokens in the contribution pool"
     if terms["by_rounds"]:
-        part = f"{terms['included']} of {terms['all_included']}"
-        paid = f"it got {amount} of the {pot} tokens that were reserved for worth, for {part} included models."
-        return [f"{terms['by_rounds']}, so learning rounds decided: {paid}", *centre]
-    assert terms["worth"] is not None, "worth decided"
-    assert terms["worths"] is not None, "worth decided"
-    in_all = f"In all it was worth {_nats(terms['worth'])}, and all clients together {_nats(terms['worths'])}"
-    part = _share(max(terms["worth"], 0), terms["worths"])
-    paid = f"so it got {part} of the {pot} tokens that were reserved for worth: {amount}, rounded down."
-    return [*map(_round_sentence, terms["rounds"]), f"{in_all} (less than nothing counts as nothing), {paid}", *centre]
+        models = f"{terms['included']} of {terms['all_included']} aggregated models"
+        return f"{terms['by_rounds']}, so the client was paid by participation: {paid}, for {models}."
+    assert terms["worth"] is not None, "contributions decided the payout"
+    assert terms["worths"] is not None, "contributions decided the payout"
+    share = f"{_share(terms['worth'], terms['worths'])} of all positive contributions"
+    remark = share if terms["worth"] >= 0 else "a negative total counts as zero"
+    return f"The client contributed {_nats(terms['worth'])} over the task ({remark}) and received {paid}."
 
 
 def _rounds_json(state: StateReader, task: Task, valuation: Valuation, account: AccountId) -> list[WorthRound]:
@@ -174,30 +175,15 @@ def _rounds_json(state: StateReader, task: Task, valuation: Valuation, account: 
     ]
 
 
-def _round_sentence(entry: WorthRound) -> str:
-    number = f"Learning round {entry['number']}"
-    if not entry["counts"]:
-        return f"{number} doesn't count: all clients together gained less than a tenth of what the best round gained."
-    if not entry["included"]:
-        return f"{number}: its model was not among the aggregated ones."
-    assert entry["alone"] is not None, "its model counts"
-    assert entry["last"] is not None, "its model counts"
-    worth = _nats((entry["alone"] + entry["last"]) / 2)
-    return (
-        f"{number}: alone its model makes the loss smaller by {_nats(entry['alone'])}, as the last one by "
-        f"{_nats(entry['last'])}; the mean is {worth}."
-    )
-
-
 def _why_by_rounds(valuation: Valuation, worths: Mapping[AccountId, int] | None) -> str:
     """Why worth couldn't decide; empty where it did."""
     if worths is not None:
-        return "" if max(worths.values(), default=0) > 0 else "No client's models were worth anything"
+        return "" if max(worths.values(), default=0) > 0 else "No client had a positive contribution"
     if valuation.key is None:
-        return "The requester didn't open its validation set"
+        return "The requester did not reveal the key of the validation set"
     if valuation.value is None:
-        return "No computing centre found losses that the committee agreed with"
-    return "The validation set was of no use"
+        return "The committee accepted no computing centre's evaluation"
+    return "The validation set was unusable"
 
 
 def _nats(micronats: float) -> str:

@@ -31,7 +31,7 @@ from bflnode.node.api.learning_types import ClientReward, Place, Reward, Rewards
 from bflnode.node.formatting import listed, plain_tokens
 from bflnode.storage.chain_store import ChainStore
 
-from .contribution import reputation_json, reputation_sentences, worth_json, worth_sentences
+from .contribution import reputation_json, reputation_sentences, summarise_contribution, worth_json, worth_sentences
 
 MAX_BLOCKS_SEARCHED = 500
 """Blocks of a round that are searched for votes on a model: a round has about five, more only after long waits."""
@@ -41,13 +41,15 @@ NO_STATE = StateTree()
 
 REASONS = {
     Exclusion.NO_COMMIT: (
-        "It sent no COMMIT before the phase closed: it was offline, its training failed, or it was among the last "
-        "while clients with more than two thirds of the samples had committed."
+        "The client sent no COMMIT before the phase closed: it was offline, its training failed, or it was a "
+        "straggler after clients with more than two thirds of the samples had committed."
     ),
-    Exclusion.NO_REVEAL: "It sent a COMMIT but no valid REVEAL before the phase closed; that costs a reputation point.",
-    Exclusion.COPY: "The model it revealed was not its own; that costs a reputation point.",
+    Exclusion.NO_REVEAL: (
+        "The client sent a COMMIT but no valid REVEAL before the phase closed; that costs a reputation point."
+    ),
+    Exclusion.COPY: "The client revealed a copied model, not its own; that costs a reputation point.",
     Exclusion.UNAVAILABLE: (
-        "It revealed a model, but members with no more than a third of the committee's stake could fetch it; "
+        "The client revealed a model, but members with at most a third of the committee's stake could fetch it; "
         "that costs a reputation point."
     ),
 }
@@ -145,6 +147,7 @@ def explain(
         "client": account_text(account),
         "in_snapshot": position is not None,
         "worth": worth,
+        "contribution_summary": None if worth is None else summarise_contribution(worth),
     }
     for_task = [] if worth is None else worth_sentences(worth)
     if isinstance(found, LearningRound):
@@ -180,7 +183,7 @@ def explain(
         "explanation": [
             *_client_sentences(store, state, found, task, position),
             *_aggregator_sentences(found, task, income),
-            f"Its balance went from {plain_tokens(client.balance_before)} to "
+            f"The balance changed from {plain_tokens(client.balance_before)} to "
             f"{plain_tokens(client.balance_before + net + income)} tokens in block {found.height}.",
             *for_task,
         ],
@@ -241,8 +244,8 @@ def _client_sentences(
         return _unaggregated_sentences(settled, client)
     if position not in settled.included:
         return [
-            "It got nothing.",
-            REASONS.get(client.exclusion, "Its model was not among the aggregated ones."),
+            "The client received no payout.",
+            REASONS.get(client.exclusion, "The client's model was not aggregated."),
             *_evidence(store, settled, task, position),
         ]
     payout = _payout(settled, task)
@@ -255,12 +258,12 @@ def _client_sentences(
     return [
         f"{plain_tokens(payout.reward)} tokens were divided among {len(settled.included)} clients whose revealed "
         f"models matched their commitments, in clusters of {listed(sizes)}.",
-        f"It was in cluster {own.cluster} with {own.cluster_size} members. "
+        f"The client was in cluster {own.cluster}, of size {own.cluster_size}. "
         f"kappa = R / ({weight}) = {_rounded_tokens(payout.kappa)} tokens (eq. 8), so its cluster earned "
         f"Gamma({own.cluster_size}) = kappa * {own.cluster_size}^{rho} = {_rounded_tokens(own.gamma)} tokens (eq. 7) "
         f"and each member Gamma / {own.cluster_size} = {plain_tokens(own.gross)}, rounded down.",
-        f"Each client pays the aggregator kappa / {len(settled.included)} = {plain_tokens(own.fee)} (eq. 9): "
-        f"{plain_tokens(own.net)} tokens are left.",
+        f"Each client pays an aggregation fee of kappa / {len(settled.included)} = {plain_tokens(own.fee)} (eq. 9): "
+        f"the net payout is {plain_tokens(own.net)} tokens.",
     ]
 
 
@@ -269,12 +272,12 @@ def _unaggregated_sentences(settled: SettledRound, client: SettledClient) -> lis
     paid = sum(other.gross > 0 for other in settled.clients)
     if client.gross:
         return [
-            f"No attempt at learning round {settled.slot.number} ended with an aggregation, but its models were known.",
-            f"So the clients' parts of the reward were shared alike among the {paid} whose models were available: "
+            f"No attempt at learning round {settled.slot.number} was aggregated, but the models had been revealed.",
+            f"The clients' share of the reward was split equally among the {paid} whose models were available: "
             f"{plain_tokens(client.gross)} tokens each, rounded down.",
         ]
     why = REASONS.get(client.exclusion)
-    who = f"only the {paid} clients were paid whose models were available" if paid else "nobody was paid"
+    who = f"only the {paid} clients whose models were available were paid" if paid else "nobody was paid"
     void = f"Every attempt of learning round {settled.slot.number} was void, so {who}."
     return [void] if why is None else [void, f"In the last attempt: {why}"]
 
@@ -286,7 +289,7 @@ def _evidence(store: ChainStore, settled: SettledRound, task: Task, position: in
         return [_original(settled, task, client, client.revealed.model)]
     if client.exclusion is Exclusion.UNAVAILABLE:
         had, voted = _availability(store, settled, position)
-        return [f"{had} of the {voted} committee members that voted had its model."]
+        return [f"{had} of the {voted} committee members that voted could fetch the model."]
     return []
 
 
@@ -298,7 +301,7 @@ def _original(settled: SettledRound, task: Task, client: SettledClient, model: B
                 f"first (COMMIT number {other.committed.order if other.committed else 0} against "
                 f"{client.committed.order if client.committed else 0})."
             )
-    same = " It is the very model it was given to train from." if model == client.base else ""
+    same = " It is the client's starting model, unchanged." if model == client.base else ""
     return f"Model {model.hex()} was seen before in task {task.specification.name}.{same}"
 
 
@@ -318,20 +321,20 @@ def _availability(store: ChainStore, settled: SettledRound, position: int) -> tu
 def _aggregator_sentences(settled: SettledRound, task: Task, income: int) -> list[str]:
     if not income:
         return []
-    what = "its part of the reward" if is_by_worth(task.terms) else f"the fees of {len(settled.included)} clients"
-    return [f"As the aggregator it got {plain_tokens(income)} tokens: {what} and what rounding left."]
+    what = "its share of the reward" if is_by_worth(task.terms) else f"the fees of {len(settled.included)} clients"
+    return [
+        f"As the aggregator, the account received {plain_tokens(income)} tokens: {what} and the rounding remainder."
+    ]
 
 
 def _why_absent(settled: SettledRound, participant: Participant | None) -> list[str]:
     opened = f"when learning round {settled.slot.number} opened in block {settled.opened_height}"
     if participant is None:
-        return ["It got nothing: it never registered for this task."]
-    left = (
-        " Since then it has left, by its own wish or because it missed three rounds in a row." * participant.is_leaving
-    )
+        return ["The account received no client payout: it never registered for this task."]
+    left = " The client has since left, voluntarily or after three consecutive missed rounds." * participant.is_leaving
     return [
-        f"It got nothing as a client: it was not registered {opened}. Who misses three rounds in a row is taken off "
-        f"the list, and its node registers again once it runs.{left}"
+        f"The account received no client payout: it was not registered {opened}. A client that misses three "
+        f"consecutive rounds is deregistered, and registers again when its node is running.{left}"
     ]
 
 
@@ -340,10 +343,10 @@ def _progress(current: LearningRound, position: int | None) -> list[str]:
         f"Learning round {current.slot.number} is in phase {current.phase.name}: rewards are paid when it settles."
     ]
     if position is None:
-        return [*sentences, "It takes no part in this round: it was not registered when the round opened."]
+        return [*sentences, "The account is not a client of this round: it was not registered when the round opened."]
     client = current.clients[position]
     if client.exclusion is not Exclusion.NONE:
-        return [*sentences, f"It will get nothing. {REASONS[client.exclusion]}"]
+        return [*sentences, f"The client will receive no payout. {REASONS[client.exclusion]}"]
     done = (
         "has revealed its model"
         if client.revealed
@@ -351,7 +354,7 @@ def _progress(current: LearningRound, position: int | None) -> list[str]:
         if client.committed
         else "has not committed yet"
     )
-    return [*sentences, f"So far it {done}."]
+    return [*sentences, f"The client {done}."]
 
 
 def _transactions(store: ChainStore, settled: SettledRound, client: SettledClient | None) -> RewardTransactions:

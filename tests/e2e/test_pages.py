@@ -142,7 +142,7 @@ def keep(pytestconfig: pytest.Config) -> Callable[[Any, str], None]:
 def test_the_first_page_says_that_all_is_well(visit: Callable[..., Any], keep: Callable[[Any, str], None]) -> None:
     page = visit(width=960, height=820)
 
-    assert page.locator("h1").inner_text() == "All is well"
+    assert page.locator("h1").inner_text() == "All health checks pass"
     keep(page, "network")
 
 
@@ -152,7 +152,7 @@ def test_a_node_with_few_data_is_told_that_taking_part_is_worth_it(
     page = visit("node2", width=960, height=740)
     page.get_by_role("link", name="This node").click()
 
-    assert page.locator("h1").inner_text().startswith("Taking part is worth it: ")
+    assert page.locator("h1").inner_text().startswith("Federated learning is better: ")
     keep(page, "worth")
 
 
@@ -161,16 +161,16 @@ def test_a_round_says_why_a_node_got_nothing(visit: Callable[..., Any]) -> None:
     page.get_by_role("link", name="3", exact=True).click()
     row = page.get_by_role("row").filter(has=page.get_by_role("link", name="node3", exact=True))
 
-    assert re.search("It sent no COMMIT before the phase closed", row.inner_text())
+    assert re.search("The client sent no COMMIT before the phase closed", row.inner_text())
     row.get_by_role("link", name="0", exact=True).click()
-    assert page.locator("#why").inner_text() == "Why node3 got 0 tokens"
+    assert page.locator("#why").inner_text() == "Payout to node3: 0 tokens"
 
 
 def test_who_looks_for_tasks_is_told_that_none_is_open(visit: Callable[..., Any]) -> None:
     page = visit()
     page.get_by_role("link", name="Tasks", exact=True).click()
 
-    assert page.locator("h1").inner_text() == "No open task is for this node"
+    assert page.locator("h1").inner_text() == "No open task is available to this node"
 
 
 def test_the_keyboard_is_enough(visit: Callable[..., Any]) -> None:
@@ -208,6 +208,14 @@ def test_without_a_script_a_page_is_complete_and_with_it_times_are_the_readers(v
     assert re.match(r"\d+\.\d+\.\d{4}, ", with_script.locator("time").first.inner_text())
 
 
+def test_a_refresh_keeps_the_scroll_position_of_a_table(visit: Callable[..., Any]) -> None:
+    page = visit(width=360, height=640)
+    table = "document.querySelector('.wide')"
+    page.evaluate(f"window.before = {table}; before.scrollLeft = 50; follow()")
+
+    assert page.evaluate(f"[before.isConnected, {table}.scrollLeft]") == [False, 50]
+
+
 def test_a_name_is_text_whatever_is_in_it(visit: Callable[..., Any], network: Network) -> None:
     home, hostile = network.testnet.home("node0"), "<img src=x onerror=alert(1)>"
     add_names(home, {hostile: read_names(home.names_file)["node4"]})
@@ -221,8 +229,8 @@ def test_a_name_is_text_whatever_is_in_it(visit: Callable[..., Any], network: Ne
 def test_a_page_says_that_its_node_is_away_and_goes_on_when_it_is_back(tab: Any, network: Network) -> None:
     tab.goto(address(network, "node1"))
     network.down("node1")
-    tab.get_by_text("The node doesn't answer").wait_for()
+    tab.get_by_text("The node is not responding").wait_for()
 
     network.up("node1")
-    tab.get_by_text("The node doesn't answer").wait_for(state="detached")
+    tab.get_by_text("The node is not responding").wait_for(state="detached")
     assert "bflnode" in tab.locator("footer").inner_text()

@@ -158,7 +158,21 @@ def test_a_client_that_was_off_the_list_is_in_the_rounds_table_of_every_node(tmp
         text = client.get("/rounds/4").text
 
     assert f'/accounts/{account_text(harness.account(3))}"' in text
-    assert "It wasn't on the list when the round began" in text
+    assert "The client was not registered when the round opened" in text
+
+
+def test_an_unregistered_client_of_a_private_task_has_a_cell_in_every_column(tmp_path: Path) -> None:
+    harness = ordered(replace(TERMS, epsilon_milli=2000))
+    harness.block(harness.register(REQUESTER, task=harness.task_id))
+    with visitor(home_of(tmp_path / "home", harness)) as client:
+        rows = re.findall(r"<tr.*?</tr>", client.get("/rounds/1?task=order").text, re.DOTALL)
+
+    assert [len(re.findall("<t[dh]", row)) for row in rows] == [8] * 5
+
+
+def test_the_latest_block_has_no_link_to_a_next_one(browser: TestClient) -> None:
+    assert "Next block" in browser.get("/blocks/1").text
+    assert "Next block" not in browser.get("/blocks/latest").text
 
 
 def test_what_was_measured_in_other_tasks_is_not_mixed_in(tmp_path: Path) -> None:
@@ -170,8 +184,8 @@ def test_what_was_measured_in_other_tasks_is_not_mixed_in(tmp_path: Path) -> Non
     with visitor(home) as client:
         text = client.get("/me").text
 
-    assert "90.0 % right with the network and 20.0 % alone" in text
-    assert "round 1, trained alone: 10.0%" in text
+    assert "90.0 % accuracy federated, 20.0 % local-only" in text
+    assert "round 1, local-only baseline: 10.0%" in text
     assert "round 8" not in text
 
 
@@ -185,8 +199,9 @@ def test_accounts_have_their_names_and_files_no_folders(browser: TestClient) -> 
 def test_whether_joining_is_worth_it_needs_enough_samples() -> None:
     assert worth([entry(1, None, None)]) == ""
     assert worth([entry(1, 0.9, 0.8, samples=40)]).startswith("No clear difference yet: 90.0 %")
-    assert worth([entry(1, 0.9, 0.8, samples=4000)]).startswith("Taking part is worth it: 90.0 %")
-    assert worth([entry(1, 0.8, 0.9)]).startswith("Training alone is better so far: 80.0 %")
+    assert worth([entry(1, 0.9, 0.8, samples=4000)]).startswith("Federated learning is better: 90.0 %")
+    assert worth([entry(1, 0.8, 0.8)]).startswith("No clear difference yet")
+    assert worth([entry(1, 0.8, 0.9)]).startswith("Local-only training is better so far: 80.0 %")
 
 
 def test_accuracies_are_drawn_with_lines_that_fit_them() -> None:

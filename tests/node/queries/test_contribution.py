@@ -64,9 +64,9 @@ def test_before_a_task_is_valued_its_clients_see_what_is_reserved(tmp_path: Path
     assert found["reputation"]["amount"] == found["net"] == found["reputation"]["pot"] // 3
     assert (found["pay"], found["matches_formula"], found["kappa"]) == ("shapley", True, None)
     text = " ".join(found["explanation"])
-    assert "65 % by what models are worth, 25 % by reputation, 5 % to the aggregator" in text
-    assert "so it got 33.3 % of the 2.500000 tokens for reputation: 0.833333, rounded down" in text
-    assert "14.000000 tokens of this task are reserved. The key of its validation set is waited for." in text
+    assert "65 % by contribution, 25 % by reputation, 5 % to the aggregator" in text
+    assert "this client received 33.3 % of the 2.500000 tokens for reputation: 0.833333, rounded down" in text
+    assert "not evaluated yet (14.000000 tokens reserved): the requester has not revealed the key" in text
 
 
 def test_a_valued_task_says_what_each_round_was_worth_and_what_that_paid(tmp_path: Path) -> None:
@@ -102,8 +102,8 @@ def test_a_task_whose_validation_set_stays_sealed_says_that_rounds_decided(tmp_p
         harness.wait(due_ms - harness.now_ms)
     found = explained(tmp_path, harness)
     assert found["worth"]["worth"] is None
-    assert "didn't open its validation set, so learning rounds decided" in " ".join(found["explanation"])
-    assert "for 2 of 6 included models" in " ".join(found["explanation"])
+    assert "key of the validation set, so the client was paid by participation" in " ".join(found["explanation"])
+    assert "for 2 of 6 aggregated models" in " ".join(found["explanation"])
 
 
 def test_the_centre_sees_what_it_got_for_valuing(tmp_path: Path) -> None:
@@ -115,7 +115,7 @@ def test_the_centre_sees_what_it_got_for_valuing(tmp_path: Path) -> None:
     assert valuation.stage is Stage.DONE
     found = explained(tmp_path, harness, harness.actor(valuation.centres[0]))
     assert found["worth"]["centre_income"] == valuation.centre_income > 0
-    assert "As the task's computing centre it got 1.00" in found["explanation"][-1]
+    assert "As the task's computing centre, the account received 1.00" in found["explanation"][-1]
 
 
 @pytest.mark.parametrize("terms", [TERMS, replace(VALUED_TERMS, head_start_ms=500)])
@@ -125,5 +125,5 @@ def test_a_round_that_nobody_aggregated_says_why_it_was_paid_all_the_same(tmp_pa
     assert found["status"] == "void"
     assert found["net"] == harness.settled(1).clients[0].gross > 0
     assert found["matches_formula"] is True
-    assert "its models were known" in found["explanation"][0]
-    assert "shared alike among the 3 whose models were available" in found["explanation"][1]
+    assert "the models had been revealed" in found["explanation"][0]
+    assert "split equally among the 3 whose models were available" in found["explanation"][1]

@@ -1,6 +1,6 @@
-"""What a node answers about tasks, learning rounds, rewards and models, as types of plain JSON.
+"""Types of the JSON responses about tasks, learning rounds, rewards and models.
 
-Units are those of `answers`. Accuracies are shares from 0 to 1.
+Units are those of `chain_types`. Accuracies range from 0 to 1.
 """
 
 from collections.abc import Sequence
@@ -14,7 +14,7 @@ Json: TypeAlias = dict[str, Any]
 
 
 class Evaluation(TypedDict):
-    """How good a model is on some data; docs/explanation/learning.md says how that is measured."""
+    """A model's metrics on a dataset, as defined in docs/explanation/learning.md."""
 
     accuracy: float
     loss: float
@@ -25,7 +25,7 @@ class Evaluation(TypedDict):
 
 
 class Measured(TypedDict):
-    """What was measured in a learning round; None for what wasn't."""
+    """The metrics of a learning round; None if not measured."""
 
     number: int
     received_accuracy: float | None
@@ -33,11 +33,11 @@ class Measured(TypedDict):
     post_accuracy: float | None
     """After training, before aggregation."""
     control_accuracy: float | None
-    """Of a model that was trained as long on the own data alone."""
+    """Accuracy of the local-only baseline, trained for equally long."""
     global_accuracy: float | None
-    """Of what it received, on everybody's data."""
+    """Accuracy of the received model on the global test set."""
     loss: float | None
-    """Of the last epoch of training."""
+    """Mean training loss of the last epoch."""
     training_s: float | None
 
 
@@ -79,12 +79,12 @@ class TaskLine(TypedDict):
     attempt: int
     reward: int
     client_reward: int
-    """What a client gets of a learning round on average, once all that are wanted have come."""
+    """Mean reward per client and round, once all expected clients have registered."""
     escrow: int
     requester: str
     pay: str | None
     obstacle: str
-    """What keeps the node that was asked from accepting it, or from taking part; empty where nothing does."""
+    """The reason why the queried node cannot accept or join the task; otherwise empty."""
 
 
 class TaskParticipant(TypedDict):
@@ -101,9 +101,9 @@ class TaskParticipant(TypedDict):
     pace_ms: NotRequired[int]
     included: NotRequired[int]
     standing: float | None
-    """What its requester's earlier tasks have shown, in points."""
+    """Reputation score with the task's requester, in points."""
     epsilon: float | None
-    """What its models have told so far; None where training is ordinary."""
+    """Privacy loss so far; None without differential privacy."""
 
 
 class AwaitedValidator(TypedDict):
@@ -205,7 +205,7 @@ class RoundClient(TypedDict):
     model: str | None
     cluster: int | None
     epsilon: float | None
-    """What its models have told by then; None where training is ordinary."""
+    """Privacy loss up to this round; None without differential privacy."""
 
 
 class Cluster(TypedDict):
@@ -329,13 +329,13 @@ class ClientReward(Payout):
     balance_after: int
     standing: float | None
     worth: int | None
-    """What its models were worth in the whole task, in micro-nats, where that decides."""
+    """Contribution (approximate Shapley value) over the task, in micro-nats; None if not evaluated."""
     worth_income: int | None
-    """What it got for that."""
+    """Contribution payout for the whole task."""
 
 
 class Rewards(TypedDict):
-    """Who got what in a settled learning round."""
+    """The payouts of a settled learning round."""
 
     task: str
     number: int
@@ -346,7 +346,7 @@ class Rewards(TypedDict):
     reward: int
     reserved: int
     task_reserved: int
-    """Still to be paid for what models of the whole task were worth."""
+    """Amount still reserved for the task's contribution payouts and its computing centre."""
     aggregator: str | None
     aggregator_income: int
     paid: int
@@ -377,21 +377,21 @@ class RewardTransactions(TypedDict):
 
 
 class ReputationTerms(TypedDict):
-    """What a client's standing with the requester gave it in a learning round; standings in points."""
+    """A client's reputation payout in a learning round; `standing` is its reputation score, in points."""
 
     standing: float
     good: int | None
     bad: int | None
     advance: float | None
     standings: float
-    """Of all included clients together."""
+    """Sum of the included clients' positive scores."""
     clients: int
     pot: int
     amount: int
 
 
 class WorthRound(TypedDict):
-    """What a client's model took off the loss in a learning round, in micro-nats; None where it doesn't count."""
+    """A client's standalone (`alone`) and leave-one-out (`last`) loss reduction in micro-nats; None if not counted."""
 
     number: int
     included: bool
@@ -401,7 +401,7 @@ class WorthRound(TypedDict):
 
 
 class WorthTerms(TypedDict):
-    """What a client's models were worth in a task; until `stage` is "done" only the first four keys are there."""
+    """A client's contribution to a task; until `stage` is "done" only the first four keys are there."""
 
     stage: str
     reserved: int
@@ -414,12 +414,12 @@ class WorthTerms(TypedDict):
     centre: NotRequired[str | None]
     centre_income: NotRequired[int]
     by_rounds: NotRequired[str]
-    """Why the number of rounds decided instead; empty where worth did."""
+    """The reason why clients were paid by participation; empty if they were paid by contribution."""
     rounds: NotRequired[list[WorthRound]]
 
 
 class Reward(TypedDict):
-    """Why a client got what it got in a learning round: `explanation` in sentences, the rest in numbers.
+    """The calculation of a client's payout in a learning round: `explanation` in sentences, the rest in numbers.
 
     While the round runs there are no amounts. An account that wasn't a client of it has no terms of the formula
     (docs/reference/protocol.md, payout): `cluster_size` is n_i, `included_clients` N, `reward` R; `kappa` and `gamma`
@@ -458,7 +458,7 @@ class Reward(TypedDict):
 
 
 class BookEntry(TypedDict):
-    """What a requester's tasks have shown of an account; `advance` in points."""
+    """An account's entry in a requester's reputation table; `advance` is the newcomer credit, in points."""
 
     good: int
     bad: int
@@ -467,7 +467,7 @@ class BookEntry(TypedDict):
 
 
 class Standing(BookEntry):
-    """An account's standing with a requester."""
+    """An account's reputation score with a requester."""
 
     account: str
     is_own: bool
@@ -476,7 +476,7 @@ class Standing(BookEntry):
 
 
 class Reputation(TypedDict):
-    """A requester's book: `new` is the standing of accounts that aren't in it, `bad_cost` what a bad task takes."""
+    """A requester's reputation table: `new` is a newcomer's score, `bad_cost` the penalty for a bad task."""
 
     requester: str
     ended_tasks: int
@@ -553,6 +553,6 @@ class Model(TypedDict):
 
 
 class Result(Model):
-    """The common model of a published task after a learning round."""
+    """The global model of a published task after a learning round."""
 
     rounds: int

@@ -10,7 +10,7 @@ function localTimes() {
 // A refresh must not close an open section or scroll a table back to its start.
 function replaceKeepingView(old, fresh) {
   const selector = "details, .wide";
-  const views = [...old.querySelectorAll(selector)].map(({ open, scrollLeft, scrollTop }) => ({ open, scrollLeft, scrollTop }));
+  const views = [...old.querySelectorAll(selector)].map(({ open, scrollLeft }) => ({ open, scrollLeft }));
   old.replaceWith(fresh);
   fresh.querySelectorAll(selector).forEach((element, index) => Object.assign(element, views[index]));
 }

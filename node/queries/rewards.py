@@ -195,6 +195,10 @@ def _is_included(settled: SettledRound, position: int) -> bool:
     return settled.aggregation is not None and position in settled.included
 
 
+def _included_clients(settled: SettledRound) -> str:
+    return "1 client" if len(settled.included) == 1 else f"{len(settled.included)} clients"
+
+
 def _income(settled: SettledRound, account: AccountId) -> int:
     is_aggregator = settled.aggregation is not None and settled.aggregation.aggregator == account
     return settled.aggregator_income if is_aggregator else 0
@@ -256,7 +260,7 @@ def _client_sentences(
     rho = task.specification.rho
     weight = " + ".join(f"{size}^{rho}" for size in sizes)
     return [
-        f"{plain_tokens(payout.reward)} tokens were divided among {len(settled.included)} clients whose revealed "
+        f"{plain_tokens(payout.reward)} tokens were divided among {_included_clients(settled)} whose revealed "
         f"models matched their commitments, in clusters of {listed(sizes)}.",
         f"The client was in cluster {own.cluster}, of size {own.cluster_size}. "
         f"kappa = R / ({weight}) = {_rounded_tokens(payout.kappa)} tokens (eq. 8), so its cluster earned "
@@ -321,7 +325,7 @@ def _availability(store: ChainStore, settled: SettledRound, position: int) -> tu
 def _aggregator_sentences(settled: SettledRound, task: Task, income: int) -> list[str]:
     if not income:
         return []
-    what = "its share of the reward" if is_by_worth(task.terms) else f"the fees of {len(settled.included)} clients"
+    what = "its share of the reward" if is_by_worth(task.terms) else f"the fees of {_included_clients(settled)}"
     return [
         f"As the aggregator, the account received {plain_tokens(income)} tokens: {what} and the rounding remainder."
     ]

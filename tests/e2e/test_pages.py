@@ -96,7 +96,9 @@ def address(network: Network, name: str = "node0") -> str:
 @pytest.fixture(scope="module")
 def chromium() -> Iterator[Any]:
     with api.sync_playwright() as playwright:
-        browser = playwright.chromium.launch(executable_path=CHROMIUM, timeout=1000 * DEADLINE_S)
+        browser = playwright.chromium.launch(
+            executable_path=CHROMIUM, args=["--disable-gpu", "--disable-quic"], timeout=1000 * DEADLINE_S
+        )
         yield browser
         browser.close()
 
@@ -149,7 +151,7 @@ def test_the_first_page_says_that_all_is_well(visit: Callable[..., Any], keep: C
 def test_a_node_with_few_data_is_told_that_taking_part_is_worth_it(
     visit: Callable[..., Any], keep: Callable[[Any, str], None]
 ) -> None:
-    page = visit("node2", width=960, height=740)
+    page = visit("node2", width=960, height=705)
     page.get_by_role("link", name="This node").click()
 
     assert page.locator("h1").inner_text().startswith("Federated learning is better: ")

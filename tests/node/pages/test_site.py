@@ -170,6 +170,14 @@ def test_an_unregistered_client_of_a_private_task_has_a_cell_in_every_column(tmp
     assert [len(re.findall("<t[dh]", row)) for row in rows] == [8] * 5
 
 
+def test_a_node_without_a_baseline_is_not_told_that_it_never_trained(tmp_path: Path) -> None:
+    harness = learned(rounds=3)
+    home = home_of(tmp_path / "home", harness)
+    Journal(home.rounds).update(Slot(harness.task_id, 1, 0), post_accuracy=0.9)
+    with visitor(home) as client:
+        assert "<h1>No local-only baseline to compare with</h1>" in client.get("/me").text
+
+
 def test_the_latest_block_has_no_link_to_a_next_one(browser: TestClient) -> None:
     assert "Next block" in browser.get("/blocks/1").text
     assert "Next block" not in browser.get("/blocks/latest").text

@@ -10,6 +10,7 @@ each block is signed by all validators at once. So are the models: here they are
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
+from typing import Any
 
 from bflnode.consensus import duties as owed
 from bflnode.consensus.block import (
@@ -24,6 +25,7 @@ from bflnode.consensus.block import (
     sign_vote,
 )
 from bflnode.consensus.duties import Duty, OfferedModel, duties
+from bflnode.consensus.edition import FIRST_EDITION
 from bflnode.consensus.genesis import (
     DEFAULT_HOSTILE_PERMILLE,
     Genesis,
@@ -31,7 +33,6 @@ from bflnode.consensus.genesis import (
     GenesisError,
     GenesisTask,
     Mode,
-    default_deadlines,
     default_parameters,
     task_id,
 )
@@ -55,12 +56,9 @@ from bflnode.consensus.task import (
     Combination,
     LearningRound,
     Phase,
-    ProbeMode,
     Rule,
     SettledRound,
     Similarity,
-    TaskSpecification,
-    Weighting,
 )
 from bflnode.consensus.transaction import (
     AggregateBody,
@@ -79,8 +77,12 @@ from bflnode.consensus.transaction import (
 )
 from bflnode.consensus.types import MAX_CLIENTS, MAX_VALIDATORS, TOKEN, AccountId, BlobId, Hash
 from bflnode.consensus.workspace import BlockContext, EventKind
+from bflnode.node.tasks.builder import TaskInputs, build_specification, optional_terms
+from bflnode.node.tasks.task_file import MICRO, TaskSettings, Training
+from bflnode.node.workers.aggregation_jobs import choice_name
 
 from .file import ExperimentError
+from .task import TASK_EDITION
 
 START_MS = 1_700_000_000_000
 """Time of every experiment's genesis: results must not depend on when they were made."""
@@ -121,6 +123,7 @@ class ChainOptions:
         momentum_permille: how far clients look ahead before they train.
         shared_permille: part of everybody's model in each cluster's output.
         similarity: what clients are compared by.
+        settings: the task's settings, which replace those above; the ledger then has `TASK_EDITION`.
     """
 
     name: str
@@ -148,6 +151,7 @@ class ChainOptions:
     momentum_permille: int = 0
     shared_permille: int = PERMILLE
     similarity: Similarity = Similarity.PROTOTYPES
+    settings: TaskSettings | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -210,7 +214,12 @@ class VirtualChain:
         try:
             self.tree = genesis_state(self._genesis)
         except GenesisError as error:
-            raise ExperimentError(f"the chain doesn't take this experiment: {error}") from error
+            raise ExperimentError(f"the chain rejects this experiment: {error}") from error
+
+    @property
+    def task(self) -> GenesisTask:
+        """The task that the ledger runs."""
+        return self._genesis.tasks[0]
 
     @property
     def head(self) -> Hash:
@@ -419,7 +428,11 @@ class VirtualChain:
 
 def _genesis(options: ChainOptions, accounts: Sequence[AccountId], seed: bytes) -> Genesis:
     validators = tuple(Validator(account, STAKE) for account in accounts[:MAX_VALIDATORS])
-    reward = options.reward
+    settings = options.settings or _settings(options)
+    inputs = TaskInputs(
+        options.architecture, options.classes, options.model_bytes, options.initial_model, options.probe_set
+    )
+    task = build_specification(settings, inputs)
     return Genesis(
         name=options.name[:64],
         time_ms=START_MS,
@@ -430,41 +443,35 @@ def _genesis(options: ChainOptions, accounts: Sequence[AccountId], seed: bytes) 
         queue=(),
         admission_key=SecretKey(tagged_hash("experiment-admission", seed)).account,
         admission_pool=0,
-        tasks=(GenesisTask(_specification(options), accounts[0], reward * options.rounds),),
+        tasks=(GenesisTask(task, accounts[0], task.reward * task.rounds, optional_terms(settings)),),
+        edition=FIRST_EDITION if options.settings is None else TASK_EDITION,
         beacon=tagged_hash("first-beacon", seed),
     )
 
 
-def _specification(options: ChainOptions) -> TaskSpecification:
-    return TaskSpecification(
+def _settings(options: ChainOptions) -> TaskSettings:
+    """The options as task settings. They are not validated here, because the ledger validates its genesis."""
+    choices: dict[str, Any] = {
+        key: choice_name(getattr(options, key).name) for key in ("rule", "combination", "similarity")
+    }
+    return TaskSettings.model_construct(
         name=options.name[:64],
         architecture=options.architecture,
-        classes=options.classes,
-        model_bytes=options.model_bytes,
-        initial_model=options.initial_model,
         rounds=options.rounds,
-        reward=options.reward,
-        clients_start=options.per_round,
-        clients_min=1,
-        clients_max=MAX_CLIENTS,
+        reward=options.reward / TOKEN,
+        participants=options.per_round,
+        min_participants=1,
+        max_participants=MAX_CLIENTS,
         clusters=options.clusters,
         rho=options.rho,
         psi=options.psi,
-        probe_mode=ProbeMode.PUBLIC,
-        probe_set=options.probe_set,
-        validation_set=NO_BLOB,
-        weighting=Weighting.UNIFORM,
-        rule=options.rule,
-        combination=options.combination,
-        hostile_permille=options.hostile_permille,
-        clip_permille=options.clip_permille,
-        step_permille=options.step_permille,
-        momentum_permille=options.momentum_permille,
-        shared_permille=options.shared_permille,
-        similarity=options.similarity,
-        tolerance=10,
-        deadlines=default_deadlines(),
-        epochs=options.epochs,
-        batch_size=options.batch_size,
-        learning_rate_micro=options.learning_rate_micro,
+        hostile=options.hostile_permille / PERMILLE,
+        clip=options.clip_permille / PERMILLE,
+        server_step=options.step_permille / PERMILLE,
+        momentum=options.momentum_permille / PERMILLE,
+        shared=options.shared_permille / PERMILLE,
+        training=Training.model_construct(
+            epochs=options.epochs, batch_size=options.batch_size, learning_rate=options.learning_rate_micro / MICRO
+        ),
+        **choices,
     )

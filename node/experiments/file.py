@@ -17,11 +17,6 @@ from pydantic import AfterValidator, BaseModel, ConfigDict, Field, model_validat
 
 from bflnode.consensus.genesis import MAX_GENESIS_ACCOUNTS, MAX_SUPPLY
 from bflnode.consensus.task import (
-    MAX_CLIP_PERMILLE,
-    MAX_CLUSTERS,
-    MAX_HOSTILE_PERMILLE,
-    MAX_MOMENTUM_PERMILLE,
-    MAX_STEP_PERMILLE,
     PERMILLE,
 )
 from bflnode.consensus.types import MAX_CLIENTS, TOKEN
@@ -30,6 +25,19 @@ from bflnode.node.config.toml_file import MAX_FILE_BYTES as MAX_FILE_BYTES  # as
 from bflnode.node.config.toml_file import MAX_SHOWN as MAX_SHOWN
 from bflnode.node.config.toml_file import REMEDIES as REMEDIES
 from bflnode.node.config.toml_file import Section, TomlFileError, parse_toml, read_bytes, shown
+from bflnode.node.tasks import task_file
+from bflnode.node.tasks.task_file import (
+    DEFAULTS,
+    CombinationName,
+    Psi,
+    Rho,
+    Rounds,
+    TaskSettings,
+    parse_settings,
+    setting_schemas,
+)
+
+from .task import expand_task
 
 MAX_RUNS = 1000
 """Runs of one experiment: more are a mistake in a list."""
@@ -45,12 +53,8 @@ CHAIN_METHODS: Mapping[str, frozenset[str]] = {
 settings that a task of the chain has."""
 
 CHAIN_RANGES: Mapping[str, tuple[float, float]] = {
-    "clusters": (1, MAX_CLUSTERS),
-    "server_step": (1 / PERMILLE, MAX_STEP_PERMILLE / PERMILLE),
-    "momentum": (0, MAX_MOMENTUM_PERMILLE / PERMILLE),
-    "shared": (0, 1),
-    "hostile": (0, MAX_HOSTILE_PERMILLE / PERMILLE),
-    "clip": (1 / PERMILLE, MAX_CLIP_PERMILLE / PERMILLE),
+    key: (setting_schemas()[key]["minimum"], setting_schemas()[key]["maximum"])
+    for key in ("clusters", "server_step", "momentum", "shared", "hostile", "clip")
 }
 """The least and the most of what a task of the chain says in whole numbers or in thousandths."""
 
@@ -104,12 +108,10 @@ class Data(Section):
     """Numbers at which that column is cut into classes."""
 
 
-class Training(Section):
+class Training(task_file.Training):
     """Local training, the same for all methods."""
 
-    epochs: Annotated[int, Field(ge=1, le=1000)] = 5
-    batch_size: Annotated[int, Field(ge=1, le=65_536)] = 64
-    learning_rate: Annotated[float, Field(gt=0, le=1000)] = 0.001
+    learning_rate: Annotated[float, Field(gt=0, le=1000)] = DEFAULTS.training.learning_rate
     optimiser: Literal["adam", "sgd"] = "adam"
     device: Literal["auto", "cpu", "cuda"] = "auto"
 
@@ -137,9 +139,9 @@ class MethodEntry(BaseModel):
 class Robust(Section):
     """What makes one model out of several; see `fl.robust`."""
 
-    name: Literal["mean", "median", "trimmed-mean", "krum", "multi-krum", "norm-clipping"] = "mean"
-    hostile: Annotated[float, Field(ge=0, lt=0.5)] = 0.2
-    clip: Annotated[float, Field(gt=0)] = 1.0
+    name: CombinationName = DEFAULTS.combination
+    hostile: Annotated[float, Field(ge=0, lt=0.5)] = DEFAULTS.hostile
+    clip: Annotated[float, Field(gt=0)] = DEFAULTS.clip
 
 
 class HostileClients(Section):
@@ -161,7 +163,7 @@ class ShiftedData(Section):
 class ProbeOptions(Section):
     """Samples on which models are compared."""
 
-    psi: Annotated[int, Field(ge=1, le=4096)] = 32
+    psi: Psi = DEFAULTS.psi
 
 
 Probe = ProbeOptions  # as released, importable from here
@@ -172,20 +174,20 @@ class Chain(Section):
 
     use: Literal["auto", "never"] = "auto"
     """`never` runs their aggregation alone, as that of other methods."""
-    reward: Annotated[int, Field(ge=0, le=1_000_000)] = 20
+    reward: Annotated[int, Field(ge=0, le=1_000_000)] = int(DEFAULTS.reward)
     """Tokens that a learning round pays (BFLN, section 4.3.1)."""
-    rho: Annotated[int, Field(ge=1, le=8)] = 2
+    rho: Rho = DEFAULTS.rho
 
 
 class Experiment(Section):
     """An experiment."""
 
     name: Name
-    rounds: Annotated[int, Field(ge=1, le=1_000_000)] = 10
+    rounds: Rounds = DEFAULTS.rounds
     clients: Annotated[int, Field(ge=1, le=MAX_EXPERIMENT_CLIENTS)] = 20
     sample: Annotated[int, Field(ge=0)] = 0
     """Clients in a learning round, drawn anew for each; 0 for all."""
-    seeds: Annotated[tuple[Annotated[int, Field(ge=0, lt=2**31)], ...], Listed] = (1,)
+    seeds: Annotated[tuple[Annotated[int, Field(ge=0, lt=2**31)], ...], Listed] = (DEFAULTS.seed,)
     alphas: Annotated[tuple[Annotated[float, Field(ge=0), AfterValidator(abs)], ...], Listed] = (0.5,)
     """Dirichlet concentrations of the labels; 0 spreads them evenly."""
     architecture: str = ""
@@ -200,6 +202,23 @@ class Experiment(Section):
     shift: ShiftedData = ShiftedData()
     probe: ProbeOptions = ProbeOptions()
     chain: Chain = Chain()
+    task: dict[str, Any] | None = None
+    """Task-file settings, simulated as the first method; see `task`."""
+
+    @model_validator(mode="before")
+    @classmethod
+    def _expand_task(cls, values: Any) -> Any:
+        if not isinstance(values, Mapping) or not isinstance(values.get("task"), Mapping):
+            return values
+        try:
+            return expand_task(values, cls.model_fields["clients"].default)
+        except HomeError as error:
+            raise ValueError(f"task: {error}") from error
+
+    @property
+    def task_settings(self) -> TaskSettings:
+        """The settings in `[task]`, or the defaults if there is no such table."""
+        return DEFAULTS if self.task is None else parse_settings(self.task)
 
     @model_validator(mode="after")
     def _consistent(self) -> Self:
@@ -212,7 +231,7 @@ class Experiment(Section):
             raise ValueError(f"sample is {self.sample} of {self.clients} clients: give at most as many, or 0 for all")
         runs = len(self.methods) * len(self.seeds) * len(self.spreads)
         if runs > MAX_RUNS:
-            raise ValueError(f"methods, alphas and seeds make {runs} runs: {MAX_RUNS} are the most")
+            raise ValueError(f"methods, alphas and seeds make {runs} runs: the maximum is {MAX_RUNS}")
         for entry in self.methods:
             if self.is_on_chain(entry):
                 self._require_chain_can(entry)
@@ -258,7 +277,7 @@ class Experiment(Section):
         spread = {"samples", "test_samples", "min_train", "min_test"} & self.data.model_fields_set
         if "alphas" in self.model_fields_set or spread:
             name = f"data.{min(spread)}" if spread else "alphas"
-            raise ValueError(f"{name} is for data that is spread over clients, and sites have theirs: leave it out")
+            raise ValueError(f"{name} is for a partitioned dataset, and sites have their own data: leave it out")
 
     def _require_chain_can(self, entry: MethodEntry) -> None:
         remedy = 'or run it without a ledger: [chain] use = "never"'

@@ -107,7 +107,7 @@ class ProcessPool(_Closing):
                 yield from waiting.popleft().result()
         except BrokenProcessPool as error:
             raise ExperimentError(
-                "a worker process was killed, perhaps for want of memory: go on with `bflnode experiment resume` "
+                "a worker process was killed, perhaps for lack of memory: continue with `bflnode experiment resume` "
                 "and fewer --jobs"
             ) from error
 
@@ -181,9 +181,9 @@ class RayPool(_Closing):
         self._actors.remove(actor)
         if not self._actors:
             raise ExperimentError(
-                f"all workers of the Ray cluster were lost ({error}): `bflnode experiment resume` goes on"
+                f"all workers of the Ray cluster were lost ({error}): `bflnode experiment resume` continues"
             ) from error
-        _log.warning("a worker of the Ray cluster was lost, %d go on: %s", len(self._actors), error)
+        _log.warning("a worker of the Ray cluster was lost, %d remain: %s", len(self._actors), error)
 
 
 def make_pool(population: "Population", workers: int, ray_address: str | None) -> Pool:
@@ -254,5 +254,7 @@ def _import_ray() -> Any:
     try:
         import ray
     except ImportError as error:
-        raise ExperimentError("Ray isn't installed: pip install 'bflnode[ray]', or use --jobs without --ray") from error
+        raise ExperimentError(
+            "Ray is not installed: pip install 'bflnode[ray]', or use --jobs without --ray"
+        ) from error
     return ray

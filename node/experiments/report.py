@@ -33,8 +33,8 @@ from .results import (
 from .store import ExperimentFolder, describe
 
 TITLES = {
-    "received": "RECEIVED: accuracy on a client's own test data of what it receives, before it trains",
-    "post": "POST: accuracy on a client's own test data after local training, before aggregation",
+    "received": "RECEIVED: accuracy of the received model on a client's local test set, before local training",
+    "post": "POST: accuracy on a client's local test set after local training, before aggregation",
     "global": "GLOBAL: accuracy on the global test set, mean over clients",
 }
 
@@ -102,11 +102,11 @@ def _section(folder: ExperimentFolder, results: Sequence[RoundResult], plots: It
     for metric in METRICS:
         lines += ["", f"## {TITLES[metric]}", "", *_accuracies(experiment, last, metric)]
     lines += _beside_accuracy(folder)
-    lines += ["", "## What it costs", "", *_costs(experiment, results)]
+    lines += ["", "## Communication and computation cost", "", *_costs(experiment, results)]
     rewards = _rewards(folder)
     if rewards:
         lines += ["", "## Payouts", "", *rewards]
-    lines += ["", "## Heads", "", "Same file, same seed, same machine: the same heads.", ""]
+    lines += ["", "## Heads", "", "Equal files and seeds give equal head hashes on one machine.", ""]
     lines += ["| run | round | head |", "|---|---|---|"]
     lines += [
         f"| {run['name']} | {run['round']} of {run['rounds']} | `{run['head'] or '-'}` |" for run in described["runs"]
@@ -118,10 +118,10 @@ def _section(folder: ExperimentFolder, results: Sequence[RoundResult], plots: It
 
 def _sentence(folder: ExperimentFolder, described: dict[str, Any]) -> str:
     experiment, metadata = folder.experiment, folder.metadata()
-    sampled = f", {experiment.sample} in a round" if experiment.sample else ""
+    sampled = f", {experiment.sample} per round" if experiment.sample else ""
     used = ", ".join(f"{name} {number}" for name, number in metadata.get("packages", {}).items())
     parts = [
-        f"Data {experiment.data.kind}, {experiment.clients} clients{sampled}, {experiment.rounds} rounds of "
+        f"Dataset {experiment.data.kind}, {experiment.clients} clients{sampled}, {experiment.rounds} rounds of "
         f"{experiment.training.epochs} local epochs ({experiment.training.optimiser}, learning rate "
         f"{experiment.training.learning_rate:g}, batch {experiment.training.batch_size}), "
         f"seeds {', '.join(map(str, experiment.seeds))}."
@@ -131,7 +131,7 @@ def _sentence(folder: ExperimentFolder, described: dict[str, Any]) -> str:
         parts.append(f"Feature shift {shift.name} in {shift.groups} groups, test prior {shift.test_prior}.")
     if experiment.attack is not None:
         attack = experiment.attack
-        parts.append(f"{attack.share:.0%} of the clients do {attack.name}, strength {attack.strength:g}.")
+        parts.append(f"{attack.share:.0%} of the clients attack with {attack.name}, strength {attack.strength:g}.")
     for entry in experiment.methods:
         if entry.name == "private":
             is_fixed = entry.settings.get("edition", 3) >= 4
@@ -160,7 +160,7 @@ def _beside_accuracy(folder: ExperimentFolder) -> list[str]:
         cells = (method, _spread(folder.experiment, alpha), *(_shown(found.get(name)) for name in BESIDE_ACCURACY))
         rows.append(f"| {' | '.join(cells)} |")
     heading = (
-        *("", "## Beside accuracy, on a client's own test data", ""),
+        *("", "## Further metrics on the local test sets", ""),
         "| method | data | AUC before | after training | log loss before | after training | most frequent class |",
         "|---|---|---|---|---|---|---|",
     )
@@ -169,7 +169,7 @@ def _beside_accuracy(folder: ExperimentFolder) -> list[str]:
 
 def _costs(experiment: Experiment, results: Sequence[RoundResult]) -> list[str]:
     lines = [
-        "| method | MiB up a round | MiB down a round | seconds a round | of these training |",
+        "| method | MiB uploaded per round | MiB downloaded per round | seconds per round | training seconds |",
         "|---|---|---|---|---|",
     ]
     for entry in experiment.methods:
@@ -185,7 +185,7 @@ def _costs(experiment: Experiment, results: Sequence[RoundResult]) -> list[str]:
 
 def _rewards(folder: ExperimentFolder) -> list[str]:
     """Totals of clients' rewards, for each run on a ledger: least, mean and most, and what aggregating earned."""
-    lines = ["| run | least tokens of a client | mean | most | to aggregators |", "|---|---|---|---|---|"]
+    lines = ["| run | minimum tokens per client | mean | maximum | to aggregators |", "|---|---|---|---|---|"]
     for (method, alpha, seed), clients in _payouts(folder).items():
         nets = [sum(rounds.values()) / TOKEN for rounds in clients.net.values()]
         lines.append(
@@ -311,7 +311,7 @@ def _pyplot() -> Any:
 
 def _spread(experiment: Experiment, alpha: float) -> str:
     if experiment.has_sites:
-        return "data of their own"
+        return "per-site data"
     return f"alpha {alpha:g}" if alpha else "even (IID)"
 
 

@@ -5,9 +5,11 @@ aggregator's work on a real ledger (`chain`), and what clients receive next is w
 torch is imported when a round is played.
 """
 
+import logging
 import time
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from bflnode.consensus.blob import BlobHasher
@@ -15,25 +17,31 @@ from bflnode.consensus.clustering import cluster, triangle_from_matrix
 from bflnode.consensus.hashing import tagged_hash
 from bflnode.consensus.registration import largest_cluster
 from bflnode.consensus.task import Combination, Rule, Similarity
-from bflnode.consensus.types import TOKEN, BlobId, Hash
+from bflnode.consensus.types import MAX_CLIENTS, TOKEN, BlobId, Hash
 from bflnode.fl.architectures import Architecture
 from bflnode.fl.population import Population, default_architecture, fitting_architecture
 from bflnode.fl.prototypes import choose_probe, serialize_samples
 from bflnode.fl.robust import RobustRule
+from bflnode.fl.rules import AggregationRule
 from bflnode.fl.weights import Tensors, parse
+from bflnode.node.tasks.builder import OrderError, check_settings, uses_prototypes
+from bflnode.node.tasks.publish import complete_architecture, initial_weights, samples_for
+from bflnode.node.tasks.task_file import TaskSettings
 from bflnode.node.workers.aggregation_jobs import choice_name, choice_value
 
 from .chain import ChainOptions, Offer, Outcome, Registration, VirtualChain
-from .file import CENTRALISED, Experiment, ExperimentError, RunPlan, Training, permille
+from .file import CENTRALISED, CHAIN_METHODS, Experiment, ExperimentError, RunPlan, Training, permille
 from .pool import Pool
 from .results import ClientMeasures, client_rows, mean_of, measure_rows, payout_rows, round_row
 from .store import ExperimentFolder, RunFolder, RunState
+from .task import TASK_LABEL
 
 if TYPE_CHECKING:
     from bflnode.fl.client_round import ClientJob, ClientResult
     from bflnode.fl.methods.method import Gathered, Method, Sent
     from bflnode.fl.training import TrainingConfig
 
+_log = logging.getLogger(__name__)
 
 CHECKPOINT_INTERVAL_S = 1.0
 """Between checkpoints at least: one takes several times as long as a round of small models. So a kill loses the
@@ -67,6 +75,12 @@ class Run:
         self._pool = pool
         self._folder: RunFolder = folder.run(plan)
         self._architecture = architecture_of(folder.experiment, population)
+        settings, classes = self._task_settings(), population.held.rest.train.class_names
+        self._task = settings if folder.experiment.task is not None and plan.entry.title == TASK_LABEL else None
+        self._initial = initial_weights(settings, folder.source, self._architecture)
+        self._probe = samples_for(settings, folder.source, self._architecture, classes).probe or population.held.probe
+        if self._architecture.name == "linear" and plan.entry.name in CHAIN_METHODS and self._similarity != "updates":
+            _log.warning("%s: linear models all have equal prototypes, so its clusters mean nothing", plan.name)
         self._parsed: dict[str, Tensors] = {}
         saved = self._folder.state()
         self._folder.prepare(saved)
@@ -89,6 +103,22 @@ class Run:
         if self._saved_round < self._state.round:
             self._folder.save(self._state)
             self._saved_round, self._saved_s = self._state.round, time.monotonic()
+
+    def _task_settings(self) -> TaskSettings:
+        """The experiment's task settings, completed for this run and checked against its data."""
+        settings, classes = self._experiment.task_settings, self._population.held.rest.train.class_names
+        if settings.classes not in ((), classes):
+            raise OrderError(f"task.classes differs from the dataset's classes, {', '.join(classes)}: correct it")
+        own = {
+            "architecture": self._architecture.id,
+            "seed": self._plan.seed,
+            "participants": min(self._experiment.clients_per_round, MAX_CLIENTS),
+            "min_participants": settings.min_participants or 1,
+            "max_participants": settings.max_participants or MAX_CLIENTS,
+        }
+        settings = settings.model_copy(update=own)
+        check_settings(settings)
+        return settings
 
     def _play(self, number: int) -> RoundRecord:
         started = time.perf_counter()
@@ -129,6 +159,8 @@ class Run:
     @property
     def _similarity(self) -> str:
         """What the ledger compares clients by."""
+        if self._task is not None:
+            return "prototypes" if uses_prototypes(self._task) else "updates"
         return getattr(self._method, "similarity", choice_name(Similarity.PROTOTYPES.name))
 
     def _clients(self, number: int) -> tuple[int, ...]:
@@ -211,6 +243,9 @@ class Run:
             labels = gathered.clustered(matrix, chain.clusters) if given.labels is None else given.labels
             received = self._put_all(given.received)
             outputs = {label: received[index] for index, label in enumerate(labels)}
+            if chain.task.terms is not None:  # such a task also has a global model, after those of the clusters
+                rule = AggregationRule(name=self._method.name, combination=gathered.combine, shared=1.0)
+                outputs[len(outputs)] = self._put(gathered.outputs(rule, [0] * len(included))[0])
             return Outcome(
                 triangle_from_matrix(matrix.astype("int64")),
                 tuple(BlobId(bytes.fromhex(outputs[label])) for label in sorted(outputs)),
@@ -219,7 +254,7 @@ class Run:
         later = self._clients(number + 1) if number < self._experiment.rounds else ()
         settled = chain.play_round(ids, later, aggregate)
         self._folder.put_blocks(number, chain.take_blocks())
-        assert settled.aggregation is not None, "a round that isn't void has one"
+        assert settled.aggregation is not None, "a round that is not void has one"
         labels = {chain.number_of(client.account): client.cluster for client in settled.clients if client.cluster >= 0}
         newcomers = settled.aggregation.outputs[largest_cluster(settled.aggregation.labels)].hex()
         received = {client: chain.base(client).hex() for client in sent}
@@ -228,10 +263,15 @@ class Run:
     def _gathered(self, number: int, sent: "tuple[Sent, ...]", probe_seed: bytes) -> "Gathered":
         from bflnode.fl.methods.method import Gathered
 
-        probe_set = self._population.held.probe
+        from .task_aggregation import TaskAggregationInput
+
+        gather: Callable[..., Gathered] = Gathered
+        if self._task is not None and self.chain is not None:
+            gather = partial(TaskAggregationInput, specification=self.chain.task.specification)
+        probe_set = self._probe
         probe = choose_probe(probe_seed, probe_set.labels, self._experiment.probe.psi)
         robust = self._experiment.robust
-        return Gathered(
+        return gather(
             round=number,
             seed=drawn_seed("aggregation", self._plan.seed, number),
             architecture=self._architecture,
@@ -284,7 +324,7 @@ class Run:
         return measures
 
     def _first_state(self) -> RunState:
-        initial = self._architecture.initial_weights(self._plan.seed)
+        initial = self._initial
         start = self._method.start(self._architecture, parse(initial, self._architecture.table), self._plan.seed)
         first = self._put(start)
         head = tagged_hash("experiment", *self._place(0), bytes.fromhex(first))
@@ -292,8 +332,7 @@ class Run:
 
     def _make_chain(self) -> VirtualChain:
         experiment, architecture = self._experiment, self._architecture
-        initial = architecture.initial_weights(self._plan.seed)
-        probe = self._population.held.probe
+        initial, probe = self._initial, self._probe
         clusters = getattr(self._method, "clusters", 1)
         options = ChainOptions(
             name=experiment.name,
@@ -321,6 +360,7 @@ class Run:
             momentum_permille=permille(getattr(self._method, "momentum", 0.0)),
             shared_permille=permille(getattr(self._method, "shared", 1.0)),
             similarity=Similarity[choice_value(self._similarity)],
+            settings=self._task,
         )
         return VirtualChain(options, self._registration)
 
@@ -404,7 +444,8 @@ def architecture_of(experiment: Experiment, population: Population) -> Architect
         DatasetError: it doesn't fit the data.
     """
     kind, rest = experiment.data.kind, population.held.rest
-    return fitting_architecture(experiment.architecture or default_architecture(kind, rest), kind, rest)
+    name = complete_architecture(experiment.architecture, default_architecture(kind, rest))
+    return fitting_architecture(name, kind, rest)
 
 
 def drawn_seed(what: str, run_seed: int, number: int, client: int = 0) -> int:

@@ -15,13 +15,14 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from bflnode.fl import file_tree, runtime
-from bflnode.fl.architectures import UnknownArchitecture, architecture
+from bflnode.fl.architectures import UnknownArchitecture
 from bflnode.fl.attacks import Attack, AttackError
 from bflnode.fl.population import PopulationOptions, Shift, load_data, make_population, population_of_sites
 from bflnode.fl.robust import RobustRuleError
 from bflnode.fl.samples import DatasetError, Shard
 from bflnode.fl.weights import InvalidWeights
 from bflnode.node.config.home import expanded
+from bflnode.node.tasks.publish import OrderError, fixed_input_shape
 from bflnode.storage.errors import InUseError, StorageError
 from bflnode.storage.home_lock import HomeLock
 
@@ -161,8 +162,7 @@ def read_data(folder: ExperimentFolder, progress: file_tree.Progress = file_tree
     """
     data = folder.experiment.data
     path = folder.source / expanded(data.path) if data.path else None
-    model = folder.experiment.architecture
-    shape = architecture(model).input_shape if model else None
+    shape = fixed_input_shape(folder.experiment.architecture)
     return load_data(data.kind, path, download=data.download, input_shape=shape, progress=progress)
 
 
@@ -175,7 +175,8 @@ def read_sites(folder: ExperimentFolder, progress: file_tree.Progress) -> tuple[
     from bflnode.node.founding.sites import Wish, data_of_all
 
     data, model = folder.experiment.data, folder.experiment.architecture
-    wish = Wish(target=data.target, cuts=data.cuts, settings={"architecture": model} if model else {})
+    settings = {key: value for key, value in (folder.experiment.task or {}).items() if key in ("schema", "classes")}
+    wish = Wish(target=data.target, cuts=data.cuts, settings=settings | ({"architecture": model} if model else {}))
     return tuple(data_of_all(folder.source / expanded(data.path), data.site, wish, progress).values())
 
 
@@ -249,6 +250,7 @@ def _refusals(name: str, method: "Method | None" = None) -> Iterator[None]:
         InvalidWeights,
         MethodError,
         TrainingError,
+        OrderError,
     )
     try:
         yield
@@ -260,8 +262,8 @@ def _refusals(name: str, method: "Method | None" = None) -> Iterator[None]:
         if runtime.is_out_of_memory(error):
             said = str(error).partition("\n")[0] or type(error).__name__
             raise ExperimentError(
-                f"{name}: not enough memory ({said}): go on with `bflnode experiment resume` and fewer --jobs, or run "
-                "anew with a smaller training.batch_size or model"
+                f"{name}: not enough memory ({said}): use `bflnode experiment resume` with fewer --jobs, or start "
+                "again with a smaller training.batch_size or model"
             ) from error
         if method is None or type(method) in BUILT_IN or isinstance(error, (ExperimentError, StorageError)):
             raise

@@ -121,7 +121,7 @@ class RunFolder:
             what = ": ".join((*map(str, first["loc"][:1]), first["msg"]))
             raise ExperimentError(f"{path} is damaged ({what}): {self.remedy}") from error
         except OSError as error:
-            raise ExperimentError(f"{path} can't be read ({error.strerror}): check who may read it") from error
+            raise ExperimentError(f"{path} cannot be read ({error.strerror}): check its permissions") from error
 
     def prepare(self, state: RunState | None) -> None:
         """Make folders, and cut off what belongs to a round that didn't end."""
@@ -160,7 +160,7 @@ class RunFolder:
         except UnicodeDecodeError as error:
             raise ExperimentError(f"{path} is damaged ({error.reason}): {self.remedy}") from error
         except OSError as error:
-            raise ExperimentError(f"{path} can't be read ({error.strerror}): {self.remedy}") from error
+            raise ExperimentError(f"{path} cannot be read ({error.strerror}): {self.remedy}") from error
         if len(content.encode()) < size:
             raise ExperimentError(f"{path} has lost rows: {self.remedy}")
         if content.startswith("\ufeff") or "\r" in content or not content.endswith("\n"):
@@ -233,13 +233,13 @@ class RunFolder:
     @property
     def remedy(self) -> str:
         """What to do about damage: a run is cheap beside a wrong result."""
-        return f"remove {self.path} to begin this run anew"
+        return f"remove {self.path} to restart this run"
 
     def _read(self, path: Path) -> bytes:
         try:
             return path.read_bytes()
         except OSError as error:
-            raise ExperimentError(f"{path} can't be read ({error.strerror}): {self.remedy}") from error
+            raise ExperimentError(f"{path} cannot be read ({error.strerror}): {self.remedy}") from error
 
     def _write(self, path: Path, content: bytes) -> None:
         write_for_now(path, content)
@@ -307,7 +307,7 @@ def make_folder(path: Path, file: Path, experiment: Experiment, content: bytes) 
                 if (path / "experiment.toml").read_bytes() == content:
                     return open_folder(path)
                 raise ExperimentError(
-                    f"{path} has an experiment with another file: choose another folder with -o, or go on with "
+                    f"{path} has an experiment with another file: choose another folder with -o, or continue "
                     f"that one: `bflnode experiment resume {path}`"
                 )
             _refuse_links(path)
@@ -344,7 +344,7 @@ def open_folder(path: Path) -> ExperimentFolder:
         ) from error
     metadata = _metadata(path)
     if metadata.get("format") != FORMAT:
-        raise ExperimentError(f"{path} was made by another version of bflnode: use that one, or run the file anew")
+        raise ExperimentError(f"{path} was made by another version of bflnode: use that one, or run the file again")
     digest = hashlib.sha256(content).hexdigest()
     if metadata.get("experiment_sha256", digest) != digest:  # older folders have none
         raise ExperimentError(
@@ -411,9 +411,9 @@ def _metadata(path: Path) -> dict[str, Any]:
     try:
         content = json.loads(file.read_bytes())
     except (OSError, ValueError, RecursionError) as error:
-        raise ExperimentError(f"{file} is missing or damaged ({error}): run the experiment anew elsewhere") from error
+        raise ExperimentError(f"{file} is missing or damaged ({error}): run the experiment again elsewhere") from error
     if not isinstance(content, dict):
-        raise ExperimentError(f"{file} is damaged: run the experiment anew elsewhere")
+        raise ExperimentError(f"{file} is damaged: run the experiment again elsewhere")
     return content
 
 

@@ -1,4 +1,4 @@
-"""The genesis that follows from a network's file and its founders' members: the same bytes whoever computes it.
+"""The genesis that follows from a network file and its founders' members: the same bytes whoever computes it.
 
 Nothing here is drawn, and nothing depends on a clock or on the order of files. What nobody of them should decide alone
 isn't decided by anybody: the money for learning comes from an account that has no key, and the first model from a seed
@@ -51,12 +51,14 @@ class Founded:
         members: one a founder, ascending by account.
         initial_model: what learning starts from, which the genesis names by its hash.
         schema: bytes of that of the tables, which it names too; empty without tables.
+        probe_set: the serialised probe set; empty if the task has none.
     """
 
     genesis: Genesis
     members: tuple[SignedMember, ...]
     initial_model: bytes
     schema: bytes
+    probe_set: bytes = b""
 
 
 def found(agreement: Agreement, given: Iterable[SignedMember], edition: int = LATEST_EDITION) -> Founded:
@@ -70,7 +72,7 @@ def found(agreement: Agreement, given: Iterable[SignedMember], edition: int = LA
 
     Raises:
         FoundingError: some are missing, contradict each other, or agreed to something else.
-        OrderError: the network's file asks for what can't be learnt.
+        OrderError: the network file asks for what can't be learnt.
     """
     latest: dict[AccountId, SignedMember] = {}
     for signed in sorted(given, key=lambda signed: (signed.member.time_ms, signed.signature)):
@@ -117,25 +119,27 @@ def _founded(agreement: Agreement, members: tuple[SignedMember, ...], beacon: Ha
     )
     if genesis.supply > MAX_SUPPLY:
         raise FoundingError(
-            f"{specification.rounds} rounds with a reward of {network.reward:g} tokens are more than a chain can have: "
-            "lower the reward in the network's file"
+            f"{specification.rounds} rounds with a reward of {network.reward:g} tokens exceed the maximum supply: "
+            "lower the reward in the network file"
         )
-    return Founded(genesis, members, task.files[0], b"" if network.columns is None else network.columns.to_bytes())
+    schema = b"" if network.columns is None else network.columns.to_bytes()
+    return Founded(genesis, members, task.files[0], schema, task.files[1] if network.probe else b"")
 
 
 def _check(agreement: Agreement, members: Sequence[Member]) -> None:
     """Refuse members that make no network; what concerns most of them comes first."""
     others = [member.name for member in members if member.agreed != agreement.hash]
     if others:
-        files = "network's file or initial model" if agreement.network.initial else "network's file"
+        files = "network file or initial model" if agreement.network.initial else "network file"
+        files += " or probe set" if agreement.network.probe else ""
         raise FoundingError(
-            f"{listed(others)} agreed to another {files} than this one: compare them, send all founders the same, and "
+            f"{listed(others)} agreed to another {files} than this one: send all founders the same files, and "
             "have those run `bflnode init --network` again"
         )
     founders = agreement.network.founders
     strangers = [member.name for member in members if member.name not in founders]
     if strangers:
-        raise FoundingError(f"{listed(strangers)} is no founder: leave its file out, or add it to `founders`")
+        raise FoundingError(f"{listed(strangers)} is not a founder: leave its file out, or add it to `founders`")
     _refuse_twins(members)
     missing = [name for name in founders if name not in {member.name for member in members}]
     if missing:
@@ -169,11 +173,11 @@ def _check_places(members: Sequence[Member]) -> None:
         if other != member.name:
             remedy = "a --port and --rpc-port" if is_loopback(member.host) else "another --port or an --address"
             raise FoundingError(
-                f"{other} and {member.name} both say {member.place}: have one of them run `bflnode init` again with "
+                f"{other} and {member.name} both use {member.place}: have one of them run `bflnode init` again with "
                 f"{remedy} of its own"
             )
     if len(members) > 1 and not reachable:
-        raise FoundingError("nobody has an address that others reach: one founder at least needs --address and --port")
+        raise FoundingError("no founder has a reachable address: at least one needs --address and --port")
     local = [member.name for member in reachable if is_loopback(member.host)]
     if 0 < len(local) < len(reachable):
         raise FoundingError(
@@ -193,6 +197,6 @@ def refuse_late(members: Iterable[SignedMember], now_ms: int) -> None:
         ahead_ms = signed.member.time_ms - now_ms
         if ahead_ms > tolerance_ms:
             raise FoundingError(
-                f"the clock of {signed.member.name} is {duration(ahead_ms)} ahead of this machine's: have the one that "
-                "is wrong set, and in the first case `bflnode init` run again there"
+                f"the clock of {signed.member.name} is {duration(ahead_ms)} ahead of this machine's: correct the wrong "
+                "clock; if it is that founder's, run `bflnode init` there again"
             )

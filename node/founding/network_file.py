@@ -9,23 +9,46 @@ What belongs here: the file, its hash, what it has learnt first, and a draft of 
 import json
 from collections import Counter
 from collections.abc import Iterable, Sequence
-from dataclasses import dataclass
+from contextlib import suppress
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Annotated, Any, Self
 
 from pydantic import AfterValidator, Field, model_validator
 
-from bflnode.consensus.genesis import MAX_SUPPLY
 from bflnode.consensus.hashing import tagged_hash
 from bflnode.consensus.types import MAX_CLIENTS, TOKEN, Hash
+from bflnode.fl import architectures
+from bflnode.fl.architectures import UnknownArchitecture
 from bflnode.fl.class_names import in_ascii, unknown
-from bflnode.fl.samples import Shard
+from bflnode.fl.prototypes import SampleLimits, parse_samples
+from bflnode.fl.samples import LabelledData, Shard, numbered_classes
 from bflnode.fl.tables.schema import MAX_BYTES
 from bflnode.fl.tables.schema_text import read_schema
 from bflnode.fl.text_file import read_text
+from bflnode.fl.weights import InvalidWeights
+from bflnode.node.config.home import expanded
 from bflnode.node.config.toml_file import parse_table, parse_toml, read_bytes, shown
-from bflnode.node.tasks.publish import Draft, draft
-from bflnode.node.tasks.task_file import FOR_TABLES, PRIVATE_TRAINING, Learning, Order, Text, Training
+from bflnode.node.data.datasets import MAX_SAMPLE_FILES_BYTES
+from bflnode.node.tasks.builder import needs_probe_set
+from bflnode.node.tasks.publish import (
+    Draft,
+    Samples,
+    check_publishable,
+    draft_with_samples,
+    read_samples,
+    warn_of_unused,
+)
+from bflnode.node.tasks.task_file import (
+    DEFAULTS,
+    FOR_TABLES,
+    PRIVATE_TRAINING,
+    STANDARD_TASK,
+    Reward,
+    Rounds,
+    TaskSettings,
+    Text,
+)
 
 MAX_NAME = 40
 """Characters of an organisation's name: it is a file's name as well."""
@@ -39,35 +62,36 @@ SMALLEST_PICTURE = 16
 SOME_FOUNDERS = ("north", "south", "east", "west")
 """Names to begin with."""
 
-DRAFT = """\
-# What the founders of a network agree on. Each of them needs a copy; comments may differ.
+DRAFT = f"""\
+# The founders' agreement on a network and its first task. Every founder needs a copy; comments may differ.
 
 name = "our-network"
-founders = {founders}  # each takes one of these names: bflnode init --name {first}
+founders = {{founders}}  # each founder uses one of these names: bflnode init --name {{first}}
 
-{learnt}rounds = {rounds}  # learning rounds
-reward = 20  # tokens that a learning round pays to all together
+{{learnt}}rounds = {{rounds}}  # learning rounds
+reward = {DEFAULTS.reward:g}  # tokens per round, for all participants together
 
-# What follows are the defaults.
-# epsilon = {epsilon}         # differential privacy: what all rounds may tell of one row; 0 for ordinary training
-# initial = ""        # a model to start from, such as "start.safetensors"; all founders need that file
-# election = "cacc"   # who aggregates: centroids of clusters; all validators may with "race" or "stake"
-# private = true      # strangers are kept out by a key of the network
-# admits = "{first}"    # the founder that lets newcomers in; the first one unless you name another
-# newcomers = 4       # how many may be let in
+# Common settings with their defaults; docs/reference/task-file.md lists all of them.
+# epsilon = {{epsilon}}         # privacy budget of the whole task; 0 trains without differential privacy
+# initial = ""        # pretrained weights, such as "start.safetensors"; every founder needs the file
+# combination = "{DEFAULTS.combination}"  # aggregation function; "norm-clipping" and "median" are robust ones
+# election = "{DEFAULTS.election}"   # aggregator election: cluster centroids, or all validators with "race" or "stake"
+# private = true      # only nodes with the network's pre-shared key can connect
+# admits = "{{first}}"    # the founder who admits new members
+# newcomers = 4       # maximum number of new members
 
 # [training]
-# epochs = {epochs}
-# batch_size = 64
-# learning_rate = {learning_rate}
+# epochs = {{epochs}}
+# batch_size = {DEFAULTS.training.batch_size}
+# learning_rate = {{learning_rate}}
 
-# [times]             # longest times in seconds; all go on as soon as everybody has acted
-# registration = 600
-# training = 600
+# [times]             # deadlines in seconds; a phase ends early once every participant has acted
+# registration = {DEFAULTS.times.registration}
+# training = {DEFAULTS.times.training}
 """
 
 LEARNT = """\
-# What is learnt: kind of model / channels x height x width / number of classes, and the classes' names in order.
+# The model (kind / channels x height x width / number of classes), and the class names in label order.
 architecture = {architecture}
 classes = {classes}
 """
@@ -75,20 +99,20 @@ classes = {classes}
 
 def _checked_name(name: str) -> str:
     if not name[0].isalnum() or not all(character.isalnum() or character in " ._-" for character in name):
-        raise ValueError(f"{shown(name)} is no name for a file: use letters, digits, blanks, '.', '_' and '-'")
+        raise ValueError(f"{shown(name)} is not a valid file name: use letters, digits, spaces, '.', '_' and '-'")
     return name
 
 
 FounderName = Annotated[Text, Field(min_length=1, max_length=MAX_NAME), AfterValidator(_checked_name)]
 
 
-class NetworkFile(Learning):
+class NetworkFile(TaskSettings):
     """What all founders want alike."""
 
     founders: Annotated[tuple[FounderName, ...], Field(strict=False, min_length=1, max_length=MOST_FOUNDERS)]
     """The organisations that begin, each by the name that it gives itself."""
-    rounds: Annotated[int, Field(ge=1, le=1_000_000)] = 50
-    reward: Annotated[float, Field(ge=0, le=MAX_SUPPLY // TOKEN)] = 20
+    rounds: Rounds = STANDARD_TASK.rounds
+    reward: Reward = STANDARD_TASK.reward // TOKEN
     private: bool = True
     """Whether strangers are kept out by a key of the network."""
     admits: str = ""
@@ -103,7 +127,25 @@ class NetworkFile(Learning):
         if twice is not None:
             raise ValueError(f"founders names {twice} twice: give each organisation a name of its own")
         if self.admits and self.admits not in self.founders:
-            raise ValueError(f"admits is {shown(self.admits)}, which is none of the founders: name one of them")
+            raise ValueError(f"admits is {shown(self.admits)}, which is not a founder: name one of them")
+        return self
+
+    @model_validator(mode="after")
+    def _founding_task(self) -> Self:
+        if self.pay == "shapley" or self.validation:
+            raise ValueError(
+                'pay = "shapley" needs a requester who keeps the validation set secret, and the founding task has '
+                "none: leave out pay and validation, and publish such a task once the network runs"
+            )
+        if self.probe and not (needs_probe_set(self) and "/" in self.architecture):
+            raise ValueError(
+                'probe needs similarity = "prototypes" and a full architecture id other than linear, such as '
+                "mlp/1x8x8/10: change these, or leave out probe"
+            )
+        members = len(self.founders) + self.newcomers
+        for key in sorted(self.model_fields_set & {"participants", "min_participants"}):
+            if (getattr(self, key) or 0) > members:
+                raise ValueError(f"{key} is above the {members} founders and newcomers: lower it")
         return self
 
     @property
@@ -144,24 +186,40 @@ def read_agreement(path: Path) -> Agreement:
     initial_model = task.body.specification.initial_model.hex() if network.initial else ""
     if initial_model:
         said["initial"] = initial_model
+    if network.probe:
+        said["probe"] = task.body.specification.probe_set.hex()
+    warn_of_unused(network)
     return Agreement(network, path.parent, initial_model, task, tagged_hash("network-file", _canonical(said)))
 
 
 def first_task(network: NetworkFile, folder: Path, participants: int = 1, seed: int = 1) -> Draft:
-    """What the network learns first: an order without anybody's samples, since models are compared by what they learnt.
+    """The founding task.
 
     Args:
-        network: what the founders agree on.
-        folder: where the model is that it names.
-        participants: founders with data.
-        seed: draws the initial model where none is named.
+        network: the founders' settings.
+        folder: the base of their relative paths.
+        participants: the number of founders with data, unless the file sets `participants`.
+        seed: the seed of the initial weights, unless the file sets `seed`.
 
     Raises:
-        OrderError: the network's file asks for what can't be learnt.
+        OrderError: no task can be built from the settings.
     """
-    values = {field.alias or name: getattr(network, name) for name, field in Learning.model_fields.items()}
-    learning = {name: value for name, value in values.items() if value is not None}
-    return draft(Order(**learning, participants=participants, seed=seed), folder)
+    expected = min(max(participants, network.min_participants or 1), network.max_participants or MAX_CLIENTS)
+    defaults = {"participants": expected, "seed": seed}
+    settings = network.model_copy(update={key: defaults[key] for key in defaults.keys() - network.model_fields_set})
+    check_publishable(settings)
+    return draft_with_samples(settings, folder, Samples(_probe_set(network, folder), None))
+
+
+def _probe_set(network: NetworkFile, folder: Path) -> LabelledData | None:
+    """The same samples from the founders' dataset or from a home's serialised copy, which has no class names."""
+    if not network.probe:
+        return None
+    with suppress(OSError, InvalidWeights, UnknownArchitecture), (folder / expanded(network.probe)).open("rb") as file:
+        model = architectures.architecture(network.architecture)
+        return parse_samples(file.read(MAX_SAMPLE_FILES_BYTES), SampleLimits(model.input_shape, model.classes))
+    probe = read_samples(network, folder).probe
+    return None if probe is None else replace(probe, class_names=numbered_classes(probe.classes))
 
 
 def fitting_model(shards: Sequence[Shard]) -> tuple[str, tuple[str, ...]]:
@@ -193,8 +251,7 @@ def draft_text(architecture: str, classes: tuple[str, ...], founders: Sequence[s
         founders: names of the organisations.
     """
     learnt = LEARNT.format(architecture=json.dumps(architecture), classes=json.dumps(classes, ensure_ascii=False))
-    plain = Training()
-    settings = {"rounds": 50, "epsilon": 0, "epochs": plain.epochs, "learning_rate": plain.learning_rate}
+    settings = {"rounds": STANDARD_TASK.rounds, "epsilon": DEFAULTS.epsilon, **DEFAULTS.training.model_dump()}
     return DRAFT.format(learnt=learnt, **_named(founders), **settings)
 
 

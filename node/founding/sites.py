@@ -19,7 +19,6 @@ from unicodedata import normalize
 
 import tomli_w
 
-from bflnode.fl.architectures import architecture
 from bflnode.fl.class_names import number_of
 from bflnode.fl.datasets import LoadOptions, load, split_off_tests
 from bflnode.fl.file_tree import Progress
@@ -30,10 +29,11 @@ from bflnode.fl.tables.loading import SiteTable, read_site
 from bflnode.fl.tables.schema import Schema
 from bflnode.fl.tables.schema_text import PLACES, schema_beside
 from bflnode.fl.tables.sites import common_schema, parted
-from bflnode.node.config.home import expanded
 from bflnode.node.config.toml_file import parse_table, parse_toml, read_bytes
 from bflnode.node.data.datasets import TABLE, kind_of
 from bflnode.node.data.ingest import Source
+from bflnode.node.tasks.publish import complete_architecture, fixed_input_shape, with_absolute_paths
+from bflnode.node.tasks.task_file import merge_settings
 
 from .introducing import founders_data, learnt_first
 from .network_file import MAX_NAME, NetworkFile, first_task, fitting_model
@@ -118,26 +118,23 @@ def agreed_by(
     """
     file = folder / NETWORK_FILE
     agreed = parse_table(read_bytes(file, "network"), file, "network") if file.is_file() else {}
-    start = agreed.get("initial")
-    if start and isinstance(start, str):  # the settings may be written elsewhere
-        agreed["initial"] = str(folder.absolute() / expanded(start))
+    agreed = merge_settings(with_absolute_paths(agreed, folder), wish.settings)
+    named = str(agreed.get("architecture", ""))
     tables = [site for site in sites if site.kind == TABLE]
     if "schema" not in agreed and tables:
         schema = schema_beside(file) or _common_schema(
             file, {site.name: read_site(site.path, progress=progress) for site in tables}, wish
         )
         agreed["schema"] = schema.to_document()
-    elif "schema" not in agreed and not {"architecture", "classes"} <= {*agreed, *wish.settings}:
-        said = {**agreed, **wish.settings}.get("architecture")
-        shape = architecture(str(said)).input_shape if said else None
-        options = LoadOptions(input_shape=shape, progress=progress, is_for_new_model=True)
+    elif "schema" not in agreed and not ("/" in named and "classes" in agreed):
+        options = LoadOptions(input_shape=fixed_input_shape(named), progress=progress, is_for_new_model=True)
         shards = [load(site.kind, site.path, options) for site in sites]
         sites = [replace(site, read=shard) for site, shard in zip(sites, shards, strict=True)]
         model, classes = fitting_model(shards)
         _tell_of_lone_classes(sites, shards, classes)
-        agreed = {"architecture": model, "classes": classes, **agreed}
+        agreed = {"classes": classes, **agreed, "architecture": complete_architecture(named, model)}
     founders = [site.name for site in sites]
-    return {"name": _name(folder.absolute()), "founders": founders, **_joined(agreed, wish.settings)}, tuple(sites)
+    return {"name": _name(folder.absolute()), "founders": founders, **agreed}, tuple(sites)
 
 
 def _tell_of_lone_classes(sites: Sequence[Site], shards: Sequence[Shard], classes: Sequence[str]) -> None:
@@ -150,7 +147,7 @@ def _tell_of_lone_classes(sites: Sequence[Site], shards: Sequence[Shard], classe
         if any(owners[label] == 1 for label in labels)
     ]
     if lone:
-        text = "%d classes, some of which one site alone has (%s): if two mean the same, name their folders alike"
+        text = "%d classes, some of which occur at only one site (%s): if two mean the same, name their folders alike"
         _log.warning(text, len(classes), "; ".join(lone))
 
 
@@ -173,10 +170,11 @@ def data_of_all(place: Path, column: str, wish: Wish, progress: Progress) -> Map
         read = {site.name: founders_data(network, learnt, site.source, progress) for site in sites}
         return {name: shard for name, (shard, _) in read.items() if shard is not None}
     if not column:
-        raise DatasetError(f"{place}: name the column that says the site, or give a folder with a file for each")
+        raise DatasetError(f"{place}: name the column that identifies the site, or give a folder with a file for each")
     whole = read_site(place, progress=progress)
     tables = {name: replace(whole, table=part) for name, part in parted(whole.table, column).items()}
-    schema = schema_beside(place) or _common_schema(place, tables, wish)
+    given = Schema.from_document(wish.settings["schema"]) if "schema" in wish.settings else None
+    schema = given or schema_beside(place) or _common_schema(place, tables, wish)
     return {name: split_off_tests(encoded(read.table, schema, read.answers)) for name, read in tables.items()}
 
 
@@ -197,19 +195,9 @@ def _common_schema(place: Path, tables: Mapping[str, SiteTable], wish: Wish) -> 
             answer = ["bflnode", "data", "check", read.table.path, "--schema", written]
             raise DatasetError(
                 f"{name}: {finding.column} {finding.text} Write a schema for all sites "
-                f"(`{join_words(map(str, draft))}`), and answer there (`{join_words(map(str, answer))}`)"
+                f"(`{join_words(map(str, draft))}`), and map its columns (`{join_words(map(str, answer))}`)"
             )
     return schema
-
-
-def _joined(first: Mapping[str, Any], second: Mapping[str, Any]) -> dict[str, Any]:
-    """Settings of which the second ones count, also within a table."""
-    tables = {
-        name: {**first[name], **value}
-        for name, value in second.items()
-        if isinstance(value, Mapping) and isinstance(first.get(name), Mapping)
-    }
-    return {**first, **second, **tables}
 
 
 def _is_remark(path: Path) -> bool:

@@ -79,7 +79,7 @@ class TaskPolicy:
         is_known = present_entry(reader, task.requester, self._account).tasks > 0
         if unpaid > settings.most_unpaid and not is_known:
             yield (
-                f"its requester is unknown here and pays for worth after {unpaid} learning rounds, "
+                f"its requester is unknown here and pays for contributions only after {unpaid} learning rounds, "
                 f"tasks.most_unpaid is {settings.most_unpaid}"
             )
 

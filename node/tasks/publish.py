@@ -1,11 +1,9 @@
-"""Ordering a model: the task that becomes of what a requester writes.
+"""Drafts a task for publication: reads the samples and the model that its settings name, and calls the builder.
 
-A draft is complete before anything is written or sent, so that a requester can look at it first.
-
-What belongs here: how specification, terms and files follow from an order. Its settings are in `tasks.task_file`, keys
-in `requester`.
+A draft is complete before anything is written or sent, so that the requester can review it.
 """
 
+import logging
 import secrets
 from collections.abc import Mapping
 from contextlib import suppress
@@ -15,25 +13,16 @@ from typing import Any
 
 from bflnode.consensus.blob import manifest_of
 from bflnode.consensus.economy.terms import (
-    BFLN_TERMS,
     MAX_CLASS_NAME,
     MAX_NAMED_CLASSES,
-    SHAPLEY_TERMS,
-    Election,
-    Terms,
     approval_time_ms,
-    contract_faults,
-    seal_of,
 )
 from bflnode.consensus.edition import Rules
-from bflnode.consensus.genesis import DEFAULTS_BY_RULE, default_deadlines, default_task
-from bflnode.consensus.keys import parse_account
-from bflnode.consensus.specification import PERMILLE, Deadlines, Rule, Similarity, TaskSpecification, Weighting
 from bflnode.consensus.transaction import TaskPublish
-from bflnode.consensus.types import TOKEN, BlobId, Hash
-from bflnode.fl.architectures import DENSE, Architecture, UnknownArchitecture, architecture
+from bflnode.consensus.types import BlobId, Hash
+from bflnode.fl.architectures import NAMES, Architecture, UnknownArchitecture, architecture
 from bflnode.fl.class_names import in_ascii
-from bflnode.fl.datasets import LoadOptions
+from bflnode.fl.datasets import KINDS, LoadOptions
 from bflnode.fl.file_tree import Progress, silent
 from bflnode.fl.model_file import ModelFileError, read_model
 from bflnode.fl.partition import subset
@@ -41,13 +30,26 @@ from bflnode.fl.pretrained import adopted
 from bflnode.fl.prototypes import serialize_samples
 from bflnode.fl.samples import DatasetError, LabelledData, joined, numbered_classes
 from bflnode.fl.weights import MAX_HEADER_SIZE, InvalidWeights, parse
-from bflnode.node.config.home import HomeError, expanded
+from bflnode.node.config.home import expanded
 from bflnode.node.data.datasets import MAX_SAMPLE_FILES_BYTES, read_data
 from bflnode.node.formatting import duration
 from bflnode.node.keys.sealing import seal
-from bflnode.node.workers.aggregation_jobs import choice_value
 
-from .task_file import MILLI, PERCENT, Order, Times
+from .builder import AS_ONE_MODEL as AS_ONE_MODEL  # as released, importable from here
+from .builder import MOST_PARTICIPANTS as MOST_PARTICIPANTS
+from .builder import OrderError as OrderError
+from .builder import (
+    TaskInputs,
+    build_specification,
+    build_terms,
+    check_settings,
+    check_task,
+    needs_probe_set,
+    unused_settings,
+)
+from .task_file import TaskSettings
+
+_log = logging.getLogger(__name__)
 
 MOST_PROBE_SAMPLES = 640
 """A learning round draws some tens of one class of them."""
@@ -55,28 +57,8 @@ MOST_PROBE_SAMPLES = 640
 MOST_VALIDATION_SAMPLES = 1000
 """Every validator measures each valued model on all of them."""
 
-MOST_PARTICIPANTS = 20
-"""Who may take part where more than the expected ones want to."""
-
 LARGEST_START = 4
 """A published model's file has at most so many times the bytes of ours: more classes, and longer numbers."""
-
-AS_ONE_MODEL: Mapping[str, Any] = {
-    "weighting": Weighting.SAMPLES,
-    "step_permille": PERMILLE,
-    "momentum_permille": 0,
-    "shared_permille": PERMILLE,
-    "clusters": 1,
-}
-"""How models of tables are combined: to one for all, by samples. Sites differ sixfold in size, and have few rows.
-With differential privacy images are too: noise hides who is like whom, and a mean of few models keeps more of it.
-
-With one cluster all are paid alike: a hospital whose patients are unlike the others' has no smaller part in the model.
-"""
-
-
-class OrderError(HomeError):
-    """An order that no task can be made of; the message says why and what to do."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -95,46 +77,71 @@ class Draft:
 
 
 @dataclass(frozen=True, slots=True)
-class _Samples:
-    """What a requester's own data say; None where there are none."""
+class Samples:
+    """A task's probe set and validation set; None where it names none."""
 
     probe: LabelledData | None
     validation: LabelledData | None
 
     @property
     def any(self) -> LabelledData | None:
+        """Either set, for its input shape and classes."""
         return self.probe or self.validation
 
 
-def draft(order: Order, folder: Path, progress: Progress = silent) -> Draft:
-    """Make a task of an order, with its files; writes nothing.
-
-    Args:
-        order: what is wanted.
-        folder: where files are that it names.
-        progress: of reading samples.
+def draft(order: TaskSettings, folder: Path, progress: Progress = silent) -> Draft:
+    """Build a task and its files without writing anything; paths in the settings are relative to `folder`.
 
     Raises:
-        OrderError: it makes no sense, or its data or initial model can't be used.
+        OrderError: the settings conflict, or the samples or the initial model cannot be used.
     """
+    check_publishable(order)
+    warn_of_unused(order)
+    return draft_with_samples(order, folder, read_samples(order, folder, progress))
+
+
+def check_publishable(settings: TaskSettings) -> None:
+    """Refuse settings that conflict, have no effect, or lack the samples that they need.
+
+    Raises:
+        OrderError: names the setting.
+    """
+    if settings.probe_mode != "public":
+        raise OrderError("an aggregator's own probe could void rounds whose models are known: leave out probe_mode")
+    check_settings(settings)
+    if settings.pay == "shapley" and not settings.validation:
+        raise OrderError('pay = "shapley" needs a validation set: name a file or folder in validation')
+    if needs_probe_set(settings) and not settings.probe:
+        raise OrderError('prototypes need samples: name a file or folder in probe, or set similarity = "updates"')
+    for key, message in unused_settings(settings):
+        if key not in ("probe", "training.batch_size"):  # files written for a release may have these
+            raise OrderError(message)
+
+
+def warn_of_unused(settings: TaskSettings) -> None:
+    """Log the settings that have no effect."""
+    for _, message in unused_settings(settings):
+        _log.warning("%s", message)
+
+
+def draft_with_samples(order: TaskSettings, folder: Path, samples: Samples) -> Draft:
+    """Like `draft`, for checked settings whose samples have been read."""
     try:
-        samples = _read_samples(order, folder, progress)
         names = _class_names(order, samples)
         model = _architecture(order, samples, names)
         for data in filter(None, (samples.probe, samples.validation)):
             _require_fit(data, model)
-        initial = _initial_model(order, folder, model)
+        initial = initial_weights(order, folder, model)
     except (DatasetError, UnknownArchitecture) as error:
         raise OrderError(str(error)) from error
     key = None if samples.validation is None else Hash(secrets.token_bytes(32))
-    probe = b"" if samples.probe is None else _serialized(samples.probe)
+    probe = b"" if samples.probe is None or not needs_probe_set(order) else _serialized(samples.probe)
     validation = b"" if samples.validation is None or key is None else seal(_serialized(samples.validation), key)
     schema = b"" if order.columns is None else order.columns.to_bytes()
-    specification = _specification(order, model, tuple(map(_blob_id, (initial, probe, validation))))
-    terms = _terms(order, key, names, _blob_id(schema))
-    fault = next(contract_faults(specification, terms), None)
-    if fault is not None:
-        raise OrderError(f"{fault.field.partition('.')[2]} {fault.text}; {fault.remedy}")
+    inputs = TaskInputs(model.id, model.classes, model.size_bytes, *map(_blob_id, (initial, probe, validation)))
+    specification = build_specification(order, inputs)
+    terms = replace(build_terms(order, key, _blob_id(schema)), class_names=names)
+    check_task(specification, terms)
     return Draft(TaskPublish(specification, terms), tuple(filter(None, (initial, probe, validation, schema))), key)
 
 
@@ -150,15 +157,49 @@ def waiting_text(body: TaskPublish, rules: Rules) -> str:
     return f"{start}; with fewer it is cancelled after {duration(approval_ms or 2 * registration_ms)} ({setting})"
 
 
-def _read_samples(order: Order, folder: Path, progress: Progress = silent) -> _Samples:
-    if bool(order.validation) != (order.pay == "shapley"):
-        remedy = "name a file or folder" if not order.validation else 'leave it out, or set pay = "shapley"'
-        raise OrderError(f'validation is for pay = "shapley" and needed there: {remedy}')
-    superfluous = sorted(order.model_fields_set & {"valued", "centres", "split"})
-    if superfluous and order.pay != "shapley":
-        raise OrderError(f'{superfluous[0]} is for pay = "shapley": leave it out, or set that')
-    if order.rule == "paa" and not order.probe:
-        raise OrderError("under the rule paa models are compared on samples: name a file or folder in probe")
+def with_absolute_paths(table: Mapping[str, Any], folder: Path) -> dict[str, Any]:
+    """Settings whose paths no longer depend on the folder of their file."""
+    resolved = dict(table)
+    for key in ("initial", "probe", "validation"):
+        if (source := table.get(key)) and isinstance(source, str):
+            kind, separator, path = source.partition(":")
+            if key == "initial" or kind not in KINDS:
+                kind, separator, path = "", "", source
+            resolved[key] = f"{kind}{separator}{folder.absolute() / expanded(path)}" if path else source
+    return resolved
+
+
+def read_samples(settings: TaskSettings, folder: Path, progress: Progress = silent) -> Samples:
+    """Read the probe set and the validation set that the settings name.
+
+    Raises:
+        OrderError: they cannot be read.
+    """
+    try:
+        return _read_samples(settings, folder, progress)
+    except (DatasetError, UnknownArchitecture) as error:
+        raise OrderError(str(error)) from error
+
+
+def samples_for(settings: TaskSettings, folder: Path, model: Architecture, class_names: tuple[str, ...]) -> Samples:
+    """Like `read_samples`, where a dataset has already decided the model and the classes."""
+    samples = read_samples(settings.model_copy(update={"architecture": model.id, "classes": class_names}), folder)
+    for data in filter(None, (samples.probe, samples.validation)):
+        _require_fit(data, model)
+    return samples
+
+
+def complete_architecture(name: str, default: str) -> str:
+    """An architecture id for `name`, which may be empty or lack its shape; `default` is an id that fits the data."""
+    return f"{name}/{default.partition('/')[2]}" if name in NAMES else name or default
+
+
+def fixed_input_shape(name: str) -> tuple[int, int, int] | None:
+    """The input shape in an architecture id; None if `name` leaves it to the data."""
+    return architecture(name).input_shape if name and name not in NAMES else None
+
+
+def _read_samples(order: TaskSettings, folder: Path, progress: Progress = silent) -> Samples:
     shape = architecture(order.architecture).input_shape if "/" in order.architecture else None
     options = LoadOptions(
         class_names=order.classes or None, input_shape=shape, progress=progress, is_for_new_model=True
@@ -177,15 +218,15 @@ def _read_samples(order: Order, folder: Path, progress: Progress = silent) -> _S
         options = replace(options, input_shape=probe.input_shape)
         if probe.class_names != numbered_classes(probe.classes):
             options = replace(options, class_names=probe.class_names)
-    return _Samples(probe, read(order.validation, MOST_VALIDATION_SAMPLES, options))
+    return Samples(probe, read(order.validation, MOST_VALIDATION_SAMPLES, options))
 
 
-def _class_names(order: Order, samples: _Samples) -> tuple[str, ...]:
+def _class_names(order: TaskSettings, samples: Samples) -> tuple[str, ...]:
     """Names for the chain: those in the order, else of the schema or own data unless these are mere numbers."""
     if order.columns is not None:
         found = order.columns.class_names
         if order.classes not in ((), found):
-            raise OrderError("classes stand in the schema already: leave them out beside it")
+            raise OrderError("the schema already defines the classes: leave out `classes`")
     elif order.classes:
         return order.classes
     else:
@@ -194,20 +235,20 @@ def _class_names(order: Order, samples: _Samples) -> tuple[str, ...]:
     return found if is_short and found != numbered_classes(len(found)) else ()
 
 
-def _architecture(order: Order, samples: _Samples, names: tuple[str, ...]) -> Architecture:
+def _architecture(order: TaskSettings, samples: Samples, names: tuple[str, ...]) -> Architecture:
     """The model: as it is named, or with shape and classes of the own data."""
     if order.columns is not None:
         kind, _, rest = order.architecture.partition("/")
         shape = f"1x1x{order.columns.features}/{len(order.columns.classes)}"
         if rest not in ("", shape):
             raise OrderError(
-                f"architecture {order.architecture} doesn't fit the schema: write {kind}, or {kind}/{shape}"
+                f"architecture {order.architecture} does not fit the schema: write {kind}, or {kind}/{shape}"
             )
         return architecture(f"{kind}/{shape}")
     if "/" not in order.architecture:
         if samples.any is None:
             raise OrderError(
-                f"architecture {order.architecture!r} doesn't say what the data look like: give a whole id such as "
+                f"architecture {order.architecture!r} has no input shape: give a full id such as "
                 f"{order.architecture}/3x64x64/7 (channels, height, width, classes), or samples in probe"
             )
         shape = "x".join(map(str, samples.any.input_shape))
@@ -215,7 +256,7 @@ def _architecture(order: Order, samples: _Samples, names: tuple[str, ...]) -> Ar
     model = architecture(order.architecture)
     if len(names) not in (0, model.classes):
         raise OrderError(
-            f"architecture {model.id} has {model.classes} classes, the order {len(names)}: change one of both"
+            f"architecture {model.id} has {model.classes} classes, but {len(names)} are named: change one of them"
         )
     return model
 
@@ -228,15 +269,11 @@ def _require_fit(data: LabelledData, model: Architecture) -> None:
         )
 
 
-def _initial_model(order: Order, folder: Path, model: Architecture) -> bytes:
-    if order.initial:
-        return read_start(folder / expanded(order.initial), model)
-    if order.epsilon and model.name not in DENSE:
-        raise OrderError(
-            f"with epsilon {model.name} learns only to decide, and has to see already: name a model in `initial` that "
-            "was trained on public images, or take linear or mlp"
-        )
-    return model.initial_weights(order.seed)
+def initial_weights(settings: TaskSettings, folder: Path, model: Architecture) -> bytes:
+    """The pretrained weights that the settings name, or else random ones; raises as `read_start`."""
+    if settings.initial:
+        return read_start(folder / expanded(settings.initial), model)
+    return model.initial_weights(settings.seed)
 
 
 def read_start(path: Path, model: Architecture) -> bytes:
@@ -253,12 +290,12 @@ def read_start(path: Path, model: Architecture) -> bytes:
         remedy = "put the file there, or name another one in `initial`"
         raise OrderError(f"cannot read the initial model {path}: {error.strerror}: {remedy}") from error
     remedy = (
-        "take one that was learnt with this architecture (`bflnode task result`, `bflnode model get`), or for a "
+        "use a model trained with this architecture (`bflnode task result`, `bflnode model get`), or for a "
         "resnet18 a published one"
     )
     if len(content) > most:
         size = f"more than {most} bytes, the architecture's weights have {model.size_bytes}"
-        raise OrderError(f"{path} is no model of {model.id} ({size}): {remedy}")
+        raise OrderError(f"{path} is not a model of {model.id} ({size}): {remedy}")
     weights = content
     with suppress(ModelFileError):  # `parse` says what is wrong
         weights, _ = read_model(content)
@@ -267,69 +304,9 @@ def read_start(path: Path, model: Architecture) -> bytes:
     except InvalidWeights as error:
         published = adopted(content, model)
         if published is None:
-            raise OrderError(f"{path} is no model of {model.id} ({error}): {remedy}") from error
+            raise OrderError(f"{path} is not a model of {model.id} ({error}): {remedy}") from error
         return published
     return weights
-
-
-def _specification(order: Order, model: Architecture, files: tuple[BlobId, ...]) -> TaskSpecification:
-    initial_model, probe_set, validation_set = files
-    rule = Rule[choice_value(order.rule)]
-    is_one = order.columns is not None or order.epsilon > 0
-    settings: dict[str, Any] = {**DEFAULTS_BY_RULE[rule], **(AS_ONE_MODEL if is_one else {})}
-    settings["similarity"] = Similarity.PROTOTYPES if order.probe else Similarity.UPDATES
-    standard = default_task(
-        name=order.name,
-        architecture=model.id,
-        classes=model.classes,
-        model_bytes=model.size_bytes,
-        initial_model=initial_model,
-        probe_set=probe_set,
-    )
-    return replace(
-        standard,
-        validation_set=validation_set,
-        rounds=order.rounds,
-        reward=round(order.reward * TOKEN),
-        clients_start=order.participants,
-        clients_min=order.min_participants or 2 * order.participants // 3 + 1,
-        clients_max=max(MOST_PARTICIPANTS, order.participants),
-        rule=rule,
-        **settings,
-        deadlines=_deadlines(order.times),
-        epochs=order.training.epochs,
-        batch_size=order.training.batch_size,
-        learning_rate_micro=round(order.training.learning_rate * 10**6),
-    )
-
-
-def _deadlines(times: Times) -> Deadlines:
-    return replace(default_deadlines(), registration_ms=1000 * times.registration, commit_ms=1000 * times.training)
-
-
-def _terms(order: Order, key: Hash | None, names: tuple[str, ...], schema: BlobId) -> Terms:
-    pay = BFLN_TERMS if key is None else _pay_by_worth(order, key)
-    return replace(
-        pay,
-        election=Election[order.election.upper()],
-        class_names=names,
-        schema=schema,
-        epsilon_milli=round(order.epsilon * MILLI),
-        approval_ms=1000 * (order.times.approval or 0),
-    )
-
-
-def _pay_by_worth(order: Order, key: Hash) -> Terms:
-    return replace(
-        SHAPLEY_TERMS,
-        value=round(order.split.value * PERCENT),
-        reputation=round(order.split.reputation * PERCENT),
-        aggregator=round(order.split.aggregator * PERCENT),
-        centre=round(order.split.centre * PERCENT),
-        valued_rounds=order.valued,
-        seal=seal_of(key),
-        centres=tuple(map(parse_account, order.centres)),
-    )
 
 
 def _serialized(data: LabelledData) -> bytes:

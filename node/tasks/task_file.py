@@ -1,43 +1,81 @@
-"""What a requester writes: an order, and what it has in common with the file of a new network.
+"""The settings of a task: one model for task files, `network.toml`, testnets and experiments.
 
-Everything that has a good default may be left out. What belongs here: the files' settings, and reading them. The task
-that becomes of an order is in `orders`.
+Each setting's type, range and plain default is declared here. `builder` resolves the defaults that are None, and turns
+the settings into a task.
 """
 
 from collections.abc import Mapping
+from functools import cache
 from pathlib import Path
-from typing import Annotated, Literal, Self
+from typing import Annotated, Any, Literal, Self, cast
 
-from pydantic import AfterValidator, ConfigDict, Field, PlainValidator, model_validator
+from pydantic import (
+    AfterValidator,
+    BeforeValidator,
+    ConfigDict,
+    Field,
+    PlainValidator,
+    ValidationError,
+    model_validator,
+)
 
 from bflnode.consensus.economy.terms import (
     MAX_CENTRES,
     MAX_CLASS_NAME,
     MAX_EPSILON_MILLI,
     MAX_NAMED_CLASSES,
+    NO_BLOB,
     SHAPLEY_TERMS,
     WHOLE,
 )
-from bflnode.consensus.genesis import MAX_SUPPLY
+from bflnode.consensus.genesis import MAX_SUPPLY, default_task
 from bflnode.consensus.keys import account_text, parse_account
+from bflnode.consensus.specification import (
+    MAX_CLIP_PERMILLE,
+    MAX_CLUSTERS,
+    MAX_HOSTILE_PERMILLE,
+    MAX_MOMENTUM_PERMILLE,
+    MAX_STEP_PERMILLE,
+    PERMILLE,
+)
 from bflnode.consensus.types import MAX_CLIENTS, TOKEN
 from bflnode.fl.tables.schema import Schema
-from bflnode.node.config.toml_file import Section, parse_toml, read_bytes, shown
+from bflnode.node.config.toml_file import Section, TomlFileError, first_fault, parse_toml, read_bytes, shown
+from bflnode.node.workers.aggregation_jobs import choice_name
 
 MILLI = 1000
 """Thousandths, in which the chain has epsilon."""
+
+MICRO = 10**6
+"""Millionths, the chain's unit for the learning rate."""
+
+STANDARD_TASK = default_task(
+    name="", architecture="", classes=1, model_bytes=1, initial_model=NO_BLOB, probe_set=NO_BLOB
+)
+"""The source of the defaults that the protocol defines."""
 
 PERCENT = WHOLE // 100
 """Basis points of a percent."""
 
 Percent = Annotated[float, Field(ge=0, le=100)]
 
+Rounds = Annotated[int, Field(ge=1, le=1_000_000)]
+Reward = Annotated[float, Field(ge=0, le=MAX_SUPPLY // TOKEN)]
+Participants = Annotated[int, Field(ge=1, le=MAX_CLIENTS)]
+Psi = Annotated[int, Field(ge=1, le=4096)]
+Rho = Annotated[int, Field(ge=1, le=8)]
+RuleName = Literal["prior-rows", "paa"]
+CombinationName = Literal["mean", "median", "trimmed-mean", "krum", "multi-krum", "norm-clipping"]
+
+_ANY_CASE = BeforeValidator(lambda value: value.strip().lower() if isinstance(value, str) else value)
+"""For optional choices; `Section` does the same for all others."""
+
 Seconds = Annotated[int, Field(ge=1, le=30 * 86_400)]
 
 
 def _checked_text(text: str) -> str:
     if not text.isascii() or not text.isprintable():
-        raise ValueError(f"{shown(text)} has a character that the chain doesn't take: write it in ASCII letters")
+        raise ValueError(f"{shown(text)} has a character that the chain does not accept: write it in ASCII letters")
     return text
 
 
@@ -53,17 +91,17 @@ ClassName = Annotated[Text, Field(min_length=1, max_length=MAX_CLASS_NAME)]
 class Training(Section):
     """How participants are asked to train."""
 
-    epochs: Annotated[int, Field(ge=1, le=1000)] = 5
-    batch_size: Annotated[int, Field(ge=1, le=65_536)] = 64
-    learning_rate: Annotated[float, Field(ge=1e-6, le=1000)] = 0.001
+    epochs: Annotated[int, Field(ge=1, le=1000)] = STANDARD_TASK.epochs
+    batch_size: Annotated[int, Field(ge=1, le=65_536)] = STANDARD_TASK.batch_size
+    learning_rate: Annotated[float, Field(ge=1e-6, le=1000)] = STANDARD_TASK.learning_rate_micro / MICRO
 
 
 class Times(Section):
     """Longest times in seconds; a phase ends as soon as everybody has acted."""
 
-    registration: Seconds = 600
+    registration: Seconds = STANDARD_TASK.deadlines.registration_ms // MILLI
     """For validators to accept the task, and then for all expected participants; after it the minimum is enough."""
-    training: Seconds = 600
+    training: Seconds = STANDARD_TASK.deadlines.commit_ms // MILLI
     """For one learning round's training."""
     approval: Seconds | None = None
     """For the minimum of participants, before the task is cancelled; seven days by default. Needs edition 4."""
@@ -108,30 +146,73 @@ PRIVATE_IMAGES: Mapping[str, object] = {**PRIVATE_TRAINING, "learning_rate": 1.0
 """The same for images, whose steps are shorter: they say less by themselves than rows of a table."""
 
 
-class Learning(Section):
-    """What is learnt, for how much, and how: what orders and new networks have in common."""
+class TaskSettings(Section):
+    """All settings of a task; docs/reference/task-file.md describes each. None is a default that depends on others."""
 
-    model_config = ConfigDict(populate_by_name=True)
+    model_config = ConfigDict(populate_by_name=True, protected_namespaces=())
 
     name: Annotated[Text, Field(min_length=1, max_length=64)]
     architecture: str
-    """Id of a model such as `cnn/3x64x64/7`; in an order `cnn` alone where `probe` or `validation` show the rest."""
+    """An id such as `cnn/3x64x64/7`, or `cnn` alone where data or a schema give the input shape and classes."""
     classes: Annotated[tuple[ClassName, ...], Field(strict=False, max_length=MAX_NAMED_CLASSES)] = ()
-    """Their names in the order of labels: participants know by them whether, and how, their data fit."""
-    rounds: Annotated[int, Field(ge=1, le=1_000_000)] = 10
-    reward: Annotated[float, Field(ge=0, le=MAX_SUPPLY // TOKEN)]
-    """Tokens that a learning round pays to all together."""
+    """Class names in label order, by which participants match their datasets."""
     columns: Annotated[Schema | None, PlainValidator(_schema), Field(alias="schema")] = None
-    """Of tables: what their columns and classes are. With it the defaults are `FOR_TABLES`."""
-    epsilon: Annotated[float, Field(ge=0, le=MAX_EPSILON_MILLI / MILLI)] = 0
-    """Differential privacy: what all learning rounds together may tell of a single sample. 0 for ordinary training, by
-    which members find out who was trained on."""
-    election: Literal["cacc", "race", "stake"] = "cacc"
-    """Who aggregates: centroids of clusters, or all validators by stake and reputation."""
+    """The schema of tabular data, which selects the defaults `FOR_TABLES`."""
     initial: str = ""
-    """A model to start from, such as the result of an earlier task, relative to the file; drawn when empty."""
+    """Path of pretrained weights; random weights when empty."""
+    seed: Annotated[int, Field(ge=0, lt=2**63)] = 1
+    rounds: Rounds = 10
+    epsilon: Annotated[float, Field(ge=0, le=MAX_EPSILON_MILLI / MILLI)] = 0
+    """Privacy budget of all rounds together; 0 trains without differential privacy."""
     training: Training = Training()
+
+    participants: Participants = 5
+    min_participants: Participants | None = None
+    max_participants: Participants | None = None
     times: Times = Times()
+
+    rule: RuleName = cast(RuleName, choice_name(STANDARD_TASK.rule.name))
+    combination: CombinationName = "mean"
+    weighting: Annotated[Literal["uniform", "samples"] | None, _ANY_CASE] = None
+    hostile: Annotated[float, Field(ge=0, le=MAX_HOSTILE_PERMILLE / PERMILLE)] = (
+        STANDARD_TASK.hostile_permille / PERMILLE
+    )
+    """Proportion of malicious clients that trimmed mean and Krum assume."""
+    clip: Annotated[float, Field(ge=1 / PERMILLE, le=MAX_CLIP_PERMILLE // PERMILLE)] = (
+        STANDARD_TASK.clip_permille / PERMILLE
+    )
+    """Norm clipping threshold, as a multiple of the median update norm."""
+    server_step: Annotated[float, Field(ge=1 / PERMILLE, le=MAX_STEP_PERMILLE // PERMILLE)] | None = None
+    momentum: Annotated[float, Field(ge=0, le=MAX_MOMENTUM_PERMILLE // PERMILLE)] | None = None
+    shared: Annotated[float, Field(ge=0, le=1)] | None = None
+    """Minimum weight of the global model in each cluster's model."""
+
+    clusters: Annotated[int, Field(ge=1, le=MAX_CLUSTERS)] | None = None
+    similarity: Annotated[Literal["prototypes", "updates"] | None, _ANY_CASE] = None
+    probe: str = ""
+    """Path of the public samples on which prototypes are computed."""
+    probe_mode: Literal["public", "aggregator"] = "public"
+    psi: Psi = STANDARD_TASK.psi
+    """Probe samples per round."""
+
+    reward: Reward
+    """Tokens per round, for all participants together."""
+    election: Literal["cacc", "race", "stake"] = "cacc"
+    pay: Literal["bfln", "shapley"] = "bfln"
+    rho: Rho = STANDARD_TASK.rho
+    """Exponent of the cluster size in BFLN's payouts."""
+    validation: str = ""
+    """Path of the samples for contribution evaluation, which stay sealed until learning ends."""
+    valued: Annotated[int, Field(ge=0, le=1_000_000)] = 0
+    """Number of initial rounds whose contributions are evaluated; 0 for all."""
+    centres: Annotated[tuple[Centre, ...], Field(strict=False, max_length=MAX_CENTRES)] = ()
+    """Computing centres, in the order in which they are asked before validators stand in."""
+    split: Split = Split()
+
+    @property
+    def model_kind(self) -> str:
+        """The architecture without its shape, such as `cnn`."""
+        return self.architecture.partition("/")[0]
 
     @model_validator(mode="before")
     @classmethod
@@ -151,27 +232,14 @@ class Learning(Section):
         return self
 
 
-class Order(Learning):
-    """A task as its requester writes it."""
+Learning = TaskSettings  # as released, importable from here
 
-    participants: Annotated[int, Field(ge=1, le=MAX_CLIENTS)] = 5
-    """How many are expected. A learning round takes place with more than two thirds of them."""
-    pay: Literal["bfln", "shapley"] = "bfln"
-    """By the size of clusters, or by what models are worth on `validation`."""
-    rule: Literal["prior-rows", "paa"] = "prior-rows"
-    seed: Annotated[int, Field(ge=0, lt=2**63)] = 1
-    """By which a model is drawn where there is no `initial`, and samples are where there are too many."""
-    probe: str = ""
-    """Samples on which models are compared; without them models are compared by what they have learnt."""
-    validation: str = ""
-    """Samples on which models are valued. They are sealed until the task is over."""
-    valued: Annotated[int, Field(ge=0, le=1_000_000)] = 0
-    """So many first learning rounds are valued; 0 for all."""
-    centres: Annotated[tuple[Centre, ...], Field(strict=False, max_length=MAX_CENTRES)] = ()
-    """Accounts that value models, in this order, before validators stand in for them."""
-    split: Split = Split()
-    min_participants: Annotated[int, Field(ge=1, le=MAX_CLIENTS)] | None = None
-    """No learning round takes place with fewer; by default more than two thirds of `participants`."""
+DEFAULTS = TaskSettings(name="task", architecture="", reward=STANDARD_TASK.reward // TOKEN)
+"""The defaults, with the reward of the entry points that do not require one."""
+
+
+class Order(TaskSettings):
+    """A task file, whose number of participants is known when it is read."""
 
     @model_validator(mode="after")
     def _minimum(self) -> Self:
@@ -181,9 +249,63 @@ class Order(Learning):
 
 
 def read_order(path: Path) -> Order:
-    """Read an order's file.
+    """Read a task file.
 
     Raises:
         TomlFileError: it can't be read, or something in it is unknown, missing or out of range.
     """
-    return parse_toml(Order, read_bytes(path, "order"), path, "order")
+    return parse_toml(Order, read_bytes(path, "task"), path, "task")
+
+
+def parse_settings(table: Mapping[str, Any]) -> TaskSettings:
+    """Validate settings that are spelled as in a task file.
+
+    Raises:
+        TomlFileError: a setting is unknown, missing or out of range.
+    """
+    try:
+        return TaskSettings.model_validate(table)
+    except ValidationError as error:
+        raise TomlFileError(": ".join(filter(None, first_fault(error)))) from error
+
+
+@cache
+def setting_schemas() -> Mapping[str, dict[str, Any]]:
+    """The JSON schema (type, range, choices, default) of each setting, by dotted key."""
+    whole = TaskSettings.model_json_schema()
+    schemas = {}
+    for key, schema in whole["properties"].items():
+        if "$ref" in schema:
+            section = whole["$defs"][schema["$ref"].rpartition("/")[2]]
+            schemas.update({f"{key}.{name}": inner for name, inner in section["properties"].items()})
+        else:
+            schemas[key] = schema
+    return {key: schema | schema.get("anyOf", [{}])[0] for key, schema in schemas.items()}
+
+
+def flatten(table: Mapping[str, Any]) -> dict[str, Any]:
+    """Settings by dotted key, such as `training.epochs`. A schema is one value."""
+    flat = {}
+    for key, value in table.items():
+        is_section = isinstance(value, Mapping) and key != "schema"
+        flat.update({f"{key}.{name}": inner for name, inner in value.items()} if is_section else {key: value})
+    return flat
+
+
+def nest(flat: Mapping[str, Any]) -> dict[str, Any]:
+    """The inverse of `flatten`."""
+    table: dict[str, Any] = {}
+    for key, value in flat.items():
+        section, _, name = key.partition(".")
+        table = merge_settings(table, {section: {name: value} if name else value})
+    return table
+
+
+def merge_settings(first: Mapping[str, Any], second: Mapping[str, Any]) -> dict[str, Any]:
+    """Both tables in one; `second` takes precedence, also within a section."""
+    sections = {
+        name: {**first[name], **value}
+        for name, value in second.items()
+        if isinstance(value, Mapping) and isinstance(first.get(name), Mapping)
+    }
+    return {**first, **second, **sections}

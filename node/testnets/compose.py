@@ -12,8 +12,8 @@ from .folder import Testnet
 FILE = "compose.yml"
 
 TEMPLATE = """\
-# The nodes in containers: `docker compose up -d` here instead of `bflnode testnet up`, never both at once.
-# They share this machine's network, where their homes say that the others are, and run as who made the homes.
+# Runs the nodes in containers: use `docker compose up -d` here instead of `bflnode testnet up`, never both at once.
+# They use the host's network, because their peers have loopback addresses, and run as the owner of the homes.
 name: {project}
 x-node: &node
   image: bflnode

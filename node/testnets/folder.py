@@ -15,10 +15,10 @@ from pathlib import Path
 from typing import Any
 
 from bflnode.consensus.edition import FIRST_EDITION, LATEST_EDITION
-from bflnode.consensus.genesis import DEFAULT_HOSTILE_PERMILLE, DEFAULT_RULE
-from bflnode.consensus.task import PERMILLE
 from bflnode.fl.text_file import read_text
 from bflnode.node.config.home import Home, HomeError
+from bflnode.node.tasks.builder import default_minimum
+from bflnode.node.tasks.task_file import DEFAULTS, STANDARD_TASK
 from bflnode.node.workers.aggregation_jobs import choice_name
 from bflnode.node.workers.process_messages import MAX_SOCKET_PATH_BYTES
 
@@ -72,40 +72,41 @@ class TestnetOptions:
             then (see `sites`).
         target: the column that they predict, where their data are tables and nobody has written a schema.
         cuts: numbers at which that column is cut into classes.
-        agreed: what is said otherwise of such a network, as in its file.
+        agreed: any task settings, spelled as in a task file, with or without sites. They override the fields above;
+            a field that has its default counts as not set.
         unit: the column that identifies the person in the sites' tables.
     """
 
-    validators: int = 5
+    validators: int = DEFAULTS.participants
     rounds: int = 5
     dataset: str = "digits"
     dataset_path: str = ""
     alpha: float = 0.5
-    clusters: int = 2
+    clusters: int = STANDARD_TASK.clusters
     architecture: str = ""
     initial: str = ""
     samples: int = 0
     min_clients: int = 0
-    epochs: int = 5
-    batch_size: int = 64
-    learning_rate_micro: int = 1000
-    probe_mode: str = "public"
-    weighting: str = "uniform"
-    rule: str = choice_name(DEFAULT_RULE.name)
-    combination: str = "mean"
-    hostile_permille: int = DEFAULT_HOSTILE_PERMILLE
-    clip_permille: int = PERMILLE
+    epochs: int = STANDARD_TASK.epochs
+    batch_size: int = STANDARD_TASK.batch_size
+    learning_rate_micro: int = STANDARD_TASK.learning_rate_micro
+    probe_mode: str = DEFAULTS.probe_mode
+    weighting: str = choice_name(STANDARD_TASK.weighting.name)
+    rule: str = DEFAULTS.rule
+    combination: str = DEFAULTS.combination
+    hostile_permille: int = STANDARD_TASK.hostile_permille
+    clip_permille: int = STANDARD_TASK.clip_permille
     step_permille: int | None = None
     momentum_permille: int | None = None
     shared_permille: int | None = None
     similarity: str | None = None
-    psi: int = 32
-    seed: int = 1
+    psi: int = STANDARD_TASK.psi
+    seed: int = DEFAULTS.seed
     base_port: int = 0
     control: bool = True
     edition: int = LATEST_EDITION
-    pay: str = "bfln"
-    consensus: str = "cacc"
+    pay: str = DEFAULTS.pay
+    consensus: str = DEFAULTS.election
     sites: str = ""
     target: str = ""
     cuts: Sequence[float] = field(default_factory=list)
@@ -115,7 +116,7 @@ class TestnetOptions:
     @property
     def clients_min(self) -> int:
         """Clients that a learning round needs: > 2/3 of the validators unless said otherwise."""
-        return self.min_clients or 2 * self.validators // 3 + 1
+        return self.min_clients or default_minimum(self.validators)
 
 
 @dataclass(frozen=True, slots=True)
@@ -231,7 +232,7 @@ def free_ports(base: int, count: int) -> list[int]:
     """
     if base:
         if base + count - 1 > MAX_PORT:
-            raise HomeError(f"ports {base} to {base + count - 1} don't exist: choose a lower --base-port")
+            raise HomeError(f"ports {base} to {base + count - 1} do not exist: choose a lower --base-port")
         return list(range(base, base + count))
     for _ in range(PORT_ATTEMPTS):
         first = FIRST_PORT + secrets.randbelow(LAST_PORT - FIRST_PORT - count)

@@ -12,6 +12,7 @@
 Starting and stopping processes is `processes`'s business.
 """
 
+import logging
 import secrets
 import shutil
 import time
@@ -24,16 +25,15 @@ from unicodedata import normalize
 import tomli_w
 
 from bflnode.consensus.block import Validator
-from bflnode.consensus.economy.terms import BFLN_TERMS, NO_BLOB, SHAPLEY_TERMS, Election, Pay, Terms, seal_of
-from bflnode.consensus.edition import FIRST_EDITION, rules_of
+from bflnode.consensus.economy.terms import NO_BLOB, Pay, Terms
+from bflnode.consensus.edition import FIRST_EDITION
 from bflnode.consensus.genesis import (
-    DEFAULTS_BY_RULE,
+    MAX_SUPPLY,
     Genesis,
     GenesisAccount,
     GenesisTask,
     Mode,
     Parameters,
-    RuleDefaults,
     default_deadlines,
     default_parameters,
     format_genesis,
@@ -41,16 +41,9 @@ from bflnode.consensus.genesis import (
 from bflnode.consensus.hashing import tagged_hash
 from bflnode.consensus.keys import account_text
 from bflnode.consensus.task import (
-    PERMILLE,
-    Combination,
     Deadlines,
-    ProbeMode,
-    Rule,
-    Similarity,
-    TaskSpecification,
-    Weighting,
 )
-from bflnode.consensus.types import TOKEN, BlobId, Hash
+from bflnode.consensus.types import TOKEN, Hash
 from bflnode.fl import architectures, datasets, partition, population, prototypes
 from bflnode.fl.file_tree import Progress, silent
 from bflnode.fl.samples import DatasetError, LabelledData, Shard, without_empty_numbers
@@ -62,8 +55,19 @@ from bflnode.node.founding.admission import sign_credential, write_credential
 from bflnode.node.keys.private_files import make_private_folder
 from bflnode.node.keys.sealing import seal
 from bflnode.node.p2p.peer_identity import peer_id_text
-from bflnode.node.tasks.publish import read_start
-from bflnode.node.workers.aggregation_jobs import choice_value
+from bflnode.node.privacy.guarantee import limit_agreed
+from bflnode.node.tasks.builder import (
+    MOST_PARTICIPANTS,
+    TaskInputs,
+    build_specification,
+    check_settings,
+    check_task,
+    needs_probe_set,
+    optional_terms,
+    unused_settings,
+)
+from bflnode.node.tasks.publish import complete_architecture, fixed_input_shape, initial_weights, samples_for
+from bflnode.node.tasks.task_file import TaskSettings
 from bflnode.storage.blob_store import BlobStore
 
 from .folder import FIRST_PORT as FIRST_PORT  # as released, importable from here
@@ -78,6 +82,9 @@ from .folder import TestnetOptions as TestnetOptions
 from .folder import load_testnet as load_testnet
 from .folder import require_unused as require_unused
 from .sites import make_of_sites
+from .task import effective_options, flag_spelling, task_settings
+
+_log = logging.getLogger(__name__)
 
 STAKE = 5 * TOKEN
 """Initial stake of a client (Li et al., table 1): bonded for validators, free for newcomers."""
@@ -115,26 +122,9 @@ def make_testnet(directory: Path, options: TestnetOptions, progress: Progress = 
     require_unused(directory)
     if options.sites:
         return make_of_sites(directory, options, progress)
-    if options.clients_min > options.validators:
-        raise HomeError(
-            f"a round needs {options.clients_min} clients but there are {options.validators} nodes: "
-            "lower --min-clients or raise -v"
-        )
-    if options.weighting != "uniform" and options.combination != "mean":
-        raise HomeError(
-            f"{options.combination} counts clients equally: leave out --weighting {options.weighting}, "
-            "or use --combination mean"
-        )
-    if _is_contract(options) and not rules_of(options.edition).has_contracts:
-        raise HomeError(f"edition {options.edition} has no contracts: leave out --edition, or --pay and --consensus")
-    if _is_contract(options) and options.probe_mode != "public":
-        raise HomeError("an aggregator's own probe could void rounds whose models are known: leave out --probe-mode")
-    settings = _by_rule(options)
-    if settings["similarity"] is Similarity.UPDATES and options.probe_mode != "public":
-        raise HomeError("updates are compared without samples: leave out --probe-mode, or use --similarity prototypes")
-    if settings["shared_permille"] != PERMILLE and options.rule != "prior-rows":
-        raise HomeError(f"under {options.rule} clusters share nothing: leave out --shared, or use --rule prior-rows")
-    data = _load_data(options, progress)
+    settings = task_settings(options)
+    options = effective_options(options, settings)
+    data = _load_data(options, settings, progress)
     try:
         with nothing_half_made(directory):
             return _write(directory, options, data)
@@ -214,16 +204,24 @@ class _Data:
     shards: tuple[Shard, ...]
     held: partition.HeldOut
     architecture: architectures.Architecture
+    settings: TaskSettings
 
 
-def _load_data(options: TestnetOptions, progress: Progress) -> _Data:
+def _load_data(options: TestnetOptions, settings: TaskSettings, progress: Progress) -> _Data:
     path = expanded(options.dataset_path) if options.dataset_path else None
     share = population.DIGITS_TEST_SHARE if options.dataset == "digits" else datasets.TEST_SHARE
-    shape = architectures.architecture(options.architecture).input_shape if options.architecture else None
     how = datasets.LoadOptions(
-        seed=options.seed, test_share=share, input_shape=shape, progress=progress, is_for_new_model=True
+        seed=options.seed,
+        test_share=share,
+        input_shape=fixed_input_shape(settings.architecture),
+        class_names=settings.classes or None,
+        progress=progress,
+        is_for_new_model=True,
     )
-    whole = without_empty_numbers(datasets.load(options.dataset, path, how))
+    whole = datasets.load(options.dataset, path, how)
+    whole = whole if settings.classes else without_empty_numbers(whole)
+    settings = _completed(settings, options, whole)
+    architecture = population.fitting_architecture(settings.architecture, options.dataset, whole)
     if options.samples and options.samples < len(whole.train):
         tests = max(1, min(len(whole.test), options.samples))
         whole = Shard(
@@ -232,7 +230,7 @@ def _load_data(options: TestnetOptions, progress: Progress) -> _Data:
         )
     sizes = population.held_out_sizes(whole)
     if options.dataset in OWN_DATA:
-        sizes |= {name: 0 for name, is_needed in _needed(options).items() if not is_needed}
+        sizes |= {name: 0 for name, is_needed in _needed(settings, options.edition).items() if not is_needed}
     held = partition.hold_out(whole, **sizes, seed=options.seed)
     clients = options.validators + SPARE_SHARDS
     spread = partition.Spread(clients=clients, seed=options.seed, min_train=MIN_SHARD_TRAIN)
@@ -243,10 +241,26 @@ def _load_data(options: TestnetOptions, progress: Progress) -> _Data:
             parts = partition.iid(held.rest, spread)
     except DatasetError as error:
         whose = f"{options.validators} --validators and {SPARE_SHARDS} later nodes"
-        raise DatasetError(f"the data doesn't do for {whose}: {error}") from error
-    name = options.architecture or population.default_architecture(options.dataset, whole)
-    architecture = population.fitting_architecture(name, options.dataset, whole)
-    return _Data(partition.shards_of(held.rest, parts), held, architecture)
+        raise DatasetError(f"the dataset cannot be partitioned for {whose}: {error}") from error
+    own = samples_for(settings, Path(), architecture, whole.train.class_names)
+    probe = own.probe if own.probe and needs_probe_set(settings) else held.probe
+    held = replace(held, probe=probe, validation=own.validation or held.validation)
+    return _Data(partition.shards_of(held.rest, parts), held, architecture, settings)
+
+
+def _completed(settings: TaskSettings, options: TestnetOptions, whole: Shard) -> TaskSettings:
+    """The settings with the defaults that depend on the data and the nodes, checked again."""
+    # DP noise grows with the number of weights, and convolutions need pretrained ones.
+    name = settings.architecture or ("linear" if settings.epsilon and not settings.initial else "")
+    defaults = {
+        "architecture": complete_architecture(name, population.default_architecture(options.dataset, whole)),
+        "max_participants": settings.max_participants or max(MOST_PARTICIPANTS, options.validators + SPARE_SHARDS),
+    }
+    settings = settings.model_copy(update=defaults)
+    check_settings(settings, flag_spelling)
+    for _, message in unused_settings(settings, flag_spelling):
+        _log.warning("%s", message)
+    return settings
 
 
 def _make_genesis(
@@ -255,22 +269,23 @@ def _make_genesis(
     write_seed(directory / "admission.key", secrets.token_bytes(32))
     admission = read_secret_key(directory / "admission.key").account
     accounts = sorted(home.load_account() for home in homes)
-    start = read_start(Path(options.initial), data.architecture) if options.initial else None
-    initial_model = blobs.put(start or data.architecture.initial_weights(options.seed))
-    needed, terms, key = _needed(options), _terms(options), Hash(secrets.token_bytes(32))
+    settings, model, key = data.settings, data.architecture, Hash(secrets.token_bytes(32))
+    initial_model = blobs.put(initial_weights(settings, Path(), model))
+    needed, terms = _needed(settings, options.edition), _local_terms(settings, key)
     probe_set = blobs.put(_sample_file(data.held.probe)) if needed["probe"] else NO_BLOB
     validation_set = NO_BLOB
     if terms is None or terms.pay is Pay.BFLN:
         if needed["validation"]:
             validation_set = blobs.put(_sample_file(data.held.validation))
     else:
-        sealed = seal(_sample_file(data.held.validation), key)
-        validation_set, terms = blobs.put(sealed), replace(terms, seal=seal_of(key))
+        validation_set = blobs.put(seal(_sample_file(data.held.validation), key))
         requester = next(home for home in homes if home.load_account() == accounts[0])
         SealKeys(requester.seals).keep(key)
     _save_test_set(directory / "test.npz", data.held.global_test)
-    specification = _specification(options, data.architecture, (initial_model, probe_set, validation_set))
-    return Genesis(
+    inputs = TaskInputs(model.id, model.classes, model.size_bytes, initial_model, probe_set, validation_set)
+    specification = build_specification(settings, inputs, _local_deadlines(options.validators))
+    check_task(specification, terms)
+    genesis = Genesis(
         name=f"testnet-{_in_ascii(directory.name)}"[:64],
         time_ms=int(time.time() * 1000),
         mode=Mode.CACC,
@@ -284,16 +299,18 @@ def _make_genesis(
         beacon=tagged_hash("first-beacon", options.seed.to_bytes(8, "big")),
         edition=options.edition,
     )
+    if genesis.supply > MAX_SUPPLY:
+        raise HomeError(f"the rewards of {settings.rounds} rounds exceed the maximum token supply: lower the reward")
+    return genesis
 
 
-def _needed(options: TestnetOptions) -> dict[str, bool]:
+def _needed(settings: TaskSettings, edition: int) -> dict[str, bool]:
     """Which sets of samples the task has: all nodes get them, so there are none that its rules don't use.
 
     Nodes of the first release take both for granted.
     """
-    is_first = options.edition == FIRST_EDITION
-    is_probed = _by_rule(options)["similarity"] is Similarity.PROTOTYPES and options.probe_mode == "public"
-    return {"probe": is_probed or is_first, "validation": options.pay == "shapley" or is_first}
+    is_first = edition == FIRST_EDITION
+    return {"probe": needs_probe_set(settings) or is_first, "validation": settings.pay == "shapley" or is_first}
 
 
 def _in_ascii(name: str) -> str:
@@ -301,21 +318,10 @@ def _in_ascii(name: str) -> str:
     return normalize("NFKD", name).encode("ascii", "ignore").decode()
 
 
-def _is_contract(options: TestnetOptions) -> bool:
-    return (options.pay, options.consensus) != ("bfln", "cacc")
-
-
-def _terms(options: TestnetOptions) -> Terms | None:
-    """Terms for one machine, if something other than the default is asked for: who is silent is noticed in minutes."""
-    if not _is_contract(options):
-        return None
-    return replace(
-        SHAPLEY_TERMS if options.pay == "shapley" else BFLN_TERMS,
-        election=Election[choice_value(options.consensus)],
-        unseal_ms=60_000,
-        value_ms=300_000,
-        judge_ms=300_000,
-    )
+def _local_terms(settings: TaskSettings, key: Hash) -> Terms | None:
+    """Terms with deadlines for one machine, where a silent node is noticed within minutes."""
+    terms = optional_terms(settings, key)
+    return None if terms is None else replace(terms, unseal_ms=60_000, value_ms=300_000, judge_ms=300_000)
 
 
 def _local_parameters(validators: int) -> Parameters:
@@ -334,56 +340,6 @@ def _local_parameters(validators: int) -> Parameters:
         propose_timeout_ms=1_500 + 100 * validators,
         vote_timeout_ms=500 + 100 * validators,
         timeout_step_ms=500 + 50 * validators,
-    )
-
-
-def _by_rule(asked: TestnetOptions) -> RuleDefaults:
-    """What was asked for, and for the rest what is best under the rule.
-
-    Combinations that bound what hostile clients do need many clients, so with them there is one model for all.
-    """
-    settings = DEFAULTS_BY_RULE[Rule[choice_value(asked.rule)]]
-    shared = settings["shared_permille"] if asked.combination == "mean" else PERMILLE
-    return RuleDefaults(
-        step_permille=settings["step_permille"] if asked.step_permille is None else asked.step_permille,
-        momentum_permille=settings["momentum_permille"] if asked.momentum_permille is None else asked.momentum_permille,
-        shared_permille=shared if asked.shared_permille is None else asked.shared_permille,
-        similarity=settings["similarity"] if asked.similarity is None else Similarity[choice_value(asked.similarity)],
-    )
-
-
-def _specification(
-    options: TestnetOptions, architecture: architectures.Architecture, files: tuple[BlobId, BlobId, BlobId]
-) -> TaskSpecification:
-    initial_model, probe_set, validation_set = files
-    return TaskSpecification(
-        name=options.dataset[:64],
-        architecture=architecture.id,
-        classes=architecture.classes,
-        model_bytes=architecture.size_bytes,
-        initial_model=initial_model,
-        rounds=options.rounds,
-        reward=20 * TOKEN,
-        clients_start=options.validators,
-        clients_min=options.clients_min,
-        clients_max=max(20, options.validators + SPARE_SHARDS),
-        clusters=options.clusters,
-        rho=2,
-        psi=options.psi,
-        probe_mode=ProbeMode[choice_value(options.probe_mode)],
-        probe_set=probe_set,
-        validation_set=validation_set,
-        weighting=Weighting[choice_value(options.weighting)],
-        rule=Rule[choice_value(options.rule)],
-        combination=Combination[choice_value(options.combination)],
-        hostile_permille=options.hostile_permille,
-        clip_permille=options.clip_permille,
-        **_by_rule(options),
-        tolerance=10,
-        deadlines=_local_deadlines(options.validators),
-        epochs=options.epochs,
-        batch_size=options.batch_size,
-        learning_rate_micro=options.learning_rate_micro,
     )
 
 
@@ -427,4 +383,7 @@ def _fill_home(
         "rpc": {"host": "127.0.0.1", "port": ports[1]},
         **settings_to_look_at(options),
     }
+    limit = limit_agreed(home.load_genesis().tasks[0].terms)
+    if limit is not None:
+        settings["training"]["epsilon"] = limit
     home.configuration_file.write_text(tomli_w.dumps(settings), encoding="utf-8")

@@ -139,7 +139,7 @@ def up(testnet: Testnet, names: Sequence[str] = (), *, deadline_s: float = READY
     Raises:
         HomeError: there is no node of that name.
         LauncherError: no process can be started.
-        TestnetError: a node ended, or doesn't answer in time.
+        TestnetError: a node ended, or did not respond in time.
     """
     homes = [testnet.home(name) for name in names] or list(testnet.homes)
     close_to_others(testnet.private)
@@ -168,7 +168,7 @@ def _wait_until_ready(home: Home, pid: int | None, deadline_s: float) -> NodeSta
 
     ready = poll(answer, max(0.0, deadline_s))
     if ready is None:
-        raise TestnetError(f"{home.root.name} doesn't answer in time: see {home.log_file}", log_tail(home))
+        raise TestnetError(f"{home.root.name} did not respond in time: see {home.log_file}", log_tail(home))
     return ready
 
 
@@ -231,7 +231,7 @@ def stop_launcher(testnet: Testnet) -> None:
     if client.is_alive():
         client.stop()
         if poll(lambda: None if client.is_alive() else True, KILL_DEADLINE_S) is None:
-            raise TestnetError(f"the launcher at {client.socket_path} doesn't end: see {testnet.run / 'launcher.log'}")
+            raise TestnetError(f"the launcher at {client.socket_path} did not exit: see {testnet.run / 'launcher.log'}")
 
 
 def end_processes(running: Mapping[str, int], deadline_s: float) -> tuple[str, ...]:
@@ -265,7 +265,7 @@ def _kill(processes: Mapping[str, KnownProcess]) -> None:
     end = time.monotonic() + KILL_DEADLINE_S
     for name, process in processes.items():
         if not process.wait(end - time.monotonic()):
-            raise TestnetError(f"{name} (process {process.pid}) can't be killed: is its disk stuck?")
+            raise TestnetError(f"{name} (process {process.pid}) cannot be killed: is its disk stuck?")
 
 
 def kill(home: Home) -> int | None:

@@ -311,7 +311,7 @@ class _Reporter:
 
     def _check_supply(self) -> tuple[int, Check]:
         """Execute all blocks and add up all tokens after each; also the number of transactions."""
-        title = "the supply of tokens is constant"
+        title = "the token supply is constant"
         supply, transactions = self._genesis.supply, 0
         try:
             for height, tree, count in self._states():
@@ -321,7 +321,7 @@ class _Reporter:
                     detail = f"{found} micro-tokens at height {height}, not {supply}"
                     return transactions, Check("supply", title, False, detail)
         except Rejection as rejection:
-            return transactions, Check("supply", title, False, f"a block can't be executed: {rejection}")
+            return transactions, Check("supply", title, False, f"a block cannot be executed: {rejection}")
         return transactions, Check("supply", title, True, f"{supply} micro-tokens at each of {self._height} heights")
 
     def _states(self) -> Iterator[tuple[int, StateTree, int]]:
@@ -333,7 +333,7 @@ class _Reporter:
             yield block.height, tree, len(block.transactions)
 
     def _check_models(self) -> Check:
-        title = "every paid client's model on its disk is what it committed to"
+        title = "every paid client's stored model matches its commitment"
         count = 0
         for record in self._settled:
             for client in _paid(record):
@@ -354,7 +354,7 @@ class _Reporter:
         if client.committed.commitment not in (
             model_commitment(chain_id, slot, client.account, revealed.model, revealed.salt) for slot in slots
         ):
-            return f"{_short(revealed.model)} is not what it committed to"
+            return f"{_short(revealed.model)} does not match the commitment"
         # A client from outside the testnet keeps its own disk: then the committee's copies speak for it.
         holders = [node for node in self._nodes if node.account == client.account] or self._nodes
         fault = ""
@@ -379,7 +379,7 @@ class _Reporter:
         for task in all_tasks(self._state):
             fault = values_fault(self._state, task)
             if fault:
-                return Check("payouts", title, False, f"valuing of {task.specification.name}: {fault}")
+                return Check("payouts", title, False, f"contributions to {task.specification.name}: {fault}")
         total = sum(record.reward for record in self._settled)
         return Check("payouts", title, True, f"{total} micro-tokens in {len(self._settled)} rounds")
 

@@ -81,7 +81,7 @@ def run_testnet(directory: Path, options: TestnetOptions, view: View) -> dict[st
         TestnetError: a node ended or nothing goes on.
     """
     timings = Timings()
-    view.step("making homes, starting the launcher")
+    view.step("creating homes, starting the launcher")
     with _launched(directory, options, timings, view.read) as (testnet, client):
         view.step("starting nodes")
         processes.up(testnet)
@@ -89,13 +89,13 @@ def run_testnet(directory: Path, options: TestnetOptions, view: View) -> dict[st
         view.step("learning")
         _watch(testnet, view)
         timings.lap("learning")
-        view.step("measuring the last control models")
+        view.step("evaluating the last local-only baselines")
         _wait_for_measurements(testnet)
         timings.lap("measuring")
         view.step("stopping nodes")
         processes.stop_nodes(testnet)
         timings.lap("stop")
-        view.step("checking everything again from genesis")
+        view.step("verifying the chain from genesis")
         report = _report(testnet, client)
         timings.lap("report")
     return {**report, "timings": timings.to_json()}
@@ -157,7 +157,7 @@ def _watch(testnet: Testnet, view: View) -> None:
         if not running or time.monotonic() > end:
             what = f"no block after {height} for {STALL_DEADLINE_S:.0f} s" if running else "all nodes have ended"
             first = testnet.homes[0]
-            raise TestnetError(f"{what}: see the logs, as {first.log_file}", processes.log_tail(first))
+            raise TestnetError(f"{what}: see the logs, such as {first.log_file}", processes.log_tail(first))
         if all(_has_ended(found) for found in running):
             stopped = [found.name for found in statuses if found.pid is None]
             if not stopped:
@@ -198,5 +198,5 @@ def _report(testnet: Testnet, client: LauncherClient) -> dict[str, Any]:
         report: dict[str, Any] = json.loads(target.read_text(encoding="utf-8"))
     except FileNotFoundError as error:
         lines = log.read_text(encoding="utf-8", errors="replace").splitlines() if log.exists() else []
-        raise TestnetError(f"the report couldn't be made: see {log}", lines[-processes.LOG_TAIL_LINES :]) from error
+        raise TestnetError(f"the report could not be created: see {log}", lines[-processes.LOG_TAIL_LINES :]) from error
     return report

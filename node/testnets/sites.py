@@ -38,6 +38,7 @@ from .folder import (
     save_testnet,
     settings_to_look_at,
 )
+from .task import option_values
 
 _log = logging.getLogger(__name__)
 
@@ -52,6 +53,8 @@ def make_of_sites(directory: Path, options: TestnetOptions, progress: Progress) 
     sites = sites_in(folder)
     if options.unit and any(site.kind != TABLE for site in sites):
         raise HomeError(f"--unit names a column, but not all sites in {folder} are tables: leave it out")
+    if option_values(options) != option_values(TestnetOptions()):
+        _log.warning("with sites, only `agreed` gives task settings: move the other task options there")
     known = TableOptions(unit=options.unit)
     ports = free_ports(options.base_port, 2 * len(sites))
     try:
@@ -60,7 +63,7 @@ def make_of_sites(directory: Path, options: TestnetOptions, progress: Progress) 
             network = directory / NETWORK_FILE
             wish = Wish(target=options.target, cuts=options.cuts, settings=options.agreed)
             agreed, sites = agreed_by(folder, sites, wish, progress)
-            if "schema" in agreed and schema_beside(folder / NETWORK_FILE) is None:
+            if "schema" in agreed and "schema" not in options.agreed and schema_beside(folder / NETWORK_FILE) is None:
                 _log.warning("%s: %s", network, DRAFT_WARNING)
                 if options.unit:
                     tables = [read_site(site.path, known, progress).table for site in sites]

@@ -103,6 +103,6 @@ def test_what_lost_workers_had_is_played_by_those_that_are_left(
 
 def test_a_cluster_that_lost_all_workers_says_how_to_go_on(monkeypatch: pytest.MonkeyPatch) -> None:
     with pytest.raises(
-        ExperimentError, match=r"all workers .* lost \(its machine is gone\): .*experiment resume` goes on"
+        ExperimentError, match=r"all workers .* lost \(its machine is gone\): .*experiment resume` continues"
     ):
         play(monkeypatch, Cluster({4, 7, 8}))

@@ -192,7 +192,7 @@ def test_a_damaged_checkpoint_is_refused_in_words(folder: Folder) -> None:
     run(made)
     (made.path / "runs" / "fedavg-alpha0.5-seed1" / "state.json").write_text('{"round": 1')
 
-    with pytest.raises(ExperimentError, match=r"state.json is damaged .* to begin this run anew"):
+    with pytest.raises(ExperimentError, match=r"state.json is damaged .* to restart this run"):
         run(open_folder(made.path))
 
 

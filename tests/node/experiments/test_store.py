@@ -136,7 +136,7 @@ def _binary(path: Path) -> None:
 @pytest.mark.parametrize("name", TABLES)
 @pytest.mark.parametrize(
     ("damage", "words"),
-    [(_short, "has lost rows"), (_binary, "is damaged"), (Path.unlink, r"can't be read \(No such file or directory\)")],
+    [(_short, "has lost rows"), (_binary, "is damaged"), (Path.unlink, r"cannot be read \(No such file or directory\)")],
 )
 def test_a_damaged_table_is_refused_with_the_run_to_remove(
     tmp_path: Path, name: str, damage: Callable[[Path], None], words: str
@@ -144,7 +144,7 @@ def test_a_damaged_table_is_refused_with_the_run_to_remove(
     folder, run = played(tmp_path)
     damage(run.path / name)
 
-    with pytest.raises(ExperimentError, match=f"{run.path / name} {words}.*: remove {run.path} to begin this run anew"):
+    with pytest.raises(ExperimentError, match=f"{run.path / name} {words}.*: remove {run.path} to restart this run"):
         combine_tables(folder)
 
 
@@ -178,7 +178,7 @@ def test_a_row_without_numbers_is_refused_with_the_run_to_remove(tmp_path: Path,
     heading, row = path.read_text().splitlines()
     path.write_text(f"{heading}\n{row.replace('5', 'x')}\n")
 
-    with pytest.raises(ExperimentError, match=f"{path} has a damaged row .*: remove {run.path} to begin this run anew"):
+    with pytest.raises(ExperimentError, match=f"{path} has a damaged row .*: remove {run.path} to restart this run"):
         write_report([folder], tmp_path / "report", with_plots=False)
 
 
@@ -187,7 +187,7 @@ def test_what_holds_no_blocks_is_refused_with_the_run_to_remove(tmp_path: Path, 
     _, run = played(tmp_path)
     (run.path / "chain" / "000001.blocks").write_bytes(content)
 
-    with pytest.raises(ExperimentError, match=f"000001.blocks is damaged.*: remove {run.path} to begin this run anew"):
+    with pytest.raises(ExperimentError, match=f"000001.blocks is damaged.*: remove {run.path} to restart this run"):
         list(run.blocks(1))
 
 

@@ -95,17 +95,17 @@ def test_a_round_waits_for_founders_with_data_only(tmp_path: Path) -> None:
     [
         ({"east": None}, "east is missing: ask for its member file"),
         ({"east": None, "south": None}, "south and east are missing: ask for their member files"),
-        ({"south": {"agreed": Hash(bytes(32))}}, "south agreed to another network's file .*send all founders the same"),
+        ({"south": {"agreed": Hash(bytes(32))}}, "south agreed to another network file .*send all founders the same"),
         ({"south": {"name": "north"}}, "two accounts call themselves north, .*: ask north which is its own"),
-        ({"south": {"name": "west"}}, "west is no founder: leave its file out, or add it to `founders`"),
+        ({"south": {"name": "west"}}, "west is not a founder: leave its file out, or add it to `founders`"),
         (
             {"south": {"port": 555}},
-            "both say 192.0.2.7:555: have one of them run `bflnode init` again with another --port",
+            "both use 192.0.2.7:555: have one of them run `bflnode init` again with another --port",
         ),
         ({"south": {"peer_key": Hash((555).to_bytes(32, "big"))}}, "the same node id, so one home is a copy"),
         (
             {name: {"host": "127.0.0.1", "port": 555} for name in FOUNDERS},
-            "both say 127.0.0.1:555: have one of them run `bflnode init` again with a --port and --rpc-port of its own",
+            "both use 127.0.0.1:555: have one of them run `bflnode init` again with a --port and --rpc-port of its own",
         ),
         ({"south": {"host": "127.0.0.1"}}, "south gave an address that only its own machine reaches"),
         ({name: {"host": "", "port": 0} for name in FOUNDERS}, "nobody has an address that others reach"),

@@ -11,6 +11,7 @@ from bflnode.fl.samples import LabelledData, Shard
 from bflnode.fl.tables.schema_text import read_schema
 from bflnode.node.config.home import HomeError
 from bflnode.node.founding.network_file import NetworkFile, draft_for_tables, draft_text, fitting_model
+from bflnode.node.tasks.task_file import TaskSettings
 from tests.node.command_line import run
 from tests.node.founding.founders import NETWORK, SCHEMA, agreement
 
@@ -24,7 +25,7 @@ def test_the_draft_is_a_network_and_its_comments_are_the_defaults(tmp_path: Path
     spelt_out = agreement(tmp_path, settings).network
 
     assert (plain.architecture, plain.classes, len(plain.founders)) == ("mlp/1x2x2/2", CLASSES, 4)
-    assert spelt_out.model_fields_set == set(NetworkFile.model_fields) - {"columns"}
+    assert spelt_out.model_fields_set >= {"combination", *NetworkFile.model_fields.keys() - TaskSettings.model_fields}
     assert spelt_out.model_copy(update={"admits": ""}) == plain
     assert spelt_out.admitting == plain.admitting
 
@@ -88,13 +89,13 @@ def test_two_files_are_the_same_if_they_say_the_same(tmp_path: Path) -> None:
     ("old", "new", "fault"),
     [
         ('"south"', '"North"', "founders names north twice: give each organisation a name of its own"),
-        ('"south"', '"../south"', "'../south' is no name for a file|../south is no name for a file"),
+        ('"south"', '"../south"', "'../south' is not a valid file name|../south is not a valid file name"),
         ('"south"', '"Süd"', "write it in ASCII letters"),
         ('["north", "south", "east"]', "[]", "founders: give at least one"),
-        ("rounds = 3", 'admits = "west"', "admits is west, which is none of the founders: name one of them"),
+        ("rounds = 3", 'admits = "west"', "admits is west, which is not a founder: name one of them"),
         ("rounds = 3", "newcomers = -1", "newcomers: give at least 0"),
-        ("rounds = 3", 'probe = "photos"', "probe: there is no such setting"),
-        ("rounds = 3", 'validation = "photos"', "validation: there is no such setting"),
+        ("rounds = 3", 'probe = "photos"', "photos does not exist"),
+        ("rounds = 3", 'validation = "photos"', "needs a requester"),
         ("rounds = 3", "rounds = 3\n[schema]\ntarget = 3", "schema.target: name the column that is to be predicted"),
         ("rounds = 3", "rounds = three", "is not valid TOML"),
     ],

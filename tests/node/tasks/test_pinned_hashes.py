@@ -42,7 +42,11 @@ def test_task_file(tmp_path: Path, text: str, pinned: str) -> None:
 
 @pytest.mark.parametrize(
     ("text", "pinned"),
-    [(NETWORK, "ecaf63f72b93a519"), (TABLES, "f4fbbca886ebca81"), (f'{NETWORK}epsilon = 3\nelection = "race"', "16e56dbc94f21d25")],
+    [
+        (NETWORK, "ecaf63f72b93a519"),
+        (TABLES, "f4fbbca886ebca81"),
+        (f'{NETWORK}epsilon = 3\nelection = "race"', "16e56dbc94f21d25"),
+    ],
 )
 def test_agreement_and_genesis(tmp_path: Path, text: str, pinned: str) -> None:
     agreed = agreement(tmp_path, text)

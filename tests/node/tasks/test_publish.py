@@ -151,7 +151,7 @@ def test_a_published_model_is_a_start_for_private_learning_from_images(folder: P
 
     assert parse(made.files[0], architecture("resnet18/3x32x32/3").table)
     assert (made.body.specification.learning_rate_micro, made.body.specification.clusters) == (1_000_000, 1)
-    assert "has to see already: name a model in `initial`" in refusal(folder, text)
+    assert "needs pretrained weights: name a model in `initial`" in refusal(folder, text)
 
 
 @pytest.mark.parametrize(
@@ -160,13 +160,13 @@ def test_a_published_model_is_a_start_for_private_learning_from_images(folder: P
         ('name = "pets"\nreward = 1\n', "architecture: it is missing, and has no default: add it"),
         (SMALLEST.replace("0.25", '"much"'), "reward: give a number, it is 'much'"),
         (f"{SMALLEST}prize = 3\n", "prize: there is no such setting"),
-        (SMALLEST.replace("/1x6x5/3", ""), "give a whole id such as mlp/3x64x64/7"),
+        (SMALLEST.replace("/1x6x5/3", ""), "give a full id such as mlp/3x64x64/7"),
         (SMALLEST.replace("mlp", "gpt"), "there is no architecture 'gpt'"),
-        (f'{SMALLEST}classes = ["cat", "dog"]\n', "has 3 classes, the order 2"),
+        (f'{SMALLEST}classes = ["cat", "dog"]\n', "has 3 classes, but 2 are named"),
         (f'{SMALLEST}classes = ["cat", "cat", "dog"]\n', "class_names has 2 different names for 3 classes"),
-        (f'{SMALLEST}classes = ["Käfer", "cat", "dog"]\n', "Käfer has a character that the chain doesn't take"),
-        (SMALLEST.replace('"pets"', '"Käfer"'), "Käfer has a character that the chain doesn't take"),
-        (f'{SMALLEST}pay = "shapley"\n', 'validation is for pay = "shapley" and needed there: name a file'),
+        (f'{SMALLEST}classes = ["Käfer", "cat", "dog"]\n', "Käfer has a character that the chain does not accept"),
+        (SMALLEST.replace('"pets"', '"Käfer"'), "Käfer has a character that the chain does not accept"),
+        (f'{SMALLEST}pay = "shapley"\n', 'pay = "shapley" needs a validation set: name a file'),
         (f'{SMALLEST}validation = "pets.npz"\n', "leave it out, or set pay"),
         (f"{VALUED}[split]\nvalue = 70\n", "split: its parts add up to 105 percent: make it 100"),
         (f"{SMALLEST}valued = 3\n", 'valued is for pay = "shapley"'),
@@ -174,10 +174,10 @@ def test_a_published_model_is_a_start_for_private_learning_from_images(folder: P
         (f'{SMALLEST}rule = "paa"\n', "name a file or folder in probe"),
         (VALUED.replace("pets.npz", "none.npz"), r"none\.npz does not exist"),
         (VALUED.replace('"cnn"', '"cnn/1x8x8/3"'), "the samples are (1, 6, 5) with 3 classes"),
-        (f'{SMALLEST}initial = "pets.npz"\n', "is no model of mlp/1x6x5/3"),
+        (f'{SMALLEST}initial = "pets.npz"\n', "is not a model of mlp/1x6x5/3"),
         (f'{SMALLEST}initial = "none"\n', "No such file or directory: put the file there, or name another one"),
         (f'{SMALLEST}initial = "."\n', "Is a directory: put the file there, or name another one in `initial`"),
-        (f'{SMALLEST}initial = "/dev/zero"\n', "/dev/zero is no model of mlp/1x6x5/3 (more than "),
+        (f'{SMALLEST}initial = "/dev/zero"\n', "/dev/zero is not a model of mlp/1x6x5/3 (more than "),
         (f"{VALUED}rounds = 1000\n", "value fewer rounds, or allow fewer clients"),
     ],
 )

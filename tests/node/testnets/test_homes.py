@@ -1,4 +1,4 @@
-"""Homes of a testnet: one genesis, keys and data of their own, addresses of each other, newcomers, and refusals."""
+"""Homes of a testnet: one genesis, keys and per-site data, addresses of each other, newcomers, and refusals."""
 
 import json
 import stat
@@ -305,7 +305,7 @@ def test_a_folder_with_something_in_it_is_refused_and_left_alone(tmp_path: Path)
     ("change", "error", "message"),
     [
         ({"min_clients": 5}, HomeError, "a round needs 5 clients but there are 4 nodes"),
-        ({"base_port": 65_530}, HomeError, "ports 65530 to 65537 don't exist"),
+        ({"base_port": 65_530}, HomeError, "ports 65530 to 65537 do not exist"),
         ({"dataset": "nothing"}, DatasetError, "there is no kind of data 'nothing'"),
         ({"dataset": "npz", "dataset_path": "/nowhere.npz"}, DatasetError, "/nowhere.npz does not exist"),
         ({"validators": 400}, DatasetError, "for 400 --validators and 3 later nodes: .* too few for 403 clients"),

@@ -114,7 +114,7 @@ def test_a_node_that_cannot_start_is_named_with_the_end_of_its_log(testnet: test
 
 def test_a_node_that_does_not_answer_in_time_is_named(testnet: testnet_homes.Testnet) -> None:
     home = the_home(testnet)
-    with HomeLock(home.root), pytest.raises(processes.TestnetError, match="node0 doesn't answer in time"):
+    with HomeLock(home.root), pytest.raises(processes.TestnetError, match="node0 did not respond in time"):
         processes.up(testnet, deadline_s=0.2)
 
 

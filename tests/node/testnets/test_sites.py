@@ -119,7 +119,7 @@ def test_tables_need_to_know_what_is_predicted(hospitals: Path) -> None:
     said = complaint(run("testnet", "init", "-o", hospitals.parent / "net", "--sites", hospitals), 1)
     assert "name the target, which is the column to predict, or write" in said
     said = complaint(run("testnet", "init", "-o", hospitals.parent / "net", "--target", "diagnosis"), 2)
-    assert "--target, --cut and --epsilon are for --sites" in said
+    assert "--target is for --sites" in said
 
 
 def test_classes_are_the_same_ones_at_all_sites_where_only_the_model_is_said(tmp_path: Path) -> None:
@@ -139,7 +139,7 @@ def test_classes_that_one_site_alone_has_are_named(tmp_path: Path, caplog: pytes
     assert made(tmp_path / "sites").homes
 
     (message,) = caplog.messages
-    assert message.startswith("3 classes, some of which one site alone has (south: Katze): if two mean the same")
+    assert message.startswith("3 classes, some of which occur at only one site (south: Katze): if two mean the same")
 
 
 def test_pictures_are_read_once_and_what_is_left_out_is_said_once(
@@ -180,7 +180,7 @@ def test_a_folder_without_sites_is_refused(tmp_path: Path) -> None:
 
 def test_what_spreads_one_data_set_is_refused_for_sites(folder: Path) -> None:
     said = complaint(run("testnet", "init", "-o", folder.parent / "net", "--sites", folder, "-v", 3), 2)
-    assert "--validators isn't for --sites: each site has its data" in said
+    assert "--validators cannot be used with --sites" in said
 
 
 def test_options_of_learning_say_what_the_networks_file_would(folder: Path) -> None:

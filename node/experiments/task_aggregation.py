@@ -1,0 +1,33 @@
+"""Aggregation with a task's weighting and server learning rate, which methods do not all have. Imports torch."""
+
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
+from statistics import median_low
+
+from bflnode.consensus.task import MOST_MEDIAN_SAMPLES, PERMILLE, TaskSpecification, Weighting
+from bflnode.fl.methods.method import Gathered
+from bflnode.fl.rules import AggregationRule, Contribution, outputs
+from bflnode.fl.weights import Tensor
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class TaskAggregationInput(Gathered):
+    """The input of an aggregation that follows a task's specification."""
+
+    specification: TaskSpecification
+
+    def outputs(self, rule: AggregationRule, labels: Sequence[int]) -> dict[int, dict[str, Tensor]]:
+        """The model of each cluster. Sample counts are capped as the ledger caps them."""
+        is_weighted = self.specification.weighting is Weighting.SAMPLES
+        cap = MOST_MEDIAN_SAMPLES * median_low(sent.samples for sent in self.sent)
+        contributions = [
+            Contribution(
+                sent=sent.tensors,
+                received=sent.received,
+                holds=[count > 0 for count in sent.histogram],
+                weight=min(sent.samples, cap) if is_weighted else 1,
+            )
+            for sent in self.sent
+        ]
+        rule = replace(rule, server_step=self.specification.step_permille / PERMILLE)
+        return dict(outputs(rule, contributions, labels))

@@ -1,0 +1,248 @@
+"""Builds a task's specification and terms from its settings, for every entry point.
+
+Defaults that depend on other settings are resolved here, and conflicting settings are refused. Callers supply the model
+and the files; nothing here reads a disk.
+"""
+
+import json
+from collections.abc import Callable, Iterator, Mapping
+from dataclasses import dataclass, replace
+from typing import Any
+
+from bflnode.consensus.economy.terms import BFLN_TERMS, NO_BLOB, Election, Pay, Terms, contract_faults, seal_of
+from bflnode.consensus.genesis import DEFAULTS_BY_RULE
+from bflnode.consensus.keys import parse_account
+from bflnode.consensus.specification import (
+    PERMILLE,
+    Combination,
+    Deadlines,
+    ProbeMode,
+    Rule,
+    Similarity,
+    TaskSpecification,
+    Weighting,
+    specification_faults,
+)
+from bflnode.consensus.types import TOKEN, BlobId, Hash
+from bflnode.fl.architectures import DENSE, NAMES
+from bflnode.node.config.home import HomeError
+from bflnode.node.workers.aggregation_jobs import choice_value
+
+from .task_file import DEFAULTS, MICRO, MILLI, PERCENT, STANDARD_TASK, TaskSettings
+
+MOST_PARTICIPANTS = STANDARD_TASK.clients_max
+"""Default of `max_participants`, unless more participants are expected."""
+
+AS_ONE_MODEL: Mapping[str, Any] = {
+    "weighting": Weighting.SAMPLES,
+    "step_permille": PERMILLE,
+    "momentum_permille": 0,
+    "shared_permille": PERMILLE,
+    "clusters": 1,
+}
+"""Defaults for tables and for differential privacy: one global model, weighted by samples.
+
+Sites with tables differ sixfold in size and have few rows. Noise hides which clients are similar, and a mean of few
+models keeps more of it. With one cluster, a hospital with unusual patients is paid like the others.
+"""
+
+Spelling = Callable[[str, str], str]
+"""Writes a setting, with a value unless that is empty, as the user of an entry point would type it."""
+
+
+class OrderError(HomeError):
+    """No task can be built from the settings; the message gives the reason and the next step."""
+
+
+@dataclass(frozen=True, slots=True)
+class TaskInputs:
+    """The model's architecture id, classes and size, and the ids of the task's files."""
+
+    architecture: str
+    classes: int
+    model_bytes: int
+    initial_model: BlobId
+    probe_set: BlobId = NO_BLOB
+    validation_set: BlobId = NO_BLOB
+
+
+def toml_spelling(key: str, value: str) -> str:
+    """The `Spelling` of TOML files."""
+    return f"{key} = {json.dumps(value)}" if value else key
+
+
+def check_settings(settings: TaskSettings, spell: Spelling = toml_spelling) -> None:
+    """Refuse settings that cannot work together.
+
+    Raises:
+        OrderError: names the first conflict.
+    """
+    for conflict in (*_aggregation_conflicts(settings, spell), *_task_conflicts(settings, spell)):
+        raise OrderError(conflict)
+
+
+def _aggregation_conflicts(settings: TaskSettings, spell: Spelling) -> Iterator[str]:
+    if settings.weighting == "samples" and settings.combination != "mean":
+        yield (
+            f"{settings.combination} counts clients equally: leave out {spell('weighting', 'samples')}, "
+            f"or use {spell('combination', 'mean')}"
+        )
+    if _permille(settings.shared) not in (None, PERMILLE) and settings.rule != "prior-rows":
+        remedy = f"leave out {spell('shared', '')}, or use {spell('rule', 'prior-rows')}"
+        yield f"{settings.rule} has no global model to share: {remedy}"
+    is_own_probe = settings.probe_mode == "aggregator"
+    if settings.model_kind == "linear" and (settings.similarity == "prototypes" or is_own_probe):
+        key = "probe_mode" if is_own_probe else "similarity"
+        yield f"linear models have no feature extractor, so their prototypes are all equal: leave out {spell(key, '')}"
+    if is_own_probe and not uses_prototypes(settings):
+        remedy = f"leave out {spell('probe_mode', '')}, or use {spell('similarity', 'prototypes')}"
+        yield f"updates are compared without probe samples: {remedy}"
+
+
+def _task_conflicts(settings: TaskSettings, spell: Spelling) -> Iterator[str]:
+    if settings.pay != "shapley":
+        given = settings.model_fields_set & {"valued", "centres", "split"}
+        for key in ["validation"] if settings.validation else sorted(given):
+            yield f"{key} is for {spell('pay', 'shapley')}: leave it out, or set {spell('pay', '')}"
+    if (settings.min_participants or 0) > settings.participants:
+        yield f"min_participants is above participants, {settings.participants}: change one of them"
+    if (settings.max_participants or settings.participants) < settings.participants:
+        yield f"max_participants is below participants, {settings.participants}: change one of them"
+    if settings.epsilon and settings.model_kind in set(NAMES) - set(DENSE) and not settings.initial:
+        yield (
+            f"with epsilon only the classifier head of a {settings.model_kind} is trained, so it needs pretrained "
+            f"weights: name a model in `{spell('initial', '')}` that was trained on public images, or use linear or mlp"
+        )
+
+
+def unused_settings(settings: TaskSettings, spell: Spelling = toml_spelling) -> Iterator[tuple[str, str]]:
+    """The key and a message for each setting that differs from its default, but has no effect beside the others."""
+    counts_attackers = settings.combination in ("trimmed-mean", "krum", "multi-krum")
+    requirements = {
+        "hostile": (counts_attackers, f"{spell('combination', 'trimmed-mean')}, krum or multi-krum"),
+        "clip": (settings.combination == "norm-clipping", spell("combination", "norm-clipping")),
+        "psi": (uses_prototypes(settings), spell("similarity", "prototypes")),
+        "rho": (settings.pay == "bfln", spell("pay", "bfln")),
+    }
+    for key, (is_met, requirement) in requirements.items():
+        if not is_met and getattr(settings, key) != getattr(DEFAULTS, key):
+            yield key, f"{spell(key, '')} has no effect without {requirement}: set that, or leave it out"
+    if settings.probe and not needs_probe_set(settings):
+        yield "probe", "the samples in probe are not published: this task does not compare models on a probe set"
+    if settings.epsilon and settings.training.batch_size != DEFAULTS.training.batch_size:
+        key = "training.batch_size"
+        yield key, f"{spell(key, '')} has no effect with epsilon: DP-SGD takes full-batch steps"
+
+
+def uses_prototypes(settings: TaskSettings) -> bool:
+    """Whether the similarity metric is prototypes. It is never the default for linear models, which have equal ones."""
+    if settings.similarity is not None:
+        return settings.similarity == "prototypes"
+    by_rule = DEFAULTS_BY_RULE[Rule[choice_value(settings.rule)]]["similarity"]
+    return settings.model_kind != "linear" and (bool(settings.probe) or by_rule is Similarity.PROTOTYPES)
+
+
+def needs_probe_set(settings: TaskSettings) -> bool:
+    """Whether the task has a public probe set."""
+    return uses_prototypes(settings) and settings.probe_mode == "public"
+
+
+def default_minimum(participants: int) -> int:
+    """More than two thirds, as in BFT consensus: learning survives as many failures as the chain does."""
+    return 2 * participants // 3 + 1
+
+
+def aggregation_fields(settings: TaskSettings) -> dict[str, Any]:
+    """The fields of a specification that define aggregation, with all defaults resolved."""
+    rule = Rule[choice_value(settings.rule)]
+    fields = {"clusters": STANDARD_TASK.clusters, "weighting": STANDARD_TASK.weighting, **DEFAULTS_BY_RULE[rule]}
+    if settings.columns is not None or settings.epsilon:
+        fields |= AS_ONE_MODEL
+    if settings.combination != "mean":  # robust aggregation needs many clients, and cannot trust their sample counts
+        fields |= {"shared_permille": PERMILLE, "weighting": Weighting.UNIFORM}
+    given = {
+        "rule": rule,
+        "clusters": settings.clusters,
+        "weighting": None if settings.weighting is None else Weighting[choice_value(settings.weighting)],
+        "combination": Combination[choice_value(settings.combination)],
+        "hostile_permille": _permille(settings.hostile),
+        "clip_permille": _permille(settings.clip),
+        "step_permille": _permille(settings.server_step),
+        "momentum_permille": _permille(settings.momentum),
+        "shared_permille": _permille(settings.shared),
+        "similarity": Similarity.PROTOTYPES if uses_prototypes(settings) else Similarity.UPDATES,
+    }
+    return fields | {name: value for name, value in given.items() if value is not None}
+
+
+def build_specification(
+    settings: TaskSettings, inputs: TaskInputs, deadlines: Deadlines = STANDARD_TASK.deadlines
+) -> TaskSpecification:
+    """The specification of a task; `deadlines` apply where the settings give no times."""
+    times = settings.times.model_dump(exclude_unset=True)
+    phases = {"registration": "registration_ms", "training": "commit_ms"}
+    return replace(
+        STANDARD_TASK,
+        name=settings.name,
+        architecture=inputs.architecture,
+        classes=inputs.classes,
+        model_bytes=inputs.model_bytes,
+        initial_model=inputs.initial_model,
+        probe_set=inputs.probe_set,
+        validation_set=inputs.validation_set,
+        rounds=settings.rounds,
+        reward=round(settings.reward * TOKEN),
+        clients_start=settings.participants,
+        clients_min=settings.min_participants or default_minimum(settings.participants),
+        clients_max=settings.max_participants or max(MOST_PARTICIPANTS, settings.participants),
+        rho=settings.rho,
+        psi=settings.psi,
+        probe_mode=ProbeMode[choice_value(settings.probe_mode)],
+        deadlines=replace(deadlines, **{phase: MILLI * times[key] for key, phase in phases.items() if key in times}),
+        epochs=settings.training.epochs,
+        batch_size=settings.training.batch_size,
+        learning_rate_micro=round(settings.training.learning_rate * MICRO),
+        **aggregation_fields(settings),
+    )
+
+
+def build_terms(settings: TaskSettings, key: Hash | None = None, schema: BlobId = NO_BLOB) -> Terms:
+    """The terms of a task; `key` seals its validation set, and `schema` is the id of its schema file."""
+    terms = replace(
+        BFLN_TERMS,
+        election=Election[choice_value(settings.election)],
+        class_names=settings.classes,
+        schema=schema,
+        epsilon_milli=round(settings.epsilon * MILLI),
+        approval_ms=MILLI * (settings.times.approval or 0),
+    )
+    if settings.pay != "shapley":
+        return terms
+    return replace(
+        terms,
+        pay=Pay.SHAPLEY,
+        valued_rounds=settings.valued,
+        seal=terms.seal if key is None else seal_of(key),
+        centres=tuple(map(parse_account, settings.centres)),
+        **{part: round(percent * PERCENT) for part, percent in settings.split},
+    )
+
+
+def optional_terms(settings: TaskSettings, key: Hash | None = None) -> Terms | None:
+    """The terms of a genesis task, or None if it needs none and so runs on every edition."""
+    terms = build_terms(settings, key)
+    return None if terms == BFLN_TERMS else terms
+
+
+def check_task(specification: TaskSpecification, terms: Terms | None) -> None:
+    """Refuse a task that the chain would reject.
+
+    Raises:
+        OrderError: names the first broken rule.
+    """
+    for fault in specification_faults(specification) if terms is None else contract_faults(specification, terms):
+        raise OrderError(f"{fault.field.partition('.')[2]} {fault.text}; {fault.remedy}")
+
+
+def _permille(value: float | None) -> int | None:
+    return None if value is None else round(value * PERMILLE)

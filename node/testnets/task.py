@@ -1,0 +1,112 @@
+"""Translates a testnet's options into task settings, and refuses those that a testnet cannot run."""
+
+from collections.abc import Mapping
+from dataclasses import replace
+from typing import Any
+
+from bflnode.consensus.economy.terms import unsupported_term
+from bflnode.consensus.edition import rules_of
+from bflnode.consensus.specification import PERMILLE
+from bflnode.consensus.types import MAX_CLIENTS
+from bflnode.node.tasks.builder import OrderError, aggregation_fields, check_settings, optional_terms
+from bflnode.node.tasks.task_file import DEFAULTS, MICRO, TaskSettings, flatten, merge_settings, nest, parse_settings
+from bflnode.node.workers.aggregation_jobs import choice_name
+
+from .folder import TestnetOptions
+
+OPTION_FIELDS: Mapping[str, str] = {
+    **{key: key for key in ("rounds", "architecture", "initial", "seed", "rule", "clusters", "combination")},
+    **{key: key for key in ("weighting", "similarity", "probe_mode", "psi", "pay")},
+    **{key: f"{key}_permille" for key in ("hostile", "clip", "momentum", "shared")},
+    "server_step": "step_permille",
+    "min_participants": "min_clients",
+    "election": "consensus",
+    "training.epochs": "epochs",
+    "training.batch_size": "batch_size",
+    "training.learning_rate": "learning_rate_micro",
+}
+"""The field of `TestnetOptions` for each setting that has one. `agreed` takes any setting."""
+
+_SCALES = {"permille": PERMILLE, "micro": MICRO}
+"""Units of integer fields, by the last word of their names."""
+
+
+def flag_spelling(key: str, value: str = "") -> str:
+    """The `Spelling` of the command line."""
+    if key not in OPTION_FIELDS and key != "epsilon":
+        return f"--set {key}={value}" if value else key
+    name = "min-clients" if key == "min_participants" else key.rpartition(".")[2].replace("_", "-")
+    return f"--{name} {value}".rstrip()
+
+
+def option_values(options: TestnetOptions) -> dict[str, Any]:
+    """The settings in the fields of `options`, by dotted key."""
+    values = {}
+    for key, field in OPTION_FIELDS.items():
+        value, scale = getattr(options, field), _SCALES.get(field.rpartition("_")[2])
+        values[key] = value / scale if scale and value is not None else value
+    return values
+
+
+def option_fields(values: Mapping[str, Any]) -> dict[str, Any]:
+    """The inverse of `option_values`; settings without a field are left out."""
+    fields = {}
+    for key, field in OPTION_FIELDS.items():
+        if key in values:
+            scale = _SCALES.get(field.rpartition("_")[2])
+            fields[field] = round(values[key] * scale) if scale else values[key]
+    return fields
+
+
+def task_settings(options: TestnetOptions) -> TaskSettings:
+    """The settings of a testnet that partitions one dataset. An empty architecture is still to be chosen by the data.
+
+    Raises:
+        HomeError: a setting is invalid, or cannot work here.
+    """
+    defaults = option_values(TestnetOptions())
+    changed = nest({key: value for key, value in option_values(options).items() if value != defaults[key]})
+    base = {
+        "name": options.dataset[:64],
+        "architecture": "",
+        "rounds": options.rounds,
+        "reward": DEFAULTS.reward,
+        "participants": min(options.validators, MAX_CLIENTS),
+    }
+    settings = parse_settings(merge_settings(base | changed, options.agreed))
+    needed = max(settings.min_participants or 0, settings.participants)
+    if needed > options.validators:
+        raise OrderError(
+            f"a round needs {needed} clients but there are {options.validators} nodes: "
+            "lower --min-clients or participants, or raise -v"
+        )
+    if settings.columns is not None:
+        raise OrderError("a schema describes the sites' tables: name their folder with --sites, or leave it out")
+    _check_terms(settings, options.edition)
+    check_settings(settings, flag_spelling)
+    return settings
+
+
+def effective_options(options: TestnetOptions, settings: TaskSettings) -> TestnetOptions:
+    """The options with the values that follow from `agreed` in their fields, which reports show."""
+    if not options.agreed:
+        return options
+    fields = aggregation_fields(settings)
+    resolved = {"clusters": fields["clusters"], "weighting": choice_name(fields["weighting"].name)}
+    return replace(options, **option_fields(flatten(settings.model_dump(exclude_none=True)) | resolved))
+
+
+def _check_terms(settings: TaskSettings, edition: int) -> None:
+    terms, rules = optional_terms(settings), rules_of(edition)
+    if terms is None:
+        return
+    for feature, is_missing in (
+        ("differential privacy", terms.is_of_tables and not rules.has_tables),
+        ("times.approval", bool(unsupported_term(terms, rules))),
+        ("--pay, --election or classes", not rules.has_contracts),
+    ):
+        if is_missing:
+            raise OrderError(f"edition {edition} does not support {feature}: leave out --edition")
+    if settings.probe_mode != "public":
+        risk = "would publish raw samples" if settings.epsilon else "could void rounds whose models are known"
+        raise OrderError(f"an aggregator's own probe {risk}: leave out --probe-mode")

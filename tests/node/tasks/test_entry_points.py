@@ -1,0 +1,328 @@
+"""Every setting reaches the task through every entry point, or is refused with a reason; the reference lists it."""
+
+import json
+import re
+from collections.abc import Callable, Mapping
+from operator import attrgetter
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+import pytest
+import tomli_w
+
+from bflnode.consensus.economy.terms import Election, Pay
+from bflnode.consensus.keys import account_text
+from bflnode.consensus.specification import Combination, ProbeMode, Rule, Similarity, Weighting
+from bflnode.fl.architectures import architecture
+from bflnode.fl.population import make_population
+from bflnode.fl.prototypes import serialize_samples
+from bflnode.fl.samples import LabelledData, Shard, save_shard
+from bflnode.fl.tables.schema import Schema
+from bflnode.node.config.home import HomeError
+from bflnode.node.config.settings import load_configuration
+from bflnode.node.experiments.file import parse_experiment
+from bflnode.node.experiments.pool import SamePool
+from bflnode.node.experiments.round import Run, model_id
+from bflnode.node.experiments.run import make_configured_method, population_options, read_data, read_sites
+from bflnode.node.experiments.store import ExperimentFolder, make_folder
+from bflnode.node.experiments.task import EXPERIMENT_KEYS
+from bflnode.node.founding.genesis import found
+from bflnode.node.tasks.publish import draft
+from bflnode.node.tasks.task_file import nest, read_order, setting_schemas
+from bflnode.node.testnets.folder import load_testnet
+from bflnode.node.testnets.task import flag_spelling
+from tests.node.command_line import complaint, run
+from tests.node.founding.founders import agreement, key_of, member
+
+MODEL, CLASSES, SITES = architecture("mlp/1x2x2/2"), ("healthy", "ill"), ("north", "south", "east")
+PROBE = LabelledData(np.ones((2, 1, 2, 2), np.float32), np.zeros(2, np.int64), CLASSES)
+CENTRE = key_of("centre").account
+SCHEMA = {"target": "ill", "classes": {"no": [0], "yes": [1]}, "columns": {"pain": {"levels": [0, 1, 2]}}}
+
+CASES: Mapping[str, Mapping[str, tuple[Any, str, Any]]] = {
+    "general": {
+        "name": ("other", "specification.name", "other"),
+        "architecture": (MODEL.id, "specification.architecture", MODEL.id),
+        "classes": (list(CLASSES), "terms.class_names", CLASSES),
+        "seed": (9, "specification.initial_model", model_id(MODEL.initial_weights(9))),
+        "rounds": (3, "specification.rounds", 3),
+        "reward": (0.5, "specification.reward", 500_000),
+        "training.epochs": (2, "specification.epochs", 2),
+        "training.batch_size": (8, "specification.batch_size", 8),
+        "training.learning_rate": (0.02, "specification.learning_rate_micro", 20_000),
+        "participants": (2, "specification.clients_start", 2),
+        "max_participants": (7, "specification.clients_max", 7),
+        "weighting": ("Samples", "specification.weighting", Weighting.SAMPLES),
+        "server_step": (1.5, "specification.step_permille", 1500),
+        "momentum": (0.1, "specification.momentum_permille", 100),
+        "shared": (0.6, "specification.shared_permille", 600),
+        "clusters": (3, "specification.clusters", 3),
+        "election": ("race", "terms.election", Election.RACE),
+        "rho": (3, "specification.rho", 3),
+    },
+    "clipping": {
+        "combination": ("norm-clipping", "specification.combination", Combination.NORM_CLIPPING),
+        "clip": (1.5, "specification.clip_permille", 1500),
+        "initial": ("start.safetensors", "specification.initial_model", model_id(MODEL.initial_weights(77))),
+        "min_participants": (2, "specification.clients_min", 2),
+        "rule": ("paa", "specification.rule", Rule.PAA),
+        "similarity": ("updates", "specification.similarity", Similarity.UPDATES),
+    },
+    "probe": {
+        "probe": ("probe.npz", "specification.probe_set", model_id(serialize_samples(PROBE.inputs, PROBE.labels))),
+        "psi": (2, "specification.psi", 2),
+        "combination": ("trimmed-mean", "specification.combination", Combination.TRIMMED_MEAN),
+        "hostile": (0.34, "specification.hostile_permille", 340),
+    },
+    "linear": {
+        "architecture": ("linear/1x2x2/2", "specification.similarity", Similarity.UPDATES),
+        "rule": ("paa", "specification.rule", Rule.PAA),
+    },
+    "times": {
+        "times.registration": (30, "specification.deadlines.registration_ms", 30_000),
+        "times.training": (40, "specification.deadlines.commit_ms", 40_000),
+        "times.approval": (50, "terms.approval_ms", 50_000),
+    },
+    "shapley": {
+        "pay": ("shapley", "terms.pay", Pay.SHAPLEY),
+        "validation": ("probe.npz", "terms.pay", Pay.SHAPLEY),
+        "valued": (2, "terms.valued_rounds", 2),
+        "centres": ([account_text(CENTRE)], "terms.centres", (CENTRE,)),
+        "split.value": (40, "terms.value", 4000),
+        "split.reputation": (30, "terms.reputation", 3000),
+        "split.aggregator": (20, "terms.aggregator", 2000),
+        "split.centre": (10, "terms.centre", 1000),
+    },
+    "own probe": {
+        "probe_mode": ("aggregator", "specification.probe_mode", ProbeMode.AGGREGATOR),
+        "similarity": ("prototypes", "specification.similarity", Similarity.PROTOTYPES),
+    },
+    "privacy": {
+        "epsilon": (3, "terms.epsilon_milli", 3000),
+        "combination": ("median", "specification.weighting", Weighting.UNIFORM),
+    },
+    "table": {
+        "schema": (SCHEMA, "terms.schema", model_id(Schema.from_document(SCHEMA).to_bytes())),
+        "architecture": ("linear", "specification.clusters", 1),
+    },
+}
+"""Settings that go together: each with its value, and the attribute of the task that shows it with its value."""
+
+
+@pytest.fixture
+def folder(tmp_path: Path) -> Path:
+    data = LabelledData(np.random.default_rng(1).random((120, 1, 2, 2), np.float32), np.arange(120) % 2, CLASSES)
+    for name in ("sites", "tables"):
+        (tmp_path / name).mkdir()
+    for site in SITES:
+        save_shard(tmp_path / "sites" / f"{site}.npz", Shard(data, data))
+        (tmp_path / "tables" / f"{site}.csv").write_text(
+            "pain,ill\n" + "".join(f"{n % 3},{n % 2}\n" for n in range(90))
+        )
+    half = PROBE.take(np.array([0]))
+    save_shard(tmp_path / "probe.npz", Shard(half, half))
+    (tmp_path / "start.safetensors").write_bytes(MODEL.initial_weights(77))
+    return tmp_path
+
+
+def document(settings: Mapping[str, Any]) -> dict[str, Any]:
+    return nest({"name": "walk", "reward": 1, "architecture": MODEL.id, **settings})
+
+
+def write(folder: Path, settings: Mapping[str, Any]) -> Path:
+    (folder / "task.toml").write_text(tomli_w.dumps(document(settings)))
+    return folder / "task.toml"
+
+
+def task_file(folder: Path, settings: Mapping[str, Any]) -> Any:
+    return draft(read_order(write(folder, settings)), folder).body
+
+
+def network_file(folder: Path, settings: Mapping[str, Any]) -> Any:
+    agreed = agreement(folder, tomli_w.dumps(document({"founders": SITES, **settings})))
+    return found(agreed, [member(agreed.hash, name) for name in SITES]).genesis.tasks[0]
+
+
+def initialised(folder: Path, *flags: Any) -> Any:
+    result = run("testnet", "init", "-o", folder / "net", *flags)
+    if result.exit_code:
+        assert not (folder / "net").exists()
+        raise HomeError(complaint(result, result.exit_code))
+    return load_testnet(folder / "net").homes[0].load_genesis().tasks[0]
+
+
+def partitioned(folder: Path, settings: Mapping[str, Any], *flags: Any) -> Any:
+    data = ("-v", 3, "--alpha", 0, "--dataset", "npz", "--data", folder / "sites" / "north.npz")
+    return initialised(folder, *data, "--task", write(folder, settings), *flags)
+
+
+def sites(folder: Path, settings: Mapping[str, Any]) -> Any:
+    place = folder / ("tables" if "schema" in settings else "sites")
+    return initialised(folder, "--sites", place, "--task", write(folder, settings))
+
+
+def experiment_folder(folder: Path, settings: Mapping[str, Any], **outer: Any) -> ExperimentFolder:
+    outer = {"data": {"kind": "npz", "path": "sites/north.npz"}, **outer}
+    content = tomli_w.dumps({**outer, "task": document({"participants": 3, **settings})}).encode()
+    file = folder / "experiment.toml"
+    return make_folder(folder / model_id(content).hex()[:8], file, parse_experiment(content, file), content)
+
+
+def experiment_run(folder: Path, settings: Mapping[str, Any]) -> Run:
+    made = experiment_folder(folder, settings)
+    (plan,) = made.plans
+    population = make_population(read_data(made), population_options(made.experiment, plan.alpha, plan.seed))
+    return Run(made, plan, make_configured_method(plan.entry), population, SamePool(population))
+
+
+def experiment(folder: Path, settings: Mapping[str, Any]) -> Any:
+    started = experiment_run(folder, settings)
+    next(started.rounds())
+    assert started.chain is not None
+    return started.chain.task
+
+
+ENTRY_POINTS = (task_file, network_file, partitioned, sites, experiment)
+
+REFUSED: Mapping[tuple[str, object], str] = {
+    ("times", experiment): "never late",
+    ("shapley", experiment): "do not simulate",
+    ("own probe", experiment): "do not simulate",
+    ("table", experiment): 'set data.kind = "sites"',
+    ("table", partitioned): "with --sites",
+    **{("shapley", entry): "needs a requester" for entry in (network_file, sites)},
+    **{("own probe", entry): "could void rounds" for entry in (task_file, network_file, sites)},
+}
+
+
+def test_the_cases_cover_the_model() -> None:
+    assert {key for case in CASES.values() for key in case} == set(setting_schemas())
+
+
+@pytest.mark.parametrize(
+    ("case", "entry"),
+    [(case, entry) for case in CASES for entry in ENTRY_POINTS if (case, entry) != ("privacy", experiment)],
+)
+def test_settings_reach_the_task_or_are_refused(folder: Path, case: str, entry: Callable[..., Any]) -> None:
+    settings = {key: value for key, (value, _, _) in CASES[case].items()}
+    if (case, entry) in REFUSED:
+        with pytest.raises(HomeError, match=REFUSED[case, entry]):
+            entry(folder, settings)
+        return
+    task, expected = entry(folder, settings), {path: value for _, path, value in CASES[case].values()}
+    assert {path: attrgetter(path)(task) for path in expected} == expected
+
+
+def test_an_experiment_simulates_a_private_task_on_tables(folder: Path) -> None:
+    settings = {"schema": SCHEMA, "architecture": "linear", "epsilon": 3}
+    made = experiment_folder(folder, settings, data={"kind": "sites", "path": "tables"})
+    (entry,) = made.experiment.methods
+    assert (entry.name, entry.settings) == ("private", {"epsilon": 3, "edition": 4, "steps": 1, "learning_rate": 0.3})
+    assert {shard.train.class_names for shard in read_sites(made, lambda *_: None)} == {("no", "yes")}
+
+
+def test_aggregation_settings_change_the_models_of_an_experiment(folder: Path) -> None:
+    changes: list[dict[str, Any]] = [{}, {"weighting": "samples"}, {"server_step": 2}, {"combination": "median"}]
+    models = set()
+    for change in changes:
+        started = experiment_run(folder, {"rule": "paa", "clusters": 1, **change})
+        next(started.rounds())
+        models.add(started.chain and started.chain.base(0))
+    assert len(models) == len(changes)
+
+
+def test_an_experiment_refuses_two_values_for_a_setting(folder: Path) -> None:
+    with pytest.raises(HomeError, match=r"combination differs from the experiment's robust\.name"):
+        experiment_folder(folder, {"combination": "krum"}, robust={"name": "median"})
+
+
+@pytest.mark.parametrize("entry", ENTRY_POINTS)
+@pytest.mark.parametrize(
+    ("settings", "reason"),
+    [
+        ({"architecture": "linear/1x2x2/2", "similarity": "prototypes"}, "linear models have no feature extractor"),
+        ({"combination": "krum", "weighting": "samples"}, "krum counts clients equally"),
+        ({"participants": 3, "max_participants": 2}, "max_participants is below participants"),
+        ({"clusters": 33}, "clusters: give at most 32"),
+    ],
+)
+def test_conflicts_are_refused(folder: Path, entry: Callable[..., Any], settings: dict[str, Any], reason: str) -> None:
+    with pytest.raises(HomeError, match=reason):
+        entry(folder, settings)
+
+
+def test_a_setting_without_effect_is_reported(folder: Path, caplog: pytest.LogCaptureFixture) -> None:
+    with pytest.raises(HomeError, match='clip has no effect without combination = "norm-clipping"'):
+        task_file(folder, {"clip": 2})
+    partitioned(folder, {}, "--clip", 2)
+    assert "--clip has no effect without --combination norm-clipping" in caplog.text
+
+
+def test_founders_agree_on_the_content_of_a_probe_set(folder: Path) -> None:
+    (folder / "copy").write_bytes(serialize_samples(PROBE.inputs, PROBE.labels))
+    first, copy, other = (
+        agreement(folder, tomli_w.dumps(document({"founders": SITES, "probe": path})))
+        for path in ("probe.npz", "copy", "sites/north.npz")
+    )
+    assert (first.hash, first.task) == (copy.hash, copy.task)
+    assert first.hash != other.hash
+
+
+def test_set_overrides_flags_which_override_the_file(folder: Path) -> None:
+    flags = ("--rounds", 5, "--epochs", 3, "--set", "training.epochs=4", "--set", "name=2025", "--election", "stake")
+    task = partitioned(folder, {"rounds": 9, "training.epochs": 2, "training.batch_size": 8}, *flags)
+    assert attrgetter("rounds", "epochs", "batch_size", "name")(task.specification) == (5, 4, 8, "2025")
+    assert task.terms.election is Election.STAKE
+
+
+def test_a_private_testnet_has_private_defaults_and_enough_budget(tmp_path: Path) -> None:
+    task = initialised(tmp_path, "-v", 1, "--epsilon", 8).specification
+    assert (task.architecture, task.epochs, task.learning_rate_micro, task.clusters) == ("linear/1x8x8/10", 1, 10**6, 1)
+    assert load_configuration(load_testnet(tmp_path / "net").homes[0]).training.epsilon == 8
+    assert load_testnet(tmp_path / "net").options.clusters == 1, "reports show the options"
+
+
+@pytest.mark.parametrize(
+    ("flags", "reason"),
+    [
+        ("--set colour=red", "write KEY=VALUE with one of the keys name, "),
+        ("--set rho=many", "rho: give a whole number"),
+        ("--epsilon 2 --edition 2", "edition 2 does not support differential privacy"),
+        ("--epsilon 2 --architecture cnn", "needs pretrained weights"),
+        ("--epsilon 2 --rule paa --probe-mode aggregator", "would publish raw samples"),
+        ("--pay shapley --set validation=missing.npz", "missing.npz does not exist"),
+    ],
+)
+def test_bad_flags_are_refused(tmp_path: Path, flags: str, reason: str) -> None:
+    with pytest.raises(HomeError, match=reason):
+        initialised(tmp_path, *flags.split())
+
+
+def test_help_lists_each_flag_under_a_heading() -> None:
+    text = run("testnet", "run", "--help").stdout
+    assert "\nAggregation:\n  --rule " in text
+    flags = [flag for flag in map(flag_spelling, setting_schemas()) if flag.startswith("--")]
+    assert [flag for flag in flags if text.count(f"\n  {flag}") != 1] == []
+
+
+def test_the_reference_has_each_setting_with_its_values_default_and_spellings() -> None:
+    page = (Path(__file__).parents[3] / "docs" / "reference" / "task-file.md").read_text()
+    section = page.partition("\n## Settings\n")[2].partition("\n## ")[0]
+    rows = {
+        key: [cell.strip() for cell in rest.split("|")] for key, rest in re.findall(r"(?m)^\| `(\S+)` \|(.*)", section)
+    }
+    assert rows.keys() == setting_schemas().keys()
+    for key, schema in setting_schemas().items():
+        values, default, flag, own, *_ = rows[key]
+        assert flag.strip("`") == ("" if flag_spelling(key) == key else flag_spelling(key)), key
+        assert own.strip("`") == EXPERIMENT_KEYS.get(key, ""), key
+        if schema.get("default") not in (None, "", []):
+            assert json.loads(default.strip("`")) == schema["default"], key
+        if "enum" in schema:
+            assert re.findall(r"`(.+?)`", values) == schema["enum"], key
+        elif "maximum" in schema:
+            assert [float(end.replace(",", "")) for end in values.split(" to ")] == [
+                schema["minimum"],
+                schema["maximum"],
+            ], key

@@ -136,7 +136,11 @@ def _binary(path: Path) -> None:
 @pytest.mark.parametrize("name", TABLES)
 @pytest.mark.parametrize(
     ("damage", "words"),
-    [(_short, "has lost rows"), (_binary, "is damaged"), (Path.unlink, r"cannot be read \(No such file or directory\)")],
+    [
+        (_short, "has lost rows"),
+        (_binary, "is damaged"),
+        (Path.unlink, r"cannot be read \(No such file or directory\)"),
+    ],
 )
 def test_a_damaged_table_is_refused_with_the_run_to_remove(
     tmp_path: Path, name: str, damage: Callable[[Path], None], words: str

@@ -108,7 +108,7 @@ def test_a_round_waits_for_founders_with_data_only(tmp_path: Path) -> None:
             "both use 127.0.0.1:555: have one of them run `bflnode init` again with a --port and --rpc-port of its own",
         ),
         ({"south": {"host": "127.0.0.1"}}, "south gave an address that only its own machine reaches"),
-        ({name: {"host": "", "port": 0} for name in FOUNDERS}, "nobody has an address that others reach"),
+        ({name: {"host": "", "port": 0} for name in FOUNDERS}, "no founder has a reachable address"),
     ],
 )
 def test_what_is_wrong_is_said_with_whom_to_ask(tmp_path: Path, changes: dict[str, Any], fault: str) -> None:
@@ -129,5 +129,5 @@ def test_a_clock_that_is_ahead_is_named() -> None:
 
 def test_more_reward_than_a_chain_can_have_is_refused(tmp_path: Path) -> None:
     agreed = agreement(tmp_path, NETWORK.replace("rounds = 3", "rounds = 3\nreward = 1e9"))
-    with pytest.raises(FoundingError, match="more than a chain can have: lower the reward"):
+    with pytest.raises(FoundingError, match="exceed the maximum supply: lower the reward"):
         found(agreed, [member(agreed.hash, name) for name in FOUNDERS])

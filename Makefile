@@ -28,7 +28,7 @@ unexport PYTHONDONTWRITEBYTECODE
 help:  ## list the targets
 	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/^([a-z-]+):.*## */\1\t/' | expand -t 14
 
-demo: $(VENV)/.installed  ## install, then run a network of five real nodes that learns, and check it
+demo: $(VENV)/.installed  ## install, then run federated learning on five local nodes and verify the result
 	$(BIN)/bflnode testnet run --learning-rate 0.01
 
 test: $(VENV)/.installed-dev  ## install, then run all tests
@@ -55,22 +55,22 @@ bench: $(VENV)/.installed-dev  ## run the benchmarks (minutes)
 simulate: $(VENV)/.installed-dev  ## run the simulator over 10,000 seeded schedules, on all cores
 	PYTHONPATH=. $(BIN)/python -m tests.simulation --seeds 10000
 
-reliability: $(VENV)/.installed-dev  ## kill real nodes, fail their disks, damage their homes (half an hour)
+reliability: $(VENV)/.installed-dev  ## inject faults into real nodes: crashes, disk errors, damaged files (half an hour)
 	for verb in kill failpoints disk damage; do PYTHONPATH=. $(BIN)/python -m tests.reliability $$verb; done
 
-fuzz: $(VENV)/.installed-dev  ## search one decoder for inputs that break it: TARGET=name SECONDS=60; without TARGET, list them
+fuzz: $(VENV)/.installed-dev  ## fuzz one decoder: TARGET=name SECONDS=60; without TARGET, list them
 	@$(BIN)/python -c 'import atheris' 2>/dev/null || $(BIN)/python -m pip install --quiet 'atheris>=3,<4'
 	PYTHONPATH=. $(BIN)/python -m tests.fuzz $(TARGET) --seconds $(or $(SECONDS),60)
 
 interop: $(VENV)/.installed-dev  ## run a JavaScript client against real nodes (needs Node.js 20 and npm)
 	$(BIN)/python -m pytest -q tests/interop
 
-pictures: $(VENV)/.installed-dev  ## write docs/pictures anew, from a real network's pages (needs Chromium)
+pictures: $(VENV)/.installed-dev  ## regenerate docs/pictures from a real network's dashboard (needs Chromium)
 	$(BIN)/python -m pytest -q tests/e2e/test_pages.py --pictures docs/pictures
 
-install: $(VENV)/.installed  ## install what a node needs into .venv
+install: $(VENV)/.installed  ## install bflnode and its runtime dependencies into .venv
 
-install-dev: $(VENV)/.installed-dev  ## the same, with the tools for tests and checks
+install-dev: $(VENV)/.installed-dev  ## install bflnode with the tools for tests and checks
 
 view: $(VENV)/.installed-dev  ## links that let mypy and editors see the packages under their installed names
 	@mkdir -p build/view/bflnode

@@ -26,7 +26,9 @@ def verify_evidence(chain_id: ChainId, evidence: Evidence) -> None:
         Rejection: WRONG_EVIDENCE (the statements agree, aren't in order, or can't be of this kind), BAD_SIGNATURE.
     """
     if _rank(evidence.first) >= _rank(evidence.second):
-        raise Rejection(Reason.WRONG_EVIDENCE, offender=evidence.offender, fault="the statements must ascend")
+        raise Rejection(
+            Reason.WRONG_EVIDENCE, offender=evidence.offender, fault="the statements must be in ascending order"
+        )
     for statement in (evidence.first, evidence.second):
         if evidence.kind is not SignedKind.PROPOSAL and statement.valid_round != -1:
             raise Rejection(Reason.WRONG_EVIDENCE, offender=evidence.offender, fault="a vote has no valid round")

@@ -55,7 +55,7 @@ def verify_commit(chain_id: ChainId, validators: ValidatorSet, commit: BlockComm
     """
     indexes = [entry.index for entry in commit.signatures]
     if any(second <= first for first, second in pairwise(indexes)):
-        raise Rejection(Reason.WRONG_COMMIT, height=commit.height, fault="indexes of validators don't ascend")
+        raise Rejection(Reason.WRONG_COMMIT, height=commit.height, fault="validator indexes are not in ascending order")
     if indexes and indexes[-1] >= len(validators):
         raise Rejection(Reason.UNKNOWN_VALIDATOR, index=indexes[-1], validators=len(validators))
     weight = sum(validators.validators[index].stake for index in indexes)

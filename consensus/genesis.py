@@ -222,7 +222,7 @@ def validate_genesis(genesis: Genesis) -> None:
     _require_ascending("accounts", [entry.account for entry in genesis.accounts])
     validators = [validator.account for validator in genesis.validators]
     _require_ascending("validators", validators)
-    _require(bool(validators), "validators", "is empty", "add at least one: nobody could make a block")
+    _require(bool(validators), "validators", "is empty", "add at least one: only validators can produce blocks")
     for index, member in enumerate(genesis.queue):
         path = f"queue[{index}]"
         _require(member in validators, path, "is not a validator", "remove it or add it to the validators")
@@ -232,7 +232,7 @@ def validate_genesis(genesis: Genesis) -> None:
         parameters.block_interval_ms < parameters.heartbeat_ms,
         "parameters.heartbeat_ms",
         f"{parameters.heartbeat_ms} is not above block_interval_ms, {parameters.block_interval_ms}",
-        "raise it: it is the most time between two blocks, the interval the least",
+        "raise it: it is the maximum time between two blocks, and the interval is the minimum",
     )
     _require(
         parameters.missed_to_jail <= parameters.attendance_window,
@@ -249,10 +249,10 @@ def validate_genesis(genesis: Genesis) -> None:
         )
     for index, task in enumerate(genesis.tasks):
         is_allowed = task.terms is None or rules_of(genesis.edition).has_contracts
-        fault = f"are there, but edition {genesis.edition} has no contracts"
+        fault = f"are present, but edition {genesis.edition} does not support published tasks"
         _require(is_allowed, f"tasks[{index}].terms", fault, "remove them, or name a later edition")
         is_allowed = task.terms is None or not task.terms.is_of_tables or rules_of(genesis.edition).has_tables
-        fault = f"have a schema or an epsilon, which edition {genesis.edition} doesn't know"
+        fault = f"have a schema or an epsilon, which edition {genesis.edition} does not support"
         _require(is_allowed, f"tasks[{index}].terms", fault, "remove them, or name a later edition")
         term = unsupported_term(task.terms, rules_of(genesis.edition))
         fault = f"is not supported by edition {genesis.edition}"
@@ -262,7 +262,7 @@ def validate_genesis(genesis: Genesis) -> None:
         genesis.supply <= MAX_SUPPLY,
         "accounts",
         f"balances, stakes, pool and escrows add up to {genesis.supply} micro-tokens",
-        f"lower them to {MAX_SUPPLY} or less in all",
+        f"lower them to {MAX_SUPPLY} or less in total",
     )
 
 
@@ -363,7 +363,7 @@ def _require_ascending(name: str, keys: list[AccountId]) -> None:
     for index in range(1, len(keys)):
         path = f"{name}[{index}].account"
         _require(keys[index] != keys[index - 1], path, "is listed twice", "merge the two entries")
-        _require(keys[index] > keys[index - 1], path, "is below the account before it", f"sort {name} by account")
+        _require(keys[index] > keys[index - 1], path, "is out of order", f"sort {name} by account")
 
 
 def _require(is_right: bool, path: str, fault: str, remedy: str) -> None:

@@ -253,7 +253,7 @@ def set_of(record: Validators) -> ValidatorSet:
     """
     accounts = [validator.account for validator in record.validators]
     if any(second <= first for first, second in pairwise(accounts)):
-        raise Rejection(Reason.MALFORMED, fault="the accounts of a set of validators don't ascend")
+        raise Rejection(Reason.MALFORMED, fault="the accounts of a validator set are not in ascending order")
     return ValidatorSet(record.validators)
 
 

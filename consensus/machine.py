@@ -303,11 +303,11 @@ class Machine:
         for vote in message.certificate:
             slot = (vote.kind, vote.height, vote.round, vote.block_id)
             if slot != (PREVOTE, self.height, proposal.valid_round, proposal.block_id):
-                raise Rejection(Reason.MALFORMED, fault="a vote in the certificate is no prevote of the valid round")
+                raise Rejection(Reason.MALFORMED, fault="a vote in the certificate is not a prevote of the valid round")
             self._check_validator(vote.validator)
         voters = {vote.validator for vote in message.certificate}
         if len(voters) != len(message.certificate):
-            raise Rejection(Reason.DUPLICATE, fault="a validator is twice in the certificate")
+            raise Rejection(Reason.DUPLICATE, fault="a validator appears twice in the certificate")
         weight = self._validators.weight_of(voters)
         if not self._validators.is_quorum(weight):
             raise Rejection(Reason.NO_QUORUM, weight=weight, total=self._validators.total)

@@ -218,7 +218,7 @@ def decode_proof(data: bytes) -> Body:
         Rejection: TOO_LARGE, MALFORMED, or UNSUPPORTED for a later version.
     """
     if not data.startswith(BEGINNING):
-        raise Rejection(Reason.MALFORMED, fault="this is no proof file")
+        raise Rejection(Reason.MALFORMED, fault="this is not a proof file")
     file = ProofFile.from_bytes(data, max_bytes=MAX_PROOF_FILE_BYTES)
     if file.version not in (VERSION, RESULT_VERSION):
         raise Rejection(Reason.UNSUPPORTED, version=file.version, expected=RESULT_VERSION)
@@ -272,8 +272,8 @@ def describe_result(task: Task, settled: SettledRound) -> ProvenResult:
     """
     aggregation = settled.aggregation
     if task.terms is None or aggregation is None or not aggregation.outputs:
-        why = "a task of the genesis has none" if task.terms is None else "no attempt was aggregated"
-        raise Rejection(Reason.WRONG_ROUND, fault=f"there is no common model: {why}", number=settled.slot.number)
+        why = "a genesis task has none" if task.terms is None else "no attempt was aggregated"
+        raise Rejection(Reason.WRONG_ROUND, fault=f"there is no global model: {why}", number=settled.slot.number)
     return ProvenResult(
         task=task,
         settled=settled,
@@ -292,7 +292,7 @@ def describe_model(task: Task, settled: SettledRound, account: AccountId) -> Pro
     client = next((client for client in settled.clients if client.account == account), None)
     aggregation = settled.aggregation
     if client is None or client.cluster < 0 or aggregation is None:
-        left_out = "no client of it" if client is None else client.exclusion.name.lower()
+        left_out = "not a client of this round" if client is None else client.exclusion.name.lower()
         raise Rejection(Reason.NOT_PARTICIPANT, client=account, number=settled.slot.number, left_out=left_out)
     if client.revealed is None or client.cluster >= len(aggregation.outputs):
         raise Rejection(Reason.MALFORMED, fault="the learning round contradicts itself", number=settled.slot.number)

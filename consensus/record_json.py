@@ -214,7 +214,7 @@ def _fields(kind: Any, node: object, path: str) -> Value:
     members: dict[str, object] = {}
     for name, member in document.members:
         if name in members:
-            raise RecordJsonError(f"{path}.{name}", "is there twice", "keep one of the two")
+            raise RecordJsonError(f"{path}.{name}", "appears twice", "keep one of the two")
         if name not in hints:
             remedy = (
                 "update bflnode if a later version wrote it, else remove it or correct its name; "

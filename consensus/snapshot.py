@@ -102,7 +102,7 @@ def read_entries(pieces: Iterable[bytes]) -> Iterator[tuple[bytes, bytes]]:
             start = position + SIZES.size
             key, value = bytes(buffer[start : start + key_size]), bytes(buffer[start + key_size : end])
             if last is not None and key <= last:
-                raise Rejection(Reason.MALFORMED, fault="keys of a snapshot don't ascend", key=key, after=last)
+                raise Rejection(Reason.MALFORMED, fault="snapshot keys are not in ascending order", key=key, after=last)
             yield key, value
             last, position = key, end
         del buffer[:position]

@@ -262,7 +262,7 @@ def _require_presence(work: Workspace, account: AccountId, amount: int) -> None:
         Reason.VALIDATORS_AWAY,
         away=", ".join(away[:MAX_NAMED]) or "who has just bonded",
         spare=spare,
-        remedy="wait until they vote or are jailed, or take no more than can be spared",
+        remedy="wait until they vote or are jailed, or reduce the amount to the spare stake",
     )
 
 

@@ -40,7 +40,7 @@ def upgrade(work: Workspace, body: Upgrade) -> None:
         raise Rejection(Reason.EXPIRED, last_height=body.last_height, height=work.context.height)
     accounts = [approval.account for approval in body.approvals]
     if any(second <= first for first, second in pairwise(accounts)):
-        raise Rejection(Reason.MALFORMED, fault="the accounts of approvals don't ascend")
+        raise Rejection(Reason.MALFORMED, fault="the accounts of approvals are not in ascending order")
     weight = validators.weight_of(accounts)
     if not validators.is_quorum(weight):
         raise Rejection(Reason.NO_QUORUM, stake=weight, total=validators.total)

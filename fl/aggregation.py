@@ -39,8 +39,8 @@ def mean(models: Sequence[Tensors], weights: Sequence[int]) -> dict[str, Tensor]
         raise ValueError(f"{len(models)} models with {len(weights)} weights: give one each, for at least one model")
     if min(weights) < 1 or sum(weights) > MAX_TOTAL_WEIGHT:
         raise ValueError(
-            f"weights go from {min(weights)} and add up to {sum(weights)}: each must be at least 1, "
-            f"all together at most {MAX_TOTAL_WEIGHT}"
+            f"weights have a minimum of {min(weights)} and add up to {sum(weights)}: each must be at least 1, and the "
+            f"sum at most {MAX_TOTAL_WEIGHT}"
         )
     means: dict[str, Tensor] = {}
     for name, first in models[0].items():

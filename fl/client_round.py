@@ -158,8 +158,8 @@ class Player:
             general = self._global_accuracy(job.method.general_model(local)) if job.measures_global else None
         except InvalidWeights as error:
             raise TrainingError(
-                f"client {job.owners[0]} can't read what it received or kept for round {job.round} ({error}): the disk "
-                "changed it; remove the folder of this run to begin it anew"
+                f"client {job.owners[0]} cannot read its stored state for round {job.round} ({error}): the file is "
+                "damaged; remove the folder of this run to restart it"
             ) from error
         return _Prepared(local, before, general, tests)
 

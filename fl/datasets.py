@@ -139,18 +139,18 @@ def load(kind: str, path: Path | None = None, options: LoadOptions = DEFAULT_OPT
     """
     loader = _LOADERS.get(kind)
     if loader is None:
-        raise DatasetError(f"there is no kind of data {kind!r}: use one of {', '.join(KINDS)}")
+        raise DatasetError(f"unknown dataset kind {kind!r}: use one of {', '.join(KINDS)}")
     if path is None:
         path = _DEFAULT_PATHS.get(kind)
         if path is None:
-            raise DatasetError(f"data of kind {kind} needs a path: say where the file or folder is")
+            raise DatasetError(f"data of kind {kind} needs a path: give the file or folder")
     elif kind != "digits" and not path.exists() and not options.download:
         raise DatasetError(f"{path} does not exist: check the path of the {kind} data")
     shard = loader(path, options)
     if options.class_names is not None and shard.train.class_names != options.class_names:
         raise DatasetError(
-            f"{kind} data has the classes {', '.join(shard.train.class_names[:20])}, "
-            f"expected were {', '.join(options.class_names[:20])}: use the data set the task is about"
+            f"{kind} data has the classes {', '.join(shard.train.class_names[:20])}, expected "
+            f"{', '.join(options.class_names[:20])}: use the task's dataset"
         )
     return shard
 
@@ -385,13 +385,14 @@ def _read_idx(folder: Path, name: str, dimensions: int) -> NDArray[np.uint8]:
     except FileNotFoundError as error:
         raise DatasetError(f"{folder} has neither {name} nor {name}.gz: give the folder that has them") from error
     except (OSError, EOFError, zlib.error) as error:
-        raise DatasetError(f"{path} can't be read ({error}): get the file again") from error
+        raise DatasetError(f"{path} cannot be read ({error}): get the file again") from error
     header_size = 4 + 4 * dimensions
     shape = tuple(int.from_bytes(content[start : start + 4], "big") for start in range(4, header_size, 4))
     expected_magic = bytes((0, 0, IDX_UNSIGNED_BYTE, dimensions))
     if content[:4] != expected_magic or len(content) != header_size + int(np.prod(shape, dtype=object)):
         raise DatasetError(
-            f"{path} is no IDX file of unsigned bytes in {dimensions} dimensions, or is cut off: get the file again"
+            f"{path} is not an IDX file of unsigned bytes in {dimensions} dimensions, or is truncated: get the file "
+            "again"
         )
     return np.frombuffer(content, dtype=np.uint8, offset=header_size).reshape(shape)
 
@@ -420,7 +421,7 @@ def _as_inputs(key: str, array: NDArray[Any]) -> NDArray[Any]:
 
 def _as_labels(key: str, array: NDArray[Any]) -> Labels:
     if array.dtype.kind not in "iu" or array.size != len(np.atleast_1d(array)):
-        raise DatasetError(f"{key} is {array.dtype} of shape {array.shape}: save one integer a sample, from 0")
+        raise DatasetError(f"{key} is {array.dtype} of shape {array.shape}: save one integer per sample, from 0")
     return array.reshape(-1).astype(np.int64)
 
 
@@ -445,7 +446,7 @@ def _translated(labels: list[Labels], own: tuple[str, ...], wanted: tuple[str, .
     if has_names and len(by_name) < len(found):
         others = ", ".join(own[label] for label in found if label not in by_name)
         raise DatasetError(
-            f"the class_names {printable(others)} are none of the classes {', '.join(wanted[:20])}: rename them"
+            f"the class_names {printable(others)} are not among the classes {', '.join(wanted[:20])}: rename them"
         )
 
     def translate(present: list[int]) -> dict[int, int] | None:

@@ -97,7 +97,7 @@ def _files_of_folder(folder: Path, progress: Progress) -> Iterator[File]:
             fault = _size_fault(path.stat().st_size)
             yield File(name, b"" if fault else path.read_bytes(), fault)
         except OSError as error:
-            yield File(name, fault=f"can't be read ({error.strerror})")
+            yield File(name, fault=f"cannot be read ({error.strerror})")
     progress(len(paths), len(paths))
 
 
@@ -111,8 +111,8 @@ def _refuse_unreachable(folder: Path, images: list[Path]) -> None:
     link = next((path for path in found if path.is_symlink()), None)
     cause = "check their permissions"
     if link is not None:
-        cause = f"links lead nowhere, such as to {printable(str(link.readlink()))}: is that disk mounted?"
-    raise DatasetError(f"{folder}: {len(found)} images can't be read, {cause} ({', '.join(named)}{more})")
+        cause = f"links are broken, such as the link to {printable(str(link.readlink()))}: is that disk mounted?"
+    raise DatasetError(f"{folder}: {len(found)} images cannot be read, {cause} ({', '.join(named)}{more})")
 
 
 def _below(folder: Path, above: tuple[Path, ...]) -> Iterator[Path]:
@@ -124,7 +124,7 @@ def _below(folder: Path, above: tuple[Path, ...]) -> Iterator[Path]:
         with os.scandir(folder) as entries:
             found = [(Path(entry.path), entry.is_dir()) for entry in entries if not _is_systems(entry.name)]
     except OSError as error:
-        raise DatasetError(f"{folder} can't be read ({error.strerror}): check its permissions") from error
+        raise DatasetError(f"{folder} cannot be read ({error.strerror}): check its permissions") from error
     for path, is_folder in found:
         if is_folder:
             yield from _below(path, (*above, real))
@@ -143,7 +143,7 @@ def _files_of_archive(path: Path, progress: Progress) -> Iterator[File]:
         raise
     except (tarfile.TarError, zipfile.BadZipFile, zlib.error, lzma.LZMAError, *PARSER_FAILURES) as error:
         why = printable(str(error))
-        raise DatasetError(f"{path} can't be read as a {kind} archive ({why}): get or pack the file again") from error
+        raise DatasetError(f"{path} cannot be read as a {kind} archive ({why}): get or pack the file again") from error
 
 
 def _files_of_tar(path: Path, progress: Progress) -> Iterator[File]:
@@ -160,7 +160,7 @@ def _files_of_tar(path: Path, progress: Progress) -> Iterator[File]:
                 continue
             if not member.isreg():
                 raise DatasetError(
-                    f"{path}: {printable(str(name))} is no plain file: pack it again with links resolved (tar -h)"
+                    f"{path}: {printable(str(name))} is not a regular file: pack it again with links resolved (tar -h)"
                 )
             fault, reader = _size_fault(member.size), archive.extractfile(member)
             assert reader is not None, "extractfile gives a reader for every plain file"
@@ -186,7 +186,7 @@ def _files_of_zip(path: Path, progress: Progress) -> Iterator[File]:
             try:
                 content = b"" if fault else archive.read(member)
             except (zipfile.BadZipFile, zlib.error, lzma.LZMAError, *PARSER_FAILURES) as error:
-                content, fault = b"", f"can't be unpacked ({printable(str(error))})"
+                content, fault = b"", f"cannot be unpacked ({printable(str(error))})"
             yield File(name, content, fault)
         progress(len(members), len(members))
 
@@ -197,7 +197,7 @@ def _checked_name(path: Path, name: str, unpacked: int) -> PurePosixPath:
         raise DatasetError(f"{path} unpacks to more than {MAX_ARCHIVE_SIZE} bytes: use a smaller archive")
     found = PurePosixPath(name)
     if found.is_absolute() or ".." in found.parts:
-        raise DatasetError(f"{path}: {printable(name)} leads out of the archive: pack it again with relative names")
+        raise DatasetError(f"{path}: {printable(name)} points outside the archive: pack it again with relative names")
     return found
 
 

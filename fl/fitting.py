@@ -74,7 +74,7 @@ class TrainingConfig:
 
     def __post_init__(self) -> None:
         if not (isfinite(self.learning_rate) and self.learning_rate > 0.0):
-            raise TrainingError(f"a learning rate of {self.learning_rate} can't train: give more than 0, usually 0.001")
+            raise TrainingError(f"a learning rate of {self.learning_rate} is invalid: give more than 0, usually 0.001")
         for name in ("batch_size", "epochs", "threads"):
             if getattr(self, name) < 1:
                 raise TrainingError(f"{name} is {getattr(self, name)}: give at least 1")

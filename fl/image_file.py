@@ -90,9 +90,9 @@ def decode(content: bytes, shape: tuple[int, int, int] | None, *, grey_bits: int
     except UnreadableImage:
         raise
     except UnidentifiedImageError as error:
-        raise UnreadableImage(f"is no readable image (none of {', '.join(IMAGE_FORMATS)})") from error
+        raise UnreadableImage(f"is not a readable image (none of {', '.join(IMAGE_FORMATS)})") from error
     except (SyntaxError, Image.DecompressionBombError, *PARSER_FAILURES) as error:
-        raise UnreadableImage(f"is no readable image ({printable(str(error))})") from error
+        raise UnreadableImage(f"is not a readable image ({printable(str(error))})") from error
     pixels = np.asarray(seen, dtype=np.uint8)
     return pixels[np.newaxis] if channels == 1 else np.ascontiguousarray(pixels.transpose(2, 0, 1))
 
@@ -114,7 +114,7 @@ def _with_bytes(image: "Image", grey_bits: int) -> "Image":
     from PIL import Image
 
     if image.mode == "F" or (image.mode == "I" and image.format == "TIFF"):
-        raise UnreadableImage("has 32-bit pixels, whose black and white aren't known: save it with 8 or 16 bits")
+        raise UnreadableImage("has 32-bit pixels, whose value range is unknown: save it with 8 or 16 bits")
     if not image.mode.startswith("I"):
         return image
     return Image.fromarray(np.minimum(np.asarray(image).astype(np.uint16) >> (grey_bits - 8), 255).astype(np.uint8))

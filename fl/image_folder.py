@@ -135,8 +135,8 @@ class _Reading:
         size = next(iter(self.pixels_of.values()), pixels).shape[1:]
         if (height, width) != size or max(size) > self.largest_side:
             raise _UnfitSizes(
-                f"{self.path}: {printable(str(file.path))} is {width}x{height} pixels, others are {size[1]}x{size[0]}: "
-                "say with --task for which task, and all are scaled to what its model takes"
+                f"{self.path}: {printable(str(file.path))} is {width}x{height} pixels, others are "
+                f"{size[1]}x{size[0]}: give --task to scale all images to the input size of that task's model"
             )
         self.size_bytes += pixels.nbytes
         if len(self.pixels_of) == MAX_IMAGES or self.size_bytes > MAX_DATA_SIZE:
@@ -223,7 +223,7 @@ def load_image_folder(
         DatasetError: names the file, what is wrong and what to do.
     """
     if input_shape is not None and input_shape[0] not in MODES:
-        raise DatasetError(f"images can't have {input_shape[0]} channels: state 1 for grey or 3 for colour")
+        raise DatasetError(f"images cannot have {input_shape[0]} channels: state 1 for grey or 3 for colour")
     try:
         reading = _read(path, input_shape, progress, largest_side=MAX_SIDE if is_for_new_model else MAX_IMAGE_PIXELS)
     except _UnfitSizes:
@@ -347,7 +347,7 @@ def _arrange(reading: _Reading, class_names: tuple[str, ...] | None) -> ImageFol
 
     def labelled(chosen: list[PurePosixPath]) -> LabelledData:
         if not chosen:
-            only = f"{path} has only one of train and test: add the other, or put the class folders on top"
+            only = f"{path} has only one of train and test: add the other, or put the class folders at the top level"
             raise DatasetError(f"{only}; left out: {reading.left_out()}" if reading.copies else only)
         labels = np.array([label_of[name.parent.name] for name in chosen], dtype=np.int64)
         # Grey has the same value in all channels.
@@ -378,7 +378,7 @@ def _labels_of(path: Path, folders: Iterable[str], class_names: tuple[str, ...])
     others = [folder for folder, label in found.items() if label is None]
     if others:
         raise DatasetError(
-            f"{path} has a folder {', '.join(map(repr, others[:20]))}, which is none of the classes "
+            f"{path} has a folder {', '.join(map(repr, others[:20]))}, which is not one of the classes "
             f"{', '.join(class_names[:20])}: rename or remove it"
         )
     return {folder: label for folder, label in found.items() if label is not None}

@@ -75,9 +75,9 @@ def read_model(content: bytes) -> tuple[bytes, ModelDescription | None]:
         metadata = json.loads(content[SIZE_PREFIX : header_size(content)]).get(_METADATA, {})
         return weights, _description(metadata) if "architecture" in metadata else None
     except safetensors.SafetensorError as error:
-        raise ModelFileError(f"is no whole safetensors file ({error}): get it again") from error
+        raise ModelFileError(f"is not a complete safetensors file ({error}): get it again") from error
     except (ValueError, KeyError, TypeError) as error:
-        raise ModelFileError(f"is no model of a network: {error}") from error
+        raise ModelFileError(f"is not a bflnode model: {error}") from error
 
 
 def _description(metadata: dict[str, Any]) -> ModelDescription:

@@ -166,7 +166,7 @@ def set_tensors(classifier: Classifier, tensors: Tensors) -> None:
         name: tuple(own.shape) for name, own in state.items()
     }:
         raise ValueError(
-            f"a module with the tensors {', '.join(state)} can't take {', '.join(tensors)} of these shapes"
+            f"a module with the tensors {', '.join(state)} cannot take {', '.join(tensors)} of these shapes"
         )
     for name, own in state.items():
         own.copy_(torch.from_numpy(np.array(tensors[name])))
@@ -188,7 +188,7 @@ def interpolated(start: nn.Module, end: nn.Module, share: float) -> nn.Module:
     if {name: (own.shape, own.dtype) for name, own in before.items()} != {
         name: (own.shape, own.dtype) for name, own in after.items()
     }:
-        raise ValueError("what is trained has other tensors than what it was trained from: use an interpolation of 1")
+        raise ValueError("the trained model and its base model have different tensors: use an interpolation of 1")
     for name, tensor in after.items():
         if tensor.is_floating_point() and not torch.equal(tensor, before[name]):
             tensor.lerp_(before[name], 1 - share)

@@ -112,8 +112,8 @@ def check_alpha(alpha: float) -> None:
     """
     if not 0.0 < alpha <= MAX_ALPHA:
         raise DatasetError(
-            f"an alpha of {alpha} is no Dirichlet distribution that can be drawn from: give more than 0 and at most "
-            f"{MAX_ALPHA:g}, for example 0.3"
+            f"an alpha of {alpha} is not a valid Dirichlet concentration: give more than 0 and at most {MAX_ALPHA:g}, "
+            "for example 0.3"
         )
 
 
@@ -157,7 +157,7 @@ def hold_out(shard: Shard, *, probe: int, validation: int, global_test: int, see
     available = len(shard.test)
     if min(sizes) < 0 or sum(sizes) >= available:
         raise DatasetError(
-            f"probe {probe}, validation {validation} and global test {global_test} can't be held out of {available} "
+            f"probe {probe}, validation {validation} and global test {global_test} cannot be held out of {available} "
             "test samples: at least one must be left for clients"
         )
     order = _interleave_classes(shard.test.labels, np.random.default_rng(seed))
@@ -174,7 +174,7 @@ def subset(data: LabelledData, samples: int, seed: int) -> LabelledData:
         DatasetError: there are fewer.
     """
     if not 1 <= samples <= len(data):
-        raise DatasetError(f"{samples} of {len(data)} samples can't be taken: give 1 to {len(data)}")
+        raise DatasetError(f"{samples} of {len(data)} samples cannot be taken: give 1 to {len(data)}")
     return data.take(np.sort(_interleave_classes(data.labels, np.random.default_rng(seed))[:samples]))
 
 

@@ -124,8 +124,8 @@ class PopulationOptions:
             check_alpha(self.alpha)
         if self.attack is not None and len(self.attack.hostile(self.clients)) == self.clients:
             raise AttackError(
-                f"attack.share is {self.attack.share}, which makes all of {self.clients} clients hostile: "
-                "lower it, at least one has to be honest to be measured"
+                f"attack.share is {self.attack.share}, which makes all {self.clients} clients malicious: lower it, "
+                "evaluation needs at least one honest client"
             )
 
 
@@ -219,7 +219,7 @@ def load_data(
     if kind in KINDS or kind not in offered:
         if kind not in KINDS:
             known = ", ".join((*KINDS, *sorted(offered)))
-            raise DatasetError(f"there is no kind of data {printable(kind)!r}: use one of {known}")
+            raise DatasetError(f"unknown dataset kind {printable(kind)!r}: use one of {known}")
         return without_empty_numbers(load(kind, path, options))
     place = f"entry point {kind} ({offered[kind].value})"
     try:
@@ -228,11 +228,11 @@ def load_data(
         raise
     except Exception as error:  # whatever another package does
         raise DatasetError(
-            f"{place} can't load data ({type(error).__name__}: {error}): "
-            "correct its package; BFLNODE_DEBUG=1 shows where"
+            f"{place} cannot load data ({type(error).__name__}: {error}): correct its package; BFLNODE_DEBUG=1 shows "
+            "where"
         ) from error
     if not isinstance(shard, Shard):
-        raise DatasetError(f"{place} gave no bflnode.fl.samples.Shard: correct it")
+        raise DatasetError(f"{place} did not return a bflnode.fl.samples.Shard: correct it")
     return shard
 
 
@@ -276,7 +276,7 @@ def make_population(whole: Shard, options: PopulationOptions) -> Population:
     _, height, width = whole.input_shape
     if options.shift.name == "rotation" and height != width:
         raise DatasetError(
-            f"images of {height}x{width} can't be rotated by 90 degrees: use square ones or another shift"
+            f"images of {height}x{width} cannot be rotated by 90 degrees: use square ones or another shift"
         )
     used = Shard(
         _part(whole.train, options.samples, options.seed),

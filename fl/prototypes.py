@@ -105,7 +105,7 @@ def choose_probe(seed: bytes, labels: Labels, psi: int) -> ProbeChoice:
         ValueError: no labels, or psi below 1.
     """
     if psi < 1 or not len(labels):
-        raise ValueError(f"a probe of {psi} out of {len(labels)} samples can't be drawn: both must be at least 1")
+        raise ValueError(f"a probe of {psi} out of {len(labels)} samples cannot be drawn: both must be at least 1")
     words = _words(seed)
     counts = np.bincount(labels)
     eligible = np.flatnonzero(counts >= min(psi, MIN_CATEGORY_SAMPLES))
@@ -269,7 +269,7 @@ def matrix_of_triangle(triangle: bytes, clients: int) -> CorrelationMatrix:
     """
     pairs = clients * (clients - 1) // 2
     if clients < 1 or len(triangle) != 2 * pairs:
-        raise ValueError(f"{len(triangle)} bytes can't be the correlations of {clients} clients: {2 * pairs} expected")
+        raise ValueError(f"{len(triangle)} bytes cannot be the correlations of {clients} clients: {2 * pairs} expected")
     values = np.frombuffer(triangle, dtype=">i2").astype(np.int16)
     if pairs and (values.min() < -CORRELATION_SCALE or values.max() > CORRELATION_SCALE):
         raise ValueError(f"correlations go from {values.min()} to {values.max()}, beyond ±{CORRELATION_SCALE}")

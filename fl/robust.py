@@ -153,7 +153,7 @@ def _krum_scores(models: Sequence[Tensors], hostile: int) -> NDArray[np.float64]
     if count < _krum_needs(hostile):
         raise RobustRuleError(
             f"Krum needs at least 2f + 3 models, {_krum_needs(hostile)} for f = {hostile}, and there are {count}: "
-            "lower the share of hostile models or the number of clusters"
+            "lower the proportion of malicious models or the number of clusters"
         )
     distances = np.zeros((count, count))
     for first in range(count):

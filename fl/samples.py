@@ -76,8 +76,8 @@ class LabelledData:
             )
         if self.labels.dtype != np.int64 or self.labels.shape != self.inputs.shape[:1]:
             raise DatasetError(
-                f"labels are {self.labels.dtype} of shape {self.labels.shape} for {len(self.inputs)} samples: "
-                "give one int64 a sample"
+                f"labels are {self.labels.dtype} of shape {self.labels.shape} for {len(self.inputs)} samples: give "
+                "one int64 per sample"
             )
         if self.units is not None and (self.units.dtype != np.uint64 or self.units.shape != self.labels.shape):
             raise DatasetError(
@@ -286,7 +286,7 @@ def split_by_class(labels: Labels, share: float, generator: np.random.Generator)
         Two ascending arrays of indices, disjoint, together all.
     """
     if not 0.0 < share < 1.0:
-        raise DatasetError(f"a share of {share} can't be split off: give more than 0 and less than 1")
+        raise DatasetError(f"a proportion of {share} cannot be split off: give more than 0 and less than 1")
     second = np.zeros(len(labels), dtype=np.bool_)
     for category in np.unique(labels):
         members = generator.permutation(np.flatnonzero(labels == category))
@@ -323,7 +323,9 @@ def load_shard(path: Path) -> Shard:
     arrays = read_npz(path, (*_SHARD_ARRAYS, "schema", "answers", "unit", "split", "units_train", "units_test"))
     missing = [key for key in _SHARD_ARRAYS if key not in arrays]
     if missing:
-        raise DatasetError(f"{path} is no shard: it has no {', '.join(missing)}; write it anew or give another file")
+        raise DatasetError(
+            f"{path} is not a shard: it has no {', '.join(missing)}; write it again or give another file"
+        )
     class_names = tuple(str(name) for name in arrays["class_names"].ravel())
     with naming(path):
         return Shard(
@@ -377,7 +379,7 @@ def read_npz(path: Path, keys: Iterable[str]) -> dict[str, NDArray[Any]]:
         # What numpy can't name, it takes for a pickle, and says how to load that: nobody should.
         why = "it holds no arrays, or Python objects" if "pickle" in str(error) else printable(str(error))
         raise DatasetError(
-            f"{path} can't be read as .npz ({why}): save plain number arrays with numpy.savez, no Python objects"
+            f"{path} cannot be read as .npz ({why}): save plain number arrays with numpy.savez, no Python objects"
         ) from error
 
 
@@ -421,8 +423,8 @@ PARSER_ATTEMPTS = 10
 
 _PLAIN_ARRAYS = {
     "class": "save the names as text, numpy.array(names, dtype=str)",
-    "x": "numpy makes them of images in several sizes; scale all to one size, then save uint8 or floats",
-    "inputs": "numpy makes them of images in several sizes; scale all to one size, then save uint8 or floats",
-    "y": "save one integer a sample, numpy.array(labels, dtype=int)",
+    "x": "the images probably differ in size; scale all to one size, then save uint8 or floats",
+    "inputs": "the images probably differ in size; scale all to one size, then save uint8 or floats",
+    "y": "save one integer per sample, numpy.array(labels, dtype=int)",
 }
 """What to do about an array of Python objects, by how its name begins."""

@@ -271,7 +271,7 @@ def _fault_of_gpu() -> str | None:
     try:
         torch.ones(1, device="cuda").add(1).item()
     except RuntimeError as error:
-        fault = f"torch can't compute on the GPU ({str(error).partition(chr(10))[0]})"
+        fault = f"torch cannot compute on the GPU ({str(error).partition(chr(10))[0]})"
         _log.warning("the GPU isn't used: %s", fault)
         return fault
     return None
@@ -356,6 +356,6 @@ def refuse_unfit_data(architecture: Architecture, data: LabelledData) -> None:
     if data.input_shape != architecture.input_shape or data.classes != architecture.classes:
         raise TrainingError(
             f"the data is {'x'.join(map(str, data.input_shape))} with {data.classes} classes, the architecture "
-            f"{architecture.id} takes {'x'.join(map(str, architecture.input_shape))} with {architecture.classes}: "
-            "use the data set the task is about"
+            f"{architecture.id} takes {'x'.join(map(str, architecture.input_shape))} with {architecture.classes}: use "
+            "the task's dataset"
         )

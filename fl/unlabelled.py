@@ -63,7 +63,9 @@ def read_unlabelled(
     is_folder = path.is_dir() or suffix in ARCHIVE_SUFFIXES
     if schema is not None and suffix != ARRAY_SUFFIX:
         if is_folder or suffix in IMAGE_SUFFIXES:
-            raise DatasetError(f"{path} is no table, and this model predicts from one: give a .csv, .xlsx or the like")
+            raise DatasetError(
+                f"{path} is not a table, but this model needs tabular data: give a file such as .csv or .xlsx"
+            )
         rows = load_rows(path, schema, answers, progress)
         return Unlabelled("row", range(1, rows.table.rows + 1), rows.inputs, rows)
     if is_folder:

@@ -325,7 +325,7 @@ def _unique_pairs(pairs: list[tuple[str, object]]) -> dict[str, object]:
     result: dict[str, object] = {}
     for key, value in pairs:
         if key in result:
-            raise InvalidWeights(WeightsFault.DUPLICATE_KEY, f"{key[:80]!r} comes twice")
+            raise InvalidWeights(WeightsFault.DUPLICATE_KEY, f"{key[:80]!r} appears twice")
         result[key] = value
     return result
 

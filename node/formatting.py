@@ -39,7 +39,7 @@ def parse_tokens(text: str) -> Amount:
         raise ValueError(f"{text!r} has {len(fraction)} decimals: a token has only {DECIMALS}")
     if len(whole) > MAX_DIGITS:
         raise ValueError(
-            f"{text[:40]!r} is more than there can be: no chain has over {plain_tokens(MAX_SUPPLY)} tokens"
+            f"{text[:40]!r} exceeds the maximum supply: no chain has over {plain_tokens(MAX_SUPPLY)} tokens"
         )
     return int(whole or "0") * TOKEN + int(fraction.ljust(DECIMALS, "0"))
 

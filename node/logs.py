@@ -100,7 +100,7 @@ class LineLimit(logging.Filter):
             place.left_out += 1
             return False
         if place.left_out:
-            record.msg = f"{record.getMessage()} ({place.left_out} lines like this one were left out before it)"
+            record.msg = f"{record.getMessage()} ({place.left_out} similar lines were suppressed)"
             record.args = None
             place.left_out = 0
         return True

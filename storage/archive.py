@@ -113,7 +113,7 @@ class ArchiveReader:
         self._position = 0
         if self._read_up_to(len(MAGIC)) != MAGIC:
             raise ArchiveError(path, "this is not a chain archive", "Give a file that `bflnode chain export` wrote")
-        version, chain_id, first, last = HEAD.unpack(self._read(HEAD.size, "its head"))
+        version, chain_id, first, last = HEAD.unpack(self._read(HEAD.size, "its header"))
         if version != VERSION:
             cause = f"it has version {version}, this bflnode reads version {VERSION}"
             raise ArchiveError(path, cause, "Export the chain again with this version, or import it with that one")
@@ -137,7 +137,7 @@ class ArchiveReader:
                 raise self._malformed(position, f"block {height} should be here, but it is block {block.height}")
             yield ArchivedBlock(block, commit, position)
         if self._read_up_to(1):
-            raise self._malformed(self._position - 1, f"something follows block {self.head.last}, its last")
+            raise self._malformed(self._position - 1, f"there is trailing data after block {self.head.last}, its last")
 
     def _record(self, kind: type[RecordType], max_bytes: int, name: str) -> RecordType:
         position = self._position
@@ -148,13 +148,13 @@ class ArchiveReader:
         try:
             return kind.from_bytes(data, max_bytes=max_bytes)
         except Rejection as rejection:
-            raise self._malformed(position, f"{name} can't be read: {rejection}") from rejection
+            raise self._malformed(position, f"{name} cannot be read: {rejection}") from rejection
 
     def _read(self, size: int, name: str) -> bytes:
         start = self._position
         data = self._read_up_to(size)
         if len(data) < size:
-            cause = f"it was cut off: {name} begins at byte {start}, the file ends at byte {self._position}"
+            cause = f"it is truncated: {name} begins at byte {start}, the file ends at byte {self._position}"
             raise ArchiveError(self.path, cause, "Copy or export it again")
         return data
 
@@ -171,7 +171,7 @@ class ArchiveReader:
 
     def _malformed(self, position: int, cause: str) -> MalformedArchiveError:
         return MalformedArchiveError(
-            self.path, f"at byte {position}: {cause}", "Get the archive anew, from somebody you trust more"
+            self.path, f"at byte {position}: {cause}", "Get the archive again from a trusted source"
         )
 
 

@@ -401,8 +401,8 @@ class BlobStore:
             path.replace(aside)
         remedy = "It counts as missing; fetch it again"
         if is_cut_off:
-            return MissingError(path, "only a part of this blob is on the disk, as a power cut leaves it", remedy)
-        cause = f"its bytes changed on disk, or a power cut took its end; it was moved to {aside}"
+            return MissingError(path, "this blob is incomplete on disk, probably after a power cut", remedy)
+        cause = f"its bytes changed on disk, or a power cut truncated it; it was moved to {aside}"
         return CorruptBlobError(path, cause, remedy)
 
     def _remember(self, blob: BlobId, manifest: BlobManifest) -> None:

@@ -119,7 +119,7 @@ class ChainStore:
             StorageError: there is something at `path` already, or the disk is at fault.
         """
         if path.exists() and (not path.is_dir() or any(path.iterdir())):
-            raise StorageError(path, "there is something here already", "Open it, or choose another folder")
+            raise StorageError(path, "this path already exists", "Open it, or choose another folder")
         with leveldb_errors(path, "creating the chain store"):
             path.mkdir(parents=True, exist_ok=True)
             database = plyvel.DB(str(path), create_if_missing=True, error_if_exists=True, bloom_filter_bits=BLOOM_BITS)
@@ -153,7 +153,7 @@ class ChainStore:
         """
         assert (commit.height, commit.block_id) == (header.height, header.id), "the commit is for another block"
         if path.exists():
-            raise StorageError(path, "there is something here already", "Move it aside")
+            raise StorageError(path, "this path already exists", "Move it aside")
         height = _number(header.height)
         with leveldb_errors(path, "creating the chain store from a snapshot"):
             path.mkdir(parents=True)
@@ -265,7 +265,7 @@ class ChainStore:
         assert block.header.parent == self._tip.block_id, f"block {block.height} has another parent than the tip"
         assert (commit.height, commit.block_id) == (block.height, block.id), "the commit is for another block"
         if self._has_failed:
-            raise StorageError(self.path, "an earlier block could not be written", "Restart the node to go on")
+            raise StorageError(self.path, "an earlier block could not be written", "Restart the node to continue")
         height = _number(block.height)
         batch = self._database.write_batch(sync=True)
         batch.put(HEADER + height, block.header.to_bytes())
@@ -368,7 +368,9 @@ class ChainStore:
         height, index = place
         transactions = self.block(height).transactions
         if index >= len(transactions) or transactions[index].id != transaction_id:
-            raise self._corrupt(f"the index has transaction {transaction_id.hex()} at {height}/{index}, where it isn't")
+            raise self._corrupt(
+                f"the index has transaction {transaction_id.hex()} at {height}/{index}, but the block does not"
+            )
         return StoredTransaction(transactions[index], height, index)
 
     def blocks(self, start: int, stop: int) -> Iterator[Block]:
@@ -418,9 +420,9 @@ class ChainStore:
         try:
             found = _validator_set(value)
         except Rejection as rejection:
-            raise self._corrupt(f"the validators {set_hash.hex()[:16]} can't be read: {rejection}") from rejection
+            raise self._corrupt(f"the validators {set_hash.hex()[:16]} cannot be read: {rejection}") from rejection
         if found.hash != set_hash:
-            raise self._corrupt(f"what is stored as the validators {set_hash.hex()[:16]} has another hash")
+            raise self._corrupt(f"the stored validator set {set_hash.hex()[:16]} has a different hash")
         return found
 
     def account_history(self, account: AccountId, *, limit: int = HISTORY_LIMIT) -> tuple[BalanceChange, ...]:
@@ -470,7 +472,7 @@ class ChainStore:
         try:
             return kind.from_bytes(data, max_bytes=max_bytes)
         except Rejection as rejection:
-            raise self._corrupt(f"the {name} of height {height} can't be read: {rejection}") from rejection
+            raise self._corrupt(f"the {name} of height {height} cannot be read: {rejection}") from rejection
 
     def _read_tip(self) -> Tip:
         height = self._get(META_TIP)
@@ -485,7 +487,7 @@ class ChainStore:
         try:
             return _tip_of(Header.from_bytes(data, max_bytes=MAX_BLOCK_BYTES))
         except Rejection as rejection:
-            raise self._corrupt(f"the header of the tip {int.from_bytes(height)} can't be read") from rejection
+            raise self._corrupt(f"the header of the tip {int.from_bytes(height)} cannot be read") from rejection
 
     def _check_tip(self) -> None:
         tip = self._tip
@@ -529,7 +531,7 @@ def _read_genesis(path: Path, database: "plyvel.DB") -> Genesis:
     try:
         genesis = Genesis.from_bytes(data, max_bytes=MAX_GENESIS_BYTES)
     except Rejection as rejection:
-        raise CorruptStore(path, f"its genesis can't be read: {rejection}", START_OVER) from rejection
+        raise CorruptStore(path, f"its genesis cannot be read: {rejection}", START_OVER) from rejection
     if genesis.chain_id != chain_id:
         cause = f"it says chain {chain_id.hex()[:16]}, its genesis is of chain {genesis.chain_id.hex()[:16]}"
         raise CorruptStore(path, cause, START_OVER)

@@ -53,8 +53,10 @@ def open_view(path: Path) -> Iterator[ChainStore]:
             with store:
                 yield store
             return
-    cause = f"reading the chain takes some megabytes on another disk, and there are none: {failure}"
-    raise StorageError(path, cause, "Set TMPDIR to a folder on a disk with room")
+    cause = (
+        f"reading the chain needs a few megabytes of temporary space on another disk, and none is available: {failure}"
+    )
+    raise StorageError(path, cause, "Set TMPDIR to a folder on a disk with free space")
 
 
 def _places() -> Iterator[Path]:

@@ -145,5 +145,5 @@ def _parse(text: str) -> _Plan:
             raise ValueError(first)
     except ValueError as fault:
         remedy = f"Failpoints are for tests: unset it, or name one such as wal.fsync.before=3 of {', '.join(names())}"
-        raise StorageError(Path(VARIABLE), f"{text!r} is no failpoint", remedy) from fault
+        raise StorageError(Path(VARIABLE), f"{text!r} is not a valid failpoint", remedy) from fault
     return plan

@@ -14,8 +14,8 @@ import plyvel
 from .errors import CorruptStore, InUseError, StorageError, from_os_error
 
 START_OVER = (
-    "Stop the node, move this folder aside (keep it, and the signer's log where it is) and start again: "
-    "the chain is fetched from peers anew. Never run a LevelDB repair on it"
+    "Stop the node, move this folder aside (keep it, and the signer WAL where it is) and start again: the chain is "
+    "fetched from peers again. Never run a LevelDB repair on it"
 )
 
 

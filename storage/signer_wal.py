@@ -128,12 +128,12 @@ class SignerWal:
                 after(Operation.WAL_CREATE)
         except OSError as error:
             os.close(self._lock)
-            raise from_os_error(path, "opening the signer's log", error) from error
+            raise from_os_error(path, "opening the signer WAL", error) from error
         try:
             self._load()
         except OSError as error:
             self.close()
-            raise from_os_error(path, "reading the signer's log", error) from error
+            raise from_os_error(path, "reading the signer WAL", error) from error
         except SignerWalError:
             self.close()
             raise
@@ -256,7 +256,7 @@ class SignerWal:
                 raise
         except OSError as error:
             self._is_broken = True
-            raise from_os_error(self.path, "compacting the signer's log", error) from error
+            raise from_os_error(self.path, "compacting the signer WAL", error) from error
         os.close(self._descriptor)
         self._descriptor = descriptor
         self._records = kept
@@ -288,13 +288,13 @@ class SignerWal:
         """Write and fsync. After a failed write the file's end is unknown, so the log must be opened again."""
         if self._is_broken or self._descriptor < 0:
             raise StorageError(
-                self.path, "an earlier write to the signer's log failed, or it is closed", "Restart the node"
+                self.path, "an earlier write to the signer WAL failed, or it is closed", "Restart the node"
             )
         try:
             _write(self._descriptor, _frame(record))
         except OSError as error:
             self._is_broken = True
-            raise from_os_error(self.path, "writing the signer's log", error) from error
+            raise from_os_error(self.path, "writing the signer WAL", error) from error
 
     def _load(self) -> None:
         """Read all frames, cut off a torn tail and leave the file positioned at its end.
@@ -330,10 +330,10 @@ class SignerWal:
         height = max((_height_of(record) for record in self._records), default=self._mark[0])
         return SignerWalError(
             self.path,
-            f"the signer's log is damaged at byte {position}: refusing to sign, since a forgotten vote could be "
+            f"the signer WAL is damaged at byte {position}: refusing to sign, since a forgotten vote could be "
             "contradicted",
-            f"Put back an intact copy of this very file; or, once the network has decided height {height + 1}, move it "
-            "away and start again",
+            f"Restore an intact copy of this exact file; or, once the network has decided height {height + 1}, move "
+            "it away and start again",
         )
 
 
@@ -375,15 +375,17 @@ def _lock(path: Path) -> int:
     try:
         descriptor = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
     except OSError as error:
-        raise from_os_error(path, "opening the lock of the signer's log", error) from error
+        raise from_os_error(path, "opening the lock of the signer WAL", error) from error
     try:
         fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
     except BlockingIOError as error:
         os.close(descriptor)
-        raise InUseError(path, "another process signs with this log", "Stop it first: two would sign twice") from error
+        raise InUseError(
+            path, "another process signs with this signer WAL", "Stop it first: two processes would double-sign"
+        ) from error
     except OSError as error:
         os.close(descriptor)
-        raise from_os_error(path, "locking the signer's log", error) from error
+        raise from_os_error(path, "locking the signer WAL", error) from error
     return descriptor
 
 

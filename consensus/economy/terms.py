@@ -199,7 +199,7 @@ def contract_faults(specification: TaskSpecification, terms: Terms) -> Iterator[
     names = terms.class_names
     if names and (len(set(names)) != specification.classes or len(names) != specification.classes or "" in names):
         fault = f"has {len(set(names) - {''})} different names for {specification.classes} classes"
-        yield FieldFault("terms.class_names", fault, "give each class its own, or none at all")
+        yield FieldFault("terms.class_names", fault, "give each class a unique name, or omit all names")
     if specification.probe_mode is not ProbeMode.PUBLIC:
         fault = "is aggregator: an aggregator that keeps its probe could void rounds whose models are known"
         yield FieldFault("specification.probe_mode", fault, "use public")
@@ -210,14 +210,14 @@ def contract_faults(specification: TaskSpecification, terms: Terms) -> Iterator[
     available_ms = LEAST_AVAILABLE_MS + specification.model_bytes // FETCHED_BYTES_PER_MS
     for phase, least_ms in (("reveal_ms", LEAST_REVEAL_MS), ("available_ms", available_ms)):
         if getattr(deadlines, phase) < least_ms:
-            fault = f"is {getattr(deadlines, phase)}: models would be known, and their clients too late to be paid"
+            fault = f"is {getattr(deadlines, phase)}: models would be revealed too late for their clients to be paid"
             yield FieldFault(f"specification.deadlines.{phase}", fault, f"make it {least_ms} or more")
     if terms.pay is Pay.SHAPLEY:
         if bytes(32) in (specification.validation_set, terms.seal):
             fault = "is missing, or not sealed"
-            yield FieldFault("specification.validation_set", fault, "name one: clients are paid by it")
+            yield FieldFault("specification.validation_set", fault, "specify one: it is used to evaluate contributions")
         rounds = min(specification.rounds, terms.valued_rounds or specification.rounds)
         size = LOSS_BYTES * rounds * (2 + 2 * specification.clients_max)
         if size > MAX_LOSSES_BYTES:
             fault = f"the losses of {rounds} rounds may take {size} bytes, more than {MAX_LOSSES_BYTES}"
-            yield FieldFault("terms.valued_rounds", fault, "value fewer rounds, or allow fewer clients")
+            yield FieldFault("terms.valued_rounds", fault, "evaluate fewer rounds, or allow fewer clients")

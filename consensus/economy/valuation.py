@@ -111,7 +111,7 @@ def expire(work: Workspace) -> None:
             case Stage.JUDGE:
                 _conclude(work, valuation)
             case Stage.DONE:
-                raise AssertionError("what is done has no deadline")
+                raise AssertionError("a finished evaluation has no deadline")
 
 
 def waits(reader: StateReader) -> tuple[tuple[int, int], ...]:
@@ -161,7 +161,9 @@ def _unseal(work: Workspace, sender: AccountId, body: TaskUnseal) -> None:
     """Take the key, and choose who values and who judges: validators may have changed while it was waited for."""
     task = _contract(work, body)
     if seal_of(body.key) != _terms(task).seal:
-        raise Rejection(Reason.COMMITMENT_MISMATCH, task=task.id, fault="this is not the key that the terms promise")
+        raise Rejection(
+            Reason.COMMITMENT_MISMATCH, task=task.id, fault="this key does not match the commitment in the task's terms"
+        )
     valuation = _in_stage(work, task, Stage.UNSEAL, is_awaited=sender == task.requester)
     validators = current_validators(work.view)
     stand_ins = aggregator_line((), validators, current_beacon(work.view), task.slot, ())
@@ -203,7 +205,7 @@ def _contract(work: Workspace, body: ValuationBody) -> Task:
     if task is None:
         raise Rejection(Reason.UNKNOWN_TASK, task=body.task)
     if task.terms is None or task.terms.pay is not Pay.SHAPLEY:
-        raise Rejection(Reason.UNSUPPORTED, task=body.task, fault="its models are not valued")
+        raise Rejection(Reason.UNSUPPORTED, task=body.task, fault="the task does not use contribution evaluation")
     return task
 
 

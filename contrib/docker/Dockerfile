@@ -6,7 +6,7 @@ RUN apt-get update \
 RUN python -m venv /opt/bflnode
 ENV PATH=/opt/bflnode/bin:$PATH PIP_NO_CACHE_DIR=1 PIP_DISABLE_PIP_VERSION_CHECK=1
 WORKDIR /source
-# What takes long comes first, so that it is built once for all later versions.
+# Slow steps come first, so that later builds reuse their cached layers.
 COPY constraints.txt .
 ARG TORCH_INDEX=
 RUN test -z "$TORCH_INDEX" \
@@ -25,7 +25,7 @@ ENV PATH=/opt/bflnode/bin:$PATH BFLNODE_HOME=/home/node/bflnode PYTHONDONTWRITEB
 USER node
 VOLUME /home/node/bflnode
 EXPOSE 26656
-# Healthy is who answers: exit code 5 says that the node waits for something, which no restart would bring.
+# A node that responds counts as healthy: exit code 5 reports a problem that a restart would not fix.
 HEALTHCHECK --interval=60s --timeout=15s --start-period=120s CMD bflnode health || [ $? -eq 5 ] || exit 1
 ENTRYPOINT ["bflnode"]
 CMD ["start"]

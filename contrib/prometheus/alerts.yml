@@ -1,5 +1,5 @@
-# What wakes an operator. `runbook` is the place in bflnode's documentation that says what to do.
-# `severity: critical` costs money or stops learning now, `warning` will if nobody looks within a day.
+# Alert rules for operators. `runbook` links to the troubleshooting steps in bflnode's documentation.
+# `critical` alerts already cost tokens or stop training; `warning` alerts need attention within a day.
 groups:
   - name: bflnode
     rules:
@@ -8,8 +8,8 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }}: the node doesn't answer"
-          description: It has ended, its machine is away, or the network between is. A validator that stays away is jailed.
+          summary: "{{ $labels.instance }}: the node is not responding"
+          description: The process has exited, or its host is down or unreachable. A validator that stays offline is jailed.
           runbook: docs/how-to/operations.md#a-node-is-down
 
       - alert: BflnodeRestarts
@@ -17,7 +17,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }}: the node started {{ $value }} times within an hour"
-          description: Something ends it again and again. The end of its log says what.
+          description: The node keeps restarting. Check the end of its log for the cause.
           runbook: docs/how-to/operations.md#a-node-is-down
 
       - alert: BflnodeProblem
@@ -26,7 +26,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }}: {{ $labels.cause }}"
-          description: "The node's page and `bflnode health` say in a sentence what is wrong, whose it is and what to do."
+          description: "The dashboard and `bflnode health` describe the problem, who can fix it and how."
           runbook: docs/how-to/operations.md#what-a-node-says-is-wrong
 
       - alert: BflnodeSyncing
@@ -35,17 +35,17 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }}: still catching up with its peers after half an hour"
-          description: It takes part in nothing until it has. A long chain comes quicker from a snapshot or an archive.
+          description: The node does not vote or train until it has caught up. A long chain syncs faster from a snapshot or an archive.
           runbook: docs/how-to/operations.md#what-a-node-says-is-wrong
 
       - alert: BflnodeFewValidators
-        # Without blocks, which BflnodeProblem says, nobody counts who is away.
+        # Offline stake is not updated while the chain is halted; BflnodeProblem covers that case.
         expr: bflnode_stake_away_ratio > 0.2 unless on (instance) bflnode_problem{cause="no-quorum"} == 1
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }}: validators with {{ $value | humanizePercentage }} of the stake are away"
-          description: With a third away no block comes. `bflnode validator list` says who it is.
+          summary: "{{ $labels.instance }}: validators with {{ $value | humanizePercentage }} of the stake are offline"
+          description: The chain halts when one third of the stake is offline. `bflnode validator list` shows who is missing.
           runbook: docs/how-to/operations.md#missed-commits-and-jail
 
       - alert: BflnodeNearJail
@@ -54,8 +54,8 @@ groups:
           and bflnode_absent_seconds > 0.2 * bflnode_absent_seconds_to_jail
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }}: {{ $value }} commits without this validator, which leads to jail"
-          description: The node runs, but its votes are in no block.
+          summary: "{{ $labels.instance }}: {{ $value }} commits missed; this validator risks being jailed"
+          description: The node is running, but its votes are not included in blocks.
           runbook: docs/how-to/operations.md#missed-commits-and-jail
 
       - alert: BflnodeJailed
@@ -63,15 +63,15 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }}: this validator is jailed"
-          description: It was away for too long. It votes and earns as a validator again after `bflnode validator unjail`.
+          description: It was offline for too long. It votes and earns as a validator again after `bflnode validator unjail`.
           runbook: docs/how-to/operations.md#missed-commits-and-jail
 
       - alert: BflnodeSlashed
         expr: delta(bflnode_slashed_microtokens[1h]) > 0
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }}: {{ $value | humanize }} micro-tokens of stake are lost"
-          description: Its key signed two messages for one slot, mostly since two nodes have it, or it aggregated wrongly.
+          summary: "{{ $labels.instance }}: {{ $value | humanize }} micro-tokens of stake were slashed"
+          description: The validator double-signed, usually because two nodes share its key, or submitted an invalid aggregation.
           runbook: docs/how-to/operations.md#lost-stake
 
       - alert: BflnodeClock
@@ -80,7 +80,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }}: this machine's clock is off by {{ $value | humanizeDuration }}"
-          description: Beyond what the chain tolerates, the node refuses right blocks, and others refuse its own.
+          description: If clock skew exceeds the chain's tolerance, the node rejects valid blocks and peers reject its proposals.
           runbook: docs/how-to/operations.md#a-wrong-clock
 
       - alert: BflnodeDiskLow
@@ -89,7 +89,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }}: only {{ $value | humanize1024 }}B of disk are free"
-          description: A node that can't write stops.
+          description: A node that cannot write stops.
           runbook: docs/how-to/operations.md#disk-space
 
       - alert: BflnodeDiskFills
@@ -97,7 +97,7 @@ groups:
         for: 1h
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }}: the disk is full within three days, if it goes on like this"
+          summary: "{{ $labels.instance }}: the disk will be full within three days at the current rate"
           description: "`bflnode_home_bytes` says which part of the home grows. If none does, something else fills the disk."
           runbook: docs/how-to/operations.md#disk-space
 
@@ -106,22 +106,22 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }}: {{ $value | humanizePercentage }} of the memory are left"
-          description: The system ends the largest process when none is left, which is a node or its trainer.
+          summary: "{{ $labels.instance }}: {{ $value | humanizePercentage }} of memory is available"
+          description: When memory runs out, the kernel kills the largest process, usually the node or its trainer.
           runbook: docs/how-to/operations.md#memory
 
       - alert: BflnodeLeftOut
         expr: bflnode_recent_learning_rounds{outcome="left_out"} >= 3
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }}: {{ $value }} of the last ten learning rounds went on without this node's model"
-          description: They paid it nothing.
+          summary: "{{ $labels.instance }}: {{ $value }} of the last ten learning rounds finished without this node's model"
+          description: The node earned no reward in those rounds.
           runbook: docs/how-to/operations.md#left-out-of-learning-rounds
 
       - alert: BflnodeVoidRounds
         expr: bflnode_recent_learning_rounds{outcome="void"} >= 2
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }}: {{ $value }} of the last ten learning rounds were void for all"
-          description: Too few clients had a model in time, or nobody aggregated them.
+          summary: "{{ $labels.instance }}: {{ $value }} of the last ten learning rounds were void for all clients"
+          description: Too few clients submitted a model in time, or no validator aggregated the models.
           runbook: docs/how-to/operations.md#left-out-of-learning-rounds

@@ -254,7 +254,7 @@ def refuse_unknown_expectation(expects: str) -> None:
         MethodError: it is another one.
     """
     if expects not in EXPECTED:
-        raise MethodError(f"a client can't expect {expects!r}: use one of {', '.join(EXPECTED)}")
+        raise MethodError(f"unknown expected label distribution {expects!r}: use one of {', '.join(EXPECTED)}")
 
 
 def same_for_all(gathered: Gathered, tensors: Tensors) -> Given:

@@ -48,7 +48,7 @@ class Private(Method):
 
     def __post_init__(self) -> None:
         if not self.epsilon > 0:
-            raise MethodError(f"epsilon is {self.epsilon}: give more than 0, or take fedavg for ordinary training")
+            raise MethodError(f"epsilon is {self.epsilon}: give more than 0, or use fedavg for ordinary training")
         if self.edition < 1:
             raise MethodError(f"edition is {self.edition}: give 4 for delta 1e-5, or 3 for the noise of older networks")
         if self.steps < 1:

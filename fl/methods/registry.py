@@ -55,15 +55,15 @@ def _chosen(name: str) -> type[Method]:
         return known[name]
     place = f"entry point {name} ({entries[0].value})"
     if name in known or len(entries) > 1:
-        raise MethodError(f"{place}: there is a method of that name already, call it otherwise")
+        raise MethodError(f"{place}: a method of that name already exists, choose another name")
     try:
         loaded = entries[0].load()
     except Exception as error:  # whatever another package does when it is imported
         raise MethodError(
-            f"{place} can't be loaded ({type(error).__name__}: {error}): correct its package, or uninstall it"
+            f"{place} cannot be loaded ({type(error).__name__}: {error}): correct its package, or uninstall it"
         ) from error
     if not (isinstance(loaded, type) and issubclass(loaded, Method)):
-        raise MethodError(f"{place} is no subclass of bflnode.fl.methods.method.Method")
+        raise MethodError(f"{place} is not a subclass of bflnode.fl.methods.method.Method")
     return loaded
 
 

@@ -34,7 +34,7 @@ MAX_BYTES = 2**20
 MAX_NUMBER = 1e100
 """Of factors and offsets; products of it stay finite."""
 
-_TITLE = "# What bflnode should know about {name}. This file stays here: nobody else gets it.\n"
+_TITLE = "# Column mapping file for {name}. It stays on this machine and is never shared.\n"
 
 
 @dataclass(frozen=True, slots=True)
@@ -118,7 +118,7 @@ def parse_answers(content: bytes, path: Path) -> Answers:
     except TextFileError as error:
         raise DatasetError(f"{path} {error}") from error
     except (ValueError, RecursionError) as error:
-        raise DatasetError(f"{path} is no TOML ({printable(str(error))}): correct that place") from error
+        raise DatasetError(f"{path} is not valid TOML ({printable(str(error))}): correct the syntax") from error
     how_to_read, about_columns, unit = {}, {}, ""
     for key, value in document.items():
         try:
@@ -129,7 +129,7 @@ def parse_answers(content: bytes, path: Path) -> Answers:
             elif key == "unit":
                 unit = _text(value)
             else:
-                raise DatasetError(f"there are {', '.join([*_READING, *_COLUMNS, 'unit'])}")
+                raise DatasetError(f"unknown key; valid keys are {', '.join([*_READING, *_COLUMNS, 'unit'])}")
         except DatasetError as error:
             raise DatasetError(f"{path}: {printable(key)}: {error}") from error
     return Answers(Reading(**how_to_read), **about_columns, unit=unit)
@@ -162,14 +162,14 @@ def _number(value: object) -> float:
 def _factor(value: object) -> float:
     number = _number(value)
     if not number:
-        raise DatasetError("0 makes all values alike: give another number")
+        raise DatasetError("a factor of 0 makes all values equal: give another number")
     return number
 
 
 def _row(value: object) -> int:
     if isinstance(value, int) and not isinstance(value, bool) and value >= 0:
         return value
-    raise DatasetError(f"{printable(repr(value))} should be the number of a row, or 0 if none has the names")
+    raise DatasetError(f"{printable(repr(value))} should be the number of the header row, or 0 if there is no header")
 
 
 def _flag(value: object) -> bool:

@@ -107,7 +107,7 @@ def _idle_answers(schema: Schema, answers: Answers) -> Iterator[Finding]:
     names = {schema.target, *(column.name for column in schema.columns)}
     for key in ("column", "factor", "offset", "value"):
         for name in getattr(answers, key).keys() - names:
-            text = f"the answer {key}.{toml_key(name)} is about no column of the schema: correct the name"
+            text = f"the mapping {key}.{toml_key(name)} refers to a column that is not in the schema: correct the name"
             yield Finding(name, text, is_serious=True)
 
 
@@ -136,17 +136,17 @@ def _about_lost(lost: Mapping[str, str], unused: Sequence[str], schema: Schema) 
         if own:
             yield Finding(name, f"is not in the file. Is it {printable(own)}?", (line,), is_serious=True)
         elif name == schema.target:
-            text = f"is not in the file, and nothing can be learnt without it: write {_line('column', name, '…')}"
+            text = f"is not in the file, and training needs the target column: write {_line('column', name, '…')}"
             yield Finding(name, text, is_serious=True)
         elif unused:
             text = f"is not in the file. If another column has it, write {_line('column', name, '…')}, else {line}"
             yield Finding(name, text, is_serious=True)
         else:
-            text = "is not in the file. Shall it count as missing in all rows?"
+            text = "is not in the file. Should it count as missing in all rows?"
             yield Finding(name, text, (line,), is_serious=True)
     if unused and "" in lost.values():
         named = ", ".join(map(printable, unused[:SHOWN_COLUMNS]))
-        yield Finding("", f"Columns of the file that the schema doesn't name: {named}")
+        yield Finding("", f"Columns of the file that are not in the schema: {named}")
 
 
 def _without_names(table: Table, schema: Schema, answers: Answers) -> Finding | None:
@@ -156,7 +156,7 @@ def _without_names(table: Table, schema: Schema, answers: Answers) -> Finding | 
         return None
     names = [column.name for column in schema.columns]
     if len(names) + 1 != len(places):
-        text = f'The file doesn\'t name its {len(places)} columns: write names = ["{names[0]}", …], one for each'
+        text = f'The file has no header for its {len(places)} columns: write names = ["{names[0]}", …], one for each'
         return Finding("", text, is_serious=True)
 
     def misfits(order: Sequence[str]) -> int:
@@ -165,7 +165,7 @@ def _without_names(table: Table, schema: Schema, answers: Answers) -> Finding | 
         return sum(finding.is_serious for finding in found)
 
     order = min(([*names, schema.target], [schema.target, *names]), key=misfits)
-    text = "The file doesn't name its columns, and has as many as the schema. Are they these, in this order?"
+    text = "The file has no header, and has as many columns as the schema. Are these its columns, in this order?"
     return Finding("", text, (f"names = {toml_value(order)}",), is_serious=True)
 
 
@@ -178,12 +178,12 @@ def _about_target(schema: Schema, strange: Mapping[str, int], labelled: int) -> 
     name = schema.target
     if strange:
         lines = _value_lines(name, strange, [*_target_values(schema)])
-        text = f"has {_shown(strange)}, which mean no class: these rows are left out"
+        text = f"has {_shown(strange)}, which match no class: these rows are left out"
         if not lines:
-            text += f". If one means a class, write {_line('value', name, '…', next(iter(strange)))}"
+            text += f". To map a value to a class, write {_line('value', name, '…', next(iter(strange)))}"
         yield Finding(name, text, lines, is_serious=_are_most(sum(strange.values()), labelled))
     elif not labelled:
-        yield Finding(name, "has no value in any row: nothing can be learnt", is_serious=True)
+        yield Finding(name, "has no value in any row: training needs target values", is_serious=True)
 
 
 def _about_levels(found: Translated) -> Iterator[Finding]:
@@ -199,12 +199,12 @@ def _about_levels(found: Translated) -> Iterator[Finding]:
     lines = _value_lines(column.name, strange, column.levels)
     named = ", ".join(column.levels[:SHOWN_VALUES])
     if lines:
-        text = f"has {_shown(strange)}, and the schema {named}. Do they mean the same?"
+        text = f"has {_shown(strange)}, but the schema has {named}. Do they mean the same?"
         yield Finding(column.name, text, lines, is_serious=True)
         return
-    text = f"has {_shown(strange)}, which the schema doesn't name ({named}): they count as "
-    text += f"{OTHER if has_other else 'missing'}. If one is called otherwise there, write "
-    text += f"{_line('value', column.name, '…', next(iter(strange)))}; else all sites could add it to the schema"
+    text = f"has {_shown(strange)}, which the schema does not list ({named}): they count as "
+    text += f"{OTHER if has_other else 'missing'}. To map a value to a level of the schema, write "
+    text += f"{_line('value', column.name, '…', next(iter(strange)))}; otherwise all sites could add it to the schema"
     yield Finding(column.name, text, is_serious=rows >= FEWEST and not known if has_other else _are_most(rows, known))
 
 
@@ -219,20 +219,22 @@ def _about_number(found: Translated, answers: Answers) -> Iterator[Finding]:
     values = found.values[~np.isnan(found.values)]
     numbers = np.concatenate([values, found.outside])
     if found.strange:
-        text = f"has {_shown(found.strange)}, which are no numbers: they count as missing"
+        text = f"has {_shown(found.strange)}, which are not numbers: they count as missing"
         yield Finding(name, text, is_serious=_are_most(sum(found.strange.values()), len(numbers)))
     elif not len(numbers):
         yield Finding(name, "is empty here, and counts as missing in all rows")
     zeros = int((numbers == 0).sum())
     if zeros and column.centre > STRAY_SPREADS * column.scale and "0" not in answers.value.get(name, {}):
-        text = f"is 0 in {_rows(zeros)}, far from the usual {text_of(column.centre)}. Does it mean missing?"
+        text = (
+            f"is 0 in {_rows(zeros)}, far from the typical value {text_of(column.centre)}. Is 0 a missing value code?"
+        )
         yield Finding(name, text, (_line("value", name, "", "0"),), is_serious=_are_most(zeros, len(numbers)))
         numbers = numbers[numbers != 0]
     is_open = own.numbers is not None and not own.is_date and not _is_said(own.name, answers.reading)
     codes = codes_among(own) if is_open else []
     if codes:
         counts = {text_of(code): count for code, count in codes}
-        text = f"has {_shown(counts)}, far from all others. Does that mean missing?"
+        text = f"has {_shown(counts)}, far from all other values. Is that a missing value code?"
         most = _are_most(sum(counts.values()), len(numbers))
         yield Finding(name, text, (missing_line(own.name, counts),), is_serious=most)
     meant = np.array([code for code, _ in codes]) * answers.factor.get(name, 1.0) + answers.offset.get(name, 0.0)
@@ -254,10 +256,10 @@ def _about_unit(column: NumberColumn, numbers: NDArray[np.float64]) -> Iterator[
     if guessing.distance(numbers, column) < guessing.UNLIKE:
         return
     name, here, usual = column.name, text_of(float(f"{np.median(numbers):.3g}")), text_of(column.centre)
-    text = f"is about {here} here, and usually {usual} {column.unit}".rstrip()
+    text = f"is about {here} here, but the schema expects about {usual} {column.unit}".rstrip()
     unit = guessing.conversion(numbers, column)
     if unit is None:
-        yield Finding(name, f"{text}. If it is in another unit, say so: {_line('factor', name, 10)}", ())
+        yield Finding(name, f"{text}. If it is in another unit, add a conversion: {_line('factor', name, 10)}", ())
         return
     lines = [_line("factor", name, float(f"{unit.factor:.6g}"))]
     if unit.offset:
@@ -275,7 +277,10 @@ def _about_answered_unit(found: Translated, numbers: NDArray[np.float64], answer
         return None
     here, usual = text_of(float(f"{np.median(written):.3g}")), f"{text_of(column.centre)} {column.unit}".rstrip()
     lines = [_line("factor", name, 1)] * (factor != 1) + [_line("offset", name, 0)] * (offset != 0)
-    text = f"is about {here} here, and usually {usual}: it fits as it is, without the answers about its unit. "
+    text = (
+        f"is about {here} here, and the schema expects about {usual}: it fits without the unit conversion in the "
+        "column mapping file. "
+    )
     return Finding(name, f"{text}If that is right, write {' and '.join(lines)}", is_serious=True)
 
 

@@ -60,7 +60,9 @@ class NumberColumn:
         if not all(map(math.isfinite, numbers)):
             raise SchemaError("has a number that isn't finite: correct it")
         if self.scale <= 0:
-            raise SchemaError(f"has the scale {text_of(self.scale)}: give a usual distance from the centre, above 0")
+            raise SchemaError(
+                f"has the scale {text_of(self.scale)}: give a typical spread, such as the standard deviation, above 0"
+            )
         if self.low is not None and self.high is not None and self.low >= self.high:
             raise SchemaError(f"goes from {text_of(self.low)} to {text_of(self.high)}: make low less than high")
 
@@ -110,7 +112,7 @@ class CategoryColumn:
     def __post_init__(self) -> None:
         check_name(self.name)
         if not self.levels:
-            raise SchemaError("has no levels: name the values that count")
+            raise SchemaError("has no levels: list the values of the category")
         for level in self.levels:
             check_name(level)
         refuse_twins((*self.levels, *self.missing), "has the value")
@@ -262,7 +264,7 @@ def _indicator(column: SchemaColumn) -> tuple[str, ...]:
 def _refuse_unknown(entry: Mapping[str, object], known: tuple[str, ...]) -> None:
     unknown = [key for key in entry if key not in known]
     if unknown:
-        raise SchemaError(f"has an entry {printable(str(unknown[0]))!r}: there are {', '.join(known)}")
+        raise SchemaError(f"has an unknown entry {printable(str(unknown[0]))!r}: valid entries are {', '.join(known)}")
 
 
 def _number(entry: Mapping[str, object], key: str) -> float | None:

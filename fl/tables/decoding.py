@@ -47,7 +47,7 @@ def encoding_of(file: BinaryIO, given: str | None, remarks: Remarks, *, has_head
     try:
         codecs.lookup(encoding)
     except LookupError:
-        raise UnreadableTable(f"{encoding!r} is no encoding: try utf-8 or cp1252") from None
+        raise UnreadableTable(f"{encoding!r} is not a known encoding: try utf-8 or cp1252") from None
     row = _first_fault(file, encoding)
     if row and (given or encoding != "utf-8"):
         raise UnreadableTable(f"row {row} isn't text in {encoding}: {_ADVICE}")
@@ -112,7 +112,9 @@ def _code_page(file: BinaryIO, row: int, remarks: Remarks, *, has_header: bool) 
         raise UnreadableTable(f"row {row} isn't text in UTF-8, nor in a known code page: {_ADVICE}")
     shown = max(words, key=len, default=b"\xa0").decode(page, "replace")
     remarks.doubts.append(
-        Doubt(None, f"The file isn't in UTF-8. Is {shown!r} spelled right?", f'encoding = "{page}"  # or another one')
+        Doubt(
+            None, f"The file isn't in UTF-8. Is {shown!r} spelled correctly?", f'encoding = "{page}"  # or another one'
+        )
     )
     return page
 

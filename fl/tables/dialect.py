@@ -43,14 +43,14 @@ def rows_of(text: TextIO, separator: str | None) -> Iterator[list[str]]:
         yield from map(str.split, text)
         return
     if len(separator) != 1:
-        raise UnreadableTable(f"{separator!r} can't separate cells: name one character")
+        raise UnreadableTable(f"{separator!r} cannot separate cells: name one character")
     row = 1 + bool(stated)
     try:
         for cells in _parsed(text, separator, strict=True):
             row += 1
             yield cells
     except csv.Error as error:
-        raise UnreadableTable(f"row {row} has a quote that doesn't close ({error}): remove or double it") from None
+        raise UnreadableTable(f"row {row} has an unclosed quote ({error}): remove or double it") from None
 
 
 def separator_of(head: str) -> str:

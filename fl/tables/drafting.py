@@ -53,13 +53,13 @@ DRAFT_WARNING = (
 _NAME_OR_NUMBER = re.compile(r"[A-ZÀ-Þ][^\W\d]*(?:[-,.' ]+[A-ZÀ-Þ][^\W\d]*)+|\S*\d{4}\S*|\S+@\S+")
 
 _TITLE = f"""\
-# What all sites have in common. Correct it, then give every site the same file.
+# The schema shared by all sites. Correct it, then give every site the same file.
 # Drafted from one site's table without noise: this file is outside the differential privacy guarantee.
 # Numbers are rounded, and values that fewer than {MIN_ROWS} persons have are not named (rows, if no column identifies
 # the person). Review every level and range before you share it.
-# - Classes have the values that mean them: ill = [1, 2, 3], or no = ["no", "nein"], or high = {{ at_least = 7 }}.
-# - Levels that are numbers were taken for codes. For a quantity write centre and scale instead, as for the others.
-# - Add units where numbers have one, such as unit = "mg/dl": other sites are then told if theirs differ.
+# - Each class lists its target values: ill = [1, 2, 3], or no = ["no", "nein"], or high = {{ at_least = 7 }}.
+# - Numeric levels were read as categorical codes. For a numeric column, write centre and scale instead.
+# - Add units where numbers have one, such as unit = "mg/dl": other sites are then warned if theirs differ.
 
 """
 
@@ -83,7 +83,7 @@ class Draft:
     def to_text(self) -> str:
         """The file that people edit."""
         others = [f"# {printable(name)} {why}" for name, why in self.left_out.items()]
-        end = ["", "# Not in here:", *others, ""] if others else []
+        end = ["", "# Excluded columns:", *others, ""] if others else []
         return _TITLE + schema_text(self.schema, self.remarks) + "\n".join(end)
 
 
@@ -109,7 +109,7 @@ def drafted(table: Table, target: str, cuts: Sequence[float] = (), names: Sequen
     if names:
         if len(names) != len(classes):
             found = ", ".join(one.name for one in classes)
-            raise DatasetError(f"{wanted.name} has {len(classes)} classes and not {len(names)}: give names for {found}")
+            raise DatasetError(f"{wanted.name} has {len(classes)} classes, not {len(names)}: give names for {found}")
         classes = tuple(replace(one, name=name) for one, name in zip(classes, names, strict=True))
     columns = []
     for own in table.columns:
@@ -142,9 +142,9 @@ def drafted_column(
     if not len(texts):
         return "is empty here"
     if len(texts) == 1:
-        return "is the same in all rows that have it here"
+        return "is constant at this site"
     if own.is_date:
-        return "has dates, which say more about a site than about a case"
+        return "has dates, which tend to identify the site rather than describe the record"
     gaps = int((places < 0).sum())
     has_indicator = gaps >= max(MIN_ROWS, GAP_SHARE * len(places))
     if own.numbers is None or (len(texts) <= MAX_CODES and not np.any(own.numbers % 1 > 0)):
@@ -157,7 +157,7 @@ def drafted_column(
         return f"has values for fewer than {MIN_ROWS} persons"
     numbers = own.numbers[~np.isnan(own.numbers)]
     if len(texts) == len(numbers) and _IDENTIFIER.fullmatch(own.name) and not np.any(numbers % 1 > 0):
-        return "looks like the number of a record"
+        return "looks like a record identifier"
     return _number(own.name, numbers, remarks, has_indicator=has_indicator)
 
 
@@ -188,7 +188,7 @@ def _category(own: Column, texts: list[str], counts: NDArray[np.int64], *, has_i
     if len(kept) < len(texts) and OTHER not in levels:
         levels.append(OTHER)
     if len(levels) == 1:
-        return "is the same in all rows that have it here"
+        return "is constant at this site"
     return CategoryColumn(name=own.name, levels=tuple(levels), has_indicator=has_indicator)
 
 
@@ -197,7 +197,7 @@ def _number(name: str, numbers: NDArray[np.float64], remarks: dict[str, str], *,
     if zeros:
         numbers = numbers[numbers != 0]
         has_indicator = has_indicator or zeros >= MIN_ROWS
-        remarks[name] = "0 is far from all others and taken for missing; remove `missing` if it isn't"
+        remarks[name] = "0 is an outlier and is treated as a missing value; remove `missing` if it is a real value"
     centre, spread = centre_and_spread(numbers)
     scale = _round_number(spread)
     far = LIMIT_SCALES * max(spread, float(np.quantile(numbers, 0.95) - centre) / 1.645)
@@ -243,12 +243,12 @@ def _classes(
     names = [text for text, count in zip(texts, counts, strict=True) if count >= MIN_ROWS]
     if target.numbers is not None and len(texts) > MAX_CLASSES:
         raise DatasetError(
-            f"{table.path}: {target.name} has {len(texts)} different numbers: cut it into classes, for example with "
+            f"{table.path}: {target.name} has {len(texts)} different numbers: bin it into classes, for example with "
             f"--cut {text_of(_round_number(abs(float(np.nanmedian(target.numbers))) or 1.0))}"
         )
     if len(names) < 2 or len(names) > MAX_CLASSES:
         raise DatasetError(
-            f"{table.path}: {target.name} has {len(names)} values with {MIN_ROWS} or more persons each, and 2 to "
+            f"{table.path}: {target.name} has {len(names)} values with {MIN_ROWS} or more persons each, but only 2 to "
             f"{MAX_CLASSES} can be classes: name another --target, or draft from a site that has all classes"
         )
     if len(names) < len(texts):
@@ -260,7 +260,7 @@ def _classes(
 def _cut(table: Table, target: Column, cuts: Sequence[float]) -> tuple[TargetClass, ...]:
     """Classes of numbers between cuts."""
     if target.numbers is None:
-        raise DatasetError(f"{table.path}: {target.name} has texts, which --cut can't divide: leave it out")
+        raise DatasetError(f"{table.path}: {target.name} has text values, which --cut cannot bin: omit --cut")
     first, last = (text_of(cuts[0]), text_of(cuts[-1]))
     between = (
         TargetClass(name=f"{text_of(low)} to {text_of(high)}", at_least=low, below=high) for low, high in pairwise(cuts)
@@ -274,6 +274,7 @@ def _cut(table: Table, target: Column, cuts: Sequence[float]) -> tuple[TargetCla
         least, end = one.range
         if not ((least <= target.numbers) & (target.numbers < end)).any():
             raise DatasetError(
-                f"{table.path}: {target.name} has nothing {one.name}: cut elsewhere, or draft from a site that has some"
+                f"{table.path}: {target.name} has no values {one.name}: change --cut, or draft from a site that has "
+                "some"
             )
     return classes

@@ -50,11 +50,11 @@ def ask_about_gaps(
         codes: as `codes_among` has them.
     """
     parts = [about_strays] * bool(strays)
-    parts += [f"{code:g} stands {count} times, far from all others" for code, count in codes]
+    parts += [f"{code:g} occurs {count} times, far from all other values" for code, count in codes]
     if parts:
         line = missing_line(name, [*strays, *(f"{code:g}" for code, _ in codes)])
-        question = f"{name}: {'; '.join(parts)}. Does that mean missing?"
-        remarks.doubts.append(Doubt(name, question, f"{line}  # without what is a value"))
+        question = f"{name}: {'; '.join(parts)}. Is that a missing value code?"
+        remarks.doubts.append(Doubt(name, question, f"{line}  # remove any real values from this list"))
 
 
 def column_of_numbers(
@@ -73,7 +73,7 @@ def ask_about_days(column: Column, remarks: Remarks) -> None:
     known = column.numbers[~np.isnan(column.numbers)]
     low, high = SPREADSHEET_DAYS
     if _DATE_NAME.search(column.name) and len(known) and low < known.min() and known.max() < high:
-        question = f"{column.name}: is {known[0]:g} a date, as a spreadsheet counts days?"
+        question = f"{column.name}: is {known[0]:g} a spreadsheet serial date?"
         remedy = f"{missing_line(column.name, ())}  # if these are numbers; else save the column as dates"
         remarks.doubts.append(Doubt(column.name, question, remedy))
 

@@ -146,8 +146,8 @@ class _Judge:
         good, bad = self._count(found), self._count(strays)
         if not good or bad > MAX_STRAY * (good + bad) or (self.cells.missing == () and (close or strays)):
             if good > bad and self.cells.missing is None:
-                question = f"{self._example(strays)} stands among {what}. Are all of them values of a category?"
-                self._ask(question, f"{missing_line(self.cells.name, ())}  # with what means missing, if anything does")
+                question = f"{self._example(strays)} occurs among {what}. Is the column categorical?"
+                self._ask(question, f"{missing_line(self.cells.name, ())}  # list the missing value codes, if any")
             return None
         if others and not close and not strays:
             self._note(f"{self._example(others)} counts as missing.")
@@ -187,10 +187,10 @@ class _Judge:
         if strays is None:
             return None
         if unit and units[""]:
-            question = f"Some numbers have the unit {unit!r} and others none. Do all mean it?"
-            self._ask(question, "Write all of them alike in the file.")
+            question = f"Some numbers have the unit {unit!r} and others none. Are all in that unit?"
+            self._ask(question, "Use one unit and format for the whole column.")
         elif unit:
-            self._note(f"left out the unit {unit!r}.")
+            self._note(f"ignored the unit {unit!r}.")
         mark = self._decimal_mark(written)
         column = self._number_column(own | {place: found.value(mark) for place, found in written.items()})
         suspects = codes_among(column) if self.cells.missing is None else []
@@ -277,7 +277,7 @@ class _Judge:
         missing = {place for place in words if self.texts[place] == "NA" and not are_codes}
         if unsure := [place for place in words if place not in missing]:
             text = self.texts[unsure[0]]
-            question = f"Does {self._example(unsure)} mean missing? It counts as a value."
+            question = f"Is {self._example(unsure)} a missing value code? It is read as a real value."
             self._ask(question, f"{missing_line(self.cells.name, [text])}  # or [] if it is a value")
         return missing
 

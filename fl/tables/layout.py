@@ -62,8 +62,8 @@ def laid_out(rows: Iterable[Sequence[Cell]], reading: Reading, remarks: Remarks)
     used = min(len(top), max(end for end, _ in ends))
     if header == 0 or (header is None and not _has_names(top, body)):
         if header is None:
-            question = f"Row {number} has values instead of names ({shown(top)}). Has the table no header?"
-            remedy = 'names = ["age", …] with a name for each column; or header = 3 if the names stand in row 3'
+            question = f"Row {number} has values instead of names ({shown(top)}). Is the header missing?"
+            remedy = 'names = ["age", …] with a name for each column; or header = 3 if the names are in row 3'
             remarks.doubts.append(Doubt(None, question, remedy))
         remarks.structure.skipped += head[:first]
         width = max(width, used)
@@ -73,7 +73,7 @@ def laid_out(rows: Iterable[Sequence[Cell]], reading: Reading, remarks: Remarks)
     layout = Layout(_named(reading, tuple(map(as_text, top))))
     if body and not keep_all and _has_units([row for _, row in body[:4]]):
         remarks.structure.skipped.append(body[0])
-        remarks.notes.append(f"Left out the row of units below the names: {shown(body.pop(0)[1])}")
+        remarks.notes.append(f"Left out the row of units below the header: {shown(body.pop(0)[1])}")
     return layout, records_among(chain(body, filled), top, layout.width, usual_cells, remarks, keep_all=keep_all)
 
 
@@ -90,7 +90,7 @@ def _header_index(head: list[Row], width: int, header: int | None) -> int:
         for index, (number, _) in enumerate(head):
             if number == header:
                 return index
-        raise UnreadableTable(f"has no names in row {header}: check `header`")
+        raise UnreadableTable(f"has no column names in row {header}: check `header`")
     full = (
         index for index, (_, row) in enumerate(head) if filled_cells(row) >= width or filled_cells(row) == width - 1 > 1
     )

@@ -142,7 +142,11 @@ def load_rows(path: Path, schema: Schema, answers: bytes = b"", progress: Progre
     findings = checked(table, schema, site).findings
     faults = tuple(finding for finding in findings if finding.is_serious)
     if faults:
-        raise MisfitError(f"{path} doesn't fit what the model knows: write what is right of this into {place}", faults)
+        raise MisfitError(
+            f"{path} does not match the model's schema: review these suggestions and write the correct ones into "
+            f"{place}",
+            faults,
+        )
     columns = tuple(translated(table, column, site) for column in schema.columns)
     remarks = (*(doubt.question for doubt in table.doubts), *(f"{one.column} {one.text}" for one in findings))
     return Rows(table, columns, encoded_inputs(table, schema, site), remarks)
@@ -221,15 +225,15 @@ def load_table(path: Path, options: TableOptions, progress: Progress = silent) -
         _log.warning("%s: %s", path, DRAFT_WARNING)
         own = replace(site.answers, column={}, factor={}, offset={}, value={})
         if own != site.answers:
-            _log.warning("%s: the answers column, factor, offset and value have no effect without --schema", path)
+            _log.warning("%s: the mapping keys column, factor, offset and value have no effect without --schema", path)
         site = replace(site, answers=own)
     site = _select_rows(site, schema)
     serious = [finding for finding in site.check(schema).findings if finding.is_serious]
     if serious:
         questions = "this" if len(serious) == 1 else f"this and {len(serious) - 1} more"
         raise DatasetError(
-            f"{path} doesn't fit the schema: {f'{serious[0].column} {serious[0].text}'.strip()} "
-            f"(`bflnode data check` asks {questions}, and keeps your answers)"
+            f"{path} doesn't fit the schema: {f'{serious[0].column} {serious[0].text}'.strip()} (`bflnode data check` "
+            f"asks about {questions}, and saves your answers in the column mapping file)"
         )
     for finding in site.findings:
         _log.warning("%s: %s", path, finding.text)
@@ -237,7 +241,7 @@ def load_table(path: Path, options: TableOptions, progress: Progress = silent) -
     unlabelled = site.table.rows - len(data)
     if unlabelled or site.left_out:
         _log.warning(
-            "%s: %d rows; left out: %d without %s, %d by your answers",
+            "%s: %d rows; left out: %d without %s, %d by the column mapping file",
             *(path, len(data), unlabelled, schema.target, site.left_out),
         )
     return SiteData(data, schema, site.answers_text, site.table.unit)
@@ -250,6 +254,6 @@ def _answers(place: Path, *, is_needed: bool) -> bytes:
     try:
         return read_text(place, MAX_BYTES).encode()
     except OSError as error:
-        raise DatasetError(f"{place}: {error.strerror}: check the path of the answers") from error
+        raise DatasetError(f"{place}: {error.strerror}: check the path of the column mapping file") from error
     except TextFileError as error:
         raise DatasetError(f"{place} {error}") from error

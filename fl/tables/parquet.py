@@ -39,7 +39,7 @@ def parquet_columns(path: Path, reading: Reading, remarks: Remarks, progress: Pr
             progress(len(names), len(names))
             return tuple(columns)
     except pa.ArrowException as error:
-        raise UnreadableTable(f"can't be read as a Parquet file ({error}): save it again") from error
+        raise UnreadableTable(f"cannot be read as a Parquet file ({error}): save it again") from error
 
 
 def _column(name: str, cells: Any, reading: Reading, remarks: Remarks) -> Column:

@@ -92,9 +92,9 @@ def repetition_warning(table: Table) -> str:
         return ""
     column, persons = repeated
     return (
-        f"{column.name!r} repeats: {table.rows} rows seem to belong to {persons} persons. Differential privacy and the "
-        "train/test split apply per row, so a person with several rows is protected less. "
-        f"Give --unit, or write unit = {toml_value(column.name)} in the answers file"
+        f"{column.name!r} repeats: {table.rows} rows seem to belong to {persons} persons. Differential privacy and "
+        "the train/test split apply per row, so a person with several rows is protected less. Give --unit, or write "
+        f"unit = {toml_value(column.name)} in the column mapping file"
     )
 
 

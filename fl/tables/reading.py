@@ -66,7 +66,7 @@ def read_table(path: Path, reading: Reading = NOTHING_SAID, progress: Progress =
             _note_unused(reading, ("sheet",), remarks)
             columns = _text_columns(path, reading, remarks, progress)
     except OSError as error:
-        raise DatasetError(f"{path} can't be read ({error.strerror}): check the path") from error
+        raise DatasetError(f"{path} cannot be read ({error.strerror}): check the path") from error
     except UnreadableTable as error:
         raise DatasetError(f"{path} {error}") from error
     columns = tuple(_finished(column, reading.missing_in(column.name), remarks) for column in columns)
@@ -89,7 +89,7 @@ def _text_columns(path: Path, reading: Reading, remarks: Remarks, progress: Prog
     with path.open(encoding=encoding, newline="") as text:
         beginning = text.read(2**16)
     if _JSON_START.match(beginning):
-        raise UnreadableTable("is JSON, and no table: save it as .csv or .xlsx")
+        raise UnreadableTable("is JSON, not a table: save it as .csv or .xlsx")
     separator = reading.separator or separator_of(beginning)
     # With a header, another separator would not give the schema's column names.
     if reading.names and not reading.separator and has_rival(beginning, separator, len(reading.names)):
@@ -112,7 +112,7 @@ def _columns(
     layout, records = laid_out(rows(), reading, remarks)
     columns, numbers = gathered(records, range(layout.width), is_plain=is_plain)
     if not len(numbers):
-        raise UnreadableTable("has names and no records: is this the right file?")
+        raise UnreadableTable("has a header but no records: is this the right file?")
     habits = _habits(columns, reading, likely_decimal)
     # Few columns need this: the first unusual cell came late, or all numbers are like 1.234.
     again = [
@@ -170,8 +170,8 @@ def _names(layout: Layout, columns: Sequence[GatheredColumn], remarks: Remarks) 
         seen[name] += 1
         names[place] = name if seen[name] == 1 else f"{name} ({seen[name]})"
         if seen[name] > 1:
-            question = f"Two columns are called {name!r}. Which is meant? The later one is {names[place]!r} now."
-            remarks.doubts.append(Doubt(name, question, "Give each column a name of its own in the file."))
+            question = f"Two columns are called {name!r}. Which is meant? The second was renamed to {names[place]!r}."
+            remarks.doubts.append(Doubt(name, question, "Give each column a unique name in the file."))
     return names
 
 

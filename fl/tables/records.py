@@ -108,9 +108,9 @@ def records_among(
             records += 1
             yield tail.popleft()
     if repeated:
-        remarks.notes.append(f"Left out {repeated} repeated rows of names.")
+        remarks.notes.append(f"Left out {repeated} repeated header rows.")
     if sums:
-        remarks.notes.append(f"Left out {len(sums)} rows of sums, the first in row {sums[0]}.")
+        remarks.notes.append(f"Left out {len(sums)} rows of totals, the first in row {sums[0]}.")
     while not keep_all and (size := _foot_size(tail, usual_cells, remarks)):
         foot = [tail.pop() for _ in range(size)]
         remarks.structure.skipped += foot
@@ -126,11 +126,11 @@ def records_among(
 def _fitted(number: int, cells: Sequence[Cell], width: int) -> Sequence[Cell]:
     if end_of(cells) <= width:
         return [*cells[:width], *[""] * (width - len(cells))]
-    cause = "is there a separator inside a text without quotes?"
+    cause = "does an unquoted cell contain the separator?"
     if any(str(cell).isdigit() for cell in cells):
-        cause = "put texts that have a separator inside, or numbers with a decimal comma, into quotes"
+        cause = "quote cells that contain the separator or a decimal comma"
     raise UnreadableTable(
-        f"row {number} has {end_of(cells)} cells and the table {width} columns ({shown(cells)}): {cause}"
+        f"row {number} has {end_of(cells)} cells but the table has {width} columns ({shown(cells)}): {cause}"
     )
 
 
@@ -143,7 +143,7 @@ def _foot_size(tail: Sequence[Row], usual_cells: int, remarks: Remarks) -> int:
     if isinstance(first, str) and plain(first).casefold().split(" ")[0].rstrip(":") in SUMMARIES:
         if any(row[place] == first for _, row in list(tail)[:-1]):
             return 0
-        question = f"Row {number}, the last one, begins with {first!r}. Does it sum up the others? It was left out."
+        question = f"Row {number}, the last one, begins with {first!r}. Is it a total? It was left out."
         remarks.doubts.append(Doubt(None, question, "Delete the row in the file, or move it up if it is a record."))
         return 1
     if filled_cells(cells) == 1 and usual_cells > 2 and not is_number(first):
@@ -169,5 +169,5 @@ def _say_short(short: Sequence[int], records: int, remarks: Remarks) -> None:
         )
     elif short:
         more = f", and {len(short) - 1} more rows" if len(short) > 1 else ""
-        question = f"Row {short[0]} has fewer cells than there are columns{more}. Is it cut off?"
+        question = f"Row {short[0]} has fewer cells than there are columns{more}. Is it truncated?"
         remarks.doubts.append(Doubt(None, question, "Complete the row in the file, or delete it."))

@@ -55,7 +55,7 @@ class Schema:
     def __post_init__(self) -> None:
         check_name(self.target)
         if len(self.classes) < 2:
-            raise SchemaError("schema.classes: name two or more, each with the values that mean it")
+            raise SchemaError("schema.classes: name two or more, each with its target values")
         if not self.columns:
             raise SchemaError("schema.columns: name the columns to predict from")
         if not 0 < self.clip < math.inf:
@@ -66,7 +66,7 @@ class Schema:
         ranges = sorted((*one.range, one.name) for one in self.classes if not one.values)
         for (_, end, first), (start, _, second) in pairwise(ranges):
             if start < end:
-                raise SchemaError(f"schema.classes: the ranges of {first} and {second} overlap: part them")
+                raise SchemaError(f"schema.classes: the ranges of {first} and {second} overlap: make them disjoint")
         if self.features > MAX_ROW:
             raise SchemaError(f"schema.columns make {self.features} inputs, at most {MAX_ROW} are possible")
 
@@ -109,7 +109,7 @@ class Schema:
         """
         known = ("target", "clip", "classes", "columns")
         if not isinstance(document, Mapping) or any(key not in known for key in document):
-            raise SchemaError(f"schema: there are {', '.join(known)}, and nothing else")
+            raise SchemaError(f"schema: the only valid keys are {', '.join(known)}")
         target, clip = document.get("target"), document.get("clip", STANDARD_CLIP)
         if not isinstance(target, str):
             raise SchemaError('schema.target: name the column that is to be predicted, such as target = "diagnosis"')
@@ -149,7 +149,7 @@ class Schema:
                 raise
             except (ValueError, TypeError, AttributeError, RecursionError):
                 pass
-        raise SchemaError("these bytes are no schema: get the file again")
+        raise SchemaError("the data is not a valid schema: get the file again")
 
 
 def _entries(document: Mapping[str, object], key: str, read: Callable[[str, object], _Entry]) -> tuple[_Entry, ...]:

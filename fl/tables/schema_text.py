@@ -70,7 +70,7 @@ def _schema_in(path: Path) -> Schema | None:
     except TextFileError as error:
         raise SchemaError(f"{path} {error}") from error
     except (ValueError, RecursionError) as error:
-        raise SchemaError(f"{path} is no TOML ({printable(str(error))}): correct that place") from error
+        raise SchemaError(f"{path} is not valid TOML ({printable(str(error))}): correct the syntax") from error
 
 
 def toml_key(name: str) -> str:

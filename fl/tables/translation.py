@@ -126,7 +126,9 @@ def translated_labels(table: Table, schema: Schema, answers: Answers) -> tuple[L
     """
     own = own_column(table, schema.target, answers)
     if own is None:
-        raise DatasetError(f"{table.path}: nothing can be learnt without {schema.target!r}: say which column has it")
+        raise DatasetError(
+            f"{table.path}: training needs the target {schema.target!r}: name its column in the column mapping file"
+        )
     return _places(own, _class_finder(schema.classes), answers.value.get(schema.target, {}))
 
 

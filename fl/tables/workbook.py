@@ -36,7 +36,7 @@ def rows_of_workbook(file: BinaryIO, sheet: str | None, remarks: Remarks) -> lis
         }
     except CalamineError as error:
         why = "a workbook without a password, or as CSV"
-        raise UnreadableTable(f"can't be read as a workbook ({error}): save it as {why}") from error
+        raise UnreadableTable(f"cannot be read as a workbook ({error}): save it as {why}") from error
     if not rows:
         raise UnreadableTable("has no sheet with cells: is this the right file?")
     sizes = {name: sum(sum(cell != "" for cell in row) > 1 for row in rows[name]) for name in rows}

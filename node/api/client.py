@@ -50,9 +50,9 @@ def fetch_model(url: str, **choice: Any) -> bytes:
             for piece in response.iter_bytes():
                 content += piece
                 if len(content) > MAX_FILE_SIZE:
-                    raise UnreachableError(f"{url} sends more than any model has: is that a bflnode?")
+                    raise UnreachableError(f"{url} sent more than the maximum model size: is that a bflnode?")
     except (httpx.HTTPError, httpx.InvalidURL) as error:
-        raise UnreachableError(f"the node at {url} can't be reached ({error}): see whether it runs") from error
+        raise UnreachableError(f"the node at {url} cannot be reached ({error}): check that it is running") from error
     if response.status_code != httpx.codes.OK:
         said = content[:MAX_SHOWN].decode(errors="replace").strip()
         if response.status_code in (httpx.codes.BAD_REQUEST, httpx.codes.NOT_FOUND) and said:
@@ -92,7 +92,7 @@ class RpcClient(Questions):
             ) from error
         except (httpx.HTTPError, ValueError, RecursionError) as error:
             raise UnreachableError(
-                f"the node at {self._url} can't be reached ({error}): see whether it runs with `bflnode status`"
+                f"the node at {self._url} cannot be reached ({error}): check that it is running with `bflnode status`"
             ) from error
         match answer:
             case {"error": {"code": int(code), "message": str(message), **details}}:

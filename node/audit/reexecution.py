@@ -137,7 +137,7 @@ class _Audit:
                 Check.MODEL, "format", self._name(), "models that can be aggregated", str(error)
             ) from error
         except OSError as error:
-            raise from_os_error(place, "aggregating again", error) from error
+            raise from_os_error(place, "re-executing the aggregation", error) from error
 
     def _found(self, check: Check, rule: str, subject: str, expected: str, got: str) -> FaultError:
         return fault_at(self.height, check, rule, subject, expected, got)

@@ -121,7 +121,7 @@ def verify_chain(
         StorageError: the disk is at fault (contents that are wrong are a fault of the chain, and reported).
     """
     if store.base and start is None:
-        cause = f"the chain starts from a snapshot at height {store.base}, and its state is not at hand"
+        cause = f"the chain starts from a snapshot at height {store.base}, and its state is not available"
         raise MissingError(store.path, cause, "Verify the chain of a node that has all blocks")
     walk = _Walk(store, blobs if reexecute else None, start, watch)
     fault = None

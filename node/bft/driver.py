@@ -275,7 +275,7 @@ class AgreementDriver:
             is_absent = not current_rules(tree).jails_by_time or is_away(tree, self._account, watched_ms)
             self.silence = why_silent(self._wal, height, self._last_signed, is_absent=is_absent)
         if self.silence is not None and not was_silent:
-            _log.warning("height %d: no vote, as %s", height, self.silence)
+            _log.warning("height %d: not voting, because %s", height, self.silence)
         for known in (self.heard_s, self.clock_distances_ms):
             for account in [account for account in known if account not in validators]:
                 del known[account]

@@ -88,7 +88,7 @@ class Accusations:
             try:
                 transaction = await self._transaction(evidence)
             except SignerError as error:
-                _log.info("evidence waits: %s", error)
+                _log.info("evidence is pending: %s", error)
                 return
             if self._is_worth_sending(transaction):
                 self._send(transaction)
@@ -125,14 +125,14 @@ class Accusations:
         try:
             self._submit(transaction)
         except Rejection as rejection:
-            _log.debug("evidence waits: %s", rejection)
+            _log.debug("evidence is pending: %s", rejection)
 
     def _load(self, path: Path) -> None:
         """Take up one proof; a damaged file counts as lost."""
         try:
             evidence = Evidence.from_bytes(path.read_bytes(), max_bytes=MAX_TRANSACTION_BYTES)
         except Rejection as rejection:
-            _log.warning("%s is no evidence any more (%s): it is removed", path, rejection)
+            _log.warning("%s is no longer valid evidence (%s): removing it", path, rejection)
             path.unlink()
             return
         self._open[evidence.offender] = evidence

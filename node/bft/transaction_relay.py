@@ -195,7 +195,7 @@ class TransactionRelay:
                 peer.id, UPGRADES, transaction.encoded, timeout_s=OFFER_TIMEOUT_S, max_response_bytes=0
             )
         except TransportError as error:
-            _log.debug("%s doesn't take %s: %s", peer.id, transaction.kind.name, error)
+            _log.debug("%s rejected %s: %s", peer.id, transaction.kind.name, error)
 
     async def _pass_on(self) -> None:
         while True:

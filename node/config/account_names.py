@@ -51,7 +51,7 @@ def read_names(path: Path) -> dict[str, str]:
         return {name: account_text(parse_account(account)) for name, account in names.items()}
     except ValidationError as error:
         raise HomeError(
-            f'{path} has something else than names of accounts: write lines such as bob = "ACCOUNT"'
+            f'{path} has entries that are not account names: write lines such as bob = "ACCOUNT"'
         ) from error
     except ValueError as error:
         raise HomeError(f"{path}: {error}") from error

@@ -236,8 +236,8 @@ class Home:
         if not self.genesis_file.is_file():
             if self.network_file.is_file():
                 raise HomeError(
-                    f"{self.root} waits for its network's genesis: run `bflnode join genesis.json --home {self.root}` "
-                    "once one of the founders has made it with `bflnode found`"
+                    f"{self.root} is waiting for its network's genesis: run `bflnode join genesis.json --home "
+                    f"{self.root}` once one of the founders has made it with `bflnode found`"
                 )
             raise HomeError(
                 f"{self.root} is not the home of a node ({self.genesis_file} is missing): "
@@ -288,7 +288,9 @@ class Home:
             return None
         account, credential = read_credential(self.admission_file)
         if account != self.load_account():
-            raise HomeError(f"{self.admission_file} admits another account than this home's: ask for one of your own")
+            raise HomeError(
+                f"{self.admission_file} admits a different account: ask for a credential for this home's account"
+            )
         return credential
 
 
@@ -302,8 +304,8 @@ def expanded(path: str | Path) -> Path:
         return Path(path).expanduser()
     except RuntimeError as error:
         raise HomeError(
-            f"{path}: the user who runs this has no folder of their own: give the whole path (--home or BFLNODE_HOME "
-            "for that of a node)"
+            f"{path}: the current user has no home directory: give an absolute path (--home or BFLNODE_HOME for a "
+            "node's home)"
         ) from error
 
 
@@ -392,7 +394,7 @@ def make_home(root: Path, *, account_seed: bytes | None = None, remote_key: Remo
     """
     home = Home(root)
     if home.genesis_file.exists():
-        raise HomeError(f"{root} already holds a node's keys: take another --home, or go on with this one")
+        raise HomeError(f"{root} already holds a node's keys: use another --home, or continue with this one")
     try:
         home.configuration_file.parent.mkdir(parents=True, exist_ok=True)
         for folder in (home.rounds.parent, home.run):
@@ -409,10 +411,10 @@ def make_home(root: Path, *, account_seed: bytes | None = None, remote_key: Remo
                 write_seed(path, seed or secrets.token_bytes(32))
         given = remote_key if account_seed is None else SecretKey.from_seed(account_seed)
         if given is not None and read_account(home.account_key_file) != given.account:
-            raise HomeError(f"{home.account_key_file} is the key of another account: take another --home")
+            raise HomeError(f"{home.account_key_file} is the key of another account: use another --home")
     except OSError as error:
         raise HomeError(
-            f"cannot make a home in {root}: {error.strerror}: choose a folder that you may write and that has room"
+            f"cannot make a home in {root}: {error.strerror}: choose a writable folder with free space"
         ) from error
     return home
 
@@ -433,7 +435,7 @@ def replace_key_file(path: Path, text: str) -> None:
     try:
         write_durably(path, text.encode("ascii"), mode=KEY_MODE)
     except OSError as error:
-        raise HomeError(f"cannot write the key {path}: {error.strerror}; it is as it was") from error
+        raise HomeError(f"cannot write the key {path}: {error.strerror}; the file is unchanged") from error
 
 
 def read_seed(path: Path) -> bytes:
@@ -444,7 +446,7 @@ def read_seed(path: Path) -> bytes:
     """
     text = read_key_file(path)
     if is_elsewhere(text):
-        raise HomeError(f"{path} only says at which signer the key is: do this where the signer is, on its home")
+        raise HomeError(f"{path} refers to a key held by a remote signer: run this command on the signer's home")
     return _unlocked(path, text) if is_protected(text) else _plain_seed(path, text)
 
 

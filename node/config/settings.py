@@ -197,7 +197,7 @@ def load_configuration(home: Home, flags: dict[str, Any] | None = None) -> Confi
     """
     file = home.configuration_file
     if file.exists() and not file.is_file():
-        raise HomeError(f"{file} is not a file: move it away, or put a file of settings in its place")
+        raise HomeError(f"{file} is not a file: move it away, or put a configuration file in its place")
 
     class FromFile(Configuration):
         model_config = SettingsConfigDict(toml_file=file)

@@ -90,7 +90,7 @@ def read_bytes(path: Path, what: str) -> bytes:
     except OSError as error:
         raise TomlFileError(f"cannot read the {what} {path}: {error.strerror}: check the path") from error
     if len(content) > MAX_FILE_BYTES:
-        raise TomlFileError(f"{path} has more than {MAX_FILE_BYTES} bytes: this is no {what}'s file")
+        raise TomlFileError(f"{path} has more than {MAX_FILE_BYTES} bytes: this is not a valid {what} file")
     return content
 
 
@@ -118,10 +118,14 @@ def parse_table(content: bytes, path: Path, what: str) -> dict[str, Any]:
     except TextFileError as error:
         raise TomlFileError(f"{path} {error}") from error
     except ValueError as error:
-        hint = "; text needs straight quotes, and true and false small letters" if "Invalid value" in str(error) else ""
+        hint = (
+            "; text needs straight quotes, and true and false must be lower case"
+            if "Invalid value" in str(error)
+            else ""
+        )
         raise TomlFileError(f"{path} is not valid TOML: {shown(str(error))}{hint}") from error
     except RecursionError as error:
-        raise TomlFileError(f"{path} is no {what}'s file: its brackets are nested too deep") from error
+        raise TomlFileError(f"{path} is not a valid {what} file: its brackets are nested too deep") from error
 
 
 def shown(text: str) -> str:

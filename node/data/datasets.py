@@ -83,15 +83,15 @@ class Summary:
         model, classes = architecture(specification.architecture), len(self.class_names)
         if self.input_shape != model.input_shape or classes > specification.classes:
             return (
-                f"has inputs of {self.input_shape} and {classes} classes, the task's model {model.input_shape} and "
-                f"{specification.classes}"
+                f"has inputs of {self.input_shape} and {classes} classes, but the task's model expects "
+                f"{model.input_shape} and {specification.classes}"
             )
         if terms is None:
             return ""
         if classes != specification.classes:
-            return f"has {classes} classes and the task {specification.classes}"
+            return f"has {classes} classes but the task has {specification.classes}"
         if terms.class_names and self.class_names != terms.class_names:
-            return f"has the classes {shown(self.class_names)}, and the task {shown(terms.class_names)}"
+            return f"has the classes {shown(self.class_names)}, but the task has {shown(terms.class_names)}"
         if terms.schema not in (NO_BLOB, self.schema):
             return OTHER_SCHEMA
         return ""
@@ -175,13 +175,11 @@ def kind_and_place(source: str, folder: Path = Path()) -> tuple[str, Path | None
     kind, colon, place = source.partition(":")
     if kind in KINDS:
         if colon and not place:
-            raise DatasetError(f"{source!r} ends where the path should be: write KIND:PATH")
+            raise DatasetError(f"{source!r} has no path: write KIND:PATH")
         return kind, folder / expanded(place) if place else None
     path = folder / expanded(source)
     if not path.exists():
-        raise DatasetError(
-            f"{path} does not exist, and there is no kind of data {kind!r}: use one of {', '.join(KINDS)}"
-        )
+        raise DatasetError(f"{path} does not exist, and {kind!r} is not a dataset kind: use one of {', '.join(KINDS)}")
     return kind_of(path), path
 
 

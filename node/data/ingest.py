@@ -80,7 +80,7 @@ def learnt_by(specification: TaskSpecification, terms: Terms | None) -> Learnt:
     try:
         model = architecture(specification.architecture)
     except UnknownArchitecture as error:
-        raise HomeError(f"task {specification.name}: {error}; a newer version of bflnode may know it") from error
+        raise HomeError(f"task {specification.name}: {error}; a newer version of bflnode may support it") from error
     if terms is None:
         return Learnt(specification.name, model, ())
     return Learnt(specification.name, model, terms.class_names, terms.schema)

@@ -71,7 +71,10 @@ def in_network_classes(
     remedy = (
         "give --classes in that order, or leave it out"
         if is_ordered
-        else "name yours as the network does and remove what is none of them, or give yours in its order with --classes"
+        else (
+            "rename your classes to match the network's and remove any others, or list yours in the network's order "
+            "with --classes"
+        )
     )
     raise DatasetError(f"the classes are {shown(own)}, and the network has {shown(candidates[0])}: {remedy}")
 

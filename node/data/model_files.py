@@ -37,7 +37,7 @@ def load_model(source: str | Path | bytes, architecture_id: str) -> "LoadedModel
         chosen = architecture_id or (description.architecture if description else "")
         if not chosen:
             raise ModelFileError(
-                "doesn't say what it is: get it with `bflnode model get --described`, or give its architecture"
+                "has no metadata: get it with `bflnode model get --described`, or give its architecture"
             )
         found = architecture(chosen)
         names = description.class_names if description else numbered_classes(found.classes)
@@ -48,7 +48,7 @@ def load_model(source: str | Path | bytes, architecture_id: str) -> "LoadedModel
         schema = Schema.from_bytes(description.schema.encode()) if description and description.schema else None
         return LoadedModel(found, weights, names, content_id(weights), schema)
     except (ModelFileError, UnknownArchitecture, InvalidWeights, SchemaError) as error:
-        fault = str(error) if isinstance(error, ModelFileError) else f"can't be loaded: {error}"
+        fault = str(error) if isinstance(error, ModelFileError) else f"cannot be loaded: {error}"
         raise ModelFileError(f"{name} {fault}") from error
 
 
@@ -69,7 +69,7 @@ def as_program(content: bytes, form: str, prior: "LabelledData | None" = None, *
 
     weights, description = checked_model(content)
     if description is None:
-        raise ModelFileError("the model doesn't say what it is: get it with `bflnode model get --described`")
+        raise ModelFileError("the model has no metadata: get it with `bflnode model get --described`")
     chosen = architecture(description.architecture)
     module = predicting(chosen, weights, prior, is_fitted=is_fitted)
     about: dict[str, Any] = {"id": description.id, "classes": description.class_names}
@@ -103,7 +103,7 @@ def content_id(weights: bytes) -> str:
     try:
         return manifest_of([weights]).id.hex()
     except Rejection as rejection:
-        raise ModelFileError(f"is no model of a network: {rejection}") from rejection
+        raise ModelFileError(f"is not a bflnode model: {rejection}") from rejection
 
 
 def description_of(found: Mapping[str, Any], data: Iterable[Path]) -> ModelDescription:

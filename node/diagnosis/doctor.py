@@ -76,7 +76,7 @@ FILES_BESIDE_CONNECTIONS = 256
 """Files that a node has open beside its connections: LevelDB's tables, logs, the trainer's."""
 
 
-STOP_COPY = "find the other machine that runs with a copy of this key and stop it: they would sign against each other"
+STOP_COPY = "find the other machine that runs with a copy of this key and stop it: the two would double-sign"
 
 
 class CheckResult(StrEnum):
@@ -248,7 +248,7 @@ class _Visitor:
 
 
 def _machine_checks(patient: Patient) -> list[Check]:
-    state = "runs" if patient.running is not None else "is stopped: its peers are dialled in its name"
+    state = "runs" if patient.running is not None else "is stopped: doctor dials its peers with the node's identity"
     return [
         _ok("node", THIS_NODE, f"it {state}"),
         _files_check(patient.configuration),
@@ -276,20 +276,23 @@ def _files_check(configuration: Configuration) -> Check:
     allowed, most = resource.getrlimit(resource.RLIMIT_NOFILE)
     wanted = 2 * configuration.p2p.max_peers + FILES_BESIDE_CONNECTIONS
     if allowed == resource.RLIM_INFINITY or allowed >= wanted:
-        return _ok("open-files", THIS_NODE, f"{allowed} files may be open, {wanted} are enough")
+        return _ok("open-files", THIS_NODE, f"the open file limit is {allowed}, and {wanted} are enough")
     advice = f"`ulimit -n {wanted}` before starting it (the limit of this user is {most}), or lower p2p.max_peers"
-    return _failed("open-files", THIS_NODE, f"only {allowed} files may be open, it may need {wanted}", advice)
+    return _failed("open-files", THIS_NODE, f"only {allowed} files may be open, but the node may need {wanted}", advice)
 
 
 def _disk_check(home: Home) -> Check:
     free = shutil.disk_usage(home.root).free
-    text = f"{free / 1e9:.1f} GB are free where {home.root} is"
+    text = f"{free / 1e9:.1f} GB are free on the disk of {home.root}"
     if free < FREE_DISK_FAILED_BYTES:
         return _failed(
-            "disk", THIS_NODE, text, "make room, for instance with `bflnode chain prune`: a node that can't write stops"
+            "disk",
+            THIS_NODE,
+            text,
+            "free disk space, for instance with `bflnode chain prune`: a node that cannot write stops",
         )
     if free < FREE_DISK_WARNING_BYTES:
-        return _warning("disk", THIS_NODE, text, "make room, or set storage.blob_quota")
+        return _warning("disk", THIS_NODE, text, "free disk space, or set storage.blob_quota")
     return _ok("disk", THIS_NODE, text)
 
 
@@ -298,12 +301,12 @@ def _listening_checks(patient: Patient, targets: Sequence[str]) -> list[Check]:
     checks = []
     remote = [address for address in targets if not _is_loopback_address(address)]
     if is_loopback(p2p.host) and not p2p.external_host and remote:
-        text = f"it listens on {p2p.host} only, but has peers elsewhere ({remote[0]}): they can't dial it"
+        text = f"it listens on {p2p.host} only, but has peers elsewhere ({remote[0]}): they cannot dial it"
         checks.append(
             _warning("listening", THIS_NODE, text, 'set p2p.host = "0.0.0.0", and p2p.external_host behind NAT')
         )
     elif is_wildcard(p2p.host) and not p2p.external_host:
-        text = f"it listens on all addresses ({p2p.host}) and tells peers those of its network cards"
+        text = f"it listens on all addresses ({p2p.host}) and advertises those of its network interfaces"
         checks.append(_ok("listening", THIS_NODE, f"{text}; behind NAT set p2p.external_host"))
     else:
         # A running node may have been given another port; where it really is, its own-port check says.
@@ -312,7 +315,7 @@ def _listening_checks(patient: Patient, targets: Sequence[str]) -> list[Check]:
     if patient.running is None and p2p.port:
         try:
             check_port_is_free(p2p.host, p2p.port)
-            checks.append(_ok("port", THIS_NODE, f"port {p2p.port} is free for it"))
+            checks.append(_ok("port", THIS_NODE, f"port {p2p.port} is available"))
         except OSError as error:
             advice = "stop the other program, or choose another p2p.port"
             checks.append(_failed("port", THIS_NODE, f"port {p2p.port} on {p2p.host}: {error.strerror}", advice))
@@ -337,12 +340,12 @@ async def _own_port_checks(patient: Patient, network: Network) -> list[Check]:
             checks.append(_ok(name, THIS_NODE, f"it answers at {address}"))
         except TransportError as error:
             advice = (
-                "a router without NAT loopback makes this look wrong from here: try it from another machine; else open "
+                "a router without NAT loopback can cause a false alarm: try it from another machine; otherwise open "
                 "the port, or correct p2p.external_host"
             )
             is_external = bool(patient.configuration.p2p.external_host)
             make = _warning if is_external else _failed
-            checks.append(make(name, THIS_NODE, f"it can't be dialled at {address}: {error}", advice))
+            checks.append(make(name, THIS_NODE, f"it cannot be dialled at {address}: {error}", advice))
     return checks
 
 
@@ -356,7 +359,7 @@ async def examine_peer(patient: Patient, network: Network, address: str) -> list
         host, port = host_and_port(address)
     except TransportError as error:
         return [
-            _failed("address", address, str(error), "ask its operator for what `bflnode status` lists as listening")
+            _failed("address", address, str(error), "ask its operator for the listening address in `bflnode status`")
         ]
     if peer == patient.peer_id:
         return [await _own_address_check(patient, host, port, address)]
@@ -396,8 +399,8 @@ async def _reach(patient: Patient, host: str, port: int, address: str) -> list[C
         family = FAMILIES.get(address.split("/")[1], socket.AF_UNSPEC)
         found = await trio.socket.getaddrinfo(host, port, family, socket.SOCK_STREAM)
     except OSError as error:
-        text = f"the name {host} isn't known: {error.strerror or error}"
-        advice = "check the name, and this machine's DNS; names of containers are known in their own network only"
+        text = f"the name {host} cannot be resolved: {error.strerror or error}"
+        advice = "check the name, and this machine's DNS; container names resolve only inside their own network"
         return [_failed("dns", address, text, advice)]
     resolved = str(found[0][4][0])
     checks = [] if resolved == host else [_ok("dns", address, f"{host} is {resolved}")]
@@ -407,7 +410,7 @@ async def _reach(patient: Patient, host: str, port: int, address: str) -> list[C
         with trio.fail_after(CONNECT_TIMEOUT_S):
             stream = await trio.open_tcp_stream(host, port)
     except trio.TooSlowError:
-        advice = "the machine is off or unreachable, or a firewall drops what comes: open the port there"
+        advice = "the machine is off or unreachable, or a firewall drops incoming packets: open the port there"
         return [*checks, _failed("tcp", address, f"no answer in {CONNECT_TIMEOUT_S:g} s", advice)]
     except OSError as error:
         return [*checks, _unreachable(address, port, error)]
@@ -422,7 +425,7 @@ def _unreachable(address: str, port: int, error: OSError) -> Check:
         causes += error.__cause__.exceptions
     numbers = {cause.errno for cause in causes if isinstance(cause, OSError)}
     if errno.ECONNREFUSED in numbers:
-        advice = "the node is stopped or listens elsewhere: compare with what `bflnode status` says there"
+        advice = "the node is stopped or listens elsewhere: compare with `bflnode status` on that machine"
         return _failed("tcp", address, f"connection refused: nothing listens on port {port}", advice)
     if numbers & {errno.EHOSTUNREACH, errno.ENETUNREACH}:
         return _failed("tcp", address, "there is no route to it", "check the address, and this machine's network")
@@ -435,23 +438,23 @@ def _greeting_check(patient: Patient, address: str, greeting: Greeting) -> Check
     has_key = patient.network_key is not None
     match greeting:
         case Greeting.OPEN if has_key:
-            advice = "give it the key (`bflnode init --network-key`), or unset p2p.private_key_file here"
-            return _failed(name, address, "it is in an open network, this node has a network key", advice)
+            advice = "give it the pre-shared key (`bflnode init --network-key`), or unset p2p.private_key_file here"
+            return _failed(name, address, "it is in an open network, but this node has a pre-shared key", advice)
         case Greeting.OPEN:
             return _ok(name, address, "both are in an open network")
         case Greeting.SAME_KEY:
-            return _ok(name, address, "both have the same network key")
+            return _ok(name, address, "both have the same pre-shared key")
         case Greeting.CLOSED:
-            advice = "it may have banned this machine's address, or have too many connections of it: ask its operator"
-            return _failed("handshake", address, "it closes connections of this machine at once", advice)
+            advice = "it may have banned this machine's address, or have too many connections from it: ask its operator"
+            return _failed("handshake", address, "it closes connections from this machine immediately", advice)
         case Greeting.SILENT:
-            text = f"something listens there but says nothing in {GREETING_TIMEOUT_S:g} s"
-            return _failed("handshake", address, text, "it is no bflnode, or one that hangs: look at its log")
+            text = f"the port is open, but there was no response in {GREETING_TIMEOUT_S:g} s"
+            return _failed("handshake", address, text, "it is not a bflnode, or it hangs: check its log")
         case Greeting.OTHER if has_key:
-            text = "its network key is another one than this node's, or it is no bflnode"
-            return _failed(name, address, text, "compare the files p2p.private_key_file of both")
+            text = "its pre-shared key differs from this node's, or it is not a bflnode"
+            return _failed(name, address, text, "compare p2p.private_key_file on both nodes")
         case Greeting.OTHER:
-            text = "it is in a private network, and this node has no key; or it is no bflnode"
+            text = "it is in a private network, and this node has no pre-shared key; or it is not a bflnode"
             return _failed(name, address, text, "ask its operator for the key, and set p2p.private_key_file")
 
 
@@ -467,12 +470,12 @@ async def _ask(patient: Patient, network: Network, address: str, peer: PeerId) -
         received_ms = now_ms()
         found = AboutAnswer.from_bytes(answer, max_bytes=MAX_ABOUT_BYTES)
     except UnsupportedProtocolError:
-        text = "it doesn't say what it is: a bflnode that is too old, or other software"
+        text = "it does not identify itself: a bflnode that is too old, or other software"
         return [_failed("version", address, text, "update the other node")]
     except TransportError as error:
         return [await _handshake_failure(network, address, peer, error)]
     except Rejection as rejection:
-        return [_failed("version", address, f"it says nonsense of itself: {rejection}", "it is no bflnode")]
+        return [_failed("version", address, f"it sent invalid node information: {rejection}", "it is not a bflnode")]
     return _compare(patient, address, found, (asked_ms + received_ms) // 2)
 
 
@@ -485,8 +488,8 @@ async def _handshake_failure(network: Network, address: str, peer: PeerId, error
         name = "banned-there" if words.startswith("banned") else "refused"
         return _failed(name, address, f"it refuses this node: {words}", "ask its operator")
     if "peer id" in str(error).lower():
-        text = "another node than the one of this peer id answers there"
-        return _failed("peer-id", address, text, "take the address from `bflnode status` of the node that is meant")
+        text = "the node at this address has a different peer id"
+        return _failed("peer-id", address, text, "copy the address from `bflnode status` on the intended node")
     return _failed("handshake", address, str(error), "look at its log")
 
 
@@ -520,10 +523,10 @@ def _compare(patient: Patient, address: str, found: AboutAnswer, clock_ms: int) 
 def _clock_check(patient: Patient, address: str, offset_ms: int) -> Check:
     tolerance_ms = patient.genesis.parameters.clock_tolerance_ms
     text = f"its clock is {abs(offset_ms) / 1000:.1f} s {'ahead of' if offset_ms > 0 else 'behind'} this machine's"
-    advice = "let both machines take the time from NTP (`timedatectl status`)"
+    advice = "synchronise both clocks with NTP (`timedatectl status`)"
     if abs(offset_ms) > tolerance_ms:
         tolerated = f"more than the chain tolerates ({tolerance_ms / 1000:g} s)"
-        return _failed("clock", address, f"{text}, {tolerated}: blocks of one are refused by the other", advice)
+        return _failed("clock", address, f"{text}, {tolerated}: one node rejects the other's blocks", advice)
     if abs(offset_ms) > CLOCK_WARNING_MS:
         return _warning("clock", address, text, advice)
     return _ok("clock", address, "the clocks agree")
@@ -544,11 +547,13 @@ def _peer_checks(patient: Patient, targets: Sequence[str]) -> list[Check]:
             text = f"{who}: {refusal['reason']}"
             is_wanted = any(address.endswith(refusal["node_id"]) for address in targets)
             make = _warning if refusal["by_us"] and not is_wanted else _failed
-            checks.append(make("refused", refusal["node_id"], text, "see the reason; it is tried again regularly"))
+            checks.append(
+                make("refused", refusal["node_id"], text, "fix the reported cause; the node retries regularly")
+            )
     if connected:
         checks.append(_ok("peers", THIS_NODE, f"{len(connected)} connected"))
     elif targets:
-        advice = "see what was found about each of them"
+        advice = "see the findings for each peer"
         checks.append(_failed("peers", THIS_NODE, "no peer is connected", advice))
     else:
         advice = "give it one: `bflnode start --peer MULTIADDR`, p2p.bootstrap, or p2p.mdns on a local network"
@@ -561,7 +566,7 @@ def _own_checks(patient: Patient) -> list[Check]:
     if patient.findings is None:
         return []
     if not patient.findings:
-        return [_ok("blocks", THIS_NODE, "no block is late, and the node takes part as it should")]
+        return [_ok("blocks", THIS_NODE, "no block is late, and the node is participating normally")]
     checks = []
     for finding in patient.findings:
         if finding["cause"] in (Cause.NO_PEERS, Cause.DISK):

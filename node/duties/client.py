@@ -187,7 +187,7 @@ class ClientWork(Work):
                 await self._tools.exchange.attempt(last.base, max_bytes=duty.specification.model_bytes)
             path = await self._path(last.base)
         except (MissingError, QuotaError, Rejection) as error:
-            _log.warning("learning round %d: training goes without momentum: %s", duty.slot.number, error)
+            _log.warning("learning round %d: training continues without momentum: %s", duty.slot.number, error)
             return None
         return LookAhead(str(path), share_of_last_round(momentum, duty.slot.number))
 

@@ -96,7 +96,7 @@ class Work:
         try:
             return await trio.to_thread.run_sync(look)
         except (UnknownArchitecture, DatasetError, HomeError) as error:
-            raise DatasetUnusableError(f"can't take part in task {specification.name!r}: {error}") from error
+            raise DatasetUnusableError(f"cannot take part in task {specification.name!r}: {error}") from error
 
     def _task(self, task: Hash, specification: TaskSpecification, terms: Terms | None) -> tuple[Context, TaskView]:
         """The gate's context, and in it the task of a duty."""

@@ -56,7 +56,7 @@ class Controls:
         try:
             self._send.send_nowait(trained)
         except trio.WouldBlock:
-            _log.info("learning round %d is not measured: the trainer is behind", trained.slot.number)
+            _log.info("learning round %d is not evaluated: the trainer is behind", trained.slot.number)
 
     async def run(self) -> None:
         """Measure rounds until cancelled."""
@@ -67,7 +67,7 @@ class Controls:
             try:
                 await self._measure(trained)
             except (TrainerError, MissingError, QuotaError) as error:
-                _log.warning("learning round %d is not measured: %s", trained.slot.number, error)
+                _log.warning("learning round %d is not evaluated: %s", trained.slot.number, error)
 
     async def _measure(self, trained: Trained) -> None:
         tools, slot, specification = self._tools, trained.slot, trained.specification
@@ -92,5 +92,5 @@ def _fits(test_set: Path, specification: TaskSpecification) -> bool:
     try:
         return not summary(test_set).misfit(specification, None)
     except DatasetError as error:
-        _log.warning("the global test set can't be used: %s", error)
+        _log.warning("the global test set cannot be used: %s", error)
         return False

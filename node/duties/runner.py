@@ -162,7 +162,7 @@ class DutyRunner:
             if isinstance(duty, (Register, AcceptTask)) and duty.task == task:
                 is_fetching = isinstance(duty, AcceptTask)
                 missing = missing_files(self._blobs, duty.specification, duty.terms) if is_fetching else ""
-                return self._obstacles.get(duty) or (missing and f"not here yet: {missing}")
+                return self._obstacles.get(duty) or (missing and f"not available yet: {missing}")
         return self._policy.reasons.get(task) or self._unusable.get(task, "")
 
     async def run(self) -> None:
@@ -201,7 +201,7 @@ class DutyRunner:
         try:
             await self._trainer.run(WarmUpJob())
         except TrainerError as error:
-            _log.error("the trainer can't be used: %s", error)
+            _log.error("the trainer cannot be used: %s", error)
 
     def _owed(self) -> tuple[Duty, ...]:
         owed = duties(

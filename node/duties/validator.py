@@ -165,7 +165,7 @@ class ValidatorWork(Work):
                 _log.error("the model of %s is not fetched: %s", offered.account.hex()[:12], error)
                 return False
             except (InvalidWeights, Rejection) as fault:
-                _log.warning("the model of %s is not one of this task: %s", offered.account.hex()[:12], fault)
+                _log.warning("the model of %s is not valid for this task: %s", offered.account.hex()[:12], fault)
                 return False
             else:
                 return True
@@ -248,7 +248,7 @@ class ValidatorWork(Work):
         except JobError as error:
             if error.reason is not RefusalReason.BAD_INPUT or aggregation.opening is None:
                 raise
-            _log.warning("the aggregator's probe can't be used: %s", error.explanation)
+            _log.warning("the aggregator's probe cannot be used: %s", error.explanation)
             return Fault.PROBE_UNAVAILABLE, set()
         return Fault.MATRIX_MISMATCH if misjudged else Fault.NONE, misjudged
 
@@ -333,7 +333,7 @@ def _require_known_architecture(specification: TaskSpecification) -> None:
     try:
         architecture(specification.architecture)
     except UnknownArchitecture as error:
-        raise CannotFulfilError(f"can't judge models of task {specification.name!r}: {error}") from error
+        raise CannotFulfilError(f"cannot validate models of task {specification.name!r}: {error}") from error
 
 
 def differing(ours: bytes, theirs: bytes, clients: int, tolerance: int) -> set[int]:

@@ -68,7 +68,7 @@ class Valuer:
                         found |= await self._batch(duty, rounds, data, left)
                     losses = packed(found[one] for one in wanted)
         except UnusableError as error:
-            _log.warning("the validation set of task %r can't be used: %s", duty.specification.name, error)
+            _log.warning("the validation set of task %r cannot be used: %s", duty.specification.name, error)
         return TaskValue(duty.task, losses)
 
     async def judge(self, duty: JudgeLosses, rounds: Sequence[SettledRound], losses: bytes) -> TaskJudge:
@@ -87,7 +87,7 @@ class Valuer:
             async with self._opened(duty) as data:
                 is_good = losses != b"" and await self._agrees(duty, rounds, losses, data, end_s)
         except UnusableError as error:
-            _log.warning("the validation set of task %r can't be used: %s", duty.specification.name, error)
+            _log.warning("the validation set of task %r cannot be used: %s", duty.specification.name, error)
             is_good = losses == b""
         return TaskJudge(duty.task, duty.value, is_good)
 
@@ -106,7 +106,7 @@ class Valuer:
         left = [one for one, _ in claimed if one.round in complete]
         if not left:
             raise CannotFulfilError(
-                f"models of task {duty.specification.name!r} are missing, so its losses aren't judged"
+                f"models of task {duty.specification.name!r} are missing, so its losses cannot be verified"
             )
         Random(await asked(lambda: self._tools.key.derive_salt("judge", duty.value))).shuffle(left)
         while left:
@@ -131,7 +131,7 @@ class Valuer:
         try:
             model = known_architecture(specification)
         except ValueError as error:
-            raise CannotFulfilError(f"can't value models of task {specification.name!r}: {error}") from error
+            raise CannotFulfilError(f"cannot evaluate models of task {specification.name!r}: {error}") from error
         try:
             await tools.exchange.fetch(specification.validation_set, max_bytes=MAX_SAMPLE_FILES_BYTES)
         except Rejection as error:

@@ -60,7 +60,7 @@ def take_network_key(file: Path, home: Home) -> None:
         key = opened_network_key(sealed, home.load_account_key())
         replace_key_file(home.network_key_file, f"{key.hex()}\n")
     except ValueError as error:
-        raise HomeError(f"{file}: the network's key can't be opened ({error}): ask for a new one") from error
+        raise HomeError(f"{file}: the pre-shared key cannot be decrypted ({error}): ask for a new one") from error
 
 
 def check_credential(file: Path, genesis: Genesis, account: AccountId) -> Signature:

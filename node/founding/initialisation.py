@@ -165,7 +165,7 @@ def initialise(wanted: NewHome, progress: Progress = silent) -> Initialised:
         sync_tree(home.root)
         write_durably(home.genesis_file, wanted.genesis.read_bytes())  # last: until then `init` can be run again
     except OSError as error:
-        raise HomeError(f"cannot fill the home {wanted.root}: {error.strerror}: {error.filename}") from error
+        raise HomeError(f"cannot initialise the home {wanted.root}: {error.strerror}: {error.filename}") from error
     accounts = {entry.account for entry in genesis.accounts} | {entry.account for entry in genesis.validators}
     return Initialised(
         home=home,
@@ -229,7 +229,9 @@ def _founders_network_key(wanted: NewHome, founding: FoundingFile | None, key: A
     try:
         return founding.network_key_of(key)
     except ValueError as error:
-        raise HomeError(f"{wanted.genesis}: the network's key can't be opened ({error}): have it sent again") from error
+        raise HomeError(
+            f"{wanted.genesis}: the pre-shared key cannot be decrypted ({error}): have it sent again"
+        ) from error
 
 
 def _write(wanted: NewHome, home: Home, key: AccountKey, genesis: Genesis, blobs: tuple[Path, ...]) -> None:

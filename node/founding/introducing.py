@@ -99,7 +99,7 @@ def introduce(wanted: NewFounder, now_ms: int, progress: Progress = silent) -> I
     network = agreement.network
     if wanted.name not in network.founders:
         raise HomeError(
-            f"{wanted.name!r} is none of the founders in {wanted.network}: say with --name which you are, "
+            f"{wanted.name!r} is not one of the founders in {wanted.network}: give your name with --name, "
             f"{listed(network.founders)}"
         )
     learnt = learnt_first(agreement.task)
@@ -142,7 +142,7 @@ def introduce(wanted: NewFounder, now_ms: int, progress: Progress = silent) -> I
         write_durably(file, SignedMember.sign(member, own).to_text().encode())
         sync_tree(home.root)
     except OSError as error:
-        raise HomeError(f"cannot fill the home {wanted.root}: {error.strerror}: {error.filename}") from error
+        raise HomeError(f"cannot initialise the home {wanted.root}: {error.strerror}: {error.filename}") from error
     return Introduced(home, file, member, agreement, shard, names)
 
 
@@ -196,14 +196,16 @@ def _addresses(wanted: NewFounder) -> tuple[dict[str, Any], str]:
     if address is None:
         address = PeerToPeer().host if host is None else host
         if is_wildcard(address):
-            raise HomeError(f"nobody can call {address}: give --address with the IP address or name that others call")
+            raise HomeError(
+                f"peers cannot dial {address}: give --address with an IP address or host name that they can reach"
+            )
     elif address == NOBODY:
         address = ""
     elif host is None:
         host = host_to_listen_on(address)
     port = PeerToPeer().port if wanted.port is None else wanted.port
     if not port and address:
-        raise HomeError("the others have to know this node's port: choose one with --port")
+        raise HomeError("the other founders need a fixed port for this node: choose one with --port")
     listening: dict[str, Any] = {"port": port}
     if host is not None:
         listening["host"] = host
@@ -225,6 +227,6 @@ def _check_classes(network: Path, learnt: Learnt, shard: Shard | None) -> None:
     if shard is None or learnt.class_names or shard.train.class_names == numbered_classes(shard.classes):
         return
     raise HomeError(
-        f"{network} names no classes, and yours are {shown(shard.train.class_names)}: founders have to number them "
-        "alike, so put `classes = [...]` with all names into that file, and send it to everybody"
+        f"{network} names no classes, and yours are {shown(shard.train.class_names)}: founders must use the same "
+        "class order, so put `classes = [...]` with all names into that file, and send it to everybody"
     )

@@ -57,22 +57,22 @@ def check_genesis(home: Home, path: Path) -> Joining:
     """
     if not home.network_file.is_file():
         raise HomeError(
-            f"{home.root} is no founder's home: make one with `bflnode init --network`, or join a network that exists "
-            f"already with `bflnode init --genesis {path}`"
+            f"{home.root} is not a founder's home: make one with `bflnode init --network`, or join a network that "
+            f"exists already with `bflnode init --genesis {path}`"
         )
     file = read_founding_file(path)
     if file is None:
-        raise HomeError(f"{path} doesn't say who founded the network: take the file that `bflnode found` made")
+        raise HomeError(f"{path} does not list the network's founders: use the file that `bflnode found` made")
     if home.chain.exists() and home.load_genesis().chain_id != file.genesis.chain_id:
-        raise HomeError(f"{home.root} has the chain of another network already: take another --home")
+        raise HomeError(f"{home.root} has the chain of another network already: use another --home")
     own = _own_entry(home, path, file)
     agreement = read_agreement(home.network_file)
     founded = found(agreement, file.members, file.genesis.edition)
     if founded.genesis.chain_id != file.genesis.chain_id:
         raise HomeError(
-            f"{path} is not what follows from the founders' files, it differs in "
-            f"{', '.join(_differences(founded.genesis, file.genesis))}: have it made again with `bflnode found`, by "
-            "the version of bflnode that all founders have"
+            f"{path} does not match the founders' files, it differs in "
+            f"{', '.join(_differences(founded.genesis, file.genesis))}: have it regenerated with `bflnode found`, "
+            "using the version of bflnode that all founders have"
         )
     return Joining(home, path, file, agreement, founded, own, _network_key(home, path, file, agreement.network))
 
@@ -99,7 +99,7 @@ def join(joining: Joining) -> None:
         add_names(home, {signed.member.name: account_text(signed.member.account) for signed in joining.file.members})
         write_durably(home.genesis_file, joining.path.read_bytes())
     except OSError as error:
-        raise HomeError(f"cannot fill the home {home.root}: {error.strerror}: {error.filename}") from error
+        raise HomeError(f"cannot initialise the home {home.root}: {error.strerror}: {error.filename}") from error
 
 
 def _own_entry(home: Home, path: Path, file: FoundingFile) -> Member:
@@ -109,14 +109,14 @@ def _own_entry(home: Home, path: Path, file: FoundingFile) -> Member:
     if entry is None:
         names = ", ".join(signed.member.name for signed in file.members)
         raise HomeError(
-            f"this home's account is not in {path}, which has {names}: send whoever made it the member file in "
-            f"{home.root}, and have it made again"
+            f"this home's account is not in {path}, which has {names}: send its author the member file in "
+            f"{home.root}, and have it regenerated"
         )
     sent = member_file(home, entry.member.name)
     if not sent.is_file() or entry not in read_members(sent):
         raise HomeError(
-            f"{path} has an earlier member file of {entry.member.name}: send whoever made it the one in {home.root}, "
-            "and have it made again"
+            f"{path} has an earlier member file of {entry.member.name}: send its author the one in {home.root}, and "
+            "have it regenerated"
         )
     return entry.member
 
@@ -125,11 +125,13 @@ def _network_key(home: Home, path: Path, file: FoundingFile, network: NetworkFil
     if not network.private:
         return None
     if not file.network_keys:
-        raise HomeError(f"{path} has no key although the network is private: have it made again with `bflnode found`")
+        raise HomeError(
+            f"{path} has no pre-shared key although the network is private: have it regenerated with `bflnode found`"
+        )
     try:
         return file.network_key_of(home.load_account_key())
     except ValueError as error:
-        raise HomeError(f"{path}: the network's key can't be opened ({error}): have it sent again") from error
+        raise HomeError(f"{path}: the pre-shared key cannot be decrypted ({error}): have it sent again") from error
 
 
 def _differences(one: Genesis, other: Genesis) -> list[str]:

@@ -78,7 +78,7 @@ class Member(Record):
     @property
     def place(self) -> str:
         """Its address as people read it."""
-        return f"{self.host}:{self.port}" if self.host else "calls the others"
+        return f"{self.host}:{self.port}" if self.host else "outbound connections only"
 
 
 @dataclass(frozen=True, slots=True)
@@ -124,11 +124,11 @@ class SignedMember(Record):
         try:
             signed = cls.from_bytes(bytes.fromhex(digits), max_bytes=MAX_MEMBER_BYTES)
         except Rejection as rejection:
-            raise ValueError("it is cut off or changed") from rejection
+            raise ValueError("it is truncated or modified") from rejection
         if not signed.is_genuine:
-            raise ValueError("its signature doesn't fit")
+            raise ValueError("its signature is invalid")
         if not _HOST.fullmatch(signed.member.host):
-            raise ValueError("its address is none")
+            raise ValueError("its address is invalid")
         return signed
 
 
@@ -143,13 +143,13 @@ def read_members(path: Path) -> tuple[SignedMember, ...]:
     except OSError as error:
         raise HomeError(f"cannot read the member file {path}: {error.strerror}: check the path") from error
     except TextFileError as error:
-        raise HomeError(f"{path} is no member file: it {error}") from error
+        raise HomeError(f"{path} is not a member file: it {error}") from error
     blocks = _BLOCK.findall(text)
     if not blocks:
-        remedy = "give the files that `bflnode init --network` makes, whole"
-        raise HomeError(f"{path} is no member file, or only a part of one: {remedy}")
+        remedy = "give the complete files that `bflnode init --network` creates"
+        raise HomeError(f"{path} is not a member file, or is incomplete: {remedy}")
     try:
         return tuple(SignedMember.from_hexadecimal(_OTHERS.sub("", block)) for block in blocks)
     except ValueError as error:
-        remedy = "have it sent again, best as an attachment"
-        raise HomeError(f"{path} was damaged on its way ({error}): {remedy}") from error
+        remedy = "have it sent again, preferably as an attachment"
+        raise HomeError(f"{path} was damaged in transit ({error}): {remedy}") from error

@@ -82,9 +82,9 @@ class ProtectedKey:
         try:
             seed = SecretBox(_derived(passphrase, self.salt, self.passes, self.memory_kib)).decrypt(self.sealed)
         except CryptoError as error:
-            raise ProtectedKeyError("doesn't open: the passphrase is wrong, or the file is damaged") from error
+            raise ProtectedKeyError("cannot be decrypted: the passphrase is wrong, or the file is damaged") from error
         if len(seed) != 32 or SecretKey.from_seed(seed).account != self.account:
-            raise ProtectedKeyError("holds the key of another account than it says: restore it from a backup")
+            raise ProtectedKeyError("holds a key that does not match its stated account: restore it from a backup")
         return seed
 
     def to_text(self) -> str:
@@ -119,7 +119,9 @@ class ProtectedKey:
         except (ValueError, KeyError, TypeError, RecursionError) as error:
             raise ProtectedKeyError("is damaged: restore it from a backup") from error
         if version != FORMAT:
-            raise ProtectedKeyError("is protected in a way unknown to this version: use the one that protected it")
+            raise ProtectedKeyError(
+                "uses an encryption format unknown to this version: use the version that encrypted it"
+            )
         key._require_bounds()
         return key
 
@@ -188,7 +190,7 @@ def passphrase_from_file() -> bytes | None:
     passphrase = content.rstrip(LINE_ENDS)
     if not 0 < len(passphrase) <= MAX_PASSPHRASE_BYTES:
         name = os.environ[PASSPHRASE_FILE_VARIABLE]
-        raise ProtectedKeyError(f"can't be opened: {name} is empty, or no passphrase")
+        raise ProtectedKeyError(f"cannot be opened: {name} is empty, or is not a passphrase")
     return passphrase
 
 
@@ -201,9 +203,9 @@ def _passphrase_file() -> bytes | None:
         with Path(name).open("rb") as file:
             content = file.read(4 * MAX_PASSPHRASE_BYTES)
     except OSError as error:
-        raise ProtectedKeyError(f"can't be opened: no passphrase in {name}: {error.strerror}") from error
+        raise ProtectedKeyError(f"cannot be opened: no passphrase in {name}: {error.strerror}") from error
     if others:
-        raise ProtectedKeyError(f"can't be opened: others can read {name} (mode {others:o}): run `chmod 600 {name}`")
+        raise ProtectedKeyError(f"cannot be opened: others can read {name} (mode {others:o}): run `chmod 600 {name}`")
     return content
 
 

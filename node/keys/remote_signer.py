@@ -66,7 +66,7 @@ class RemoteKey:
             return self._hello
         signature = Signature(self._ask(Question.SIGN, chain_id, kind, payload))
         if not is_signed(self.account, message, signature):
-            raise SignerError(f"the signer at {self.path} has another key than that of {account_text(self.account)}")
+            raise SignerError(f"the signer at {self.path} does not hold the key of {account_text(self.account)}")
         if kind == "hello":
             self._hello = signature
         return signature
@@ -82,7 +82,7 @@ class RemoteKey:
     def look(self) -> None:
         """Ask for nothing but an answer; raises as `sign`."""
         if self._ask(Question.ABOUT, NO_CHAIN, "") != self.account:
-            raise SignerError(f"the signer at {self.path} has another key than that of {account_text(self.account)}")
+            raise SignerError(f"the signer at {self.path} does not hold the key of {account_text(self.account)}")
 
     def to_text(self) -> str:
         """The content of a key file that says where the key is."""
@@ -110,7 +110,7 @@ class RemoteKey:
     def _ask(self, question: Question, chain_id: ChainId, name: str, *parts: bytes) -> bytes:
         request = frame(Request(VERSION, question, chain_id, name, parts))
         if not self._lock.acquire(timeout=TIMEOUT_S):
-            raise self._away("an earlier question waits")
+            raise self._away("an earlier request is still pending")
         try:
             answer = self._exchange(request)
         except (OSError, Rejection) as error:
@@ -146,7 +146,7 @@ class RemoteKey:
 
     def _away(self, why: str) -> SignerAwayError:
         return SignerAwayError(
-            f"the signer at {self.path} doesn't answer ({why}): start it with `bflnode signer start`, or the "
+            f"the signer at {self.path} doesn't answer ({why}): start it with `bflnode signer start`, or restore the "
             "connection to its machine"
         )
 

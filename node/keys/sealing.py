@@ -34,5 +34,5 @@ def open_sealed(content: bytes, key: Hash) -> bytes:
         return SecretBox(key).decrypt(content)
     except (CryptoError, ValueError) as error:
         raise SealError(
-            "the key doesn't open this file: it was sealed with another one, or has changed since"
+            "the key does not decrypt this file: it was sealed with another one, or has changed since"
         ) from error

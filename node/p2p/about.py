@@ -70,6 +70,6 @@ def chain_fault(ours: About, theirs: About) -> str | None:
     parts = differing_parts(ours, theirs)
     where = f"the genesis files differ in {', '.join(parts)}" if parts else "the genesis files have different forms"
     return (
-        f"it is on chain {theirs.chain_id.hex()[:16]}, this node on {ours.chain_id.hex()[:16]}; {where}: "
-        "take config/genesis.json from whoever runs the network, in a new home"
+        f"it is on chain {theirs.chain_id.hex()[:16]}, this node on {ours.chain_id.hex()[:16]}; {where}: create a new "
+        "home with config/genesis.json from the network's operator"
     )

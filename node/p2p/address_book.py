@@ -143,7 +143,7 @@ class AddressBook:
             write_json(self._path, content)
         except OSError as error:
             self._is_saved = False
-            _log.warning("the addresses of peers can't be written to %s: %s", self._path, error)
+            _log.warning("the addresses of peers cannot be written to %s: %s", self._path, error)
 
     def _put(self, peer: PeerId, entry: Entry) -> None:
         if peer in self._entries:
@@ -170,7 +170,7 @@ def _read(path: Path) -> Iterator[tuple[PeerId, Entry]]:
         entries = [Entry(**entry) for entry in content["peers"][: MAX_PROVEN + MAX_HEARSAY]]
         for entry in entries:
             if [type(value) for value in asdict(entry).values()] != [str, int, int, str]:
-                raise ValueError(f"{entry} is no address of a peer")
+                raise ValueError(f"{entry} is not a peer address")
         for entry in entries:
             host_and_port(entry.address)
         yield from [(parse_address(entry.address)[1], entry) for entry in entries]

@@ -138,7 +138,7 @@ class Bans:
         try:
             write_json(self._path, {"bans": kept})
         except OSError as error:
-            _log.error("the bans can't be written to %s: %s; they hold until the node stops", self._path, error)
+            _log.error("the bans cannot be written to %s: %s; they apply until the node stops", self._path, error)
 
 
 def check_target(text: str) -> str:
@@ -182,11 +182,11 @@ def read_json(path: Path, max_bytes: int) -> Any:
 def set_aside(path: Path, fault: Exception) -> None:
     """Keep a damaged file beside the new one that will take its place, for whoever wants to look at it."""
     aside = path.with_suffix(".damaged")
-    _log.warning("%s is damaged (%s): it is set aside as %s, and what it said is lost", path, fault, aside)
+    _log.warning("%s is damaged (%s): it is set aside as %s, and its contents are lost", path, fault, aside)
     try:
         path.replace(aside)
     except OSError as error:
-        _log.warning("%s can't be set aside: %s", path, error)
+        _log.warning("%s cannot be set aside: %s", path, error)
 
 
 def _read(path: Path) -> dict[str, Ban]:
@@ -197,7 +197,7 @@ def _read(path: Path) -> dict[str, Ban]:
         bans = [Ban(**entry) for entry in content["bans"][-MAX_BANS:]]
         for ban in bans:
             if [type(value) for value in asdict(ban).values()] != [str, int, str, int]:
-                raise ValueError(f"{ban} is no ban")
+                raise ValueError(f"{ban} is not a valid ban")
         return {source_of(ban.target): ban for ban in bans}
     except (OSError, ValueError, KeyError, TypeError) as error:
         set_aside(path, error)

@@ -134,7 +134,7 @@ class Discovery:
         try:
             self._candidates.send_nowait(address)
         except trio.WouldBlock:
-            _log.debug("%s is not dialled: too many addresses wait", address)
+            _log.debug("%s is not dialled: too many addresses are queued", address)
         else:
             self._waiting.add(address)
 

@@ -177,10 +177,10 @@ class RepairedSwarm(Swarm):
     async def reach(self, address: Multiaddr) -> IRawConnection:
         """A connection to what listens at an address, on which nothing has been said; or raise `SwarmException`."""
         if len(self.get_connections()) >= self.connection_config.max_connections:
-            raise SwarmException("all connections are taken")
+            raise SwarmException("the connection limit is reached")
         transport = self.transport_manager.transport_for_dialing(address)
         if transport is None:
-            raise SwarmException(f"{address} is no address for TCP")
+            raise SwarmException(f"{address} is not a TCP address")
         try:
             return await transport.dial(address)
         except OpenConnectionError as error:

@@ -70,7 +70,7 @@ async def read_prefixed(stream: INetStream, limit_bytes: int) -> bytes:
             if byte < 0x80:
                 break
         if size > limit_bytes:
-            raise MessageTooLarge(f"{size} bytes are announced, at most {limit_bytes} are taken")
+            raise MessageTooLarge(f"{size} bytes are announced, at most {limit_bytes} are allowed")
         return await carrier.read_exactly(size) if size else b""
 
 

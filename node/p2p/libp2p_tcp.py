@@ -78,7 +78,7 @@ class RepairedTCP(TCP):
     async def _connect(self, host: str, port: int) -> IRawConnection:
         banned = source_of(host)
         if self._is_banned(banned):
-            raise OpenConnectionError(f"{banned} is banned here; `bflnode peers unban {banned}` ends it")
+            raise OpenConnectionError(f"{banned} is banned here; `bflnode peers unban {banned}` lifts the ban")
         try:
             stream = TrioTCPStream(await trio.open_tcp_stream(host, port))
         except OSError as error:
@@ -91,7 +91,7 @@ class RepairedTCP(TCP):
         try:
             found = await trio.to_thread.run_sync(find, limiter=self._look_ups, abandon_on_cancel=True)
         except OSError as error:
-            raise OpenConnectionError(f"this machine doesn't know the name {host}: {error.strerror}") from None
+            raise OpenConnectionError(f"cannot resolve the host name {host}: {error.strerror}") from None
         return tuple(str(target[0]) for *_, target in found)
 
 

@@ -24,13 +24,15 @@ async def listen(swarm: Swarm, texts: Iterable[str]) -> tuple[Multiaddr, ...]:
             host = address.value_for_protocol("ip6" if "/ip6/" in text else "ip4")
             port = int(address.value_for_protocol("tcp") or 0)
         except (ValueError, LookupError) as error:  # a LookupError where a name stands in the place of an address
-            raise TransportError(f"can't listen on {text!r}: not an address like /ip4/127.0.0.1/tcp/4001") from error
+            raise TransportError(f"cannot listen on {text!r}: not an address like /ip4/127.0.0.1/tcp/4001") from error
         try:
             check_port_is_free(str(host), port)
         except OSError as error:
-            raise TransportError(f"can't listen on {text}: {error.strerror}; choose another port or address") from error
+            raise TransportError(
+                f"cannot listen on {text}: {error.strerror}; choose another port or address"
+            ) from error
         if not await swarm.listen(address):
-            raise TransportError(f"can't listen on {text}: another program took the port just now")
+            raise TransportError(f"cannot listen on {text}: another program took the port just now")
     return tuple(address for listener in swarm.listeners.values() for address in listener.get_addrs())
 
 

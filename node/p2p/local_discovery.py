@@ -68,7 +68,7 @@ async def announce_locally(network: Network, chain_id: ChainId, suggest: Callabl
         try:
             token.run_sync_soon(hear, addresses)
         except trio.RunFinishedError:
-            _log.debug("an announcement came after the end")
+            _log.debug("an announcement arrived after shutdown")
 
     while True:
         addresses = network.addresses
@@ -78,7 +78,7 @@ async def announce_locally(network: Network, chain_id: ChainId, suggest: Callabl
             )
         except (OSError, zeroconf.Error) as error:
             _log.warning(
-                "nodes on the local network can't be looked for (%s): give peers with p2p.bootstrap, or unset p2p.mdns",
+                "mDNS discovery is unavailable (%s): give peers with p2p.bootstrap, or unset p2p.mdns",
                 repr(error),
             )
             service = None

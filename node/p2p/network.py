@@ -230,7 +230,7 @@ class Network:
             raise TransportError(f"{multiaddr} is this node itself")
         ban = self._bans.get(peer)
         if ban is not None:
-            raise TransportError(f"{peer} is banned here: {ban.reason}; `bflnode peers unban {peer}` ends it")
+            raise TransportError(f"{peer} is banned here: {ban.reason}; `bflnode peers unban {peer}` lifts the ban")
         while peer in self._dials and peer not in self._sessions:
             await self._dials[peer].wait()
         if peer in self._sessions:
@@ -243,7 +243,7 @@ class Network:
             raise TransportError(f"{multiaddr} didn't answer in {DIAL_TIMEOUT_S:g} s") from error
         except (BaseLibp2pError, OSError) as error:
             if peer not in self._sessions:  # it may have dialled us meanwhile
-                raise TransportError(f"can't connect to {multiaddr}: {root_cause(error)}") from error
+                raise TransportError(f"cannot connect to {multiaddr}: {root_cause(error)}") from error
         finally:
             done.set()
             self._dials.pop(peer, None)

@@ -31,8 +31,8 @@ def load_network_key(home: Home, configuration: Configuration) -> str | None:
     path = network_key_path(home, configuration)
     if path is not None and not path.exists():
         raise HomeError(
-            f"the private network's key: cannot read {path}: there is no such file; it comes with the admission "
-            "(`bflnode keys accept`), or from whoever runs the network"
+            f"the pre-shared key: cannot read {path}: there is no such file; it comes with the admission (`bflnode "
+            "keys accept`), or from the network's operator"
         )
     return None if path is None else read_network_key(path)
 
@@ -47,7 +47,7 @@ def read_network_key(path: Path) -> str:
         return read_seed(path).hex()
     except HomeError as error:
         raise HomeError(
-            f"the private network's key: {error} (p2p.private_key_file; `openssl rand -hex 32` makes one)"
+            f"the pre-shared key: {error} (p2p.private_key_file; `openssl rand -hex 32` makes one)"
         ) from error
 
 

@@ -287,7 +287,7 @@ class Peers:
         try:
             found = await self.ask_about(peer)
         except (TransportError, Rejection) as error:
-            _log.debug("%s says nothing about itself: %s", peer, error)
+            _log.debug("%s sent no node information: %s", peer, error)
             return None
         received_ms = now_ms()
         offset_ms = found.time_ms - (asked_ms + received_ms) // 2
@@ -362,7 +362,7 @@ class Peers:
             try:
                 found[peer.account] = (await self.ask_about(peer.id, VERSION_TIMEOUT_S)).protocol
             except (TransportError, Rejection) as error:
-                _log.debug("%s says nothing about itself: %s", peer.id, error)
+                _log.debug("%s sent no node information: %s", peer.id, error)
 
         async with trio.open_nursery() as nursery:
             for peer in self.all():
@@ -394,7 +394,7 @@ class Peers:
         try:
             theirs = self._told.get(peer) or await self.ask_about(peer, VERSION_TIMEOUT_S)
         except (TransportError, Rejection) as error:
-            _log.debug("%s says nothing about itself: %s", peer, error)
+            _log.debug("%s sent no node information: %s", peer, error)
             return None
         fault = version_fault(ours, theirs)
         if fault is None:
@@ -421,10 +421,10 @@ class Peers:
         try:
             fault = await self._compare(peer)
         except (UnsupportedProtocolError, Rejection) as error:
-            _log.debug("%s says nothing about itself: %s", peer, error)
+            _log.debug("%s sent no node information: %s", peer, error)
             fault = f"it speaks no {HELLO}: it is an old bflnode, or other software"
         except TransportError as error:
-            _log.debug("%s left before it said what it is: %s", peer, error)
+            _log.debug("%s disconnected before identifying itself: %s", peer, error)
             return "it left"
         if fault is not None:
             self._refusals.note(peer, fault, by_us=True)
@@ -436,7 +436,7 @@ class Peers:
             try:
                 return await self._compare(peer) or reason + advice_on(reason)
             except (TransportError, Rejection) as error:
-                _log.debug("%s says nothing about itself: %s", peer, error)
+                _log.debug("%s sent no node information: %s", peer, error)
         return reason + advice_on(reason)
 
     async def _compare(self, peer: PeerId) -> str | None:
@@ -498,7 +498,7 @@ class Peers:
             raise Rejection(Reason.WRONG_CHAIN, theirs=hello.chain_id, ours=self._chain_id)
         verify(hello.account, "hello", self._chain_id, hello_payload(peer, hello.account), hello.signature)
         if not all(text.isprintable() for text in (hello.version, *hello.addresses)):
-            raise Rejection(Reason.MALFORMED, fault="version and addresses are for people: printable ASCII")
+            raise Rejection(Reason.MALFORMED, fault="version and addresses must be printable ASCII")
         if hello.account == self._own.key.account:
             raise Rejection(Reason.DUPLICATE, fault="another node is running with this account's key", peer=peer)
         if len(self._peers) >= self._own.max_peers and peer not in self._peers and peer not in self._configured:

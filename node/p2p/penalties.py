@@ -57,7 +57,7 @@ class Misdeeds:
         if peer == self._own:
             return
         self._refused[reason.value] += 1
-        logger.debug("%s is charged %.1f for %s", peer, cost, why)
+        logger.debug("%s is penalised %.1f for %s", peer, cost, why)
         if peer not in self._bans and self._scores.charge(peer, cost) and self.may_ban:
             ban = self._bans.punish(peer, why)
             logger.warning("%s is banned until %s: %s", peer, ban.end, why)

@@ -70,7 +70,7 @@ def advice_on(reason: str) -> str:
             "config/genesis.json has to be the same"
         )
     if reason.startswith(Reason.DUPLICATE):
-        return "; stop one of the two nodes: they would sign against each other"
+        return "; stop one of the two nodes: they would double-sign"
     if reason.startswith(Reason.LIMIT):
         return "; its operator may raise p2p.max_peers, or name this node in p2p.persistent_peers"
     return ""

@@ -97,7 +97,7 @@ class SecureChannel:
                 with trio.move_on_after(timeout_s) as patience:
                     await trio.lowlevel.wait_writable(self._socket)
                 if patience.cancelled_caught:
-                    raise IOException(f"the peer took nothing for {timeout_s:g} s")
+                    raise IOException(f"the peer accepted no data for {timeout_s:g} s")
                 del self._waiting[: self._write(self._waiting)]
             self._filled = trio.Event()
             self._emptied.set()

@@ -379,7 +379,7 @@ class YamuxConnection(IMuxedConn):
             await self._abandoned.wait()
             nursery.cancel_scope.cancel()
         if self._fault is not None and not self.event_shutting_down.is_set():
-            logger.info("connection to %s is given up: %s", self.peer_id, self._fault)
+            logger.info("connection to %s is dropped: %s", self.peer_id, self._fault)
         with shielded(CLEANUP_TIMEOUT_S):
             await self._end()
 

@@ -212,7 +212,7 @@ class Inspector:
             if not 1 <= int(reference) <= tip:
                 raise InspectionError(f"there is no block {reference}: the chain has blocks 1 to {tip}")
             if int(reference) <= self._store.base:
-                raise InspectionError(f"block {reference} is not here: {self._beginning()}")
+                raise InspectionError(f"block {reference} is not stored on this node: {self._beginning()}")
             return self._store.block(int(reference))
         block = self._store.block_by_id(BlockId(digest(reference, 'block: give a height, a block id or "latest"')))
         if block is None:
@@ -237,7 +237,7 @@ class Inspector:
         if stored is None:
             if self._store.base:
                 raise InspectionError(f"no block here has the transaction {reference}: {self._beginning()}")
-            raise InspectionError(f"no block has the transaction {reference}: it may still wait, or have expired")
+            raise InspectionError(f"no block has the transaction {reference}: it may still be pending, or have expired")
         header = self._store.header(stored.height)
         return {
             "status": "included",
@@ -341,13 +341,13 @@ class Inspector:
             raise InspectionError(f"no learning round of task {name} is settled yet: {remedy}")
         settled, _ = self.find_round(number or str(last), owner.id.hex())
         if isinstance(settled, LearningRound):
-            raise InspectionError(f"learning round {number} of task {name} still runs: {last} are settled")
+            raise InspectionError(f"learning round {number} of task {name} is still running: {last} are settled")
         try:
             found = describe_result(owner, settled)
         except Rejection as rejection:
             fault = rejection.values["fault"]
             raise InspectionError(f"task {name}: {fault}; `bflnode model list` shows its models") from rejection
-        origin = f"common model of learning round {settled.slot.number} of task {name}"
+        origin = f"global model of learning round {settled.slot.number} of task {name}"
         answer = inspection_models.model_json(self._sources.blobs, owner, found.output.hex(), origin)
         return {**answer, "round": settled.slot.number, "rounds": owner.specification.rounds}
 
@@ -511,7 +511,7 @@ class Inspector:
             return current, owner
         settled = SETTLED.get(self._state, settled_key(owner.id, number))
         if settled is None:
-            there = f"settled are 1 to {last}" if last else "none is settled yet"
+            there = f"settled rounds are 1 to {last}" if last else "none is settled yet"
             raise InspectionError(f"task {owner.specification.name} has no learning round {number}: {there}")
         return settled, owner
 

@@ -51,7 +51,7 @@ def why_not(found: LearningRound | SettledRound, account: AccountId | None, clus
     number = found.slot.number
     if account is not None:
         if all(client.account != account for client in found.clients):
-            return f"{account_text(account)} was no client of learning round {number}: see `bflnode round {number}`"
+            return f"{account_text(account)} was not a client of learning round {number}: see `bflnode round {number}`"
         return f"{account_text(account)} revealed no model in learning round {number}"
     if found.aggregation is None:
         return f"learning round {number} has no cluster models: it was not aggregated (yet)"

@@ -66,7 +66,9 @@ async def ban_peer(node: "Node", target: str, seconds: int | None, reason: str) 
         ParameterError: it is neither, or the duration makes no sense.
     """
     if seconds is not None and not 0 < seconds <= MAX_BAN_S:
-        raise ParameterError(f"a ban lasts 1 to {MAX_BAN_S} seconds, not {seconds}; leave it out for ever")
+        raise ParameterError(
+            f"a ban lasts 1 to {MAX_BAN_S} seconds, not {seconds}; omit the duration for a permanent ban"
+        )
     duration_ms = None if seconds is None else seconds * 1000
     return ban_line(await node.network.ban(_target(target), duration_ms=duration_ms, reason=reason))
 

@@ -154,7 +154,7 @@ def _model(inspector: Inspector, reference: str, number: str, task: str) -> Mode
     found, owner = inspector.find_round(number, task)
     if isinstance(found, LearningRound):
         raise InspectionError(
-            f"learning round {found.slot.number} still runs: its models can be proven once it settled"
+            f"learning round {found.slot.number} is still running: its models can be proven once it settled"
         )
     client = inspector.resolve_account(reference)
     try:

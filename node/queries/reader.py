@@ -160,8 +160,8 @@ def find_running(home: Home, *, patience_s: float = PATIENCE_S, to_ask: bool = T
             return None
         if to_ask and not _is_at_its_address(home, found):
             raise ElsewhereError(
-                f"the node on {home.root} runs in another container, and {found.rpc} doesn't lead to it from here: "
-                "run this command there, or give --rpc with the address that it has here"
+                f"the node on {home.root} runs in another container, and {found.rpc} is not reachable from here: run "
+                "this command there, or give --rpc with an address that is reachable from here"
             )
         return found
 
@@ -198,8 +198,8 @@ def _awaited(home: Home, patience_s: float, look: Callable[[int], Found | None])
         if time.monotonic() > deadline:
             if is_node(home.root, pid):
                 raise UnreachableError(
-                    f"process {pid} is a node that still starts on {home.root}: wait until it is up, or end it with "
-                    "`bflnode stop`"
+                    f"process {pid} is a node that is still starting on {home.root}: wait until it is up, or end it "
+                    "with `bflnode stop`"
                 )
             raise UnreachableError(
                 f"process {pid} uses {home.root} but doesn't answer: it is another command reading this home: try "

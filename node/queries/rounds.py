@@ -36,10 +36,10 @@ from .rewards import rewards_json as rewards_json
 from .rewards import round_status
 
 LOST = {
-    Exclusion.NO_COMMIT: "trained nothing in time",
-    Exclusion.NO_REVEAL: "didn't show their models",
-    Exclusion.COPY: "showed a model that wasn't their own",
-    Exclusion.UNAVAILABLE: "had models that too few could fetch",
+    Exclusion.NO_COMMIT: "did not commit a model in time",
+    Exclusion.NO_REVEAL: "did not reveal their models",
+    Exclusion.COPY: "revealed a copied model",
+    Exclusion.UNAVAILABLE: "had models that too few validators could fetch",
 }
 """What became of clients that don't count."""
 
@@ -171,13 +171,13 @@ def why_void(settled: SettledRound, needed: int) -> str:
     usable = reasons.pop(Exclusion.NONE, 0)
     if usable >= needed:
         return (
-            "Enough models were there, but no validator put them together in time, or the committee refused what one "
-            "did: `bflnode validator` says who is away."
+            "Enough models were available, but no validator aggregated them in time, or the committee rejected the "
+            "aggregation: `bflnode validator` shows which validators are offline."
         )
     lost = ", ".join(f"{count} {LOST[exclusion]}" for exclusion, count in sorted(reasons.items()))
     return (
-        f"In the last attempt {usable} of {len(settled.clients)} clients had a model that counts, and {needed} were "
-        f"needed: {lost}. `bflnode health` on their nodes says what is wrong."
+        f"In the last attempt {usable} of {len(settled.clients)} clients had a valid model, and {needed} were needed: "
+        f"{lost}. `bflnode health` on their nodes says what is wrong."
     )
 
 

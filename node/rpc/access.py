@@ -38,7 +38,7 @@ def token_of(home: Home) -> str:
         token = secrets.token_hex(32)
         write_durably(path, f"{token}\n".encode(), mode=0o600)
     except OSError as error:
-        raise HomeError(f"can't keep the token of RPC in {path}: {error.strerror}") from error
+        raise HomeError(f"cannot store the RPC token in {path}: {error.strerror}") from error
     return token
 
 
@@ -51,9 +51,9 @@ def read_token(path: Path) -> str:
     try:
         found = path.read_text(encoding="utf-8", errors="replace").strip()
     except OSError as error:
-        raise HomeError(f"can't read the token in {path}: {error.strerror}") from error
+        raise HomeError(f"cannot read the token in {path}: {error.strerror}") from error
     if not TOKEN.fullmatch(found):
-        raise HomeError(f"{path} has no token: copy run/rpc.token from the home of the node that you ask")
+        raise HomeError(f"{path} has no token: copy run/rpc.token from the home of the target node")
     return found
 
 
@@ -83,8 +83,8 @@ def without_writes(call: Call) -> Call:
     async def reading(method: str, params: dict[str, Any]) -> Any:
         if method in WRITES:
             raise ForbiddenError(
-                f"{method} changes this node, which from another machine takes the token in its home: copy "
-                "run/rpc.token from there and name the copy in --rpc-token-file, or send it as `Authorization: Bearer`"
+                f"{method} changes this node, so remote calls need the RPC token in its home: copy run/rpc.token from "
+                "there and name the copy in --rpc-token-file, or send it as `Authorization: Bearer`"
             )
         return await call(method, params)
 

@@ -20,14 +20,14 @@ GAUGES = (
     ("validators", "validators", "Validators that vote on the next block"),
     ("stake_microtokens", "stake", "Stake of this node's account"),
     ("balance_microtokens", "balance", "Free balance of this node's account"),
-    ("learning_round", "round", "Learning round that runs, 0 for none"),
+    ("learning_round", "round", "Current learning round, 0 for none"),
     ("learning_rounds_settled", "settled_rounds", "Learning rounds settled on this chain"),
-    ("round_clients", "clients", "Clients of the learning round that runs"),
+    ("round_clients", "clients", "Clients in the current learning round"),
     ("round_committed", "committed", "Clients that have committed in this round"),
     ("round_revealed", "revealed", "Clients that have revealed in this round"),
     ("peers", "peers", "Connected peers"),
     ("syncing", "syncing", "1 while the node catches up with its peers"),
-    ("mempool_transactions", "mempool", "Transactions that wait for a block"),
+    ("mempool_transactions", "mempool", "Transactions in the mempool"),
 )
 """Metric, key of `status`, help."""
 
@@ -44,10 +44,10 @@ class StatusCollector(Collector):
         """The metrics of the status."""
         status = self._status
         identity = {key: str(status[key]) for key in ("version", "chain_id", "node_id", "account", "name")}
-        yield InfoMetricFamily("bflnode_build", "Which node and chain this is", identity)
+        yield InfoMetricFamily("bflnode_build", "Node and chain identity", identity)
         for name, key, text in GAUGES:
             yield GaugeMetricFamily(f"bflnode_{name}", text, float(status[key] or 0))
-        yield GaugeMetricFamily("bflnode_uptime_seconds", "Time since the start", status["uptime_ms"] / 1000)
+        yield GaugeMetricFamily("bflnode_uptime_seconds", "Node uptime", status["uptime_ms"] / 1000)
         head = GaugeMetricFamily("bflnode_head_time_seconds", "Header time of the last block, since the epoch")
         head.add_metric([], status["head_time_ms"] / 1000)
         yield head
@@ -60,7 +60,7 @@ class StatusCollector(Collector):
         yield GaugeMetricFamily(
             "bflnode_trainer_busy", "1 while the trainer has a job", float(trainer["job"] is not None)
         )
-        yield GaugeMetricFamily("bflnode_trainer_waiting", "Jobs that wait for the trainer", float(trainer["waiting"]))
+        yield GaugeMetricFamily("bflnode_trainer_waiting", "Jobs queued for the trainer", float(trainer["waiting"]))
         yield self._accuracy(status["accuracy"] or {})
         yield from self._privacy(status)
 
@@ -80,18 +80,18 @@ class StatusCollector(Collector):
         yield from (cost, pay, spent)
 
     def _traffic(self, network: dict[str, Any]) -> Iterator[Metric]:
-        bytes_total = CounterMetricFamily("bflnode_network_bytes", "Bytes of messages with peers", labels=["direction"])
+        bytes_total = CounterMetricFamily("bflnode_network_bytes", "Bytes exchanged with peers", labels=["direction"])
         bytes_total.add_metric(["in"], network["bytes_in"])
         bytes_total.add_metric(["out"], network["bytes_out"])
         yield bytes_total
         messages = CounterMetricFamily(
-            "bflnode_network_messages", "Messages with peers", labels=["direction", "protocol"]
+            "bflnode_network_messages", "Messages exchanged with peers", labels=["direction", "protocol"]
         )
         for direction in ("in", "out"):
             for protocol, count in network[f"messages_{direction}"].items():
                 messages.add_metric([direction, str(protocol)], count)
         yield messages
-        refused = CounterMetricFamily("bflnode_network_refused", "Messages of peers refused", labels=["reason"])
+        refused = CounterMetricFamily("bflnode_network_refused", "Rejected peer messages", labels=["reason"])
         for reason, count in network["refused"].items():
             refused.add_metric([str(reason)], count)
         yield refused

@@ -60,11 +60,12 @@ def open_model(found: Model, data: tuple[Path, ...]) -> ModelAnswer:
     """
     if found["path"] is None:
         raise InspectionError(
-            f"the {found['origin']} ({found['id']}) is not here, and no peer has sent it: ask another node"
+            f"the {found['origin']} ({found['id']}) is not stored on this node, and no peer has sent it: ask another "
+            "node"
         )
     size = found["size_bytes"]
     if size != architecture(found["architecture"]).size_bytes:
-        raise InspectionError(f"{found['id']} is no model: it is the {found['origin']}")
+        raise InspectionError(f"{found['id']} is not a model: it is the {found['origin']}")
     description = description_of(found, data)
     file = Path(found["path"]).open("rb")  # noqa: SIM115 - whoever sends it closes it
     start = file.read(SIZE_PREFIX)

@@ -136,7 +136,7 @@ class Connections:
             await _Connection(self._application, self._config, self._context, ConnectionState(LifespanState({})), plain)
         except Exception:  # the daemon's edge: bytes of a client met a bug of the library
             # No warning: a page in somebody's browser could fill the log with them.
-            _http_logger.debug("a connection ended by a fault", exc_info=True)
+            _http_logger.debug("a connection ended with an error", exc_info=True)
         finally:
             self._open.discard(stream)
 
@@ -208,8 +208,8 @@ def _listen(host: str, port: int) -> socket.socket:
             raise
     except OSError as error:
         raise HomeError(
-            f"can't listen for RPC on {host}:{port}: {error.strerror}; choose another with --rpc-port or "
-            "rpc.port (0 takes a free one)"
+            f"cannot listen for RPC on {host}:{port}: {error.strerror}; choose another with --rpc-port or rpc.port (0 "
+            "takes a free one)"
         ) from error
     return listener
 
@@ -251,7 +251,7 @@ def make_application(methods: RpcMethods, token: str | None = None) -> Starlette
             with trio.fail_after(REQUEST_TIMEOUT_S):
                 body = await _read_body(request)
         except trio.TooSlowError:
-            return PlainTextResponse(f"the request didn't come in {REQUEST_TIMEOUT_S:g} s\n", status_code=408)
+            return PlainTextResponse(f"the request did not arrive in {REQUEST_TIMEOUT_S:g} s\n", status_code=408)
         except ClientDisconnect:
             return Response(status_code=400)
         if body is None:
@@ -358,7 +358,7 @@ def _parse(body: bytes) -> dict[str, Any]:
     except (ValueError, RecursionError) as error:
         raise RequestError(PARSE_ERROR, f"the request is not JSON: {error}") from error
     if not isinstance(request, dict):
-        raise RequestError(INVALID_REQUEST, "send one request as a JSON object; batches are not taken")
+        raise RequestError(INVALID_REQUEST, "send one request as a JSON object; batches are not supported")
     return request
 
 
@@ -371,14 +371,14 @@ def _identifier(request: dict[str, Any]) -> str | int | None:
     """The id of a request, which its answer repeats; one of another type is answered with null."""
     identifier = request.get("id")
     if identifier is not None and not isinstance(identifier, str | int):
-        raise RequestError(INVALID_REQUEST, "the id of a request is text or an integer")
+        raise RequestError(INVALID_REQUEST, "the request id must be a string or an integer")
     return identifier
 
 
 def _checked(request: dict[str, Any]) -> tuple[str, dict[str, Any]]:
     method, params = request.get("method"), request.get("params", {})
     if request.get("jsonrpc") != "2.0" or not isinstance(method, str):
-        raise RequestError(INVALID_REQUEST, 'a request has "jsonrpc": "2.0" and the name of a method')
+        raise RequestError(INVALID_REQUEST, 'a request must have "jsonrpc": "2.0" and the name of a method')
     if not isinstance(params, dict):
-        raise RequestError(INVALID_PARAMS, "parameters are given by name, in an object")
+        raise RequestError(INVALID_PARAMS, "parameters must be given by name, in an object")
     return method, params

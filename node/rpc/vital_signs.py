@@ -45,13 +45,13 @@ def vital_signs(node: "Node", disk_use: Mapping[str, Mapping[str, int]]) -> Iter
     yield from _readiness(node)
     yield from _stake(node)
     usage = shutil.disk_usage(node.home.root)
-    yield _gauge("disk_free_bytes", "Free room on the disk that the home is on", usage.free)
-    yield _gauge("disk_size_bytes", "Size of that disk", usage.total)
+    yield _gauge("disk_free_bytes", "Free space on the home's disk", usage.free)
+    yield _gauge("disk_size_bytes", "Total size of the home's disk", usage.total)
     parts = {name: used["bytes"] for name, used in disk_use.items()}
-    yield _labelled("home_bytes", "What a part of the home takes on the disk", "part", parts)
+    yield _labelled("home_bytes", "Disk usage of each part of the home", "part", parts)
     yield from _memory()
     rounds = recent_rounds(node.chain.tree, node.key.account)
-    text = f"How this node's last {RECENT_ROUNDS} learning rounds ended, of tasks that run"
+    text = f"Outcomes of this node's last {RECENT_ROUNDS} learning rounds in running tasks"
     yield _labelled("recent_learning_rounds", text, "outcome", rounds)
 
 
@@ -69,35 +69,47 @@ def _labelled(name: str, text: str, label: str, values: Mapping[str, float]) -> 
 def _readiness(node: "Node") -> Iterator[Metric]:
     facts = node.watch.facts()
     causes = {finding.cause for finding in diagnose(facts)}
-    yield _gauge("ready", "1 while nothing is wrong, as `/readyz` says", not causes)
+    yield _gauge("ready", "1 while the node is healthy, as reported by `/readyz`", not causes)
     problems = {cause.value: cause in causes for cause in Cause}
-    yield _labelled("problem", "1 while this is wrong, by the causes of `bflnode health`", "cause", problems)
+    yield _labelled(
+        "problem", "1 for each active problem, labelled with its cause in `bflnode health`", "cause", problems
+    )
     yield _gauge("head_age_seconds", "Time since the last block, by this machine's clock", -facts.date_ahead_ms / 1000)
-    yield _gauge("block_late_seconds", "How long the next block has been due", facts.late_s)
+    yield _gauge("block_late_seconds", "Time by which the next block is overdue", facts.late_s)
     clock_s = node.watch.clock_offset_ms / 1000
-    yield _gauge("clock_offset_seconds", "This machine's clock minus the middle one of the other validators'", clock_s)
-    yield _gauge("clock_tolerance_seconds", "How far clocks may differ on this chain", facts.tolerance_ms / 1000)
+    yield _gauge(
+        "clock_offset_seconds",
+        "Clock skew: this machine's clock minus the median of the other validators' clocks",
+        clock_s,
+    )
+    yield _gauge("clock_tolerance_seconds", "Maximum clock skew that this chain tolerates", facts.tolerance_ms / 1000)
 
 
 def _stake(node: "Node") -> Iterator[Metric]:
     state, account, parameters = node.chain.tree, node.key.account, node.chain.genesis.parameters
     standings = {name.value: name is standing(state, account) for name in Standing}
-    yield _labelled("standing", "1 for what this node's account is among validators", "standing", standings)
+    yield _labelled("standing", "1 for the current validator status of this node's account", "standing", standings)
     own = [member for member in current_attendance(state).members if member.account == account]
     missed, away_ms = (own[0].count, own[0].away_ms) if own else (0, 0)
-    yield _gauge("missed_commits", f"Of the last {parameters.attendance_window} commits, those without it", missed)
     yield _gauge(
-        "missed_commits_to_jail", "So many missed commits, and as long an absence, jail", parameters.missed_to_jail
+        "missed_commits", f"Commits that this validator missed among the last {parameters.attendance_window}", missed
     )
-    yield _gauge("absent_seconds", "For how long it has been in no commit", away_ms / 1000)
     yield _gauge(
-        "absent_seconds_to_jail", "So long an absence, and as many missed commits, jail", parameters.jail_ms / 1000
+        "missed_commits_to_jail",
+        "Missed commits at which a validator is jailed, if the absence limit is also reached",
+        parameters.missed_to_jail,
+    )
+    yield _gauge("absent_seconds", "Time for which this validator has been absent from commits", away_ms / 1000)
+    yield _gauge(
+        "absent_seconds_to_jail",
+        "Absence at which a validator is jailed, if the missed commit limit is also reached",
+        parameters.jail_ms / 1000,
     )
     slashed = sum(offence.slashed for _, offence in OFFENCES.scan(state, account))
-    yield _gauge("slashed_microtokens", "What it has lost by signing twice or aggregating wrongly", slashed)
+    yield _gauge("slashed_microtokens", "Stake slashed for double-signing or an invalid aggregation", slashed)
     validators = current_validators(state)
     share = validators.weight_of(validators_away(state)) / validators.total
-    yield _gauge("stake_away_ratio", "Stake of validators that are away; no block comes with a third", share)
+    yield _gauge("stake_away_ratio", "Stake of offline validators; the chain halts at one third", share)
 
 
 def _memory() -> Iterator[Metric]:
@@ -106,8 +118,8 @@ def _memory() -> Iterator[Metric]:
         return
     entries = dict(line.split(":") for line in MEMORY.read_text(encoding="ascii").splitlines())
     for key, name, text in (
-        ("MemAvailable", "memory_available_bytes", "Memory of the machine that programs may still take"),
-        ("MemTotal", "memory_size_bytes", "Memory of the machine"),
+        ("MemAvailable", "memory_available_bytes", "Available memory of the machine"),
+        ("MemTotal", "memory_size_bytes", "Total memory of the machine"),
     ):
         yield _gauge(name, text, int(entries[key].split()[0]) * 1024)
 

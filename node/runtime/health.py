@@ -21,7 +21,7 @@ MAX_NAMED = 5
 NEARLY_FULL_BYTES = 128 * 1024**2
 """With less disk a node is about to stop: a few blocks, or one model, and it can't write any more."""
 
-USE_NTP = "let it take the time from NTP (`timedatectl status`)"
+USE_NTP = "synchronise the clock with NTP (`timedatectl status`)"
 
 
 class Cause(StrEnum):
@@ -96,11 +96,11 @@ class Voter:
     def state(self) -> str:
         """Why its votes don't come, as far as one can tell from here."""
         if not self.is_connected:
-            heard = "not heard of yet" if self.unheard_s is None else f"last heard of {_ago(self.unheard_s)} ago"
+            heard = "not seen yet" if self.unheard_s is None else f"last seen {_ago(self.unheard_s)} ago"
             return f"away, {heard}"
         if self.blocks_behind > 1:
             return f"connected, but {self.blocks_behind} blocks behind"
-        return "connected, but casts no vote"
+        return "connected, but not voting"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -195,23 +195,23 @@ def _told(facts: Facts) -> Iterable[Finding]:
 def _disk(facts: Facts) -> Finding | None:
     if facts.free_bytes >= NEARLY_FULL_BYTES:
         return None
-    text = f"only {facts.free_bytes / 1e6:.0f} MB of disk are free, and a node that can't write stops"
-    remedy = "make room, or stop it and remove old models (`bflnode chain prune`)"
+    text = f"only {facts.free_bytes / 1e6:.0f} MB of disk are free, and a node that cannot write stops"
+    remedy = "free disk space, or stop it and remove old models (`bflnode chain prune`)"
     return Finding(Cause.DISK, "this machine", text, remedy)
 
 
 def _signer(facts: Facts) -> Finding | None:
     if facts.signer is None:
         return None
-    goes_on = "the node signs again as soon as it answers"
-    return Finding(Cause.SIGNER, "whoever runs the signer", facts.signer, goes_on=goes_on)
+    goes_on = "signing resumes as soon as the signer responds"
+    return Finding(Cause.SIGNER, "the signer's operator", facts.signer, goes_on=goes_on)
 
 
 def _no_vote(facts: Facts) -> Finding | None:
     """This key has been silent for longer than a start explains."""
     if facts.silence is None or facts.silent_s <= facts.patience_s:
         return None
-    return Finding(Cause.NO_VOTE, "this node", f"this validator follows the chain but casts no vote: {facts.silence}")
+    return Finding(Cause.NO_VOTE, "this node", f"this validator follows the chain but is not voting: {facts.silence}")
 
 
 # Clocks
@@ -239,7 +239,7 @@ def _own_clock(facts: Facts) -> Finding | None:
         f"this machine's clock is {duration(abs(middle))} {side} the clocks of {_names(like_it)}, and the chain "
         f"tolerates {duration(facts.tolerance_ms)}"
     )
-    return Finding(Cause.OWN_CLOCK, "this machine", text, USE_NTP, "the node takes part again as soon as it is right")
+    return Finding(Cause.OWN_CLOCK, "this machine", text, USE_NTP, "the node resumes as soon as the clock is correct")
 
 
 # A chain that stands still
@@ -263,20 +263,20 @@ def _no_quorum(facts: Facts, since: str) -> Finding | None:
         return None
     states = [f"{voter.name} ({_share(voter.stake, facts)}, {voter.state})" for voter in _largest(missing)]
     if facts.stake and is_silent:
-        states.insert(0, f"this node ({_share(facts.stake, facts)}, casts no vote)")
+        states.insert(0, f"this node ({_share(facts.stake, facts)}, not voting)")
     text = (
-        f"{since}: validators with {_share(present, facts)} of the stake take part, and more than two thirds are "
+        f"{since}: validators with {_share(present, facts)} of the stake are voting, and more than two thirds are "
         f"needed. Missing {'is' if len(states) == 1 else 'are'} {listed(states)}{_more(missing)}"
     )
-    goes_on = "blocks go on by themselves as soon as enough take part"
+    goes_on = "the chain resumes automatically once enough validators vote"
     if not missing:
-        return Finding(Cause.NO_QUORUM, "this node", text, "see why this node casts no vote", goes_on)
+        return Finding(Cause.NO_QUORUM, "this node", text, "see why this node is not voting", goes_on)
     whose = _operators(missing)
     start = "their operators have to start them" if len(missing) > 1 else "its operator has to start it"
-    remedy = f"{start}, or see there what `bflnode health` says"
+    remedy = f"{start}, or run `bflnode health` there"
     if not any(voter.is_connected for voter in facts.others):
         whose = f"this machine, or {whose}"
-        remedy = f"check this machine's network first, since no validator is connected; else {remedy}"
+        remedy = f"check this machine's network first, since no validator is connected; otherwise {remedy}"
     return Finding(Cause.NO_QUORUM, whose, text, remedy, goes_on)
 
 
@@ -289,9 +289,9 @@ def _differing_clocks(facts: Facts, since: str) -> Finding | None:
         f"{voter.name} is {duration(abs(voter.clock_ms or 0))} {'ahead' if (voter.clock_ms or 0) > 0 else 'behind'}"
         for voter in _largest(differing)
     ]
-    text = f"{since}: clocks of validators differ. By this machine's, {listed(offsets)}{_more(differing)}"
-    remedy = "see that all of them, and this machine, take the time from NTP (`timedatectl status`)"
-    goes_on = "blocks go on by themselves as soon as the clocks agree"
+    text = f"{since}: the validators' clocks differ. Relative to this machine, {listed(offsets)}{_more(differing)}"
+    remedy = "synchronise those validators and this machine with NTP (`timedatectl status`)"
+    goes_on = "the chain resumes automatically as soon as the clocks agree"
     return Finding(Cause.CLOCKS, _operators(differing), text, remedy, goes_on)
 
 
@@ -300,21 +300,21 @@ def _date(facts: Facts, since: str) -> Finding | None:
     if facts.date_ahead_ms <= facts.tolerance_ms:
         return None
     text = (
-        f"{since}: the last one is dated {duration(facts.date_ahead_ms)} ahead of now, since a clock was wrong when it "
-        "was made, and validators with an older version wait until that time has come"
+        f"{since}: the last block is dated {duration(facts.date_ahead_ms)} in the future, since a clock was wrong "
+        "when it was made, and validators with an older version wait until that time has come"
     )
-    goes_on = f"blocks go on by themselves at {moment(facts.now_ms + facts.date_ahead_ms)}"
+    goes_on = f"the chain resumes automatically at {moment(facts.now_ms + facts.date_ahead_ms)}"
     return Finding(Cause.DATE, "the operators of the validators", text, "update them, or wait", goes_on)
 
 
 def _unknown(facts: Facts, since: str) -> Finding:
     text = (
-        f"{since}: enough validators take part, and they don't agree on block {facts.height + 1}, in round "
-        f"{facts.round} by now. Slow connections are the usual cause"
+        f"{since}: enough validators are voting, but they have not reached consensus on block {facts.height + 1}, now "
+        f"in round {facts.round}. Slow connections are the usual cause"
     )
     remedy = "look for warnings in the logs of several validators"
-    goes_on = "each round takes longer, so slow networks go on by themselves"
-    return Finding(Cause.STANDSTILL, "nobody known", text, remedy, goes_on)
+    goes_on = "timeouts grow with each round, so a slow network recovers automatically"
+    return Finding(Cause.STANDSTILL, "unknown", text, remedy, goes_on)
 
 
 # Words

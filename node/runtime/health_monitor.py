@@ -59,11 +59,11 @@ ENDS = {
     Cause.NO_PEERS: "a peer is connected again",
     Cause.OWN_CLOCK: "this machine's clock agrees with those of the others again",
     Cause.NO_VOTE: "this validator votes again",
-    Cause.NO_QUORUM: "blocks go on",
-    Cause.CLOCKS: "blocks go on",
-    Cause.DATE: "blocks go on",
-    Cause.STANDSTILL: "blocks go on",
-    Cause.DISK: "there is room on the disk again",
+    Cause.NO_QUORUM: "the chain has resumed",
+    Cause.CLOCKS: "the chain has resumed",
+    Cause.DATE: "the chain has resumed",
+    Cause.STANDSTILL: "the chain has resumed",
+    Cause.DISK: "there is enough free disk space again",
 }
 """What the log says when a cause has gone. The other causes are logged by who finds them, or come and go."""
 

@@ -270,7 +270,7 @@ class Node:
             if text:
                 _log.warning("%s", text)
             elif was is not None:
-                _log.info("this node is %s now", "a validator" if found is Standing.ACTIVE else "no validator any more")
+                _log.info("this node is %s", "a validator" if found is Standing.ACTIVE else "no longer a validator")
         self.accusations.review()
 
     # What the network calls
@@ -322,7 +322,5 @@ async def open_node(home: Home, configuration: Configuration) -> AsyncIterator[N
             node = Node(home.require(), configuration, stack)
             await node.connect(stack)
         except OSError as error:
-            raise HomeError(
-                f"can't use the home {home.root}: {error}: give its owner the right to write there"
-            ) from error
+            raise HomeError(f"cannot use the home {home.root}: {error}: give its owner write permission") from error
         yield node

@@ -20,15 +20,15 @@ def advice(genesis: Genesis, reader: StateReader, account: AccountId) -> str:
         case Standing.JAILED:
             return (
                 f"jailed for missing {genesis.parameters.missed_to_jail} of {genesis.parameters.attendance_window} "
-                "commits: it doesn't vote; once the node has caught up (`bflnode status`) and its time is over, send "
-                "`bflnode validator unjail`"
+                "commits: it doesn't vote; once the node has caught up (`bflnode status`) and the jail period is "
+                "over, send `bflnode validator unjail`"
             )
         case Standing.WAITING if stake.bonded < minimum:
             return (
-                f"no validator: {tokens_text(stake.bonded)} bonded, at least {tokens_text(minimum)} are needed; add "
-                "with `bflnode validator bond AMOUNT`"
+                f"not a validator: {tokens_text(stake.bonded)} bonded, at least {tokens_text(minimum)} are needed; "
+                "add with `bflnode validator bond AMOUNT`"
             )
         case Standing.WAITING:
-            return "no validator: others have more at stake; add with `bflnode validator bond AMOUNT`"
+            return "not a validator: others have more at stake; add with `bflnode validator bond AMOUNT`"
         case _:
             return ""

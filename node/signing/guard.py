@@ -116,12 +116,12 @@ class Guard:
                 return self._sign(request.name, *_parts(request, 1))
             case Question.DERIVE:
                 if request.name not in PURPOSES:
-                    raise Refusal(f"no salt is for {request.name!r}")
+                    raise Refusal(f"unknown salt purpose {request.name!r}")
                 return self._key.derive_salt(request.name, *request.parts)
             case Question.OPEN:
                 opened = self._key.open_sealed(*_parts(request, 1))
                 if len(opened) != NETWORK_KEY_BYTES:
-                    raise Refusal("what was sealed is no network's key")
+                    raise Refusal("the sealed data is not a pre-shared key")
                 return opened
             case _:
                 assert_never(request.question)
@@ -145,7 +145,7 @@ class Guard:
                 self._judge(Transaction.from_value((values, UNSIGNED)))
             case "hello":
                 if _Hello.from_value(values).account != self._account:
-                    raise Refusal("the greeting is another account's")
+                    raise Refusal("the handshake belongs to another account")
             case "upgrade":
                 _Approval.from_value(values)
                 self._require(Act.UPGRADE, "an approval of an upgrade")
@@ -155,13 +155,13 @@ class Guard:
             case "report":
                 _Report.from_value(values)
             case _:
-                raise Refusal(f"{kind!r} is no message that an account signs")
+                raise Refusal(f"{kind!r} is not a message that an account signs")
         return self._key.sign(kind, self._chain_id, payload)
 
     def _judge(self, transaction: Transaction) -> None:
         """Whether a node may have a transaction signed without a person's permission."""
         if transaction.sender != self._account:
-            raise Refusal("the transaction is another account's")
+            raise Refusal("the transaction belongs to another account")
         if transaction.fee:
             self._require(Act.TRANSFER, "a fee")
         if transaction.kind in ORDERED:
@@ -170,7 +170,7 @@ class Guard:
     def _require(self, act: Act, what: str) -> None:
         if not self._is_allowed(act):
             raise Refusal(f"{what} needs a permission: run `bflnode signer allow {act}` at the signer, and try again")
-        _log.warning("signing %s, as a person allowed", what)
+        _log.warning("signing %s, as permitted by the operator", what)
 
     def _compact(self) -> None:
         """Forget earlier heights now and then: nothing is signed for them any more."""

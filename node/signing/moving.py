@@ -43,14 +43,14 @@ def move_key(node: Home, signer: Home, socket: Path | None = None) -> RemoteKey:
     """
     genesis = node.require().load_genesis()
     if signer.genesis_file.exists():
-        raise HomeError(f"{signer.root} is a home already: take another --home")
+        raise HomeError(f"{signer.root} is already a home: use another --home")
     key, text = read_secret_key(node.account_key_file), read_key_file(node.account_key_file)
     greeting = hello_payload(peer_id_text(node.load_peer_seed()), key.account)
     place = socket_path(signer) if socket is None else socket.absolute()
     remote = RemoteKey(key.account, place, key.sign("hello", genesis.chain_id, greeting))
     with HomeLock(node.root), SignerWal(node.signer_wal, key, genesis.chain_id) as wal:
         if wal.is_new and node.chain.exists():
-            raise HomeError(f"{node.signer_wal} is lost: start the node, which begins a new one, and stop it again")
+            raise HomeError(f"{node.signer_wal} is missing: start the node, which creates a new one, and stop it again")
         try:
             for folder in (signer.account_key_file.parent, signer.signer_wal.parent, signer.run):
                 make_private_folder(folder)

@@ -50,5 +50,5 @@ class Permissions:
         except FileNotFoundError:
             return False
         except (OSError, TextFileError, ValueError, KeyError, TypeError, RecursionError) as error:
-            _log.warning("can't read the permissions: %s: give them again, as the user who runs the signer", error)
+            _log.warning("cannot read the permissions: %s: give them again, as the user who runs the signer", error)
             return False

@@ -81,7 +81,7 @@ async def run_signer(home: Home) -> None:
     with HomeLock(home.root), SignerWal(home.signer_wal, key, genesis.chain_id) as wal:
         if wal.is_new:
             raise HomeError(
-                f"{home.signer_wal} is lost, and with it what this key has signed: see which height the network has "
+                f"{home.signer_wal} is missing, so this key's signing history is lost: look up the network's height "
                 "(`bflnode status`), and run `bflnode signer begin HEIGHT` with the next one"
             )
         guard = Guard(key, genesis.chain_id, wal, permissions(home).allows)
@@ -116,7 +116,7 @@ class Service:
                 # Not in a thread: the next one would have to wait for the log anyway.
                 await stream.send_all(frame(refusal or self._guard.answer(request)))
         except trio.BrokenResourceError:
-            _log.debug("a node has gone")
+            _log.debug("a node disconnected")
         finally:
             self._connections -= 1
             await stream.aclose()
@@ -129,7 +129,7 @@ class Service:
         _, user, _ = CREDENTIALS.unpack(stream.socket.getsockopt(socket.SOL_SOCKET, option, CREDENTIALS.size))
         if user == self._user:
             return None
-        why = f"it answers user {self._user} alone, and this is user {user}"
+        why = f"it only serves user {self._user}, and this is user {user}"
         _log.warning("refused: %s", why)
         return Answer(Outcome.REFUSED, why.encode())
 
@@ -171,7 +171,7 @@ def _listening(home: Home) -> Iterator[trio.socket.SocketType]:
         try:
             own.bind(str(path))
         except OSError as error:
-            raise HomeError(f"can't listen at {path}: {error}: a shorter --home may help") from error
+            raise HomeError(f"cannot listen at {path}: {error}: a shorter --home may help") from error
         finally:
             os.umask(before)
         own.listen(MAX_CONNECTIONS)

@@ -97,7 +97,7 @@ class Journal:
         known = {name: None if _is_not_finite(fact) else fact for name, fact in facts.items()}
         entry = replace(self.entry(slot), **known)  # type: ignore[arg-type]  # facts are fields of RoundEntry
         path = self._path(entry.task, entry.number, entry.attempt)
-        with self._changing, disk_errors(path, "writing what this node did in a round"):
+        with self._changing, disk_errors(path, "writing a journal entry"):
             write_durably(path, json.dumps(asdict(entry), allow_nan=False).encode())
             if self._remembered is not None:
                 self._remembered.pop(path, None)
@@ -116,20 +116,20 @@ class Journal:
     def delete(self, entry: RoundEntry) -> None:
         """Remove an entry; one that isn't there is no fault."""
         path = self._path(entry.task, entry.number, entry.attempt)
-        with self._changing, disk_errors(path, "removing what this node did in a round"):
+        with self._changing, disk_errors(path, "removing a journal entry"):
             path.unlink(missing_ok=True)
             if self._remembered is not None:
                 self._remembered.pop(path, None)
 
     def _read_all(self) -> dict[Path, RoundEntry]:
-        with disk_errors(self.directory, "listing what this node did"):
+        with disk_errors(self.directory, "listing the journal"):
             paths = sorted(self.directory.glob("*.json"), key=lambda path: path.stat().st_mtime_ns)
         entries = ((path, self._read(path)) for path in paths)
         return {path: entry for path, entry in entries if entry is not None}
 
     def _read(self, path: Path) -> RoundEntry | None:
         """The entry in a file; None where there is no file, or somebody damaged it."""
-        with disk_errors(path, "reading what this node did in a round"):
+        with disk_errors(path, "reading a journal entry"):
             try:
                 data = path.read_bytes()
             except FileNotFoundError:
@@ -137,7 +137,7 @@ class Journal:
         try:
             return _parse(data)
         except ValueError as error:
-            _log.warning("%s is not an entry any more (%s): it counts as lost", path, error)
+            _log.warning("%s is not a valid journal entry (%s): ignoring it", path, error)
             return None
 
     def _path(self, task: str, number: int, attempt: int) -> Path:
@@ -154,7 +154,7 @@ def _parse(data: bytes) -> RoundEntry:
         if isinstance(content, dict) and content.get(name) is not None:
             content[name] = _evaluation(content[name])
     if not isinstance(content, dict) or not {"task", "number", "attempt"} <= content.keys() <= _TYPES.keys():
-        raise ValueError("other fields than those of an entry")
+        raise ValueError("unexpected fields in a journal entry")
     for field in fields(RoundEntry):
         expected = _TYPES[field.name]
         if field.name in content and not isinstance(content[field.name], expected):
@@ -168,12 +168,12 @@ def _evaluation(content: object) -> Evaluation:
     try:
         return _EVALUATION.validate_python(content)
     except ValidationError as error:
-        raise ValueError("an evaluation has other fields") from error
+        raise ValueError("an evaluation has unexpected fields") from error
 
 
 def _refuse_constant(name: str) -> float:
     """NaN and infinities are no JSON, and could not be handed on as such."""
-    raise ValueError(f"{name} is not a number of JSON")
+    raise ValueError(f"{name} is not a JSON number")
 
 
 def _is_not_finite(fact: object) -> bool:

@@ -42,8 +42,9 @@ def open_chain(home: Home, account: AccountId) -> ChainStore:
         _require_others(home, account, damage)
         aside = _move_aside(home.chain, damage)
         _log.error(
-            "the chain is damaged: %s: %s. It was moved aside to %s and is fetched from peers anew; the signer's log "
-            "stays, so this node doesn't vote until it is where it was. Remove %s once all is well",
+            "the chain is damaged: %s: %s. It was moved aside to %s and is fetched from peers again; the signer WAL "
+            "is kept, so this node doesn't vote until it reaches its previous height. Remove %s once the node is "
+            "healthy",
             *(damage.path, damage.cause, aside, aside.name),
         )
     return _open_checked(home)
@@ -65,8 +66,8 @@ def _require_others(home: Home, account: AccountId, damage: CorruptStore) -> Non
     has_begun = home.signer_wal.exists() and home.signer_wal.stat().st_size > 0
     if validators == [account] and has_begun:
         remedy = (
-            "This node is the chain's only validator, so nobody else may have it: put back a copy of this folder from "
-            "a backup, or fetch it from a node that follows: move this folder aside, keep the signer's log, and start"
+            "This node is the chain's only validator, so there may be no other copy: restore this folder from a "
+            "backup, or fetch it from a non-validator node: move this folder aside, keep the signer WAL, and start"
         )
         raise CorruptStore(damage.path, damage.cause, remedy) from damage
 
@@ -77,7 +78,7 @@ def _move_aside(path: Path, damage: CorruptStore) -> Path:
     aside = next((candidate for candidate in candidates if not candidate.exists()), None)
     if aside is None:
         remedy = (
-            f"{MAX_ASIDE} damaged chains lie beside it already: check this disk and its memory, then remove "
+            f"{MAX_ASIDE} damaged chains have already been moved aside: check this disk and its memory, then remove "
             f"{path.parent / (path.name + '.damaged-*')} and start again"
         )
         raise CorruptStore(path, damage.cause, remedy) from damage
@@ -112,8 +113,8 @@ def begin_log(wal: SignerWal, chain: Chain, account: AccountId, *, votes_anyway:
         may_have_signed = chain.height > 0 and account in validators
         if may_have_signed:
             _log.warning(
-                "the signer's log %s is new, and what this key signed is forgotten: this node doesn't vote on height "
-                "%d. If all validators lost their logs, start them with BFLNODE_SIGNING__NEW_LOG=vote",
+                "the signer WAL %s is new, and this key's signing history is lost: this node doesn't vote on height "
+                "%d. If all validators lost their WALs, start them with BFLNODE_SIGNING__NEW_LOG=vote",
                 *(wal.path, chain.height + 1),
             )
         wal.abstain(chain.height + may_have_signed)
@@ -147,8 +148,8 @@ def why_silent(wal: SignerWal, height: int, signed: Vote | None, *, is_absent: b
     is_recent = signed is not None and (height <= signed.height + WATCHED_BLOCKS or not is_absent)
     if signed is not None and is_recent and wal.mark < (signed.height, signed.round, Step.PRECOMMIT):
         return (
-            f"this key has signed height {signed.height} and the log {wal.path} doesn't know of it: it is new, an old "
-            "copy, or another process signs with this key; if so, stop one of the two. If the network can't go on "
-            "without this vote, start with BFLNODE_SIGNING__NEW_LOG=vote"
+            f"this key has signed height {signed.height} and the signer WAL {wal.path} has no record of it: the WAL "
+            "is new, an old copy, or another process signs with this key; if so, stop one of the two. If the network "
+            "cannot continue without this vote, start with BFLNODE_SIGNING__NEW_LOG=vote"
         )
     return None

@@ -51,8 +51,8 @@ def open_store(home: Home, *, is_state_checked: bool = True) -> ChainStore:
 def _require_chain(home: Home, store: ChainStore, genesis: Genesis) -> None:
     if store.genesis.chain_id != genesis.chain_id:
         raise HomeError(
-            f"{home.genesis_file} is of chain {genesis.chain_id.hex()[:16]}, but {home.chain} holds "
-            f"{store.genesis.chain_id.hex()[:16]}: put back the right genesis, or use a new --home"
+            f"{home.genesis_file} belongs to chain {genesis.chain_id.hex()[:16]}, but {home.chain} holds "
+            f"{store.genesis.chain_id.hex()[:16]}: restore the right genesis, or use a new --home"
         )
 
 
@@ -91,7 +91,7 @@ def stopped(home: Home, *, to_read: bool = False) -> Iterator[None]:
             stack.enter_context(lock_to_read(home.root) if to_read else HomeLock(home.root))
         except InUseError as error:
             raise HomeError(
-                f"{error.cause}: this works on a stopped node only, end it with `bflnode stop --home {home.root}`"
+                f"{error.cause}: this needs a stopped node, stop it with `bflnode stop --home {home.root}`"
             ) from error
         yield
 
@@ -104,8 +104,8 @@ def replay(store: ChainStore, height: int, progress: Progress) -> StateTree:
         StorageError: the chain starts from a snapshot, or can't be read.
     """
     if store.base > 0:
-        cause = f"this chain starts from a snapshot at height {store.base}: what came before can't be executed again"
-        raise StorageError(store.path, cause, "Move this folder aside and start the node: it fetches the chain anew")
+        cause = f"this chain starts from a snapshot at height {store.base}: earlier blocks cannot be re-executed"
+        raise StorageError(store.path, cause, "Move this folder aside and start the node: it fetches the chain again")
     tree = genesis_state(store.genesis)
     parent: Header | None = None
     for block in store.blocks(1, height + 1):

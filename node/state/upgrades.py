@@ -86,7 +86,7 @@ def read_approval(path: Path) -> ApprovalFile:
         if (len(chain_id), len(signature)) != (32, 64):
             raise ValueError("a chain id has 32 bytes, a signature 64")
         if any(type(number) is not int or not 0 <= number <= MAX_INTEGER for number in (edition, last_height)):
-            raise ValueError("edition and last height are whole numbers")
+            raise ValueError("edition and last height must be whole numbers")
         found = ApprovalFile(ChainId(chain_id), edition, last_height, Approval(account, Signature(signature)))
         verify_approvals(found.chain_id, edition, last_height, [found.approval])
     except OSError as error:
@@ -96,7 +96,7 @@ def read_approval(path: Path) -> ApprovalFile:
     except Rejection as rejection:
         raise HomeError(f"{path} was changed since it was signed: ask for a new one") from rejection
     except (ValueError, KeyError, TypeError, AttributeError, RecursionError) as error:
-        raise HomeError(f"{path} is no approval of an upgrade ({error}): ask for a new one") from error
+        raise HomeError(f"{path} is not an upgrade approval ({error}): ask for a new one") from error
     return found
 
 

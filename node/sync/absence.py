@@ -91,8 +91,8 @@ class Absence:
         now_ms = self._wall_ms()
         clock = datetime.fromtimestamp(now_ms / 1000, UTC).strftime("%Y-%m-%d %H:%M UTC")
         return (
-            f"the last block here is {(now_ms - self._chain.tip_time_ms) // DAY_MS} days old, and others have gone on. "
-            f"Stake stays bound for {self._bond_ms // DAY_MS} days only: who voted then may sign a forged history by "
-            "now. Look up the last block of a node that you trust (`bflnode chain head`), and start with `--state-sync "
-            f"HEIGHT:HASH`. If it isn't {clock}, set the clock"
+            f"the last block here is {(now_ms - self._chain.tip_time_ms) // DAY_MS} days old, and peers are ahead. "
+            f"The unbonding period is only {self._bond_ms // DAY_MS} days: former validators could have signed a "
+            "forged history (a long-range attack). Look up the last block of a node that you trust (`bflnode chain "
+            f"head`), and start with `--state-sync HEIGHT:HASH`. If the date is not {clock}, set the clock"
         )

@@ -65,7 +65,7 @@ def export_range(store: ChainStore, first: int | None, last: int | None) -> Arch
     first, last = lowest if first is None else first, tip if last is None else last
     if not lowest <= first <= last <= tip:
         cause = f"the blocks {first} to {last} are not all here"
-        raise StorageError(store.path, cause, f"Ask for some of {lowest} to {tip}")
+        raise StorageError(store.path, cause, f"Choose a range within {lowest} to {tip}")
     return ArchiveHead(store.genesis.chain_id, first, last)
 
 
@@ -124,7 +124,10 @@ def import_chain(store: ChainStore, archive: ArchiveReader, progress: Progress) 
     """
     head, before = archive.head, store.tip().height
     if head.chain_id != store.genesis.chain_id:
-        cause = f"it is of chain {head.chain_id.hex()[:16]}, this home of chain {store.genesis.chain_id.hex()[:16]}"
+        cause = (
+            f"it belongs to chain {head.chain_id.hex()[:16]}, but this home to chain "
+            f"{store.genesis.chain_id.hex()[:16]}"
+        )
         raise ArchiveError(archive.path, cause, "Import it into a home with that chain's genesis")
     if head.first > before + 1:
         cause = f"it begins with block {head.first}, but the chain here ends with block {before}"
@@ -149,8 +152,8 @@ def _compare(store: ChainStore, archive: ArchiveReader, archived: ArchivedBlock)
     ours = store.header(height).id
     if ours != archived.block.id:
         raise ImportFaultError(
-            f"{_place(archive, archived)} is {archived.block.id.hex()}, but the chain here has {ours.hex()}: "
-            "two chains of one genesis; nothing was imported"
+            f"{_place(archive, archived)} is {archived.block.id.hex()}, but the chain here has {ours.hex()}: two "
+            "forks of one genesis; nothing was imported"
         )
 
 

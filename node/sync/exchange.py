@@ -131,7 +131,7 @@ class Exchange:
                     return True
                 manifest = await self._request_manifest(peer, blob, max_bytes)
             except TransportError as error:
-                _log.debug("blob %s not from %s: %s", blob.hex()[:12], peer, error)
+                _log.debug("blob %s could not be fetched from %s: %s", blob.hex()[:12], peer, error)
             except Rejection as rejection:
                 if rejection.reason is Reason.TOO_LARGE:
                     raise
@@ -165,7 +165,9 @@ class Exchange:
         )
         manifest = BlobManifest.from_bytes(response, max_bytes=MAX_MANIFEST_BYTES)
         if manifest.id != blob:
-            raise Rejection(Reason.MALFORMED, fault="the manifest is of another blob", got=manifest.id, expected=blob)
+            raise Rejection(
+                Reason.MALFORMED, fault="the manifest belongs to another blob", got=manifest.id, expected=blob
+            )
         if manifest.size > max_bytes:
             raise Rejection(Reason.TOO_LARGE, size=manifest.size, limit=max_bytes)
         return manifest

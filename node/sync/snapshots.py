@@ -140,8 +140,10 @@ def base_state(chain: ChainStore, store: SnapshotStore) -> StateTree | None:
             return read_state(kept, store.pieces(kept))
     except Rejection as rejection:
         _log.error("the snapshot of height %d is damaged: %s", chain.base, rejection)
-    cause = f"the snapshot of height {chain.base}, from which this chain starts, is gone: nothing can be executed again"
-    remedy = "The node works without; to verify, copy the snapshot from another node, or verify there"
+    cause = (
+        f"the snapshot of height {chain.base}, from which this chain starts, is missing: blocks cannot be re-executed"
+    )
+    remedy = "The node works without it; to verify, copy the snapshot from another node, or verify there"
     raise MissingError(store.root, cause, remedy)
 
 

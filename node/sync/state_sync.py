@@ -87,8 +87,8 @@ def parse_trust(text: str) -> Trust:
     height, colon, block = text.strip().partition(":")
     if not (colon and height.isascii() and height.isdigit() and len(height) < 17 and _is_digest(block)):
         raise HomeError(
-            f"{text[:90]!r} is no block to trust: give HEIGHT:HASH, the height and all 64 digits of the block id "
-            "(sync.state_sync; a node you trust shows both with `bflnode chain head` or `bflnode snapshot list`)"
+            f"{text[:90]!r} is not a valid trusted block: give HEIGHT:HASH, the height and all 64 digits of the block "
+            "id (sync.state_sync; a node you trust shows both with `bflnode chain head` or `bflnode snapshot list`)"
         )
     return Trust(int(height), BlockId(bytes.fromhex(block)))
 
@@ -347,7 +347,7 @@ class _Search:
         _log.info("fetching the state of height %d from %d peers", snapshot.height, len(holders))
         exchange = Exchange(self.network, self._store.blobs, lambda: holders)
         if not await exchange.attempt(snapshot.state, max_bytes=MAX_BLOB_BYTES):
-            self._fault = f"the state of height {snapshot.height} did not come whole; what came is kept"
+            self._fault = f"the state of height {snapshot.height} is incomplete; the downloaded chunks are kept"
             await trio.to_thread.run_sync(self._keep_unfinished, snapshot.state)
             return None
         try:

@@ -174,7 +174,7 @@ class Synchroniser:
                 self._complain(self.absence.problem)
                 await trio.sleep(ASK_OPERATOR_S)
             elif self._chain.height == before:
-                _log.debug("no peer had block %d, although one said so", before + 1)
+                _log.debug("no peer had block %d, although one advertised it", before + 1)
                 self._say_what_is_missing(before + 1)
                 await trio.sleep(PATIENCE_S)
 
@@ -265,7 +265,7 @@ class Synchroniser:
         others = {*self._active, *(other.id for other in self._candidates(batches))} - self._slow
         if all(map(self._claims.has_failed, others)):
             return False
-        _log.debug("%s is slow, others are asked", peer)
+        _log.debug("%s is slow: trying other peers", peer)
         self._active[peer].cancel()
         return True
 
@@ -276,7 +276,7 @@ class Synchroniser:
         doubts = self._claims.fail(peer, height)
         if doubts:
             level = logging.INFO if doubts == 1 else logging.DEBUG
-            _log.log(level, "%s says that it has block %d and gives none: its word doesn't count", peer, height)
+            _log.log(level, "%s advertises block %d but serves no blocks: ignoring its height", peer, height)
             self._network.punish(peer, f"it claims height {height}, and gives no blocks")
         self._peers.disbelieve(peer, self._chain.height)
         if peer in self._active:
@@ -316,7 +316,7 @@ class Synchroniser:
                 self._blame(peer, rejection, batches)
                 return
             for other in late:
-                _log.debug("%s holds up the others: it is left alone", other)
+                _log.debug("%s is delaying the sync: skipping it", other)
                 self._fail(other)
             self._tell()
             allowed_s = SLOW_S + sum(map(len, blocks)) / SLOWEST_BYTES_PER_S
@@ -334,7 +334,9 @@ class Synchroniser:
         )
         blocks = FinalBlocks.from_bytes(response, max_bytes=MAX_BLOCKS_RESPONSE_BYTES).blocks
         if not blocks:
-            raise Rejection(Reason.WRONG_HEIGHT, fault="it has not the blocks that it says it has", start=span.start)
+            raise Rejection(
+                Reason.WRONG_HEIGHT, fault="it does not have the blocks that it advertises", start=span.start
+            )
         return blocks
 
     def _note_refusal(self, peer: PeerId, refusal: RemoteRefusal) -> None:

@@ -140,7 +140,7 @@ class Transfer:
             try:
                 self._take(index, await self._outlets.request(source.id, index), source)
             except TransportError as error:
-                _log.debug("chunk %d not from %s: %s", index, source.id, error)
+                _log.debug("chunk %d could not be fetched from %s: %s", index, source.id, error)
                 source.is_dropped = True
             except Rejection as rejection:
                 self._outlets.punish(source.id, f"blob {self._download.blob.hex()[:12]}: {rejection}")
@@ -184,7 +184,7 @@ class Transfer:
         self._tell()
         allowed_s = self._outlets.patience_s + source.chunks * self._outlets.slowest_chunk_s
         if self._waiting and trio.current_time() > source.started_s + allowed_s:
-            _log.info("%s is too slow, the next peer is asked", source.id)
+            _log.info("%s is too slow: trying the next peer", source.id)
             source.is_dropped = True
 
     def _release(self, index: int, source: _Source) -> None:

@@ -127,7 +127,7 @@ class _Server:
             watched: list[socket.socket | int] = [self.listener, self.wake, *([] if self.tie is None else [self.tie])]
             readable, _, _ = select.select(watched, [], [])
             if self.tie in readable:
-                _log.info("the process that this launcher is tied to has ended")
+                _log.info("the launcher's parent process has ended")
                 self.is_stopping = True
                 continue
             if self.wake in readable:
@@ -142,7 +142,7 @@ class _Server:
         numbers = self.wake.recv(RECEIVE_BYTES)
         self._reap()
         if signal.SIGTERM in numbers or signal.SIGINT in numbers:
-            _log.info("told to end by a signal")
+            _log.info("stopping on a signal")
             self.is_stopping = True
 
     def _handle(self, connection: socket.socket) -> None:
@@ -161,11 +161,11 @@ class _Server:
                 self.is_stopping = True
                 return Stopped(self._end_children())
             case _:
-                return LauncherRefused(f"{type(request).__name__} is no request")
+                return LauncherRefused(f"{type(request).__name__} is not a valid request")
 
     def _start(self, request: StartProcess) -> LauncherMessage:
         if not request.entry.startswith(ENTRY_PREFIX):
-            return LauncherRefused(f"{request.entry} is none of bflnode's entries")
+            return LauncherRefused(f"{request.entry} is not a bflnode entry point")
         try:
             Path(request.log_path).parent.mkdir(parents=True, exist_ok=True)
             Path(request.log_path).open("ab").close()
@@ -175,7 +175,7 @@ class _Server:
             pid = os.fork()
         except OSError as error:
             signal.pthread_sigmask(signal.SIG_UNBLOCK, HANDLED_SIGNALS)
-            return LauncherRefused(f"{request.kind} can't be started: {error}")
+            return LauncherRefused(f"{request.kind} cannot be started: {error}")
         if pid == 0:
             raise _ChildExit(request)
         signal.pthread_sigmask(signal.SIG_UNBLOCK, HANDLED_SIGNALS)
@@ -224,7 +224,9 @@ def main(arguments: Sequence[str] | None = None) -> int:
         prog="python -m bflnode.node.workers.launcher", description="The fork server of a testnet."
     )
     parser.add_argument("socket", type=Path, help="path of the Unix-domain socket to listen on")
-    parser.add_argument("--tied", action="store_true", help="end when standard input does: when the starter has died")
+    parser.add_argument(
+        "--tied", action="store_true", help="exit when standard input closes, as it does when the parent process dies"
+    )
     options = parser.parse_args(arguments)
     logging.basicConfig(level=logging.INFO, format="%(asctime)s %(levelname)s %(message)s", force=True)
 
@@ -277,7 +279,7 @@ def refuse_threads() -> None:
     tasks = Path("/proc/self/task")
     count = len(list(tasks.iterdir())) if tasks.exists() else threading.active_count()
     if count != 1 or threading.active_count() != 1:
-        raise RuntimeError(f"the launcher has {count} threads, so it can't fork safely: {threading.enumerate()}")
+        raise RuntimeError(f"the launcher has {count} threads, so it cannot fork safely: {threading.enumerate()}")
 
 
 def listen(path: Path) -> socket.socket:

@@ -85,4 +85,4 @@ def receive_message(connection: socket.socket) -> LauncherMessage:
     while data := connection.recv(RECEIVE_BYTES):
         for message in reader.feed(data):
             return message
-    raise ProcessMessageError("the connection ended before a whole message came")
+    raise ProcessMessageError("the connection ended before a complete message arrived")

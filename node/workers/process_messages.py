@@ -71,7 +71,7 @@ class ProcessMessages(Generic[Message]):
             message = msgpack.unpackb(body, object_hook=self._from_map, use_list=False)
         except (ValueError, TypeError, KeyError, msgpack.UnpackException) as error:
             what = ascii(str(error))[:MAX_SHOWN]
-            raise ProcessMessageError(f"the other process sent something else than a known message: {what}") from error
+            raise ProcessMessageError(f"the other process sent an unknown message: {what}") from error
         if type(message) not in self._types.values():
             raise ProcessMessageError(f"the other process sent a {type(message).__name__}, not a known message")
         return message  # type: ignore[no-any-return]  # its type was looked up in the closed set

@@ -123,7 +123,7 @@ def _train(job: TrainJob, report: Report, threads: int) -> TrainResult:
     from bflnode.fl.training import TrainingConfig, train
 
     if job.device not in DEVICES:
-        raise ValueError(f"{job.device!r} is no device: use one of {', '.join(DEVICES)}")
+        raise ValueError(f"{job.device!r} is not a valid device: use one of {', '.join(DEVICES)}")
     config = TrainingConfig(
         learning_rate=job.learning_rate,
         batch_size=job.batch_size,
@@ -233,7 +233,9 @@ def _check_aggregate(job: AggregateJob, chosen: Architecture, rule: AggregationR
             "for at least one model"
         )
     if set(job.labels) != set(range(len(job.output_paths) - has_common_model(job))):
-        raise ValueError(f"labels {job.labels} with {len(job.output_paths)} outputs: there must be one output a label")
+        raise ValueError(
+            f"labels {job.labels} with {len(job.output_paths)} outputs: there must be one output per label"
+        )
     if rule.needs_received and len(job.base_paths) != count:
         raise ValueError(f"{count} models with {len(job.base_paths)} bases: this rule needs one each")
     sizes = {len(bitmap) for bitmap in job.classes}

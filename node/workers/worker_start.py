@@ -46,7 +46,7 @@ class SpawnedWorker:
         """Wait until it has ended; how it ended."""
         status = await self.process.wait()
         if status == -signal.SIGKILL:
-            return "killed by signal 9: by somebody, or by the kernel for lack of memory"
+            return "killed by signal 9: by a user, or by the kernel for lack of memory"
         return f"killed by signal {-status}" if status < 0 else f"exit status {status}"
 
 
@@ -71,7 +71,7 @@ class ForkedWorker:
     async def wait(self) -> str:
         """Wait until it has ended; how it ended is known to the launcher alone, which reaps it."""
         await trio.lowlevel.wait_readable(self._process)
-        return "its end is in the launcher's log"
+        return "see the launcher's log for its exit status"
 
 
 def worker_starter(threads: int = 1, niceness: int = 0) -> StartWorker:

@@ -164,7 +164,7 @@ def test_task_id_binds_place_and_task() -> None:
             0,
             "genesis.validators[0].stake: value 0 is out of bounds; use 1 to 9007199254740992",
         ),
-        ("validators", [], "genesis.validators: is empty; add at least one: nobody could make a block"),
+        ("validators", [], "genesis.validators: is empty; add at least one: only validators can produce blocks"),
         (
             "queue.1",
             account_text(KEYS[3]),
@@ -174,8 +174,8 @@ def test_task_id_binds_place_and_task() -> None:
         (
             "parameters.heartbeat_ms",
             100,
-            "genesis.parameters.heartbeat_ms: 100 is not above block_interval_ms, 100; raise it: it is the most time"
-            " between two blocks, the interval the least",
+            "genesis.parameters.heartbeat_ms: 100 is not above block_interval_ms, 100; raise it: it is the maximum "
+            "time between two blocks, and the interval is the minimum",
         ),
         (
             "tasks.0.specification.clients_min",
@@ -206,7 +206,7 @@ def test_account_with_a_typing_error_is_refused() -> None:
 def test_entries_must_ascend_by_account(name: str) -> None:
     entries = document()[name]
     assert refusal(changed(name, [entries[1], entries[0]])) == (
-        f"genesis.{name}[1].account: is below the account before it; sort {name} by account"
+        f"genesis.{name}[1].account: is out of order; sort {name} by account"
     )
     assert refusal(changed(name, [entries[0], entries[0]])) == (
         f"genesis.{name}[1].account: is listed twice; merge the two entries"
@@ -218,8 +218,8 @@ def test_supply_above_what_doubles_hold_is_refused() -> None:
     largest = parse_genesis(changed("accounts.0.balance", MAX_SUPPLY - rest))
     assert largest.supply == MAX_SUPPLY
     assert refusal(changed("accounts.0.balance", MAX_SUPPLY - rest + 1)) == (
-        "genesis.accounts: balances, stakes, pool and escrows add up to 9007199254740993 micro-tokens; lower them to"
-        " 9007199254740992 or less in all"
+        "genesis.accounts: balances, stakes, pool and escrows add up to 9007199254740993 micro-tokens; lower them to "
+        "9007199254740992 or less in total"
     )
 
 
@@ -241,7 +241,7 @@ def test_unknown_field_is_refused_with_the_known_ones() -> None:
 
 def test_key_that_is_there_twice_is_refused() -> None:
     text = format_genesis(GENESIS).replace('"heartbeat_ms"', '"heartbeat_ms": 5, "heartbeat_ms"')
-    assert refusal(text) == "genesis.parameters.heartbeat_ms: is there twice; keep one of the two"
+    assert refusal(text) == "genesis.parameters.heartbeat_ms: appears twice; keep one of the two"
 
 
 @pytest.mark.parametrize(

@@ -105,7 +105,9 @@ def test_missing_idx_file_is_named(tmp_path: Path) -> None:
 def test_broken_idx_file_is_refused(tmp_path: Path, content: bytes) -> None:
     write_idx_folder(tmp_path, packed=False)
     (tmp_path / "train-labels-idx1-ubyte").write_bytes(content)
-    with pytest.raises(DatasetError, match="train-labels-idx1-ubyte is no IDX file of unsigned bytes in 1 dimensions"):
+    with pytest.raises(
+        DatasetError, match="train-labels-idx1-ubyte is not an IDX file of unsigned bytes in 1 dimensions"
+    ):
         load_idx(tmp_path, FASHION_MNIST_CLASSES)
 
 
@@ -113,7 +115,7 @@ def test_truncated_gzip_is_refused(tmp_path: Path) -> None:
     write_idx_folder(tmp_path, packed=True)
     path = tmp_path / "train-images-idx3-ubyte.gz"
     path.write_bytes(path.read_bytes()[:-10])
-    with pytest.raises(DatasetError, match=r"train-images-idx3-ubyte\.gz can't be read"):
+    with pytest.raises(DatasetError, match=r"train-images-idx3-ubyte\.gz cannot be read"):
         load_idx(tmp_path, FASHION_MNIST_CLASSES)
 
 
@@ -362,7 +364,7 @@ def test_labels_of_an_npz_mean_the_classes_of_the_task(
 
 @pytest.mark.parametrize(
     ("labels", "message"),
-    [([0, 0, 1, 1], "the class_names dog are none of the classes cat, cow: rename them"), ([0, 0, 2, 2], "0 to 2")],
+    [([0, 0, 1, 1], "the class_names dog are not among the classes cat, cow: rename them"), ([0, 0, 2, 2], "0 to 2")],
 )
 def test_npz_about_other_classes_is_refused(tmp_path: Path, labels: list[int], message: str) -> None:
     path = write_arrays(tmp_path / "a.npz", x=np.zeros((4, 2, 2)), y=labels, class_names=["cat", "dog"])
@@ -381,7 +383,7 @@ def test_one_image_is_read_as_samples_without_labels(tmp_path: Path) -> None:
     found = read_inputs(tmp_path / "one.JPG", (3, 2, 2))
     assert (found.shape, found.dtype) == ((1, 3, 2, 2), np.uint8)
     (tmp_path / "two.png").write_bytes(b"no image")
-    with pytest.raises(DatasetError, match=r"two\.png is no readable image"):
+    with pytest.raises(DatasetError, match=r"two\.png is not a readable image"):
         read_inputs(tmp_path / "two.png", (3, 2, 2))
 
 
@@ -393,7 +395,7 @@ def test_samples_without_labels_are_scaled_like_labelled_ones(tmp_path: Path, dt
 
 
 def test_unknown_kind_and_missing_path_are_refused(tmp_path: Path) -> None:
-    with pytest.raises(DatasetError, match=rf"no kind of data 'imagenet': use one of {', '.join(KINDS)}"):
+    with pytest.raises(DatasetError, match=f"unknown dataset kind 'imagenet': use one of {', '.join(KINDS)}"):
         load("imagenet")
     with pytest.raises(DatasetError, match="data of kind cifar10 needs a path"):
         load("cifar10")
@@ -403,7 +405,7 @@ def test_unknown_kind_and_missing_path_are_refused(tmp_path: Path) -> None:
 
 def test_data_with_other_classes_than_the_task_is_refused(tmp_path: Path) -> None:
     write_idx_folder(tmp_path, packed=False)
-    with pytest.raises(DatasetError, match=r"fashion-mnist data has the classes T-shirt/top, .*, expected were a, b"):
+    with pytest.raises(DatasetError, match=r"fashion-mnist data has the classes T-shirt/top, .*, expected a, b"):
         load("fashion-mnist", tmp_path, LoadOptions(class_names=("a", "b")))
 
 

@@ -82,7 +82,7 @@ def test_greys_of_16_bits_are_read_in_both_orders_of_bytes() -> None:
 
 
 def test_pixels_whose_black_and_white_are_unknown_are_refused() -> None:
-    with pytest.raises(UnreadableImage, match="32-bit pixels, whose black and white aren't known: save it with 8 or"):
+    with pytest.raises(UnreadableImage, match="32-bit pixels, whose value range is unknown: save it with 8 or"):
         decode(saved(Image.fromarray(GREY.astype(np.float32)), "TIFF"), None)
 
 

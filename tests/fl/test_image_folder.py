@@ -139,10 +139,10 @@ def test_images_of_one_size_keep_it_in_a_new_model(tmp_path: Path) -> None:
         ({"train/a/0.png": picture(0)}, "has only one of train and test"),
         (dict.fromkeys(("train/a/0.png", "test/a/0.png"), picture(0)), r"1 copy: train/a/0\.png of test/a/0\.png"),
         ({"a/0.png": picture(0), "a/1.png": picture(0, size=(3, 4))}, r"a/1\.png is 3x4 pixels, others are 4x3"),
-        ({"a/0.png": b"no image"}, r"a/0\.png is no readable image \(none of JPEG, PNG"),
-        ({"a/0.png": picture(0)[:40]}, r"a/0\.png is no readable image"),
-        ({"a/0.jpg": picture(0, size=(64, 64), kind="JPEG")[:-200]}, r"a/0\.jpg is no readable image"),
-        ({"a/0.png": picture(0).replace(b"IDAT", b"IDAX")}, r"a/0\.png is no readable image"),
+        ({"a/0.png": b"no image"}, r"a/0\.png is not a readable image \(none of JPEG, PNG"),
+        ({"a/0.png": picture(0)[:40]}, r"a/0\.png is not a readable image"),
+        ({"a/0.jpg": picture(0, size=(64, 64), kind="JPEG")[:-200]}, r"a/0\.jpg is not a readable image"),
+        ({"a/0.png": picture(0).replace(b"IDAT", b"IDAX")}, r"a/0\.png is not a readable image"),
     ],
 )
 @pytest.mark.parametrize("packed", [False, True])
@@ -158,19 +158,19 @@ def test_unusable_images_are_refused_with_the_cause(
 
 def test_folder_that_is_no_class_of_the_task_is_refused(tmp_path: Path) -> None:
     write_tree(tmp_path, {"cow/0.png": picture(0)})
-    with pytest.raises(DatasetError, match="has a folder 'cow', which is none of the classes cat, dog"):
+    with pytest.raises(DatasetError, match="has a folder 'cow', which is not one of the classes cat, dog"):
         load_image_folder(tmp_path, class_names=("cat", "dog"))
 
 
 def test_other_numbers_of_channels_are_refused(tmp_path: Path) -> None:
-    with pytest.raises(DatasetError, match="images can't have 2 channels"):
+    with pytest.raises(DatasetError, match="images cannot have 2 channels"):
         load_image_folder(tmp_path, input_shape=(2, 4, 4))
 
 
 @pytest.mark.parametrize("name", ["../a/0.png", "/a/0.png", "a/../../0.png"])
 def test_name_that_leads_out_of_the_archive_is_refused(tmp_path: Path, name: str) -> None:
     path = write_tar(tmp_path / "data.tar.gz", {"a/0.png": picture(0), name: picture(1)})
-    with pytest.raises(DatasetError, match=r"leads out of the archive"):
+    with pytest.raises(DatasetError, match=r"points outside the archive"):
         load("imagefolder", path)
 
 
@@ -182,7 +182,7 @@ def test_archive_member_that_is_no_plain_file_is_refused(tmp_path: Path, kind: b
         member.type = kind
         member.linkname = "/etc/passwd"
         archive.addfile(member)
-    with pytest.raises(DatasetError, match=r"a/0\.png is no plain file"):
+    with pytest.raises(DatasetError, match=r"a/0\.png is not a regular file"):
         load("imagefolder", path)
 
 
@@ -229,7 +229,7 @@ def test_sizes_and_counts_are_bounded(
 def test_file_that_is_no_archive_is_refused(tmp_path: Path, content: bytes) -> None:
     path = tmp_path / "data.tar.gz"
     path.write_bytes(content)
-    with pytest.raises(DatasetError, match="can't be read as a tar archive"):
+    with pytest.raises(DatasetError, match="cannot be read as a tar archive"):
         load("imagefolder", path)
 
 
@@ -237,7 +237,7 @@ def test_truncated_archive_is_refused(tmp_path: Path) -> None:
     files = {f"a/{number}.png": np.random.default_rng(number).bytes(5000) for number in range(5)}
     path = write_tar(tmp_path / "data.tar.gz", files)
     path.write_bytes(path.read_bytes()[:200])
-    with pytest.raises(DatasetError, match="can't be read as a tar archive"):
+    with pytest.raises(DatasetError, match="cannot be read as a tar archive"):
         load("imagefolder", path)
 
 
@@ -323,9 +323,9 @@ def test_all_that_is_left_out_is_named_in_one_warning(tmp_path: Path, caplog: py
     assert len(load_image_folder(tmp_path).train) == 6
     (message,) = [record.getMessage() for record in caplog.records]
     assert message.startswith(f"{tmp_path}: 6 images; left out: 1 .psd (convert them to .jpg or .png), 1 called list, ")
-    assert "3 broken: a/3.png is no readable image" in message
-    assert "b/3.png is no readable" in message
-    assert "b/4.png is no readable" in message
+    assert "3 broken: a/3.png is not a readable image" in message
+    assert "b/3.png is not a readable" in message
+    assert "b/4.png is not a readable" in message
 
 
 def test_phones_photographs_are_counted_with_what_reads_them_where_that_is_missing(
@@ -383,7 +383,7 @@ def test_damaged_member_of_a_zip_is_left_out(tmp_path: Path, caplog: pytest.LogC
     content = path.read_bytes()
     path.write_bytes(content.replace(picture(0), picture(0)[:-20] + bytes(20)))
     assert load_image_folder(path).train.inputs[:, 0, 0, 0].tolist() == [1]
-    assert "a/0.png can't be unpacked (Bad CRC-32" in caplog.text
+    assert "a/0.png cannot be unpacked (Bad CRC-32" in caplog.text
 
 
 def test_copy_that_a_mac_made_gives_the_same_data(tmp_path: Path) -> None:
@@ -410,7 +410,9 @@ def test_images_on_a_disk_that_is_not_there_are_all_named_before_any_is_read(tmp
     write_tree(tmp_path, {"a/0.png": picture(0), "b/0.png": b"broken"})
     for number in (1, 2):
         (tmp_path / "b" / f"{number}.png").symlink_to(f"/not/mounted/{number}.png")
-    message = r"2 images can't be read, links lead nowhere, such as to /not/mounted/1\.png: .* \(b/1\.png, b/2\.png\)"
+    message = (
+        r"2 images cannot be read, links are broken, such as the link to /not/mounted/1\.png: .* \(b/1\.png, b/2\.png\)"
+    )
     with pytest.raises(DatasetError, match=message):
         load_image_folder(tmp_path)
 

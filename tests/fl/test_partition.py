@@ -146,7 +146,7 @@ def test_spread_that_no_draw_finds_is_refused_with_advice(monkeypatch: pytest.Mo
 
 @pytest.mark.parametrize("alpha", [0.0, -1.0, float("nan"), 1e308])
 def test_alpha_that_is_no_distribution_is_refused(alpha: float) -> None:
-    with pytest.raises(DatasetError, match="is no Dirichlet distribution"):
+    with pytest.raises(DatasetError, match="is not a valid Dirichlet concentration"):
         dirichlet(some_shard(), alpha, Spread(clients=2, seed=0))
 
 
@@ -175,7 +175,7 @@ def test_held_out_sets_have_the_classes_in_proportion() -> None:
 
 @pytest.mark.parametrize("sizes", [(-1, 1, 1), (50, 25, 25), (200, 1, 1)])
 def test_impossible_held_out_sizes_are_refused(sizes: tuple[int, int, int]) -> None:
-    with pytest.raises(DatasetError, match="can't be held out of 100 test samples"):
+    with pytest.raises(DatasetError, match="cannot be held out of 100 test samples"):
         hold_out(some_shard(), probe=sizes[0], validation=sizes[1], global_test=sizes[2], seed=0)
 
 

@@ -120,21 +120,21 @@ def test_samples_of_clients_are_drawn_by_seed_and_round() -> None:
 
 
 def test_more_samples_than_there_are_is_an_error() -> None:
-    with pytest.raises(DatasetError, match="201 of 200 samples can't be taken: give 1 to 200"):
+    with pytest.raises(DatasetError, match="201 of 200 samples cannot be taken: give 1 to 200"):
         make_population(whole(), replace(OPTIONS, samples=201))
 
 
 @pytest.mark.parametrize("share", [1.0, 0.9])
 def test_a_share_that_leaves_nobody_honest_is_refused(share: float) -> None:
     """Means are over honest clients: without one they were silently over hostile ones."""
-    with pytest.raises(AttackError, match=rf"attack.share is {share}, which makes all of 4 clients hostile: lower it"):
+    with pytest.raises(AttackError, match=rf"attack.share is {share}, which makes all 4 clients malicious: lower it"):
         replace(OPTIONS, attack=Attack(name="lazy", share=share))
 
     assert populated(attack=Attack(name="lazy", share=0.85)).hostile == {1, 2, 3}
 
 
 def test_images_that_arent_square_cant_be_turned() -> None:
-    with pytest.raises(DatasetError, match="images of 2x3 can't be rotated by 90 degrees"):
+    with pytest.raises(DatasetError, match="images of 2x3 cannot be rotated by 90 degrees"):
         make_population(whole(side=(2, 3)), replace(OPTIONS, shift=Shift(name="rotation")))
 
 
@@ -162,7 +162,7 @@ def test_other_packages_offer_data_by_entry_point(monkeypatch: pytest.MonkeyPatc
     monkeypatch.setattr(EntryPoint, "load", lambda self: offered)
 
     assert len(load_data("mine", Path("/somewhere")).train) == 40
-    with pytest.raises(DatasetError, match=r"no kind of data 'theirs': use one of digits, .*, mine"):
+    with pytest.raises(DatasetError, match=r"unknown dataset kind 'theirs': use one of digits, .*, mine"):
         load_data("theirs", None)
 
 
@@ -171,12 +171,12 @@ def test_what_another_packages_data_raises_names_its_entry_point(monkeypatch: py
     monkeypatch.setattr(module, "entry_points", lambda group: EntryPoints([entry]))
 
     with pytest.raises(
-        DatasetError, match=r"entry point mine \(theirs.data:load\) can't load data \(ModuleNotFoundErr"
+        DatasetError, match=r"entry point mine \(theirs\.data:load\) cannot load data \(ModuleNotFoundErr"
     ):
         load_data("mine", None)
     monkeypatch.setattr(EntryPoint, "load", lambda self: lambda path, options: {}["row"])
     with pytest.raises(
-        DatasetError, match=r"can't load data \(KeyError: 'row'\): correct its package; BFLNODE_DEBUG=1"
+        DatasetError, match=r"cannot load data \(KeyError: 'row'\): correct its package; BFLNODE_DEBUG=1"
     ):
         load_data("mine", None)
 

@@ -114,7 +114,7 @@ def test_an_answered_unit_that_a_new_file_is_not_in_is_asked_about(tmp_path: Pat
     with pytest.raises(MisfitError) as refused:
         read(tmp_path / "new.csv", "age,cholesterol,pain\n50,240,some\n", b"factor.cholesterol = 38.67\n")
 
-    assert "it fits as it is" in refused.value.findings[0].text
+    assert "it fits without the unit conversion" in refused.value.findings[0].text
     (tmp_path / "new.toml").write_text("factor.cholesterol = 1\n")
     samples = read(tmp_path / "new.csv", "age,cholesterol,pain\n50,240,some\n", b"factor.cholesterol = 38.67\n")
     assert samples.rows is not None
@@ -140,5 +140,5 @@ def test_a_folder_of_images_is_classified_by_path(tmp_path: Path) -> None:
     assert (samples.names, samples.inputs.shape) == (["b.png", "ward/a.png"], (2, 1, 4, 4))
     assert samples.inputs.max(axis=(1, 2, 3)).tolist() == [10, 250]
 
-    with pytest.raises(DatasetError, match="is no table, and this model predicts from one"):
+    with pytest.raises(DatasetError, match="is not a table, but this model needs tabular data"):
         read_unlabelled(tmp_path / "photos", CHOSEN.input_shape, SCHEMA)

@@ -83,7 +83,7 @@ def test_class_below_the_floor_is_not_drawn_while_others_reach_it() -> None:
 
 @pytest.mark.parametrize(("labels", "psi"), [([], 3), ([0], 0)])
 def test_probe_of_nothing_is_refused(labels: list[int], psi: int) -> None:
-    with pytest.raises(ValueError, match="can't be drawn"):
+    with pytest.raises(ValueError, match="cannot be drawn"):
         choose_probe(b"", np.array(labels, dtype=np.int64), psi)
 
 
@@ -170,7 +170,7 @@ def test_triangle_is_row_by_row_big_endian() -> None:
     ("triangle", "clients"), [(b"", 2), (b"\0\0", 3), (b"\0", 2), (b"", 0), (b"\x27\x11", 2), (b"\xd8\xef", 2)]
 )
 def test_triangle_of_the_wrong_size_or_range_is_refused(triangle: bytes, clients: int) -> None:
-    with pytest.raises(ValueError, match=r"can't be the correlations|beyond"):
+    with pytest.raises(ValueError, match=r"cannot be the correlations|beyond"):
         matrix_of_triangle(triangle, clients)
 
 

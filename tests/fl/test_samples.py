@@ -61,7 +61,7 @@ def test_missing_shard_file_is_named(tmp_path: Path) -> None:
 def test_file_that_is_no_shard_is_refused(tmp_path: Path, content: bytes) -> None:
     path = tmp_path / "shard.npz"
     path.write_bytes(content)
-    with pytest.raises(DatasetError, match=r"shard\.npz can't be read as \.npz"):
+    with pytest.raises(DatasetError, match=r"shard\.npz cannot be read as \.npz"):
         load_shard(path)
 
 
@@ -69,7 +69,7 @@ def test_truncated_shard_is_refused(tmp_path: Path) -> None:
     path = tmp_path / "shard.npz"
     save_shard(path, Shard(some_data(), some_data()))
     path.write_bytes(path.read_bytes()[:-50])
-    with pytest.raises(DatasetError, match="can't be read"):
+    with pytest.raises(DatasetError, match="cannot be read"):
         load_shard(path)
 
 
@@ -90,7 +90,7 @@ def test_no_flipped_byte_in_a_shard_raises_anything_else(tmp_path: Path) -> None
 def test_shard_without_an_array_is_refused(tmp_path: Path) -> None:
     path = tmp_path / "shard.npz"
     np.savez(path, x_train=np.zeros(3))
-    with pytest.raises(DatasetError, match="is no shard: it has no y_train, x_test, y_test, class_names"):
+    with pytest.raises(DatasetError, match="is not a shard: it has no y_train, x_test, y_test, class_names"):
         load_shard(path)
 
 
@@ -207,7 +207,7 @@ def test_split_takes_its_share_of_each_class() -> None:
 
 @pytest.mark.parametrize("share", [0.0, 1.0, -0.5, float("nan")])
 def test_share_that_splits_nothing_is_refused(share: float) -> None:
-    with pytest.raises(DatasetError, match="can't be split off"):
+    with pytest.raises(DatasetError, match="cannot be split off"):
         split_by_class(np.zeros(3, np.int64), share, np.random.default_rng(0))
 
 
@@ -226,7 +226,7 @@ def test_an_array_with_a_hostile_header_is_refused(tmp_path: Path, header: str) 
     path = tmp_path / "x.npz"
     with zipfile.ZipFile(path, "w") as archive:
         archive.writestr("x.npy", b"\x93NUMPY\x01\x00" + len(header).to_bytes(2, "little") + header.encode())
-    with pytest.raises(DatasetError, match=r"x\.npz can't be read as \.npz"):
+    with pytest.raises(DatasetError, match=r"x\.npz cannot be read as \.npz"):
         read_npz(path, ("x",))
 
 
@@ -245,8 +245,8 @@ def test_an_array_that_unpacks_to_more_than_the_limit_is_refused_before_it_is_un
     ("key", "remedy"),
     [
         ("class_names", r"save the names as text, numpy\.array\(names, dtype=str\)"),
-        ("x_train", "numpy makes them of images in several sizes; scale all to one size"),
-        ("y_train", "save one integer a sample"),
+        ("x_train", "the images probably differ in size; scale all to one size"),
+        ("y_train", "save one integer per sample"),
     ],
 )
 def test_each_array_of_objects_is_refused_with_its_own_remedy(tmp_path: Path, key: str, remedy: str) -> None:

@@ -222,8 +222,8 @@ def test_data_of_another_task_is_refused(digits: Shard) -> None:
     with pytest.raises(TrainingError) as raised:
         train(fashion, fashion.initial_weights(0), digits, TrainingConfig())
     assert str(raised.value) == (
-        "the data is 1x8x8 with 10 classes, the architecture cnn/1x28x28/10 takes 1x28x28 with 10: "
-        "use the data set the task is about"
+        "the data is 1x8x8 with 10 classes, the architecture cnn/1x28x28/10 takes 1x28x28 with 10: use the task's "
+        "dataset"
     )
     with pytest.raises(TrainingError, match=r"don't fit mlp/1x8x8/10: give \(samples, 1, 8, 8\)"):
         predict(DIGITS, DIGITS.initial_weights(0), np.zeros((0, 1, 8, 8), np.float32))
@@ -239,8 +239,8 @@ def test_base_that_is_no_model_is_refused(digits: Shard) -> None:
 @pytest.mark.parametrize(
     ("changes", "message"),
     [
-        ({"learning_rate": 0.0}, "a learning rate of 0.0 can't train"),
-        ({"learning_rate": float("nan")}, "a learning rate of nan can't train"),
+        ({"learning_rate": 0.0}, "a learning rate of 0.0 is invalid"),
+        ({"learning_rate": float("nan")}, "a learning rate of nan is invalid"),
         ({"batch_size": 0}, "batch_size is 0: give at least 1"),
         ({"epochs": -1}, "epochs is -1: give at least 1"),
         ({"threads": 0}, "threads is 0: give at least 1"),
@@ -271,7 +271,7 @@ def test_a_gpu_that_torch_has_no_kernels_for_leaves_training_to_the_cpu(
     monkeypatch.setattr(torch, "ones", fail)
     assert training.choose_device("auto") == torch.device("cpu")
     assert "no kernel image is available for execution on the device)" in caplog.text
-    with pytest.raises(TrainingError, match=r"can't compute on the GPU .*: use auto or cpu"):
+    with pytest.raises(TrainingError, match=r"cannot compute on the GPU .*: use auto or cpu"):
         training.choose_device("cuda")
 
 

@@ -26,7 +26,7 @@ def test_a_place_writes_so_many_lines_and_then_says_how_many_it_left_out() -> No
     now_s = 1 / LINES.per_s
     line = record("more")
     assert limit.filter(line)
-    assert line.getMessage() == f"a stranger says more ({BURST} lines like this one were left out before it)"
+    assert line.getMessage() == f"a stranger says more ({BURST} similar lines were suppressed)"
     assert not limit.filter(record("again"))
 
 

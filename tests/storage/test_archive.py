@@ -79,7 +79,7 @@ def test_an_archive_that_is_cut_off_anywhere_is_noticed_and_gives_whole_blocks_b
     cut = data.draw(st.integers(0, len(archive) - 1))
     whole = read(archive)
     found: list[ArchivedBlock] = []
-    with pytest.raises(ArchiveError, match=r"cut off|not a chain archive") as caught:  # noqa: PT012 - reads in steps
+    with pytest.raises(ArchiveError, match=r"truncated|not a chain archive") as caught:  # noqa: PT012 - reads in steps
         for entry in ArchiveReader(io.BytesIO(archive[:cut]), NAME).blocks():
             found.append(entry)  # noqa: PERF402 - what came before the error counts
     assert not isinstance(caught.value, MalformedArchiveError)
@@ -115,7 +115,7 @@ def head(first: int, last: int, version: int = 1) -> bytes:
         (head(1, 2**64 - 1), f"it says that it holds the blocks 1 to {2**64 - 1}"),
         (head(1, 1) + struct.pack(">I", MAX_BLOCK_BYTES + 1), "block 1 would have 1048577 bytes, at most 1048576"),
         (head(1, 1) + struct.pack(">I", 2**32 - 1) + bytes(100), "at most 1048576 are allowed"),
-        (head(1, 1) + struct.pack(">I", 3) + b"abc", f"at byte {HEAD_BYTES}: block 1 can't be read"),
+        (head(1, 1) + struct.pack(">I", 3) + b"abc", f"at byte {HEAD_BYTES}: block 1 cannot be read"),
     ],
 )
 def test_what_is_no_archive_of_ours_is_named(data: bytes, fault: str) -> None:
@@ -127,5 +127,7 @@ def test_a_block_of_another_height_and_anything_after_the_last_are_refused(archi
     body = archive[HEAD_BYTES:]
     with pytest.raises(MalformedArchiveError, match=f"at byte {HEAD_BYTES}: block 3 should be here, but it is block 2"):
         read(head(3, 5) + body)
-    with pytest.raises(MalformedArchiveError, match=f"at byte {len(archive)}: something follows block 4, its last"):
+    with pytest.raises(
+        MalformedArchiveError, match=f"at byte {len(archive)}: there is trailing data after block 4, its last"
+    ):
         read(archive + b"\0")

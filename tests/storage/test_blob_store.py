@@ -153,7 +153,7 @@ def test_of_what_a_power_cut_cut_off_the_good_chunks_are_kept(store: BlobStore, 
     blob = store.put(MODEL)
     for size_bytes in sizes:  # a file that grew again has a hole, as one whose end never reached the disk
         os.truncate(file_of(store, blob), size_bytes)
-    with pytest.raises(MissingError, match="only a part of this blob is on the disk") as caught:
+    with pytest.raises(MissingError, match="this blob is incomplete on disk") as caught:
         store.get(blob)
     assert not isinstance(caught.value, CorruptBlobError), "nothing is wrong with the disk"
     assert not store.has(blob)

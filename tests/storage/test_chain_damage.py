@@ -23,12 +23,12 @@ HEIGHT_2 = (2).to_bytes(8)
     [
         (b"m schema", lambda value: None, "creation was never finished"),
         (b"m chain", lambda value: bytes(32), "its genesis is of chain"),
-        (b"m genesis", lambda value: value[:-1], "genesis can't be read"),
+        (b"m genesis", lambda value: value[:-1], "genesis cannot be read"),
         (b"m tip", lambda value: (1).to_bytes(8), "the stored state has the root"),
         (b"m tip", lambda value: (9).to_bytes(8), "header of the tip 9 is missing"),
         (b"h" + HEIGHT_2, lambda value: value[:-1] + bytes([value[-1] ^ 1]), "don't belong together"),
         (b"b" + HEIGHT_2, lambda value: None, "the block of height 2 is missing"),
-        (b"c" + HEIGHT_2, lambda value: b"\x90", "commit of height 2 can't be read"),
+        (b"c" + HEIGHT_2, lambda value: b"\x90", "commit of height 2 cannot be read"),
         (
             b"s" + ACCOUNTS.prefix + BOB.account,
             lambda value: Account(31, 0).to_bytes(),
@@ -60,7 +60,7 @@ def test_changed_block_below_the_tip_is_reported_when_it_is_read(store: ChainSto
     extend(store, [10, 20])
     store.close()
     change_value(store.path, b"b" + (1).to_bytes(8), lambda value: value[:50])
-    with ChainStore.open(store.path) as reopened, pytest.raises(CorruptStore, match="block of height 1 can't be read"):
+    with ChainStore.open(store.path) as reopened, pytest.raises(CorruptStore, match="block of height 1 cannot be read"):
         reopened.block(1)
 
 

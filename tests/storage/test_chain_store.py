@@ -112,10 +112,10 @@ def test_deleted_state_entries_stay_deleted(store: ChainStore) -> None:
 
 
 def test_store_is_never_created_over_something(store: ChainStore, tmp_path: Path) -> None:
-    with pytest.raises(StorageError, match="something here already"):
+    with pytest.raises(StorageError, match="this path already exists"):
         ChainStore.create(store.path, GENESIS)
     (tmp_path / "file").write_text("")
-    with pytest.raises(StorageError, match="something here already"):
+    with pytest.raises(StorageError, match="this path already exists"):
         ChainStore.create(tmp_path / "file", GENESIS)
 
 
@@ -200,7 +200,7 @@ def test_what_lies_before_a_snapshot_is_missing_and_says_where_the_chain_starts(
 
 def test_a_snapshot_is_never_put_over_something(store: ChainStore) -> None:
     extend(store, [10])
-    with pytest.raises(StorageError, match="there is something here already"):
+    with pytest.raises(StorageError, match="this path already exists"):
         begun_at(store, store.path, 1)
 
 
@@ -255,7 +255,7 @@ def test_validators_of_every_height_are_found_by_their_hash(store: ChainStore, t
 def test_validators_under_a_wrong_hash_are_reported(store: ChainStore) -> None:
     expected = append_validators(store, Validator(BOB.account, 8))
     other = Validators((Validator(BOB.account, 9),)).to_bytes()
-    for damaged, said in ((other, "has another hash"), (b"broken", "can't be read")):
+    for damaged, said in ((other, "has a different hash"), (b"broken", "cannot be read")):
         store.close()
         change_value(store.path, b"v" + expected.hash, lambda _, damaged=damaged: damaged)
         with ChainStore.open(store.path) as reopened, pytest.raises(CorruptStore, match=said):

@@ -51,7 +51,7 @@ def test_without_room_anywhere_it_says_what_to_do(
     store.close()
     gone = tmp_path / "gone"
     monkeypatch.setattr(chain_view, "_places", lambda: iter([gone]))
-    with pytest.raises(StorageError, match="Set TMPDIR to a folder on a disk with room"), open_view(store.path):
+    with pytest.raises(StorageError, match="Set TMPDIR to a folder on a disk with free space"), open_view(store.path):
         pass
 
 

@@ -64,7 +64,7 @@ def test_the_process_dies_by_sigkill_at_its_pass() -> None:
 def test_what_is_no_failpoint_is_refused_with_the_names_of_all(text: str) -> None:
     with pytest.raises(StorageError) as caught:
         arm({VARIABLE: text})
-    assert f"{VARIABLE}: {text!r} is no failpoint" in str(caught.value)
+    assert f"{VARIABLE}: {text!r} is not a valid failpoint" in str(caught.value)
     assert all(name in str(caught.value) for name in names())
 
 

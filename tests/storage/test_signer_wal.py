@@ -312,8 +312,8 @@ def test_the_refusal_says_where_why_and_what_to_do(path: Path) -> None:
     with pytest.raises(SignerWalError) as caught:
         open_wal(path)
     assert str(caught.value) == (
-        f"{path}: the signer's log is damaged at byte {first}: refusing to sign, since a forgotten vote could be "
-        "contradicted. Put back an intact copy of this very file; or, once the network has decided height 9, move it "
+        f"{path}: the signer WAL is damaged at byte {first}: refusing to sign, since a forgotten vote could be "
+        "contradicted. Restore an intact copy of this exact file; or, once the network has decided height 9, move it "
         "away and start again"
     )
 
@@ -372,7 +372,7 @@ def test_a_compaction_that_fails_loses_nothing_and_stops_signing(
         signed: Vote = wal.sign_vote(vote(PRECOMMIT, 1, 0))
         with monkeypatch.context() as patch:
             patch.setattr(owner, name, failure)
-            with pytest.raises(StorageError, match="compacting the signer's log failed"):
+            with pytest.raises(StorageError, match="compacting the signer WAL failed"):
                 wal.compact(1)
         with pytest.raises(StorageError, match="an earlier write"):
             wal.sign_vote(vote(PREVOTE, 2, 0))
@@ -387,7 +387,7 @@ def test_a_second_signer_is_kept_out_even_after_a_compaction(path: Path) -> None
     with open_wal(path) as wal:
         wal.sign_vote(vote(PRECOMMIT, 1, 0))
         wal.compact(1)
-        with pytest.raises(InUseError, match="another process signs with this log"):
+        with pytest.raises(InUseError, match="another process signs with this signer WAL"):
             open_wal(path)
     open_wal(path).close()
 

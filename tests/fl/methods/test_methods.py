@@ -492,14 +492,14 @@ def test_a_broken_package_stops_its_own_method_only(monkeypatch: pytest.MonkeyPa
 
     assert isinstance(make_method("fedavg", {}), FedAvg)
     with pytest.raises(
-        MethodError, match=r"broken \(theirs:Theirs\) can't be loaded \(ModuleNotFoundError: .*uninstall it"
+        MethodError, match=r"broken \(theirs:Theirs\) cannot be loaded \(ModuleNotFoundError: .*uninstall it"
     ):
         make_method("broken", {})
-    with pytest.raises(MethodError, match=r"fedper \(theirs:Theirs\): there is a method of that name already"):
+    with pytest.raises(MethodError, match=r"fedper \(theirs:Theirs\): a method of that name already"):
         make_method("fedper", {})
     monkeypatch.setattr(EntryPoint, "load", lambda self: 3)
     with pytest.raises(
-        MethodError, match=r"broken \(theirs:Theirs\) is no subclass of bflnode.fl.methods.method.Method"
+        MethodError, match=r"broken \(theirs:Theirs\) is not a subclass of bflnode\.fl\.methods\.method\.Method"
     ):
         make_method("broken", {})
 

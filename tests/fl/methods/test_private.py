@@ -55,5 +55,5 @@ def test_what_predicts_knows_how_frequent_classes_are_here() -> None:
 
 
 def test_training_without_privacy_has_another_name() -> None:
-    with pytest.raises(MethodError, match="take fedavg for ordinary training"):
+    with pytest.raises(MethodError, match="use fedavg for ordinary training"):
         make_method("private", {"epsilon": 0})

@@ -49,7 +49,7 @@ def test_lines_are_added_to_what_a_person_wrote(tmp_path: Path) -> None:
 def test_a_contradicting_line_is_refused_and_nothing_written(tmp_path: Path) -> None:
     file = tmp_path / "site.toml"
     file.write_text("factor.chol = 1\n")
-    with pytest.raises(DatasetError, match="no TOML"):
+    with pytest.raises(DatasetError, match="not valid TOML"):
         add_answers(file, ["factor.chol = 38.67"])
     assert file.read_text() == "factor.chol = 1\n"
     assert list(tmp_path.iterdir()) == [file]
@@ -58,17 +58,17 @@ def test_a_contradicting_line_is_refused_and_nothing_written(tmp_path: Path) -> 
 @pytest.mark.parametrize(
     ("line", "message"),
     [
-        ("factr.chol = 2", "factr: there are encoding"),
-        ("factor.chol = 0", "factor: 0 makes all values alike"),
+        ("factr.chol = 2", "factr: unknown key; valid keys are encoding"),
+        ("factor.chol = 0", "factor: a factor of 0 makes all values equal"),
         ('factor.chol = "2"', "factor: '2' should be a number"),
         ("factor = 2", "factor: 2 lacks the column: write KEY.COLUMN"),
         ("factor.chol = nan", "should be a number"),
         ("column.chol = 5", "column: 5 should be text in quotes"),
-        ("header = -1", "header: -1 should be the number of a row"),
+        ("header = -1", "header: -1 should be the number of the header row"),
         ('day_first = "yes"', "day_first: 'yes' should be true or false"),
         ("missing.age = 999", "missing: 999 should be a list"),
         ("value.sex.m = []", "value: [] should be a value"),
-        ("[schema]", "schema: there are"),
+        ("[schema]", "schema: unknown key; valid keys are"),
     ],
 )
 def test_faults_are_named_with_their_key(line: str, message: str) -> None:

@@ -59,18 +59,18 @@ assert AGE is not None
 @pytest.mark.parametrize(
     ("changed", "text", "answers"),
     [
-        ({"chol": CHOL / 38.67}, "usually 240 mg/dl. Is it in mmol/l?", ["factor.chol = 38.67"]),
+        ({"chol": CHOL / 38.67}, "expects about 240 mg/dl. Is it in mmol/l?", ["factor.chol = 38.67"]),
         ({"age": None, "Alter": AGE}, "is not in the file. Is it Alter?", ['column.age = "Alter"']),
         (
             {"chol": None, "Cholesterin (mmol/l)": CHOL / 38.67},
             "Is it Cholesterin (mmol/l)?",
             ['column.chol = "Cholesterin (mmol/l)"', "factor.chol = 38.67"],
         ),
-        ({"pain": None}, "Shall it count as missing in all rows?", ['column.pain = ""']),
-        ({"ill": ["nein", "ja"] * 30}, "mean no class", ['value.ill.nein = "no"', 'value.ill.ja = "yes"']),
+        ({"pain": None}, "Should it count as missing in all rows?", ['column.pain = ""']),
+        ({"ill": ["nein", "ja"] * 30}, "match no class", ['value.ill.nein = "no"', 'value.ill.ja = "yes"']),
         (
             {"sex": ["m", "w", "m"] * 20},
-            "'m' in 40 rows, 'w' in 20 rows, and the schema female, male. Do they mean the same?",
+            "'m' in 40 rows, 'w' in 20 rows, but the schema has female, male. Do they mean the same?",
             ['value.sex.m = "male"', 'value.sex.w = "female"'],
         ),
         (
@@ -78,7 +78,11 @@ assert AGE is not None
             "is not in the file. Is it Geschlecht?",
             ['column.sex = "Geschlecht"', 'value.sex.m = "male"', 'value.sex.w = "female"'],
         ),
-        ({"chol": [0] * ROWS}, "is 0 in 60 rows, far from the usual 240. Does it mean missing?", ['value.chol.0 = ""']),
+        (
+            {"chol": [0] * ROWS},
+            "is 0 in 60 rows, far from the typical value 240. Is 0 a missing value code?",
+            ['value.chol.0 = ""'],
+        ),
     ],
 )
 def test_a_question_comes_with_the_lines_that_settle_it(
@@ -100,18 +104,18 @@ def test_a_question_comes_with_the_lines_that_settle_it(
         ({"sex": ["homme", "femelle"] * 30}, 'write value.sex.homme = "…"', False),
         (
             {"pain": [1, 2, 8] * 20},
-            "'8' in 20 rows, which the schema doesn't name (1, 2, 3, other): they count as other",
+            "'8' in 20 rows, which the schema does not list (1, 2, 3, other): they count as other",
             True,
         ),
         ({"chol": [None] * ROWS}, "is empty here", True),
         ({"sex": [None] * ROWS}, "is empty here", True),
         ({"age": [540, *AGE[1:]]}, "has 1 of 60 numbers outside 0 to 120", True),
         ({"age": [1950 + age for age in AGE]}, "has 60 of 60 numbers outside", False),
-        ({"age": ["old", "young"] * 30}, "'old' in 30 rows, 'young' in 30 rows, which are no numbers", False),
+        ({"age": ["old", "young"] * 30}, "'old' in 30 rows, 'young' in 30 rows, which are not numbers", False),
         ({"ill": [None] * ROWS}, "has no value in any row", False),
-        ({"ill": None, "a": [7] * ROWS}, 'nothing can be learnt without it: write column.ill = "…"', False),
+        ({"ill": None, "a": [7] * ROWS}, 'training needs the target column: write column.ill = "…"', False),
         ({"sex": None, "a": [7] * ROWS}, 'has it, write column.sex = "…", else column.sex = ""', False),
-        ({"sex": None, "a": [7] * ROWS}, "Columns of the file that the schema doesn't name: a", False),
+        ({"sex": None, "a": [7] * ROWS}, "Columns of the file that are not in the schema: a", False),
     ],
 )
 def test_what_only_a_person_can_settle_is_said(changed: dict[str, object], text: str, fits: bool) -> None:
@@ -128,7 +132,7 @@ def test_a_code_for_missing_comes_with_the_line_that_settles_it(tmp_path: Path) 
     file.write_text("".join(f"{','.join(map(str, row))}\n" for row in rows))
 
     (finding,) = checked(read_table(file), SCHEMA).findings
-    assert finding.text == "has '999' in 20 rows, far from all others. Does that mean missing?"
+    assert finding.text == "has '999' in 20 rows, far from all other values. Is that a missing value code?"
     assert finding.is_serious
 
     answers = add_answers(tmp_path / "site.toml", finding.answers)
@@ -147,7 +151,7 @@ def test_a_file_without_names_gets_those_of_the_schema(is_last: bool, tmp_path: 
     assert finding.answers == (f"names = {json.dumps(names)}",)
     assert checked(read_table(file, Reading(names=tuple(names))), SCHEMA).fits
     (finding,) = checked(read_table(file), replace(SCHEMA, columns=SCHEMA.columns[1:])).findings
-    assert finding.text == 'The file doesn\'t name its 5 columns: write names = ["chol", …], one for each'
+    assert finding.text == 'The file has no header for its 5 columns: write names = ["chol", …], one for each'
 
 
 def test_a_site_with_one_class_fits() -> None:
@@ -157,6 +161,9 @@ def test_a_site_with_one_class_fits() -> None:
 
 
 def test_answers_about_nothing_are_refused() -> None:
-    assert "factor.cohl is about no column" in check(Answers(factor={"cohl": 2.0})).findings[0].text
+    assert (
+        "factor.cohl refers to a column that is not in the schema"
+        in check(Answers(factor={"cohl": 2.0})).findings[0].text
+    )
     with pytest.raises(DatasetError, match="no column 'Choll'"):
         check(Answers(column={"chol": "Choll"}))

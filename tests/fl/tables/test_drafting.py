@@ -79,10 +79,10 @@ def test_a_numeric_target_is_cut_into_classes() -> None:
 @pytest.mark.parametrize(
     ("target", "cuts", "message"),
     [
-        ("chol", [], "different numbers: cut it into classes, for example with --cut 200"),
+        ("chol", [], "different numbers: bin it into classes, for example with --cut 200"),
         ("same", [], "has 1 values with 5 or more persons each"),
         ("name", [], "has 0 values with 5 or more persons each"),
-        ("ward", [3.0], "has texts, which --cut can't divide"),
+        ("ward", [3.0], "has text values, which --cut cannot bin"),
         ("il", [], "has no column 'il'"),
     ],
 )
@@ -95,10 +95,10 @@ def test_what_cannot_be_a_target_is_said(target: str, cuts: list[float], message
 def test_classes_get_the_names_that_their_person_gives() -> None:
     classes = drafted(TABLE, "ill", [1], ["healthy", "ill"]).schema.classes
     assert classes == (TargetClass(name="healthy", below=1), TargetClass(name="ill", at_least=1))
-    with pytest.raises(DatasetError, match="ill has 3 classes and not 2: give names for 0, 1, 2"):
+    with pytest.raises(DatasetError, match="ill has 3 classes, not 2: give names for 0, 1, 2"):
         drafted(TABLE, "ill", (), ["healthy", "ill"])
 
 
 def test_a_cut_that_leaves_a_class_empty_is_refused() -> None:
-    with pytest.raises(DatasetError, match="ill has nothing from 99: cut elsewhere, or draft from a site that has"):
+    with pytest.raises(DatasetError, match="ill has no values from 99: change --cut, or draft from a site that has"):
         drafted(TABLE, "ill", [1, 99])

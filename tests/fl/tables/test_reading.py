@@ -128,14 +128,14 @@ OPEN = {
     "codes for missing": (
         ["34", "56", "999", "71", "999"],
         [34, 56, 999, 71, 999],
-        "x: 999 stands 2 times, far from all others. Does that mean missing?",
+        "x: 999 occurs 2 times, far from all other values. Is that a missing value code?",
         Reading(missing={"x": ("999",)}),
         [34, 56, None, 71, None],
     ),
     "a negative code": (
         ["34", "-9", "-9", "71"],
         [34, -9, -9, 71],
-        "x: -9 stands 2 times, far from all others. Does that mean missing?",
+        "x: -9 occurs 2 times, far from all other values. Is that a missing value code?",
         Reading(missing={"X": ()}),
         [34, -9, -9, 71],
     ),
@@ -163,42 +163,42 @@ OPEN = {
     "below a limit": (
         ["7.5", "<5", "<5", "8"],
         [7.5, None, None, 8],
-        "x: 2 cells aren't numbers, such as '<5' in row 3. Does that mean missing?",
+        "x: 2 cells aren't numbers, such as '<5' in row 3. Is that a missing value code?",
         Reading(missing={"x": ("<5",)}),
         [7.5, None, None, 8],
     ),
     "a remark among numbers": (
         [*["1"] * 10, "about 39"],
         [*[1] * 10, None],
-        "x: 1 cells aren't numbers, such as 'about 39' in row 12. Does that mean missing?",
+        "x: 1 cells aren't numbers, such as 'about 39' in row 12. Is that a missing value code?",
         Reading(missing={"x": ()}),
         [*["1"] * 10, "about 39"],
     ),
     "texts among numbers": (
         ["12", "13", "positive"],
         ["12", "13", "positive"],
-        "x: 'positive' in row 4 stands among numbers. Are all of them values of a category?",
+        "x: 'positive' in row 4 occurs among numbers. Is the column categorical?",
         Reading(missing={"x": ("positive",)}),
         [12, 13, None],
     ),
     "no such date": (
         ["01.02.2024", "02.02.2024", "31.02.2024"],
         ["01.02.2024", "02.02.2024", "31.02.2024"],
-        "x: '31.02.2024' in row 4 stands among dates. Are all of them values of a category?",
+        "x: '31.02.2024' in row 4 occurs among dates. Is the column categorical?",
         Reading(missing={"x": ("31.02.2024",)}),
         [19754, 19755, None],
     ),
     "none": (
         ["none", "low", "high"],
         ["none", "low", "high"],
-        "x: Does 'none' in row 2 mean missing? It counts as a value.",
+        "x: Is 'none' in row 2 a missing value code? It is read as a real value.",
         Reading(missing={"x": ("None",)}),
         [None, "low", "high"],
     ),
     "Namibia": (
         ["NA", "DE", "FR"],
         ["NA", "DE", "FR"],
-        "x: Does 'NA' in row 2 mean missing? It counts as a value.",
+        "x: Is 'NA' in row 2 a missing value code? It is read as a real value.",
         Reading(missing={"x": ()}),
         ["NA", "DE", "FR"],
     ),
@@ -219,28 +219,28 @@ def test_open_question_is_asked_until_answered(read: Read, case: str) -> None:
 
 
 REFUSED = {
-    "no file": (None, "can't be read (No such file or directory): check the path"),
+    "no file": (None, "cannot be read (No such file or directory): check the path"),
     "empty": ("", "has no cells: is this the right file?"),
-    "names alone": ("a,b\n", "has names and no records: is this the right file?"),
+    "names alone": ("a,b\n", "has a header but no records: is this the right file?"),
     "a separator in a text": (
         "a,b\n1,x\n2,y\n3,z, w\n",
-        "row 4 has 3 cells and the table 2 columns ('3 z w'): "
-        "put texts that have a separator inside, or numbers with a decimal comma, into quotes",
+        "row 4 has 3 cells but the table has 2 columns ('3 z w'): quote cells that contain the separator or a decimal "
+        "comma",
     ),
     "an open quote": (
         'a,b\n1,x\n2,"y\n3,z\n',
-        "row 3 has a quote that doesn't close (unexpected end of data): remove or double it",
+        "row 3 has an unclosed quote (unexpected end of data): remove or double it",
     ),
-    "JSON": ('[\n {"a": 1, "b": 2}]', "is JSON, and no table: save it as .csv or .xlsx"),
+    "JSON": ('[\n {"a": 1, "b": 2}]', "is JSON, not a table: save it as .csv or .xlsx"),
     "a strange code page": (
         "a,b\n1,x\n2,患者の名前と年齢\n3,東京都の病院\n".encode("cp932"),
         "row 3 isn't text in UTF-8, nor in a known code page: save the file as 'CSV UTF-8', or name its encoding",
     ),
     "an archive": (
         b"PK\x03\x04nothing",
-        "can't be read as a workbook",
+        "cannot be read as a workbook",
     ),
-    "half a Parquet file": (b"PAR1nothing", "can't be read as a Parquet file"),
+    "half a Parquet file": (b"PAR1nothing", "cannot be read as a Parquet file"),
 }
 
 
@@ -258,10 +258,10 @@ def test_unreadable_file_is_refused_with_its_cause_and_place(tmp_path: Path, cas
 @pytest.mark.parametrize(
     ("reading", "message"),
     [
-        (Reading(encoding="utf-9"), "'utf-9' is no encoding: try utf-8 or cp1252"),
+        (Reading(encoding="utf-9"), "'utf-9' is not a known encoding: try utf-8 or cp1252"),
         (Reading(encoding="ascii"), "row 1 isn't text in ascii: save the file as 'CSV UTF-8', or name its encoding"),
-        (Reading(separator="--"), "'--' can't separate cells: name one character"),
-        (Reading(header=9), "has no names in row 9: check `header`"),
+        (Reading(separator="--"), "'--' cannot separate cells: name one character"),
+        (Reading(header=9), "has no column names in row 9: check `header`"),
         (Reading(missing={"b": ()}), "has no column 'b': it has a, ö"),
     ],
 )
@@ -290,7 +290,7 @@ def test_table_without_names_has_numbered_columns(read: Read, text: str) -> None
 
     assert [column.name for column in asked.columns][:2] == ["column 1", "column 2"]
     assert asked.rows == text.count("\n")
-    assert "Has the table no header?" in asked.doubts[0].question
+    assert "Is the header missing?" in asked.doubts[0].question
     assert answered.doubts == ()
 
 
@@ -316,7 +316,7 @@ def test_cut_off_row_is_asked_about(read: Read) -> None:
     table = read("a,b\n" + "1,2\n" * 20 + "1")
 
     assert [doubt.question for doubt in table.doubts] == [
-        "Row 22 has fewer cells than there are columns. Is it cut off?"
+        "Row 22 has fewer cells than there are columns. Is it truncated?"
     ]
 
 
@@ -328,7 +328,7 @@ def test_last_row_with_a_sum_in_every_cell_is_left_out_and_asked_about(read: Rea
     table = read("dept,age\nmedia,30\nit,40\nTotal,70\n")
 
     assert table.rows == 2
-    assert "Does it sum up the others?" in table.doubts[0].question
+    assert "Is it a total?" in table.doubts[0].question
 
 
 LATE = {

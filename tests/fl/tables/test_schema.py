@@ -88,11 +88,11 @@ def test_text_and_bytes_say_the_same_schema(column: NumberColumn | CategoryColum
 @pytest.mark.parametrize(
     ("data", "reason"),
     [
-        (b"", "no schema"),
-        (b"[]", "no schema"),
-        (b"[" * 100_000, "no schema"),
-        (HEART.to_bytes() + b" ", "no schema"),
-        (HEART.to_bytes().replace(b"240", b"240.0"), "no schema"),
+        (b"", "not a valid schema"),
+        (b"[]", "not a valid schema"),
+        (b"[" * 100_000, "not a valid schema"),
+        (HEART.to_bytes() + b" ", "not a valid schema"),
+        (HEART.to_bytes().replace(b"240", b"240.0"), "not a valid schema"),
         (HEART.to_bytes().replace(b"240", b"1e999"), "isn't finite"),
         (json.dumps({"target": "x", "columns": 5}).encode(), "schema.columns: write"),
     ],
@@ -106,7 +106,7 @@ def test_other_bytes_are_refused(data: bytes, reason: str) -> None:
     ("old", "new", "message"),
     [
         ('target = "num"', "", "schema.target: name the column"),
-        ('target = "num"', 'target = "num"\ncolour = 1', "there are target, clip, classes, columns"),
+        ('target = "num"', 'target = "num"\ncolour = 1', "the only valid keys are target, clip, classes, columns"),
         ('target = "num"', 'target = "AGE"', "schema.columns has 'age' twice"),
         ("healthy = [0]", "", "name two or more"),
         ("healthy = [0]", "healthy = { below = 2 }", "ranges of healthy and ill overlap"),
@@ -115,7 +115,7 @@ def test_other_bytes_are_refused(data: bytes, reason: str) -> None:
         ("healthy = [0]", "healthy = [0]\nHealthy = [9]", "schema.classes has 'Healthy' twice"),
         ("scale = 50", "scale = 0", "schema.columns: chol has the scale 0"),
         ("scale = 50", "scale = nan", "schema.columns: chol has a number that isn't finite"),
-        ("scale = 50", "sclae = 50", "chol has an entry 'sclae': there are unit, low"),
+        ("scale = 50", "sclae = 50", "chol has an unknown entry 'sclae': valid entries are unit, low"),
         ("low = 0", "low = 120", "age goes from 120 to 120"),
         ("low = 0", 'low = "0"', "age has low = '0': give a number"),
         ("missing = [0]", "missing = 0", "chol has missing = 0: give a list"),
@@ -134,7 +134,7 @@ def test_faults_are_named_with_their_entry(old: str, new: str, message: str, tmp
 
 
 @pytest.mark.parametrize(
-    ("content", "message"), [(b"\xff", "is not text in UTF-8"), (b"a = ", "is no TOML"), (b"", "[schema]")]
+    ("content", "message"), [(b"\xff", "is not text in UTF-8"), (b"a = ", "is not valid TOML"), (b"", "[schema]")]
 )
 def test_other_files_are_refused(content: bytes, message: str, tmp_path: Path) -> None:
     file = tmp_path / "schema.toml"

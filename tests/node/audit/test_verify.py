@@ -220,7 +220,7 @@ def test_unreadable_block_is_named(home: Path) -> None:
     fault = verify(home).fault
     assert fault is not None
     assert (fault.height, fault.check, fault.rule) == (4, Check.STORED, "readable")
-    assert fault.got.startswith("the block of height 4 can't be read: malformed")
+    assert fault.got.startswith("the block of height 4 cannot be read: malformed")
 
 
 def test_deleted_block_is_named(home: Path) -> None:

@@ -193,7 +193,7 @@ async def test_a_key_whose_log_is_ahead_of_the_chain_follows_without_signing(
         assert site.driver.silence == "this key has signed up to height 1 before: it votes on the next one"
         await site.driver.adopt(finals[0])
         assert site.chain.height == 1
-        assert "height 1: no vote, as this key has signed up to height 1 before" in caplog.text
+        assert "height 1: not voting, because this key has signed up to height 1 before" in caplog.text
         again = site.transfer(3)
         site.submit(again)
         await site.until_included(again)
@@ -213,7 +213,7 @@ async def test_a_key_that_signed_a_block_with_another_log_doesnt_vote_on_the_nex
         for _ in range(WATCHED_BLOCKS):
             await include(made)
         assert made[0].wal.mark[0] == 0, "who signs elsewhere may have missed a block or two"
-        assert "height 2: no vote, as this key has signed height 1 and the log" in caplog.text
+        assert "height 2: not voting, because this key has signed height 1 and the signer WAL" in caplog.text
         wires.is_lost = lambda sender, receiver, protocol: made[3].id in (sender, receiver)
         await include(made[:3])
         assert made[0].wal.mark[0] == 2 + WATCHED_BLOCKS

@@ -118,7 +118,7 @@ async def test_a_damaged_file_is_removed(case: Case, caplog: pytest.LogCaptureFi
     path.write_bytes(path.read_bytes()[:-1])
     assert len(case.open()) == 0
     assert not path.exists()
-    assert "is no evidence any more" in caplog.text
+    assert "is no longer valid evidence" in caplog.text
 
 
 async def test_a_folder_that_cannot_be_written_is_the_disk_s_fault(case: Case) -> None:

@@ -34,7 +34,7 @@ def test_a_home_whose_making_was_interrupted_keeps_its_keys(tmp_path: Path) -> N
     keys = home.load_account_key(), home.load_peer_seed()
     assert make_home(tmp_path).load_account_key() == keys[0]
     assert make_home(tmp_path, account_seed=bytes([7]) * 32).load_peer_seed() == keys[1]
-    with pytest.raises(HomeError, match="the key of another account: take another --home"):
+    with pytest.raises(HomeError, match="the key of another account: use another --home"):
         make_home(tmp_path, account_seed=bytes([8]) * 32)
     assert (home.load_account_key(), home.load_peer_seed()) == keys
 
@@ -125,7 +125,7 @@ def test_a_credential_of_another_account_is_refused(tmp_path: Path) -> None:
     home = make_home(tmp_path)
     content = {"account": account_text(KEY.account), "credential": "00" * 64}
     home.admission_file.write_text(json.dumps(content), encoding="utf-8")
-    with pytest.raises(HomeError, match="admits another account than this home's"):
+    with pytest.raises(HomeError, match="admits a different account"):
         home.load_credential()
 
 
@@ -133,4 +133,4 @@ def test_a_user_without_a_folder_is_asked_for_a_whole_path(monkeypatch: pytest.M
     monkeypatch.delenv("HOME", raising=False)
     monkeypatch.setattr(os, "getuid", lambda: 54_321)
     for arguments in (("status",), ("status", "--home", "~/node")):
-        assert "give the whole path (--home or BFLNODE_HOME" in complaint(run(*arguments), 1)
+        assert "give an absolute path (--home or BFLNODE_HOME" in complaint(run(*arguments), 1)

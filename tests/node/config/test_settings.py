@@ -48,7 +48,7 @@ def test_a_relative_home_of_the_user_is_expanded_in_the_shards_path(home: Home) 
         ("p2p = 3\n", "p2p"),
         ('[tasks]\nrequesters = ["3fa9"]\n', r"tasks\.requesters\.0: (?!Value)"),
         ("[p2p", "config.toml is not valid TOML"),
-        ("[training]\nenabled = True\n", r"line 2, column 11.*true and false small letters"),
+        ("[training]\nenabled = True\n", r"line 2, column 11.*true and false must be lower case"),
         ("name = “mine”\n", r"line 1, column 8.*text needs straight quotes"),
         ("unknown = 1\n", "unknown"),
     ],

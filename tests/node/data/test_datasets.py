@@ -70,7 +70,7 @@ def test_a_contract_takes_its_own_classes_alone(sets: DataSets, tmp_path: Path) 
     clothes = tuple(f"garment {number}" for number in range(10))
     save(tmp_path / "shard.npz")
     assert sets.fitting(SPECIFICATION, replace(BFLN_TERMS, class_names=DIGITS)) == tmp_path / "shard.npz"
-    with pytest.raises(DatasetError, match=r"has the classes 0, 1.*and the task garment 0"):
+    with pytest.raises(DatasetError, match=r"has the classes 0, 1.*but the task has garment 0"):
         sets.fitting(SPECIFICATION, replace(BFLN_TERMS, class_names=clothes))
 
 
@@ -89,7 +89,7 @@ def test_a_task_with_a_schema_takes_only_what_was_encoded_by_it(sets: DataSets, 
 def test_only_a_task_of_the_genesis_takes_data_with_fewer_classes(sets: DataSets, tmp_path: Path) -> None:
     save(tmp_path / "shard.npz", names=DIGITS[:4])
     assert sets.fitting(SPECIFICATION) == tmp_path / "shard.npz"
-    with pytest.raises(DatasetError, match="has 4 classes and the task 10"):
+    with pytest.raises(DatasetError, match="has 4 classes but the task has 10"):
         sets.fitting(SPECIFICATION, BFLN_TERMS)
 
 

@@ -91,7 +91,7 @@ def test_a_file_without_description_needs_its_architecture(home: Home) -> None:
         bflnode.load_model(exported)
     model = bflnode.load_model(exported, architecture=ARCHITECTURE.id)
     assert (model.id, model.class_names) == (identifier, ("0", "1"))
-    with pytest.raises(ValueError, match="can't be loaded: wrong"):
+    with pytest.raises(ValueError, match="cannot be loaded: wrong"):
         bflnode.load_model(exported, architecture="mlp/1x9x9/3")
 
 
@@ -99,9 +99,9 @@ def test_a_file_without_description_needs_its_architecture(home: Home) -> None:
     ("damage", "fault"),
     [
         (lambda content: content[:-1] + bytes([content[-1] ^ 1]), "the model is damaged"),
-        (lambda content: content[:-1], "the model is no whole safetensors file"),
-        (lambda _: b"", "the model is no whole safetensors file"),
-        (lambda content: content.replace(b"birch", b'"\\"  '), "the model is no "),
+        (lambda content: content[:-1], "the model is not a complete safetensors file"),
+        (lambda _: b"", "the model is not a complete safetensors file"),
+        (lambda content: content.replace(b"birch", b'"\\"  '), "the model is not a "),
     ],
 )
 def test_a_damaged_file_is_refused(file: Path, damage: Callable[[bytes], bytes], fault: str) -> None:
@@ -152,5 +152,5 @@ async def test_a_model_that_peers_send_is_the_one_that_was_chosen(home: Home, mo
 
 
 def test_an_address_where_no_node_is_is_named() -> None:
-    with pytest.raises(UnreachableError, match=r"127\.0\.0\.1:9 can't be reached"):
+    with pytest.raises(UnreachableError, match=r"127\.0\.0\.1:9 cannot be reached"):
         bflnode.load_model("http://127.0.0.1:9")

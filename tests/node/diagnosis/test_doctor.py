@@ -58,7 +58,7 @@ async def test_what_a_running_node_finds_wrong_with_itself_is_a_check_of_its_own
             checks = await examine(patient_of(home, network_information(node), findings), ())
             return [check for check in checks if check.name in ("blocks", "disk", "syncing", "no-quorum")][1:]
 
-        assert [check.text for check in await found()] == ["no block is late, and the node takes part as it should"]
+        assert [check.text for check in await found()] == ["no block is late, and the node is participating normally"]
         halted, syncing = await found("no-quorum", "disk", "syncing")
         assert (halted.verdict, syncing.verdict) == (CheckResult.FAILED, CheckResult.WARNING)
         assert (halted.subject, halted.text) == ("the operator of a", "no new block for 20 s")
@@ -74,19 +74,17 @@ async def test_ports_names_and_identities_that_are_wrong_are_told_apart(
     with socket.create_server(("127.0.0.1", 0)) as silent:
         quiet = f"/ip4/127.0.0.1/tcp/{silent.getsockname()[1]}/p2p/{SOMEBODY}"
         assert bad(await verdicts(homes[0], quiet)) == {
-            "handshake": "something listens there but says nothing in 0.3 s"
+            "handshake": "the port is open, but there was no response in 0.3 s"
         }
     assert bad(await verdicts(homes[0], quiet))["tcp"].startswith("connection refused: nothing listens on port")
     nowhere = f"/dns/no-such-host.invalid/tcp/1/p2p/{SOMEBODY}"
-    assert bad(await verdicts(homes[0], nowhere))["dns"].startswith("the name no-such-host.invalid isn't known")
+    assert bad(await verdicts(homes[0], nowhere))["dns"].startswith("the name no-such-host.invalid cannot be resolved")
     assert "is not a full address" in bad(await verdicts(homes[0], "nonsense"))["address"]
     own = f"/ip4/127.0.0.1/tcp/1/p2p/{peer_id_text(homes[0].load_peer_seed())}"
     assert bad(await verdicts(homes[0], own)) == {"address": "that is this node itself"}
     async with opened(homes[1:], **ALONE) as [other]:
         wrong = other.network.addresses[0].replace(other.network.peer_id, SOMEBODY)
-        assert bad(await verdicts(homes[0], wrong)) == {
-            "peer-id": "another node than the one of this peer id answers there"
-        }
+        assert bad(await verdicts(homes[0], wrong)) == {"peer-id": "the node at this address has a different peer id"}
 
 
 async def test_a_copy_of_a_stopped_home_that_runs_elsewhere_is_told_from_a_slip(tmp_path: Path) -> None:
@@ -115,7 +113,7 @@ async def test_another_genesis_is_named_with_the_parts_that_differ(tmp_path: Pat
         assert "the genesis files differ in" in found["chain"].text
         assert "tasks" in found["chain"].text
         assert "mode" not in found["chain"].text.split("differ in")[1]
-        assert "take config/genesis.json from whoever runs the network" in found["chain"].advice
+        assert "create a new home with config/genesis.json from the network's operator" in found["chain"].advice
 
 
 async def test_a_network_key_that_one_side_lacks_or_that_differs_is_named(tmp_path: Path) -> None:
@@ -131,14 +129,14 @@ async def test_a_network_key_that_one_side_lacks_or_that_differs_is_named(tmp_pa
     async with opened(homes[1:], **private) as [other]:
         address = other.network.addresses[0]
         assert bad(await verdicts(homes[0], address)) == {
-            "network-key": "it is in a private network, and this node has no key; or it is no bflnode"
+            "network-key": "it is in a private network, and this node has no pre-shared key; or it is not a bflnode"
         }
         give_key(homes[0], "b")
         with homes[0].configuration_file.open("a") as file:
             file.write("\n")
         patient = patient_of(homes[0], None)
         for key, text in (
-            ("b" * 64, {"network-key": "its network key is another one than this node's, or it is no bflnode"}),
+            ("b" * 64, {"network-key": "its pre-shared key differs from this node's, or it is not a bflnode"}),
             ("a" * 64, {}),
         ):
             checks = await examine(replace(patient, network_key=key), [address])
@@ -146,7 +144,7 @@ async def test_a_network_key_that_one_side_lacks_or_that_differs_is_named(tmp_pa
     async with opened(homes[1:], **ALONE) as [other]:
         checks = await examine(replace(patient, network_key="b" * 64), [other.network.addresses[0]])
         assert [check.text for check in checks if check.verdict is CheckResult.FAILED] == [
-            "it is in an open network, this node has a network key"
+            "it is in an open network, but this node has a pre-shared key"
         ]
 
 

@@ -294,11 +294,11 @@ async def test_a_model_that_became_corrupt_on_the_own_disk_counts_as_missing(
 async def test_a_task_of_unknown_models_is_left_to_others(tmp_path: Path) -> None:
     async with bench(tmp_path) as at:
         unknown = replace(at.specification, architecture="transformer/9")
-        with pytest.raises(CannotFulfilError, match="can't judge models of task"):
+        with pytest.raises(CannotFulfilError, match="cannot validate models of task"):
             await at.work.fetch_and_vote(replace(at.vote_on(*at.models), specification=unknown))
-        with pytest.raises(CannotFulfilError, match="can't judge models of task"):
+        with pytest.raises(CannotFulfilError, match="cannot validate models of task"):
             await at.work.aggregate(at.aggregate_duty(specification=unknown))
-        with pytest.raises(CannotFulfilError, match="can't take part in task"):
+        with pytest.raises(CannotFulfilError, match="cannot take part in task"):
             await at.work.register(Register(at.slot.task, unknown))
 
 

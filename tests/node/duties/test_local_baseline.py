@@ -68,7 +68,7 @@ async def test_a_round_whose_base_is_gone_is_left_out_and_the_next_is_measured(
             slot = trained(node, 2).slot
             await eventually(lambda: node.journal.entry(slot).control_accuracy is not None)
             nursery.cancel_scope.cancel()
-        assert "learning round 1 is not measured" in caplog.text
+        assert "learning round 1 is not evaluated" in caplog.text
 
 
 async def test_a_slow_machine_leaves_rounds_out_instead_of_piling_them_up(tmp_path: Path) -> None:

@@ -22,5 +22,5 @@ def test_a_key_is_found_by_its_seal_and_readable_by_its_owner_alone(tmp_path: Pa
 
 
 def test_a_key_that_is_lost_is_named_with_what_follows(tmp_path: Path) -> None:
-    with pytest.raises(CannotFulfilError, match="bring it back from a backup"):
+    with pytest.raises(CannotFulfilError, match="restore it from a backup"):
         SealKeys(tmp_path / "seals").unseal(UnsealData(TASK, seal_of(KEY)))

@@ -15,7 +15,9 @@ from tests.node.founding.founders import NETWORK, NOW_MS, introduced
 
 def test_classes_with_names_need_a_network_that_names_them(tmp_path: Path) -> None:
     unnamed = NETWORK.replace('classes = ["healthy", "ill"]\n', "")
-    with pytest.raises(HomeError, match="names no classes, and yours are healthy, ill: founders have to number"):
+    with pytest.raises(
+        HomeError, match="names no classes, and yours are healthy, ill: founders must use the same class order"
+    ):
         introduced(tmp_path, "north", 1, unnamed)
     assert not (tmp_path / "north").exists()
 

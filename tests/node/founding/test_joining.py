@@ -79,7 +79,7 @@ def members(home: Home) -> Any:
 
 def test_a_home_that_waits_for_its_genesis_says_so(folder: Path) -> None:
     said = complaint(run("start", "--home", folder / "north"), 1)
-    assert "waits for its network's genesis: run `bflnode join genesis.json --home" in said
+    assert "is waiting for its network's genesis: run `bflnode join genesis.json --home" in said
 
 
 def test_who_reads_the_mail_has_neither_a_key_nor_data(folder: Path) -> None:
@@ -99,12 +99,15 @@ def test_who_reads_the_mail_has_neither_a_key_nor_data(folder: Path) -> None:
         (lambda content: content["tasks"][0].update(escrow=10**9), "it differs in tasks"),
         (lambda content: content["founding"]["members"].reverse(), "these members didn't found this network"),
         (lambda content: content["founding"].pop("network_keys"), "its part 'founding' is damaged"),
-        (lambda content: content["founding"].update(network_keys=[]), "has no key although the network is private"),
+        (
+            lambda content: content["founding"].update(network_keys=[]),
+            "has no pre-shared key although the network is private",
+        ),
         (
             lambda content: content["founding"]["network_keys"].append(content["founding"]["network_keys"].pop(0)),
             "sealed for another account",
         ),
-        (lambda content: content.pop("founding"), "doesn't say who founded the network"),
+        (lambda content: content.pop("founding"), "does not list the network's founders"),
     ],
 )
 def test_a_changed_genesis_is_refused(folder: Path, change: Callable[[dict[str, Any]], object], fault: str) -> None:
@@ -133,7 +136,7 @@ def test_a_founder_that_moved_asks_for_a_new_genesis_and_joins_that(folder: Path
     introduced(folder, "north", 24_009, time_ms=NOW_MS + 1)
     north, path = Home(folder / "north"), folder / "genesis.json"
 
-    with pytest.raises(HomeError, match="has an earlier member file of north: send whoever made it the one in"):
+    with pytest.raises(HomeError, match="has an earlier member file of north: send its author the one in"):
         check_genesis(north, path)
     assert "is there already" in complaint(made(folder), 1)
     assert made(folder, "--force").exit_code == 0
@@ -149,7 +152,7 @@ def test_who_agreed_to_something_else_is_told_so(folder: Path) -> None:
 
 
 def test_a_stranger_to_the_founders_is_told_how_to_join(folder: Path) -> None:
-    with pytest.raises(HomeError, match=r"is no founder's home: .*`bflnode init --genesis"):
+    with pytest.raises(HomeError, match=r"is not a founder's home: .*`bflnode init --genesis"):
         check_genesis(Home(folder / "west"), folder / "genesis.json")
 
 
@@ -211,9 +214,9 @@ def test_data_stay_where_an_address_is_corrected(folder: Path) -> None:
 @pytest.mark.parametrize(
     ("options", "fault"),
     [
-        (("--name", "west"), "'west' is none of the founders .*: say with --name which you are, north, south and east"),
-        (("--name", "north", "--host", "0.0.0.0"), "nobody can call 0.0.0.0: give --address"),
-        (("--name", "north", "--port", "0"), "the others have to know this node's port"),
+        (("--name", "west"), "'west' is not one of the founders .*: give your name with --name, north, south and east"),
+        (("--name", "north", "--host", "0.0.0.0"), "peers cannot dial 0.0.0.0: give --address"),
+        (("--name", "north", "--port", "0"), "the other founders need a fixed port for this node"),
         (("--name", "north", "--data", "npz:none.npz"), "none.npz does not exist: check the path"),
         (("--name", "north", "--peer", "x"), "--peer is for a network that exists already"),
         (("--name", "north", "--genesis", "x"), "give --genesis to join a network, or --network to found one"),

@@ -44,13 +44,13 @@ def test_mail_and_chat_may_quote_wrap_and_join_it(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("damage", "fault"),
     [
-        (lambda text: text[: len(text) // 2], "no member file, or only a part of one: give the files that"),
-        (lambda text: text.replace("\n", "", 3)[:240] + text[260:], "damaged on its way .*have it sent again"),
+        (lambda text: text[: len(text) // 2], "not a member file, or is incomplete: give the complete files that"),
+        (lambda text: text.replace("\n", "", 3)[:240] + text[260:], "damaged in transit .*have it sent again"),
         (
             lambda text: text.replace(b"192.0.2.7".hex(), b"192.0.2.8".hex()),
-            "its signature doesn't fit",
+            "its signature is invalid",
         ),
-        (lambda _: "", "no member file"),
+        (lambda _: "", "not a member file"),
     ],
 )
 def test_a_damaged_file_is_refused(tmp_path: Path, damage: object, fault: str) -> None:
@@ -64,5 +64,5 @@ def test_a_damaged_file_is_refused(tmp_path: Path, damage: object, fault: str) -
 
 def test_an_address_that_says_something_else_as_well_is_refused(tmp_path: Path) -> None:
     signed = member(AGREED, "north", host="192.0.2.7/tcp/1/p2p/x")
-    with pytest.raises(HomeError, match="its address is none"):
+    with pytest.raises(HomeError, match="its address is invalid"):
         read(tmp_path, signed.to_text())

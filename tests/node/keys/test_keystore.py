@@ -97,7 +97,7 @@ def test_a_file_that_asks_for_too_much_or_is_damaged_is_refused(change: dict[str
 def test_the_key_of_another_account_than_stated_is_refused() -> None:
     other = account_text(SecretKey.from_seed(bytes(32)).account)
     content = json.loads(ProtectedKey.seal(SEED, PASSPHRASE).to_text()) | {"account": other}
-    with pytest.raises(ProtectedKeyError, match="another account"):
+    with pytest.raises(ProtectedKeyError, match="does not match its stated account"):
         ProtectedKey.from_text(json.dumps(content)).open(PASSPHRASE)
 
 
@@ -131,7 +131,7 @@ def test_without_terminal_and_file_the_error_says_where_to_put_the_passphrase(
 def test_a_wrong_passphrase_is_named_and_the_next_try_may_be_right(home: Home, passphrase_file: Path) -> None:
     run("keys", "protect", "--home", home.root)
     passphrase_file.write_bytes(b"something else entirely")
-    with pytest.raises(HomeError, match=r"account\.key doesn't open: the passphrase is wrong"):
+    with pytest.raises(HomeError, match=r"account\.key cannot be decrypted: the passphrase is wrong"):
         home.load_account_key()
     passphrase_file.write_bytes(PASSPHRASE)
     assert home.load_account_key().seed == SEED
@@ -139,7 +139,7 @@ def test_a_wrong_passphrase_is_named_and_the_next_try_may_be_right(home: Home, p
 
 @pytest.mark.parametrize(
     ("content", "mode", "message"),
-    [(b"", 0o600, "empty"), (b"x" * 2_000, 0o600, "no passphrase"), (PASSPHRASE, 0o644, "others can read")],
+    [(b"", 0o600, "empty"), (b"x" * 2_000, 0o600, "is not a passphrase"), (PASSPHRASE, 0o644, "others can read")],
 )
 def test_a_passphrase_file_that_can_not_be_right_is_refused(
     home: Home, passphrase_file: Path, content: bytes, mode: int, message: str

@@ -27,7 +27,7 @@ def test_one_changed_bit_is_noticed(content: bytes, place: int) -> None:
 
 @pytest.mark.parametrize("content", [b"", b"short", bytes(100)])
 def test_what_was_never_sealed_is_refused_in_words(content: bytes) -> None:
-    with pytest.raises(SealError, match="doesn't open"):
+    with pytest.raises(SealError, match="does not decrypt"):
         open_sealed(content, KEY)
 
 

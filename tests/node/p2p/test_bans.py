@@ -105,7 +105,7 @@ def test_a_full_disk_costs_the_memory_of_a_ban_and_not_the_node(
     bans = Bans(clock, tmp_path / "data" / "bans.json")
     bans.punish(PEER, "garbage")
     assert PEER in bans
-    assert "the bans can't be written" in caplog.text
+    assert "the bans cannot be written" in caplog.text
 
 
 @pytest.mark.parametrize("text", ["", "nonsense", "12D3Koo", "1.2.3", "300.1.1.1", "x" * 200, "a b", PEER[:-1] + "!"])

@@ -37,7 +37,7 @@ async def test_a_peer_is_known_counted_and_banned_by_its_address(listen: str, ho
         with pytest.raises(TransportError):
             await peer.dial(there)
         assert node.statistics()["turned_away"] == {"banned": 1}
-        with pytest.raises(TransportError, match=f"{host} is banned here; `bflnode peers unban {host}` ends it"):
+        with pytest.raises(TransportError, match=f"{host} is banned here; `bflnode peers unban {host}` lifts the ban"):
             await node.dial(back)
 
 
@@ -61,7 +61,7 @@ async def test_names_are_those_that_the_system_knows(monkeypatch: pytest.MonkeyP
         await peer.dial(f"/dns/node1/tcp/{port}/p2p/{node.peer_id}")
         assert peer.remote_address(node.peer_id) == "127.0.0.1"
         await peer.disconnect(node.peer_id)
-        with pytest.raises(TransportError, match="doesn't know the name node2: Name or service not known"):
+        with pytest.raises(TransportError, match="cannot resolve the host name node2: Name or service not known"):
             await peer.dial(f"/dns6/node2/tcp/{port}/p2p/{node.peer_id}")
         assert asked == [("node1", socket.AF_UNSPEC), ("node2", socket.AF_INET6)]
 

@@ -58,7 +58,7 @@ class TestDialling:
         async with networks(1) as [(dialler, _)]:
             async with open_network(config(2), Recorder()) as late:
                 address = late.addresses[0]
-            with pytest.raises(TransportError, match=r"can't connect to /ip4/127.0.0.1/tcp/\d+/p2p/.*refused"):
+            with pytest.raises(TransportError, match=r"cannot connect to /ip4/127\.0\.0\.1/tcp/\d+/p2p/.*refused"):
                 await dialler.dial(address)
             listen = address.split("/p2p/")[0]
             async with open_network(config(2, listen=(listen,)), Recorder()) as late:
@@ -121,7 +121,7 @@ class TestDialling:
     async def test_a_port_that_is_taken_is_named(self) -> None:
         async with networks(1) as [(network, _)]:
             listen = network.addresses[0].split("/p2p/")[0]
-            with pytest.raises(TransportError, match=f"can't listen on {listen}: Address already in use"):
+            with pytest.raises(TransportError, match=f"cannot listen on {listen}: Address already in use"):
                 async with open_network(config(2, listen=(listen,)), Recorder()):
                     pytest.fail("two nodes listen on one port")
 

@@ -106,7 +106,7 @@ def test_a_key_file_that_is_none_is_refused_with_what_to_do(
 ) -> None:
     home = small_network(tmp_path).homes[0]
     configuration = load_configuration(home, {"p2p": {"private_key_file": str(tmp_path / "key")}})
-    with pytest.raises(HomeError, match="the private network's key: cannot read"):
+    with pytest.raises(HomeError, match="the pre-shared key: cannot read"):
         load_network_key(home, configuration)
     (tmp_path / "key").write_text(content)
     (tmp_path / "key").chmod(mode)

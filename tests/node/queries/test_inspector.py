@@ -381,6 +381,6 @@ def test_a_void_round_says_why(faulty: Case) -> None:
     lost = void(settled, Exclusion.NONE, Exclusion.NO_COMMIT, Exclusion.NO_COMMIT, Exclusion.NO_REVEAL)
     whole = void(settled, *[Exclusion.NONE] * len(settled.clients))
 
-    assert "2 trained nothing in time, 1 didn't show their models" in why_void(lost, len(settled.clients))
-    assert why_void(whole, 3).startswith("Enough models were there, but no validator")
+    assert "2 did not commit a model in time, 1 did not reveal their models" in why_void(lost, len(settled.clients))
+    assert why_void(whole, 3).startswith("Enough models were available, but no validator")
     assert why_void(settled, 3) == ""

@@ -246,11 +246,11 @@ def test_model_file_is_told_from_others(learned: Learned, tmp_path: Path) -> Non
     (tmp_path / "other.safetensors").write_bytes(other)
     tensors = safetensors.numpy.load_file(tmp_path / "global.safetensors")
     safetensors.numpy.save_file(tensors, tmp_path / "saved.safetensors", {"saved by": "another program"})
-    (tmp_path / "text").write_text("no model")
+    (tmp_path / "text").write_text("not a model")
 
     assert read(*check, tmp_path / "global.safetensors")["model_file"] == "global model"
     assert read(*check, tmp_path / "saved.safetensors")["model_file"] == "global model"
-    assert "is no whole safetensors file" in complaint(run(*check, tmp_path / "text"), 4)
+    assert "is not a complete safetensors file" in complaint(run(*check, tmp_path / "text"), 4)
     assert "is neither the client's model" in complaint(run(*check, tmp_path / "other.safetensors"), 4)
     assert "cannot read" in complaint(run(*check, tmp_path / "missing"), 1)
     needs = run("proof", "check", *ANY_AGE, learned.file("tx.proof"), "--genesis", learned.genesis, "--model", "x")
@@ -266,7 +266,7 @@ def test_check_needs_to_know_what_is_trusted(learned: Learned) -> None:
     assert "no length of time" in complaint(run(*check, "--trust", "00" * 32, "--max-age", "10"), 2)
     assert "the genesis" in complaint(run(*check, "--genesis", learned.file("tx.proof")), 1)
     assert "cannot read" in complaint(run("proof", "check", *ANY_AGE, "missing", "--trust", "00" * 32), 1)
-    assert "no proof file" in complaint(run("proof", "check", *ANY_AGE, learned.genesis, "--trust", "00" * 32), 4)
+    assert "not a proof file" in complaint(run("proof", "check", *ANY_AGE, learned.genesis, "--trust", "00" * 32), 4)
 
 
 def test_file_is_not_overwritten_unasked(learned: Learned) -> None:
@@ -284,7 +284,7 @@ def test_client_that_was_left_out_has_no_proof(tmp_path: Path) -> None:
         assert reason in said
         assert "bflnode round 2" in said
     running = run("proof", "model", "--home", home.root, "-o", tmp_path / "x.proof", "--round", "3")
-    assert "still runs" in complaint(running, 1)
+    assert "still running" in complaint(running, 1)
     assert list(tmp_path.glob("x.*")) == []
 
 

@@ -83,7 +83,7 @@ def test_the_result_is_the_common_model_of_the_last_settled_round(tmp_path: Path
 
 def test_a_task_of_the_genesis_has_no_result_for_a_requester(tmp_path: Path) -> None:
     harness = learned()
-    with inspector(tmp_path, harness) as asked, pytest.raises(InspectionError, match="a task of the genesis has none"):
+    with inspector(tmp_path, harness) as asked, pytest.raises(InspectionError, match="a genesis task has none"):
         asked.result()
 
 

@@ -46,10 +46,10 @@ def test_validators_that_are_away_are_named_with_their_stake_and_since_when() ->
     finding = only(with_others(LATE, away(25.4), away(None)))
     assert (finding.cause, finding.whose) == (Cause.NO_QUORUM, "the operators of aaaaaaaaaaaa and bbbbbbbbbbbb")
     assert str(finding) == (
-        "no new block for 24 s, although one is due: validators with 50 % of the stake take part, and more than two "
-        "thirds are needed. Missing are aaaaaaaaaaaa (25 %, away, last heard of 25 s ago) and bbbbbbbbbbbb (25 %, "
-        "away, not heard of yet): their operators have to start them, or see there what `bflnode health` says; blocks "
-        "go on by themselves as soon as enough take part"
+        "no new block for 24 s, although one is due: validators with 50 % of the stake are voting, and more than two "
+        "thirds are needed. Missing are aaaaaaaaaaaa (25 %, away, last seen 25 s ago) and bbbbbbbbbbbb (25 %, away, "
+        "not seen yet): their operators have to start them, or run `bflnode health` there; the chain resumes "
+        "automatically once enough validators vote"
     )
 
 
@@ -65,7 +65,7 @@ def test_two_thirds_are_not_enough() -> None:
 def test_a_single_one_that_is_away_is_spoken_of_as_one() -> None:
     finding = only(replace(with_others(LATE, away(25)), others=with_others(LATE, away(25)).others[:1]))
     assert finding.whose == "this machine, or the operator of aaaaaaaaaaaa"
-    assert "Missing is aaaaaaaaaaaa (50 %, away, last heard of 25 s ago)" in finding.text
+    assert "Missing is aaaaaaaaaaaa (50 %, away, last seen 25 s ago)" in finding.text
     assert "its operator has to start it" in finding.remedy
 
 
@@ -78,7 +78,7 @@ def test_a_node_that_sees_no_validator_looks_at_its_own_network_first() -> None:
 def test_validators_that_are_there_and_do_not_vote_are_told_from_those_that_are_away() -> None:
     text = only(with_others(LATE, {"has_voted": False, "blocks_behind": 300}, {"has_voted": False})).text
     assert "aaaaaaaaaaaa (25 %, connected, but 300 blocks behind)" in text
-    assert "bbbbbbbbbbbb (25 %, connected, but casts no vote)" in text
+    assert "bbbbbbbbbbbb (25 %, connected, but not voting)" in text
 
 
 def test_who_votes_through_others_need_not_be_a_peer() -> None:
@@ -91,13 +91,13 @@ def test_a_key_that_may_not_vote_is_said_once_it_lasts_longer_than_a_start() -> 
     assert diagnose(silent) == ()
     finding = only(replace(silent, silent_s=16.0))
     assert finding.cause is Cause.NO_VOTE
-    assert str(finding).endswith("casts no vote: another process signs with this key")
+    assert str(finding).endswith("is not voting: another process signs with this key")
 
 
 def test_an_own_vote_that_is_missing_counts_as_missing_stake() -> None:
     silent = replace(with_others(LATE, away(30)), silence="the log is new", silent_s=60.0)
     assert [finding.cause for finding in diagnose(silent)] == [Cause.NO_VOTE, Cause.NO_QUORUM]
-    assert "Missing are this node (25 %, casts no vote) and aaaaaaaaaaaa" in diagnose(silent)[1].text
+    assert "Missing are this node (25 %, not voting) and aaaaaaaaaaaa" in diagnose(silent)[1].text
 
 
 @pytest.mark.parametrize(("offset_ms", "side"), [(HOUR_MS, "behind"), (-HOUR_MS, "ahead of")])
@@ -125,8 +125,8 @@ def test_a_last_block_from_a_clock_that_was_ahead_says_when_blocks_go_on() -> No
     right = [{"clock_ms": 3}] * 3
     finding = only(with_others(replace(LATE, date_ahead_ms=HOUR_MS), *right))
     assert (finding.cause, finding.whose) == (Cause.DATE, "the operators of the validators")
-    assert finding.goes_on == "blocks go on by themselves at 2023-11-14 23:13:20 UTC"
-    assert "dated 60.0 min ahead of now, since a clock was wrong when it was made" in finding.text
+    assert finding.goes_on == "the chain resumes automatically at 2023-11-14 23:13:20 UTC"
+    assert "dated 60.0 min in the future, since a clock was wrong when it was made" in finding.text
 
 
 def test_a_node_that_fetches_blocks_says_that_and_accuses_nobody() -> None:
@@ -146,7 +146,7 @@ def test_what_the_released_version_said_is_said_in_the_same_words() -> None:
 
 def test_a_disk_that_is_nearly_full_is_said_before_the_node_stops() -> None:
     finding = only(replace(WELL, free_bytes=80_000_000))
-    assert str(finding).startswith("only 80 MB of disk are free, and a node that can't write stops: make room")
+    assert str(finding).startswith("only 80 MB of disk are free, and a node that cannot write stops: free disk space")
 
 
 def test_of_many_validators_the_largest_are_named_and_the_others_counted() -> None:

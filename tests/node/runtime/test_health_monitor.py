@@ -84,19 +84,19 @@ async def test_a_chain_that_lacks_half_of_its_validators_says_who_is_away_and_go
         assert health["reasons"] == methods.unready_reasons()
         [finding] = [finding for finding in health["findings"] if finding["cause"] == "no-quorum"]
         assert finding["whose"] == f"this machine, or the operators of {names[0]}, {names[1]} and {names[2]}"
-        assert all(f"{name} (25 %, away, last heard of" in finding["text"] for name in names)
+        assert all(f"{name} (25 %, away, last seen" in finding["text"] for name in names)
         assert finding["text"] in methods.summary()["advice"]
         for verb, exit_code in (("health", 5), ("doctor", 1), ("status", 0)):
             said = await by_command(node, verb)
             assert said.exit_code == exit_code, said.output
-            assert "validators with 25 % of the stake take part, and more than two thirds are needed" in said.output
-            assert "blocks go on by themselves as soon as enough take part" in said.output
+            assert "validators with 25 % of the stake are voting, and more than two thirds are needed" in said.output
+            assert "the chain resumes automatically once enough validators vote" in said.output
             assert all(name in said.output for name in names)
         await eventually(lambda: "no new block for" in caplog.text)
         halted_at = node.chain.height
         async with joining(homes[1:3], [node]):
             await until(node, lambda: node.chain.height > halted_at + 1)
-            await eventually(lambda: "blocks go on, after" in caplog.text)
+            await eventually(lambda: "the chain has resumed, after" in caplog.text)
             await eventually(lambda: methods.unready_reasons() == [])
 
 
@@ -183,4 +183,4 @@ async def test_the_log_says_once_what_begins_and_once_what_ends(
         for findings in ((away,), (away,), (unknown,), (away,), (), (), (away,)):
             node.watch._tell(findings)
         said = [text.partition(", after")[0] for text in caplog.messages if "peer" not in text]
-        assert said == ["a is away", "no idea", "blocks go on", "a is away"]
+        assert said == ["a is away", "no idea", "the chain has resumed", "a is away"]

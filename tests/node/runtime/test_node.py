@@ -181,7 +181,7 @@ async def test_a_port_in_use_ends_the_start_and_leaves_the_home_as_it_was(tmp_pa
     async with opened([first]) as [node]:
         port = int(host_and_port(node.network.addresses[0])[1])
         before = set(second.run.glob("**/*.sock"))
-        with pytest.raises(TransportError, match=f"can't listen on /ip4/127.0.0.1/tcp/{port}: Address already in use"):
+        with pytest.raises(TransportError, match=f"cannot listen on /ip4/127.0.0.1/tcp/{port}: Address already in use"):
             async with opened([second], p2p={"port": port}):
                 pass
         assert set(second.run.glob("**/*.sock")) == before
@@ -210,7 +210,7 @@ async def test_the_address_of_a_killed_node_is_not_taken_for_that_of_a_new_one_w
     left = {"pid": os.getpid(), "rpc": "http://127.0.0.1:1", "addresses": [], "node_id": ""}
     home.address_file.write_text(json.dumps(left))
     async with opened([home]):
-        with pytest.raises(UnreachableError, match="a node that still starts"):
+        with pytest.raises(UnreachableError, match="a node that is still starting"):
             find_running(home, patience_s=0)
 
 

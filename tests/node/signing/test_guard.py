@@ -94,7 +94,7 @@ def test_a_node_s_own_transactions_need_no_permission_and_money_does(case: Case)
     )
     assert "signer allow transfer" in judged(Transfer(OTHER.account, 1))
     assert "signer allow unbond" in judged(Unbond(1))
-    assert judged(register, sender=OTHER.account) == "the transaction is another account's"
+    assert judged(register, sender=OTHER.account) == "the transaction belongs to another account"
     case.allowed = {Act.TRANSFER}
     assert judged(Transfer(OTHER.account, 1)) == ""
     assert "signer allow unbond" in judged(Unbond(1))
@@ -102,7 +102,7 @@ def test_a_node_s_own_transactions_need_no_permission_and_money_does(case: Case)
 
 def test_greetings_are_of_this_account_and_decisions_for_others_need_a_permission(case: Case) -> None:
     assert case.sign("hello", hello_payload("12D3KooW", KEY.account)) == ""
-    assert case.sign("hello", hello_payload("12D3KooW", OTHER.account)) == "the greeting is another account's"
+    assert case.sign("hello", hello_payload("12D3KooW", OTHER.account)) == "the handshake belongs to another account"
     decisions = {"upgrade": upgrade_payload(2, 100), "admit": admission_payload(OTHER.account)}
     for kind, payload in decisions.items():
         assert f"signer allow {kind}" in case.sign(kind, payload)

@@ -78,7 +78,7 @@ async def test_one_that_hangs_is_given_up_in_time_and_holds_up_nobody(
         with trio.move_on_after(0.01) as impatient:
             await asked(key.look)
         assert impatient.cancelled_caught
-        with pytest.raises(SignerAwayError, match=r"an earlier question waits|timed out"):
+        with pytest.raises(SignerAwayError, match=r"an earlier request is still pending|timed out"):
             await asked(key.look)
 
 
@@ -97,7 +97,7 @@ async def test_another_user_s_processes_are_refused(short_path: Path, monkeypatc
     _, signer, key = moved_key(short_path, GENESIS, key_of(0))
     monkeypatch.setattr(service, "_owner", lambda _: os.getuid() + 1)
     async with signing(signer):
-        with pytest.raises(SignerError, match=r"it answers user \d+ alone"):
+        with pytest.raises(SignerError, match=r"it only serves user \d+,"):
             await asked(key.look)
 
 
@@ -125,11 +125,11 @@ def test_the_command_moves_a_key_once_and_says_why_not(short_path: Path) -> None
     answer = read("signer", "init", "--from", node.root, "--home", short_path / "signer")
     assert answer["socket"] == str(short_path / "signer" / "run" / "signer.sock")
     again = run("signer", "init", "--from", node.root, "--home", short_path / "other")
-    assert "only says at which signer the key is" in complaint(again, 1)
+    assert "refers to a key held by a remote signer: run this command on the signer's" in complaint(again, 1)
     assert "is a node's home" in complaint(run("signer", "start", "--home", node.root), 1)
     assert "signer init --from" in complaint(run("signer", "allow", "bond", "--home", short_path / "none"), 1)
-    assert "at which signer" in complaint(run("keys", "protect", "--home", node.root), 1)
-    with pytest.raises(HomeError, match="is a home already"):
+    assert "refers to a key held by a remote signer" in complaint(run("keys", "protect", "--home", node.root), 1)
+    with pytest.raises(HomeError, match="is already a home"):
         move_key(home_with(short_path / "second", GENESIS, key_of(1)), Home(short_path / "signer"))
 
 

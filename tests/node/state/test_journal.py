@@ -62,7 +62,7 @@ def test_a_damaged_entry_counts_as_lost_and_can_be_written_again(
     path.write_bytes(damage)
     assert journal.entry(SLOT) == RoundEntry(TASK.hex(), 3, 1)
     assert [entry.number for entry in journal.entries()] == [2]
-    assert f"{path} is not an entry any more" in caplog.text
+    assert f"{path} is not a valid journal entry" in caplog.text
     assert journal.update(SLOT, model="cc").model == "cc"
 
 
@@ -70,7 +70,7 @@ def test_a_disk_that_refuses_is_named(tmp_path: Path) -> None:
     journal = Journal(tmp_path)
     path = journal._path(TASK.hex(), 3, 1)
     path.with_name(path.name + TEMPORARY_SUFFIX).mkdir()
-    with pytest.raises(StorageError, match="writing what this node did in a round failed: Is a directory"):
+    with pytest.raises(StorageError, match="writing a journal entry failed: Is a directory"):
         journal.update(SLOT, loss=1.0)
 
 

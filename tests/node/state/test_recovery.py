@@ -86,7 +86,7 @@ def test_a_disk_that_damages_one_chain_after_another_is_left_to_a_person(tmp_pat
         damage(home)
         open_chain(home, harness.keys[0].account).close()
     damage(home)
-    with pytest.raises(CorruptStore, match="3 damaged chains lie beside it already: check this disk"):
+    with pytest.raises(CorruptStore, match="3 damaged chains have already been moved aside: check this disk"):
         open_chain(home, harness.keys[0].account)
     assert home.chain.exists()
 

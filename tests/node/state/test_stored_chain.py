@@ -75,7 +75,7 @@ def test_a_chain_from_a_snapshot_cannot_be_executed_again(home: Home, tmp_path: 
         later = ChainStore.create_from_snapshot(
             tmp_path / "later", store.genesis, frozen.header, frozen.commit, entries
         )
-    with later, pytest.raises(StorageError, match=r"starts from a snapshot at height \d+: what came before"):
+    with later, pytest.raises(StorageError, match=r"starts from a snapshot at height \d+: earlier blocks cannot"):
         replay(later, later.tip().height, nothing)
 
 

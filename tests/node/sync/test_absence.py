@@ -74,7 +74,7 @@ async def test_who_was_off_for_too_long_follows_nobody_and_asks_its_operator(nod
         absence = node.absence(days=31)
         assert not absence.may_follow(final(history, SHARED + 1))
         assert absence.problem is not None
-        assert "the last block here is 31 days old, and others have gone on" in absence.problem
+        assert "the last block here is 31 days old, and peers are ahead" in absence.problem
         assert "start with `--state-sync HEIGHT:HASH`" in absence.problem
         assert not absence.may_agree
 

@@ -121,7 +121,7 @@ def test_a_chain_from_a_snapshot_exports_what_it_has_and_says_from_where(folder:
 
 def test_an_archive_of_another_chain_is_refused(archive: Path, tmp_path: Path) -> None:
     other = Harness(actors=3)
-    with pytest.raises(ArchiveError, match=f"this home of chain {other.chain_id.hex()[:16]}"):
+    with pytest.raises(ArchiveError, match=f"this home to chain {other.chain_id.hex()[:16]}"):
         imported(other, tmp_path / "new", archive)
 
 
@@ -198,7 +198,7 @@ def test_another_block_of_a_known_height_is_refused(harness: Harness, archive: P
 
     before = entries(tmp_path / "new")
     bad = forged(harness, 2, later, tmp_path / "bad.chain")
-    with pytest.raises(ImportFaultError, match=r"block 2 at byte .* two chains of one genesis; nothing was imported"):
+    with pytest.raises(ImportFaultError, match=r"block 2 at byte .* two forks of one genesis; nothing was imported"):
         imported(harness, tmp_path / "new", bad)
     assert entries(tmp_path / "new") == before
 
@@ -206,7 +206,7 @@ def test_another_block_of_a_known_height_is_refused(harness: Harness, archive: P
 def test_an_archive_that_was_cut_off_gives_its_whole_blocks(harness: Harness, archive: Path, tmp_path: Path) -> None:
     torn = tmp_path / "torn.chain"
     torn.write_bytes(archive.read_bytes()[:-10])
-    with pytest.raises(ArchiveError, match="cut off"):
+    with pytest.raises(ArchiveError, match="truncated"):
         imported(harness, tmp_path / "new", torn)
     assert entries(tmp_path / "new")[0] == len(harness.blocks) - 1
     assert imported(harness, tmp_path / "new", archive).known == len(harness.blocks) - 1

@@ -149,9 +149,11 @@ def test_without_its_snapshot_a_chain_is_not_said_to_be_verified(joined: Home) -
         with pytest.raises(InspectionError, match="without it nothing is verified"):
             delete_snapshot(SnapshotStore(joined.snapshots), chain, BASE)
         SnapshotStore(joined.snapshots).delete(BASE)
-        with pytest.raises(MissingError, match=f"the snapshot of height {BASE}, from which this chain starts, is gone"):
+        with pytest.raises(
+            MissingError, match=f"the snapshot of height {BASE}, from which this chain starts, is missing"
+        ):
             base_state(chain, SnapshotStore(joined.snapshots))
-        with pytest.raises(MissingError, match="its state is not at hand"):
+        with pytest.raises(MissingError, match="its state is not available"):
             verify_chain(chain, BlobStore(joined.blobs), reexecute=False)
 
 

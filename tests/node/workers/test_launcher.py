@@ -142,7 +142,7 @@ def test_process_with_several_threads_refuses_to_fork() -> None:
     thread = threading.Thread(target=release.wait)
     thread.start()
     try:
-        with pytest.raises(RuntimeError, match="threads, so it can't fork safely"):
+        with pytest.raises(RuntimeError, match="threads, so it cannot fork safely"):
             refuse_threads()
     finally:
         release.set()
@@ -192,13 +192,13 @@ def test_wrong_arguments_of_a_child_are_explained_in_its_log(launcher: ForkServe
 
 
 def test_entry_that_is_not_ours_is_refused(launcher: ForkServer, tmp_path: Path) -> None:
-    with pytest.raises(LauncherError, match="os:abort is none of bflnode's entries"):
+    with pytest.raises(LauncherError, match="os:abort is not a bflnode entry point"):
         launcher.client.start(StartProcess("node", "os:abort", (), str(tmp_path / "log")))
 
 
 def test_unwritable_log_is_refused(launcher: ForkServer, tmp_path: Path) -> None:
     (tmp_path / "file").touch()
-    with pytest.raises(LauncherError, match=r"node can't be started: .*file"):
+    with pytest.raises(LauncherError, match=r"node cannot be started: .*file"):
         launcher.client.start_node(tmp_path, [], tmp_path / "file" / "log")
 
 

@@ -571,5 +571,5 @@ def test_want_of_memory_ends_an_experiment_with_the_next_step(
 
     monkeypatch.setattr(client_round, "together", lack)
 
-    with pytest.raises(ExperimentError, match=rf"not enough memory \({said}\): go on with .*resume` and fewer --jobs"):
+    with pytest.raises(ExperimentError, match=rf"not enough memory \({said}\): use .*resume` with fewer --jobs"):
         run_experiment(folder(), Workers(), lambda _: None)

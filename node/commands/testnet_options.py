@@ -188,7 +188,7 @@ def parse_options(values: Mapping[str, Any]) -> TestnetOptions:
         HomeError: the task file cannot be read.
     """
     context = click.get_current_context()
-    given = {
+    given: dict[str, Any] = {
         name: str(value.absolute()) if isinstance(value, Path) else list(value) if isinstance(value, tuple) else value
         for name, value in values.items()
         if context.get_parameter_source(name) is not ParameterSource.DEFAULT and value != ""

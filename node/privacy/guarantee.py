@@ -174,19 +174,19 @@ def reason_against(terms: Terms | None, agreed: Exposure, limit: float) -> str:
     """
     if not epsilon_asked(terms):
         is_refused = is_of_table(terms) and limit > 0
-        return f"{WITHOUT_PRIVACY}; training.epsilon = 0 allows it all the same" if is_refused else ""
+        return f"{WITHOUT_PRIVACY}; training.epsilon = 0 allows it anyway" if is_refused else ""
     if limit == 0 or agreed.agreed_epsilon <= limit + MARGIN:
         return ""
     return (
-        f"with it the models of all tasks tell up to epsilon {agreed.agreed_epsilon:.2g} of a sample, and "
+        f"it would take the privacy budget to epsilon {agreed.agreed_epsilon:.2g}, and "
         f"training.epsilon is {limit:g}; with more, {picks_text(right_picks(agreed.agreed))}"
     )
 
 
 WITHOUT_PRIVACY = (
-    "it is learnt from tables without differential privacy, by which members find out who is in yours: shown two "
-    "patients, one of them in a hospital's data, an attacker picked that one in 60 to 65 of 100 cases, and unusual "
-    "patients in up to 93"
+    "the task trains on tables without differential privacy, so members can find out who is in yours: on hospital "
+    "data, membership inference between two patients succeeded in 60 to 65 of 100 cases, and for unusual patients in "
+    "up to 93"
 )
 """What members could find out; the figures are those of `benchmarks/privacy.py`."""
 

@@ -180,9 +180,9 @@ def test_a_task_that_would_pass_the_limit_is_refused_and_one_that_just_reaches_i
         return reason_against(terms, agreed, limit)
 
     assert refused(2) == refused(0) == ""
-    assert "up to epsilon 2 of a sample, and training.epsilon is 1.9" in refused(1.9)
+    assert "to epsilon 2, and training.epsilon is 1.9" in refused(1.9)
     entries += [trained(chain.add(2, status=TaskStatus.DONE), number) for number in range(ROUNDS)]
-    assert "up to epsilon 3.1 of a sample, and training.epsilon is 2; with more, member" in refused(2)
+    assert "to epsilon 3.1, and training.epsilon is 2; with more, member" in refused(2)
     assert refused(4) == ""
 
 

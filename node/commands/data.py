@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from .approval import open_gate
-from .data_policy import POLICY_OPTIONS, changed_policy, policy_facts, policy_options
+from .data_policy import POLICY_OPTIONS, changed_policy, inherited_policy, policy_facts, policy_options
 from .options import CommandError, examples, local_options, reading, require_options_after_verb
 from .output import emit, facts, reading_bar, size_text, table
 from .tables import known_table, table_of_task, table_options, unit_option
@@ -161,24 +161,23 @@ def data_add(
     target = _file_of(home.require(), name)
     if target.exists() and not force:
         raise CommandError(f"dataset {name} already exists: choose another name, or give --force")
-    policy = changed_policy(home, name, **{option: table.pop(option) for option in POLICY_OPTIONS if option in table})
+    given = {option: table.pop(option) for option in POLICY_OPTIONS if option in table}
+    policy = changed_policy(home, name, **given)
     store, context = _open_store(home)
     try:
         is_table = kind_and_place(source)[0] == TABLE
         unit, answers = _stored_table(target) if is_table else ("", b"")
-        table["unit"] = table.get("unit") or unit or (store.last_unit(name) if is_table else "")
+        table["unit"] = table.get("unit") or unit or (policy.unit if is_table else "")
         known = known_table(is_table, home.network_file, **table)
         with reading_bar() as progress:
             options, model, is_private = _options(home, classes, task, known)
             shard = read_data(source, replace(options, progress=progress))
         if model is not None:
             shard = in_network_classes(shard, [(model, options.class_names or ())], [home.test_set])
-        is_undecided = context.limit > 0 and policy.privacy == "default" and not shard.schema
-        protected = (
-            one for one in store.names() if one != name and policy_json(Gate(store), context, one)["requires_privacy"]
-        )
-        if is_undecided and (is_private or any(store.overlaps(shard, one) for one in protected)):
+        if is_private and context.limit and policy.privacy == "default" and not shard.schema:
             policy = policy.model_copy(update={"privacy": "required"})
+        if not target.exists():
+            policy = inherited_policy(Gate(store), context, shard, policy, has_requesters=bool(given.get("requesters")))
         store.add(name, shard, policy, is_private=policy.privacy == "required")
         _warn_of_lost_rules(answers, shard.answers, target)
         found = _summary_json(summary(target))

@@ -10,7 +10,10 @@ from .options import CommandError, Function, examples, local_options, reading
 from .output import emit, facts, short
 
 if TYPE_CHECKING:
+    from bflnode.fl.samples import Shard
     from bflnode.node.config.home import Home
+    from bflnode.node.privacy.context import Context
+    from bflnode.node.privacy.gate import Gate
     from bflnode.node.privacy.policy import Policy
 
 POLICY_OPTIONS = ("privacy", "requesters", "disjoint", "budget")
@@ -64,6 +67,28 @@ def changed_policy(
             raise CommandError(f"--budget: there is no dataset {budget!r}: `bflnode data list` shows them")
         changes["budget"] = store.policy(budget).budget
     return store.policy(name).model_copy(update=changes)
+
+
+def inherited_policy(
+    gate: "Gate", context: "Context", shard: "Shard", policy: "Policy", *, has_requesters: bool
+) -> "Policy":
+    """The policy of a new dataset, with the restrictions of stored datasets that have some of the same records."""
+    from bflnode.node.privacy.report import policy_json
+
+    for name in gate.store.names():
+        other = policy_json(gate, context, name)
+        is_restricted = other["requires_privacy"] or other["requesters"] or other["unit"]
+        if other["requires_privacy"] is None or not is_restricted or not gate.store.overlaps(shard, name):
+            continue
+        if other["unit"] and not shard.unit:
+            raise CommandError(
+                f"some of these records are in dataset {name}, which protects persons: give --unit {other['unit']}"
+            )
+        if other["requires_privacy"] and policy.privacy == "default" and not (shard.schema and other["is_default"]):
+            policy = policy.model_copy(update={"privacy": "required"})
+        if not has_requesters and not policy.requesters:
+            policy = policy.model_copy(update={"requesters": tuple(other["requesters"])})
+    return policy
 
 
 def _account(home: "Home", text: str) -> str:

@@ -111,6 +111,7 @@ class DutyRunner:
         epsilon: float = 0.0,
         is_far_behind: Callable[[], bool] = lambda: False,
         delta: float = 0.0,
+        is_current: Callable[[], bool] = lambda: True,
     ) -> None:
         self.credential = credential
         self.is_client = is_client
@@ -122,6 +123,8 @@ class DutyRunner:
         self._trainer = tools.trainer
         self._blobs = tools.blobs
         self.delta = delta
+        self._is_current = is_current
+        self._has_caught_up = False
         self.gate = tools.open_gate()
         self._settings = tasks or Tasks()
         self._contexts = ContextReader(chain.genesis, tools.key.account)
@@ -236,7 +239,15 @@ class DutyRunner:
                     await trio.sleep(pause_s)
                     pause_s = min(RETRY_MAX_S, 2 * pause_s)
 
+    async def _catch_up(self) -> None:
+        """Wait until the chain has been current once: before that, a restored home does not know what it has spent."""
+        while not self._has_caught_up:
+            self._has_caught_up = self._is_current()
+            await trio.sleep(LOOK_AGAIN_S)  # in which a duty that the last block has ended is cancelled
+
     async def _do(self, duty: Duty) -> Body:
+        if isinstance(duty, (Register, Train)) and epsilon_asked(duty.terms):
+            await self._catch_up()
         match duty:
             case Admit():
                 assert self.credential is not None, "only an account with a credential owes ADMIT"

@@ -140,7 +140,7 @@ def unrecorded_count_cost(task: TaskView, entries: Sequence[Entry]) -> float:
     """The cost of the count that such a task registered, unless the ledger has charged that count."""
     assert task.participant is not None, "only a registration has a count"
     count = task.participant.samples
-    is_charged = any(entry.event is Event.COUNT and entry.count == count for entry in entries)
+    is_charged = any(entry.cost and entry.count == count for entry in entries)
     return 0.0 if is_charged else task.cost(count).count
 
 

@@ -211,6 +211,8 @@ class Gate:
             raise PolicyError("the owner has rejected it; `bflnode task approve` reverses that")
         if policy.requesters and not task.is_founding and account_text(task.requester) not in policy.requesters:
             raise PolicyError(f"its requester may not use dataset {name}: see `bflnode data policy {name}`")
+        if policy.unit and entry.version and not entry.unit and task.is_private:
+            raise PolicyError(f"dataset {name} has lost its privacy unit: add it again with --unit {policy.unit}")
         has_noise = entry.cost is not None and (entry.cost > 0 or task.is_private)
         if not has_noise and self.requires_privacy(context, name):
             fault = "publishes raw samples" if entry.event is Event.PROBE else "trains without noise"
@@ -225,7 +227,5 @@ class Gate:
         registration = last_registration(entries)
         if registration is None or registration.dataset != entry.dataset:
             raise PolicyError(f"it is not registered with dataset {entry.dataset}")
-        if entry.cost and registration.unit and not entry.unit:
-            raise PolicyError(f"dataset {entry.dataset} has lost its unit: add it with --unit {registration.unit}")
         if entry.cost and models_cost(task, entries) + entry.cost > registration.reserved * TOLERANCE:
             raise PolicyError("the task's epsilon is used up")

@@ -34,6 +34,8 @@ class Policy(Table):
     """Accounts whose published tasks may use the dataset; any account when empty."""
     budget: Annotated[str, Field(pattern=f"^({NAME_PATTERN})?$")] = ""
     """Name of a separate privacy budget, for people who are in no dataset outside it; empty for the home's budget."""
+    unit: str = ""
+    """The column that identifies a person. It is kept here so that replacing or restoring a dataset cannot drop it."""
 
 
 class _PolicyFile(Table):

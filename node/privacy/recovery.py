@@ -28,7 +28,9 @@ def _missing_entries(store: DatasetStore, task: TaskView) -> list[Entry]:
     whole = task.cost(task.participant.samples).models if task.is_private else 0.0
     before = now = last_registration(known)
     found = []
-    is_recorded = any(entry.commitment == commitment.hex() for entry in known)
+    is_recorded = any(
+        (entry.commitment, entry.count) == (commitment.hex(), task.participant.samples) for entry in known
+    )
     if not is_recorded and (recognised := store.recognise(task.id, commitment)):
         now = Entry(
             event=Event.REGISTRATION,

@@ -85,7 +85,8 @@ class DatasetStore:
         if is_private or shard.schema:
             shard = split_by_key(shard, self._secret("split"))
         with self.ledger.locked():
-            self._set_policy(name, policy or self.policy(name), shard)
+            policy = policy or self.policy(name)
+            self._set_policy(name, policy.model_copy(update={"unit": shard.unit or policy.unit}), shard)
             self._retire(name)
             note = "replaced" if self.path(name).exists() else ""
             _write(self.path(name), shard)
@@ -134,11 +135,6 @@ class DatasetStore:
         """The budget under which a dataset of this name was registered; None if it never was."""
         own = [one.budget for one in self.ledger.entries() if one.event is Event.REGISTRATION and one.dataset == name]
         return own[-1] if own else None
-
-    def last_unit(self, name: str) -> str:
-        """The privacy unit with which a dataset of this name was last added, even if it has been removed."""
-        added = (entry for entry in reversed(self.ledger.entries("")) if entry.event is Event.ADDED)
-        return next((entry.unit for entry in added if entry.dataset == name), "")
 
     def commitment(self, task: Hash, entry: Entry) -> Hash:
         """The data commitment of a registration: a salted hash of the dataset's content, then one of its name."""

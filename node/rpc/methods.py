@@ -211,7 +211,10 @@ class RpcMethods:
             self._disk_use = await trio.to_thread.run_sync(disk_use, self._node.home, limiter=self._reading)
             self._measured_s = trio.current_time()
         status = await (self.status() if is_owner else self.call_for_others("status", {}))
-        return metrics_text(status, vital_signs(self._node, self._disk_use))
+        is_coarse = not is_owner and any(
+            task.is_private and task.participant for task in self._node.participant.context().tasks
+        )
+        return metrics_text(status, vital_signs(self._node, self._disk_use, is_coarse=is_coarse))
 
     async def health(self) -> chain_types.Health:
         """Whether the node takes part as it should, and if not, why: in sentences, and each of them in its parts."""

@@ -40,14 +40,28 @@ with twenty clients."""
 MEMORY = Path("/proc/meminfo")
 
 
-def vital_signs(node: "Node", disk_use: Mapping[str, Mapping[str, int]]) -> Iterator[Metric]:
-    """The metrics of one moment."""
+COARSE_BYTES = 2**28
+"""Resolution of the free disk space for others; the alerts need gigabytes."""
+
+PUBLIC_PARTS = ("chain", "snapshots", "blobs")
+"""Parts of a home whose size does not depend on a dataset."""
+
+
+def vital_signs(
+    node: "Node", disk_use: Mapping[str, Mapping[str, int]], *, is_coarse: bool = False
+) -> Iterator[Metric]:
+    """The metrics of one moment.
+
+    With `is_coarse` they hide the size of the journal and the log: the length of a stored metric can reveal a record.
+    """
     yield from _readiness(node)
     yield from _stake(node)
     usage = shutil.disk_usage(node.home.root)
-    yield _gauge("disk_free_bytes", "Free space on the home's disk", usage.free)
+    yield _gauge(
+        "disk_free_bytes", "Free space on the home's disk", usage.free - (usage.free % COARSE_BYTES if is_coarse else 0)
+    )
     yield _gauge("disk_size_bytes", "Total size of the home's disk", usage.total)
-    parts = {name: used["bytes"] for name, used in disk_use.items()}
+    parts = {name: used["bytes"] for name, used in disk_use.items() if name in PUBLIC_PARTS or not is_coarse}
     yield _labelled("home_bytes", "Disk usage of each part of the home", "part", parts)
     yield from _memory()
     rounds = recent_rounds(node.chain.tree, node.key.account)

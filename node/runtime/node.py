@@ -216,7 +216,14 @@ class Node:
             epsilon=training.epsilon,
             delta=training.delta,
             is_far_behind=lambda: self.synchroniser.is_far_behind,
+            is_current=self._is_current,
         )
+
+    def _is_current(self) -> bool:
+        """Whether this node has heard from a peer, or needs none, and knows of no block that it lacks."""
+        validators = current_validators(self.chain.tree)
+        is_informed = bool(self.peers.all()) or validators.is_quorum(validators.weight_of([self.key.account]))
+        return is_informed and not self.synchroniser.knows_of_more
 
     async def connect(self, stack: AsyncExitStack) -> None:
         """Join the network, until the stack is left."""

@@ -136,6 +136,7 @@ class Ledger:
         """Exclude other writers between a check and the entry that depends on it. Not reentrant."""
         with disk_errors(self.path, "locking the privacy ledger"):
             if not self.path.parent.is_dir():
+                self.path.parent.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
                 make_private_folder(self.path.parent)
                 sync_folder(self.path.parent.parent)
             descriptor = os.open(self.path.with_suffix(".lock"), os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)

@@ -1,6 +1,7 @@
 """The owner's commands: approval modes, decisions on tasks, policies and the audit report."""
 
 import json
+import shutil
 from dataclasses import replace
 
 import httpx
@@ -9,9 +10,10 @@ import pytest
 from bflnode.consensus.tables import all_tasks
 from bflnode.consensus.task import TaskStatus
 from bflnode.node.commands import founding
+from bflnode.node.config.home import Home
 from bflnode.node.rpc.methods import RpcMethods
 from bflnode.node.rpc.server import make_application
-from bflnode.node.state.privacy_ledger import approved_tasks
+from bflnode.node.state.privacy_ledger import Event, approved_tasks
 from tests.node.command_line import complaint, read, run
 from tests.node.nodes import by_command, running, until, until_done
 
@@ -39,8 +41,32 @@ async def test_other_machines_get_no_local_metrics_of_a_protected_dataset(tmp_pa
                 for method, params in (("status", {}), ("journal", {}), ("round", {"number": "1"})):
                     answer = await http.post("/", json={"jsonrpc": "2.0", "id": 1, "method": method, "params": params})
                     assert ("result" in answer.json(), "post_accuracy" in answer.text) == (True, is_shown)
+                assert ('part="journal"' in (await http.get("/metrics")).text) == is_shown
                 assert ("bflnode_accuracy{" in (await http.get("/metrics")).text) == is_shown
                 assert ("<th>log loss</th>" in (await http.get("/me")).text) == is_shown
+
+
+async def test_a_restored_home_releases_nothing_before_it_has_caught_up_and_keeps_its_unit(tmp_path):
+    north, south = founded(tmp_path, ("north", "south"), "rounds = 1\nepsilon = 4", init=("--unit", "patient"))
+    restored, settings = Home(tmp_path / "new"), {"training": {"control": False}}
+    async with running([north], **settings) as [other]:
+        async with running([south], **settings) as [node]:
+            await until_done([other, node])
+        shutil.copytree(south.root / "config", restored.root / "config")
+        added = read("data", "add", "shard", tmp_path / "south.csv", "--home", restored.root)
+        async with running([restored], **settings) as [node]:
+            await until_done([node])
+            assert Event.COUNT not in {entry.event for entry in node.participant.gate.ledger.entries()}
+    assert added["policy"]["unit"] == "patient"
+    assert read("status", "--home", restored.root)["privacy"]["epsilon"] == pytest.approx(4)
+
+
+def test_a_copy_of_a_dataset_keeps_its_requesters_and_needs_its_unit(tmp_path):
+    [home] = founded(tmp_path, init=("--unit", "patient"))
+    policy = read("data", "policy", "--requesters", "north", "--home", home.root)
+    add = ("data", "add", "copy", patients(tmp_path, "north", 150), "--home", home.root)
+    assert "give --unit patient" in complaint(run(*add), 1)
+    assert read(*add, "--unit", "patient")["policy"]["requesters"] == policy["requesters"]
 
 
 def test_replacing_a_table_without_its_exclusion_rule_gives_a_warning(tmp_path):

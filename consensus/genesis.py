@@ -43,6 +43,7 @@ from .types import (
     Hash,
     HeaderTime,
 )
+from .types import MAX_SUPPLY as MAX_SUPPLY  # released under this module
 
 MAX_GENESIS_BYTES = 1024 * 1024
 """Largest canonical genesis: thousands of accounts."""
@@ -52,9 +53,6 @@ MAX_GENESIS_ACCOUNTS = 4096
 
 MAX_GENESIS_TASKS = 16
 """Most treasury tasks: they run one after the other, and later ones can be published."""
-
-MAX_SUPPLY = 2**53
-"""Most micro-tokens of a chain: every amount stays exact where JSON readers have only doubles."""
 
 MAX_GENESIS_TEXT = 8 * 1024 * 1024
 """Most characters of a genesis file: the largest genesis takes about a megabyte, indented."""

@@ -76,3 +76,6 @@ HeaderTime = Annotated[int, Between(0, MAX_TIME_MS)]
 
 TOKEN = 10**6
 """Micro-tokens in one token."""
+
+MAX_SUPPLY = 2**53
+"""Most micro-tokens of a chain: every amount stays exact where JSON readers have only doubles."""

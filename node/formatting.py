@@ -3,8 +3,7 @@
 from collections.abc import Sequence
 from datetime import UTC, datetime
 
-from bflnode.consensus.genesis import MAX_SUPPLY
-from bflnode.consensus.types import TOKEN, Amount
+from bflnode.consensus.types import MAX_SUPPLY, TOKEN, Amount
 
 DECIMALS = 6
 """Decimals of a token: one micro-token is the least amount."""

@@ -10,7 +10,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }}: the node is not responding"
           description: The process has exited, or its host is down or unreachable. A validator that stays offline is jailed.
-          runbook: docs/how-to/operations.md#a-node-is-down
+          runbook: docs/how-to/troubleshooting.md#a-node-is-down
 
       - alert: BflnodeRestarts
         expr: changes(process_start_time_seconds{job="bflnode"}[1h]) > 3
@@ -18,7 +18,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }}: the node started {{ $value }} times within an hour"
           description: The node keeps restarting. Check the end of its log for the cause.
-          runbook: docs/how-to/operations.md#a-node-is-down
+          runbook: docs/how-to/troubleshooting.md#a-node-is-down
 
       - alert: BflnodeProblem
         expr: bflnode_problem{cause!="syncing"} == 1
@@ -27,7 +27,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }}: {{ $labels.cause }}"
           description: "The dashboard and `bflnode health` describe the problem, who can fix it and how."
-          runbook: docs/how-to/operations.md#what-a-node-says-is-wrong
+          runbook: docs/how-to/troubleshooting.md#health-check-causes
 
       - alert: BflnodeSyncing
         expr: bflnode_syncing == 1
@@ -36,7 +36,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }}: still catching up with its peers after half an hour"
           description: The node does not vote or train until it has caught up. A long chain syncs faster from a snapshot or an archive.
-          runbook: docs/how-to/operations.md#what-a-node-says-is-wrong
+          runbook: docs/how-to/troubleshooting.md#health-check-causes
 
       - alert: BflnodeFewValidators
         # Offline stake is not updated while the chain is halted; BflnodeProblem covers that case.
@@ -46,7 +46,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }}: validators with {{ $value | humanizePercentage }} of the stake are offline"
           description: The chain halts when one third of the stake is offline. `bflnode validator list` shows who is missing.
-          runbook: docs/how-to/operations.md#missed-commits-and-jail
+          runbook: docs/how-to/troubleshooting.md#missed-commits-and-jail
 
       - alert: BflnodeNearJail
         expr: >-
@@ -56,7 +56,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }}: {{ $value }} commits missed; this validator risks being jailed"
           description: The node is running, but its votes are not included in blocks.
-          runbook: docs/how-to/operations.md#missed-commits-and-jail
+          runbook: docs/how-to/troubleshooting.md#missed-commits-and-jail
 
       - alert: BflnodeJailed
         expr: bflnode_standing{standing="jailed"} == 1
@@ -64,7 +64,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }}: this validator is jailed"
           description: It was offline for too long. It votes and earns as a validator again after `bflnode validator unjail`.
-          runbook: docs/how-to/operations.md#missed-commits-and-jail
+          runbook: docs/how-to/troubleshooting.md#missed-commits-and-jail
 
       - alert: BflnodeSlashed
         expr: delta(bflnode_slashed_microtokens[1h]) > 0
@@ -72,7 +72,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }}: {{ $value | humanize }} micro-tokens of stake were slashed"
           description: The validator double-signed, usually because two nodes share its key, or submitted an invalid aggregation.
-          runbook: docs/how-to/operations.md#lost-stake
+          runbook: docs/how-to/troubleshooting.md#slashed-stake
 
       - alert: BflnodeClock
         expr: abs(bflnode_clock_offset_seconds) > 0.5 * bflnode_clock_tolerance_seconds
@@ -81,7 +81,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }}: this machine's clock is off by {{ $value | humanizeDuration }}"
           description: If clock skew exceeds the chain's tolerance, the node rejects valid blocks and peers reject its proposals.
-          runbook: docs/how-to/operations.md#a-wrong-clock
+          runbook: docs/how-to/troubleshooting.md#clock-skew
 
       - alert: BflnodeDiskLow
         expr: bflnode_disk_free_bytes < 2e9
@@ -90,7 +90,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }}: only {{ $value | humanize1024 }}B of disk are free"
           description: A node that cannot write stops.
-          runbook: docs/how-to/operations.md#disk-space
+          runbook: docs/how-to/troubleshooting.md#disk-full
 
       - alert: BflnodeDiskFills
         expr: predict_linear(bflnode_disk_free_bytes[6h], 3 * 86400) < 0 and bflnode_disk_free_bytes offset 6h
@@ -99,7 +99,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }}: the disk will be full within three days at the current rate"
           description: "`bflnode_home_bytes` says which part of the home grows. If none does, something else fills the disk."
-          runbook: docs/how-to/operations.md#disk-space
+          runbook: docs/how-to/troubleshooting.md#disk-full
 
       - alert: BflnodeMemoryLow
         expr: bflnode_memory_available_bytes / bflnode_memory_size_bytes < 0.1
@@ -108,7 +108,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }}: {{ $value | humanizePercentage }} of memory is available"
           description: When memory runs out, the kernel kills the largest process, usually the node or its trainer.
-          runbook: docs/how-to/operations.md#memory
+          runbook: docs/how-to/troubleshooting.md#out-of-memory
 
       - alert: BflnodeLeftOut
         expr: bflnode_recent_learning_rounds{outcome="left_out"} >= 3
@@ -116,7 +116,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }}: {{ $value }} of the last ten learning rounds finished without this node's model"
           description: The node earned no reward in those rounds.
-          runbook: docs/how-to/operations.md#left-out-of-learning-rounds
+          runbook: docs/how-to/troubleshooting.md#excluded-from-learning-rounds
 
       - alert: BflnodeVoidRounds
         expr: bflnode_recent_learning_rounds{outcome="void"} >= 2
@@ -124,4 +124,4 @@ groups:
         annotations:
           summary: "{{ $labels.instance }}: {{ $value }} of the last ten learning rounds were void for all clients"
           description: Too few clients submitted a model in time, or no validator aggregated the models.
-          runbook: docs/how-to/operations.md#left-out-of-learning-rounds
+          runbook: docs/how-to/troubleshooting.md#excluded-from-learning-rounds

@@ -44,13 +44,13 @@ class _Clustered(Method, ABC):
 
 @dataclass(frozen=True, kw_only=True)
 class Paa(_Clustered):
-    """Prototype-based aggregation (BFLN 2024, section 3.3): what the chain does under the rule of the same name.
+    """Prototype-based aggregation (BFLN 2024, section 4.2): what the chain does under the rule of the same name.
 
     Prototypes of one category (eq. 1), Pearson's correlation (eq. 2, 3), spectral clustering, FedAvg in each cluster.
     """
 
     name = "paa"
-    source = "BFLN 2024, section 3.3, eq. 1 to 3"
+    source = "BFLN 2024, section 4.2, eq. 1 to 3"
 
     def _labels(self, gathered: Gathered) -> tuple[int, ...]:
         matrix = similarities(gathered) if gathered.matrix is None else gathered.matrix

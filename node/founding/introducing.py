@@ -166,14 +166,15 @@ def founders_data(
 
 
 def _kept(path: Path, agreement: Agreement, home: Home) -> bytes:
-    """The network's file for a home, which has a copy of the initial model too."""
+    """The network's file for a home, which has copies of the initial model and the probe set."""
     content = path.read_bytes()
-    if not agreement.network.initial:
+    files = zip(("initial", "probe"), agreement.task.files, strict=False)
+    named = {key: file for key, file in files if getattr(agreement.network, key)}
+    if not named:
         return content
-    blobs = BlobStore(home.blobs)
-    model = blobs.path(blobs.put(agreement.task.files[0]))
-    place = os.path.relpath(model, home.network_file.parent)
-    return tomli_w.dumps(parse_table(content, path, "network") | {"initial": place}).encode()
+    blobs, folder = BlobStore(home.blobs), home.network_file.parent
+    places = {key: os.path.relpath(blobs.path(blobs.put(file)), folder) for key, file in named.items()}
+    return tomli_w.dumps(parse_table(content, path, "network") | places).encode()
 
 
 def member_file(home: Home, name: str) -> Path:

@@ -87,7 +87,7 @@ def join(joining: Joining) -> None:
     home = joining.home
     try:
         blobs = BlobStore(home.blobs)
-        for file in filter(None, (joining.founded.initial_model, joining.founded.schema)):
+        for file in filter(None, (joining.founded.initial_model, joining.founded.schema, joining.founded.probe_set)):
             blobs.put(file)
         p2p: dict[str, Any] = {"persistent_peers": list(joining.file.peers_of(joining.own.account))}
         if joining.network_key is not None:

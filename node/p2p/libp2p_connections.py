@@ -3,7 +3,7 @@
 Each class replaces one part of the library by subclassing it; nothing is patched globally, so an unrepaired host can
 run beside a repaired one (the tests do that to show each bug). What belongs here: the swarm, which has all connections.
 The host, negotiation and services are in `libp2p_repairs`, gossip is in `libp2p_gossip`; framing, sessions, redialling
-and scores are ours and elsewhere. Numbers 1-17 are those of the traps we knew, the others were found later. When the
+and scores are ours and elsewhere. Numbers in brackets identify the library's bugs across these modules. When the
 library is upgraded, the modules `libp2p_…` are to be reviewed.
 
     [4]  a dial always waits 250 ms  [5] a failed dial bars the peer 60 s   -> `RepairedSwarm.dial` (avoids both)

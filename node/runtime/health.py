@@ -204,7 +204,7 @@ def _signer(facts: Facts) -> Finding | None:
     if facts.signer is None:
         return None
     goes_on = "signing resumes as soon as the signer responds"
-    return Finding(Cause.SIGNER, "the signer's operator", facts.signer, goes_on=goes_on)
+    return Finding(Cause.SIGNER, "whoever runs the signer", facts.signer, goes_on=goes_on)
 
 
 def _no_vote(facts: Facts) -> Finding | None:
@@ -314,7 +314,7 @@ def _unknown(facts: Facts, since: str) -> Finding:
     )
     remedy = "look for warnings in the logs of several validators"
     goes_on = "timeouts grow with each round, so a slow network recovers automatically"
-    return Finding(Cause.STANDSTILL, "unknown", text, remedy, goes_on)
+    return Finding(Cause.STANDSTILL, "nobody known", text, remedy, goes_on)
 
 
 # Words

@@ -10,7 +10,7 @@ from bflnode.node.testnets.folder import free_ports
 from tests.e2e.network import Network
 
 FROZEN = Path(__file__).with_name("frozen")
-"""A folder for each version of the formats; docs/how-to/operations.md says which commits they are of."""
+"""A folder for each version of the formats; docs/how-to/upgrading.md says which commits they are of."""
 
 PORT = re.compile(r"(?<=port = )\d+|(?<=/tcp/)\d+")
 

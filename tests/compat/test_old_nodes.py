@@ -79,7 +79,7 @@ def test_an_old_node_stops_at_an_upgrade_says_why_and_catches_up_after_its_updat
 
     applied = upgrade(updated, short_path)
     assert applied.exit_code == 0, applied.output
-    assert "warning: the chain stands still as soon as one of those that approved restarts" in applied.stderr
+    assert "warning: if an approving validator restarts, the chain halts" in applied.stderr
     upgraded = json.loads(applied.stdout)["height"]
 
     [left] = outdated.homes
@@ -127,7 +127,7 @@ def test_a_node_of_format_3_and_an_updated_one_finish_a_private_task_and_run_a_n
 
 def update(home: Home, old: Released, folder: Path) -> None:
     """Update a running node by the commands of the page, of which `pip install` brings the present version."""
-    page = (REPOSITORY / "docs" / "how-to/operations.md").read_text(encoding="utf-8")
+    page = (REPOSITORY / "docs" / "how-to/upgrading.md").read_text(encoding="utf-8")
     block = page.partition("## Updating a running network")[2].partition("```console\n")[2].partition("```")[0]
     programs = {
         "bflnode": f'test -e {folder}/new && exec {ready_python()} -m bflnode.node.cli "$@"\n'

@@ -71,7 +71,7 @@ def test_the_pages_commands_lead_from_four_tables_to_a_model(folder: Path) -> No
 
     assert finished.returncode == 0, finished.stdout + finished.stderr
     assert (folder / "trial" / "heart.safetensors").stat().st_size > 0
-    assert "this is the common model of learning round 2 of 2" in finished.stdout
-    assert ", of 4 clients" in finished.stdout
-    assert "what speaks for it" in finished.stdout
+    assert "this is the global model of learning round 2 of 2" in finished.stdout
+    assert ", aggregated from 4 clients" in finished.stdout
+    assert "supporting features" in finished.stdout
     assert [name for name in HOSPITALS if running_pid(folder / "trial" / "homes" / name)] == []

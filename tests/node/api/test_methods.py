@@ -25,7 +25,7 @@ LIVE = {
 }
 """What a running node answers itself."""
 
-PAGE = Path(__file__).parents[3] / "docs" / "reference/cli.md"
+PAGE = Path(__file__).parents[3] / "docs" / "reference/json-rpc.md"
 
 
 def parameters(function: Callable[..., Any]) -> dict[str, Any]:

@@ -233,4 +233,4 @@ def test_an_audit_says_where_the_money_went(home: Home) -> None:
     assert (found["is_valid"], found["payouts"], found["fault"]) == (True, ORDER.rounds + 1, None)
     shown = run("reward", "audit", "--home", home.root)
     assert shown.exit_code == 0
-    assert shown.stdout.endswith("every payout is right\n")
+    assert shown.stdout.endswith("all payouts are correct\n")

@@ -171,7 +171,7 @@ def test_reward_explanation_says_why_there_is_none(faulty: tuple[Path, Harness])
     client = account_text(faulty[1].account(ABSENT))[:8]
     result = run("reward", "explain", "--round", "2", "--client", client, "--home", faulty[0])
     assert result.exit_code == 0
-    assert "It got nothing.\nIt sent no COMMIT" in result.stdout
+    assert "The client received no payout.\nThe client sent no COMMIT" in result.stdout
 
 
 @pytest.mark.parametrize(
@@ -429,7 +429,7 @@ def too_many_classes(network: Network) -> tuple[str | Path, ...]:
         (wrong_shape, 1, "fits no task of this chain: task takes 1x4x4 and 2 classes"),
         (too_many_classes, 1, "name all of them with --classes"),
         (lambda _: ("--shard", "/nowhere.npz"), 1, "/nowhere.npz does not exist"),
-        (lambda _: ("--data", "nonsense:/x"), 1, "there is no kind of data"),
+        (lambda _: ("--data", "nonsense:/x"), 1, "is not a dataset kind"),
         (lambda _: ("--data", "npz:"), 1, "write KIND:PATH"),
         (lambda network: ("--data", "digits", "--shard", network.shard()), 2, "not both"),
         (lambda _: ("--peer", "127.0.0.1:26656"), 1, "is not the address of a peer"),

@@ -181,7 +181,7 @@ def test_a_node_that_has_a_containers_address_here_is_not_taken_for_the_containe
         for arguments in (("status",), ("health",), paying):
             refused = ask(home, *arguments)
             assert refused.exit_code == 3, refused.stdout
-            assert f"runs in another container, and {rpc} doesn't lead to it from here" in refused.stderr
+            assert f"runs in another container, and {rpc} is not reachable from here" in refused.stderr
         container.kill()
 
 

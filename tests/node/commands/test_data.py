@@ -77,7 +77,7 @@ def test_a_damaged_data_set_is_listed_with_its_fault(home: Home) -> None:
     home.data_sets.mkdir()
     (home.data_sets / "old.npz").write_bytes(b"damaged")
     (listed,) = read("data", "list", "--home", home.root)
-    assert "can't be read as .npz" in listed["fault"]
+    assert "cannot be read as .npz" in listed["fault"]
     assert "unreadable" in run("data", "list", "--home", home.root).stdout
 
 

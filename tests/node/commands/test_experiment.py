@@ -37,9 +37,9 @@ def run_file(directory: Path) -> None:
         (f'{FILE}[[methods]]\nname = "fedsgd"\n', "there is no method 'fedsgd'"),
         (
             f'{FILE}[attack]\nname = "copy"\nshare = 1\n',
-            "small: attack.share is 1.0, which makes all of 20 clients hostile",
+            "small: attack.share is 1.0, which makes all 20 clients malicious",
         ),
-        (f"alphas = [0.5, 1e308]\n{FILE}", "small: an alpha of 1e+308 is no Dirichlet distribution that can be drawn"),
+        (f"alphas = [0.5, 1e308]\n{FILE}", "small: an alpha of 1e+308 is not a valid Dirichlet concentration"),
     ],
 )
 def test_what_no_run_could_do_is_refused_before_there_is_a_folder(tmp_path: Path, text: str, words: str) -> None:

@@ -80,7 +80,7 @@ def test_a_part_goes_through_standard_streams(learned: Home, fresh: Home) -> Non
     assert imported.exit_code == 0, imported.output
     assert read("chain", "head", "--home", fresh.root)["height"] == 5
     torn = run("chain", "import", "-", "--home", fresh.root, typed=exported.stdout_bytes[:-1])
-    assert "standard input: it was cut off: the commit of block 5 begins at byte" in complaint(torn, 1)
+    assert "standard input: it is truncated: the commit of block 5 begins at byte" in complaint(torn, 1)
 
 
 def test_a_file_that_can_not_be_imported_is_one_line(learned: Home, fresh: Home, tmp_path: Path) -> None:
@@ -108,7 +108,7 @@ def test_every_verb_wants_a_stopped_node(home: Home, tmp_path: Path) -> None:
     ]
     with HomeLock(home.root):
         for verb in verbs:
-            assert "end it with `bflnode stop --home " in complaint(run("chain", *verb, "--home", home.root), 1)
+            assert "stop it with `bflnode stop --home " in complaint(run("chain", *verb, "--home", home.root), 1)
     for verb in verbs:
         assert "is not the home of a node" in complaint(run("chain", *verb, "--home", tmp_path / "nowhere"), 1)
 

@@ -65,9 +65,9 @@ def test_approvals_for_different_heights_or_chains_are_told_apart(homes: tuple[H
     [
         ({"edition": LATEST_EDITION - 1}, "was changed since it was signed"),
         ({"last_height": 10**6}, "was changed since it was signed"),
-        ({"signature": "00"}, "is no approval"),
-        ({"edition": "2"}, "is no approval"),
-        ({"account": None}, "is no approval"),
+        ({"signature": "00"}, "is not an upgrade approval"),
+        ({"edition": "2"}, "is not an upgrade approval"),
+        ({"account": None}, "is not an upgrade approval"),
     ],
 )
 def test_a_changed_approval_is_refused(
@@ -81,7 +81,11 @@ def test_a_changed_approval_is_refused(
 def test_what_is_no_file_of_ours_is_refused_in_one_line(homes: tuple[Home, ...], tmp_path: Path) -> None:
     (tmp_path / "text").write_text("[[[")
     (tmp_path / "bytes").write_bytes(b"\xff[[[")
-    for file, fault in (("text", "is no approval"), ("bytes", "is not text"), ("missing", "cannot read the approval")):
+    for file, fault in (
+        ("text", "is not an upgrade approval"),
+        ("bytes", "is not text"),
+        ("missing", "cannot read the approval"),
+    ):
         assert fault in complaint(run("chain", "upgrade", "apply", tmp_path / file, "--home", homes[0].root), 1)
 
 

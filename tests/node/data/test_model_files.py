@@ -72,8 +72,8 @@ def test_a_described_file_has_all_that_its_user_needs(home: Home, file: Path) ->
 
 
 def test_the_example_in_the_docs_runs(file: Path, tmp_path: Path) -> None:
-    page = (Path(__file__).parents[3] / "docs" / "reference/cli.md").read_text(encoding="utf-8")
-    example = page.partition("### A model in a program")[2].partition("```python\n")[2].partition("```")[0]
+    page = (Path(__file__).parents[3] / "docs" / "reference/python-api.md").read_text(encoding="utf-8")
+    example = page.partition("## Loading a model")[2].partition("```python\n")[2].partition("```")[0]
     (tmp_path / "model.safetensors").write_bytes(file.read_bytes())
     Image.new("RGB", (40, 30), "green").save(tmp_path / "photo.jpg")
     (tmp_path / "example.py").write_text(example, encoding="utf-8")

@@ -104,7 +104,7 @@ async def test_a_dump_of_a_running_node_has_its_tasks_and_metrics_too(home: Home
     assert (dumped.is_running, dumped.errors) == (True, {})
     assert leaks(home, target) == []
     found = contents(target)
-    assert b"agreement_driver.py:" in found["tasks.txt"]
+    assert b"driver.py:" in found["tasks.txt"]
     assert b"bflnode_height" in found["metrics.txt"]
     assert json.loads(found["rpc/status.json"])["pid"] == os.getpid()
     assert json.loads(found["rpc/consensus_state.json"])["height"] > 0
@@ -140,7 +140,7 @@ def test_the_verb_writes_where_it_is_told_and_not_over_a_file(home: Home, tmp_pa
     command = ["debug", "dump", "--home", str(home.root), "-o", str(target)]
     first = CliRunner().invoke(bflnode, command)
     assert (first.exit_code, first.stdout.startswith(f"wrote {target}: ")) == (0, True), first.output
-    assert "is there already" in CliRunner().invoke(bflnode, command).stderr
+    assert "already exists" in CliRunner().invoke(bflnode, command).stderr
     again = CliRunner().invoke(bflnode, [*command, "--force", "--json"])
     assert json.loads(again.stdout)["errors"] == {}
     nowhere = CliRunner().invoke(bflnode, [*command[:-1], str(tmp_path / "no" / "folder.tar.gz")])

@@ -203,7 +203,7 @@ def test_the_verb_prints_json_and_ends_with_1_where_something_is_wrong(tmp_path:
     assert [check["check"] for check in answer["checks"] if check["verdict"] == "failed"] == ["tcp"]
     assert all(set(check) == {"check", "subject", "verdict", "text", "advice"} for check in answer["checks"])
     done = CliRunner().invoke(bflnode, ["doctor", "--home", str(home.root)])
-    assert (done.exit_code, done.stdout.splitlines()[-1]) == (0, "all is well")
+    assert (done.exit_code, done.stdout.splitlines()[-1]) == (0, "no check failed")
 
 
 async def test_a_node_of_a_future_version_is_refused_with_the_reason_on_both_sides(

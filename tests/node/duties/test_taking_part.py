@@ -39,7 +39,7 @@ async def test_a_node_takes_part_by_command_where_it_should_not_by_itself(tmp_pa
         found = part(node)
         assert found is not None
         assert found.samples > 0
-        assert "takes part in task digits already" in complaint(await by_command(node, "task", "register"), 1)
+        assert "already takes part in task digits" in complaint(await by_command(node, "task", "register"), 1)
 
 
 async def test_who_leaves_a_task_is_not_back_a_block_later(tmp_path: Path) -> None:
@@ -54,7 +54,7 @@ async def test_who_leaves_a_task_is_not_back_a_block_later(tmp_path: Path) -> No
         await until(node, lambda: learning_round(node) is None)
         assert not is_back()
         assert "Register" not in node.participant.activity
-        assert "takes no part" in complaint(await by_command(node, "task", "leave"), 1)
+        assert "does not take part" in complaint(await by_command(node, "task", "leave"), 1)
         assert (await by_command(node, "task", "register")).exit_code == 0
         assert is_back()
 

@@ -204,7 +204,7 @@ def test_tensors_that_the_disk_changed_are_refused_in_words(folder: Folder) -> N
     kept.write_bytes(kept.read_bytes()[:-1])
 
     for workers in (Workers(), Workers(2)):
-        with pytest.raises(ExperimentError, match=r"client 2 can't read what it received or kept for round 2"):
+        with pytest.raises(ExperimentError, match=r"client 2 cannot read its stored state for round 2"):
             run(open_folder(made.path), workers)
 
 
@@ -544,7 +544,7 @@ def test_clients_can_have_data_of_their_own(folder: Folder, tmp_path: Path) -> N
         ),
         (f"{DIVERGING}[training]\nlearning_rate = 1000.0\n", "fedprox-alpha0.5-seed1: training diverged"),
         (f'architecture = "cnn/1x28x28/10"\n{FEDAVG}', "doesn't fit the data: digits has 1x8x8 and 10 classes"),
-        (f'{FEDAVG}[data]\nkind = "imaginary"\n', "tiny: there is no kind of data 'imaginary': use one of digits,"),
+        (f'{FEDAVG}[data]\nkind = "imaginary"\n', "tiny: unknown dataset kind 'imaginary': use one of digits,"),
         (f"clients = 900\n{FEDAVG}", "alpha 0.5, seed 1: 1168 training samples are too few for 900 clients"),
     ],
 )

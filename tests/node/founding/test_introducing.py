@@ -35,7 +35,7 @@ def test_founders_start_from_one_model_wherever_each_has_it(tmp_path: Path) -> N
         path.unlink()
     agreed = read_agreement(tmp_path / "north" / "north" / "config" / "network.toml")
 
-    with pytest.raises(HomeError, match="east agreed to another network's file or initial model than this one"):
+    with pytest.raises(HomeError, match="east agreed to another network file or initial model than this one"):
         found(agreed, members)
     (tmp_path / "east" / "start").write_bytes(start)
     members[-1:] = read_members(introduced(tmp_path / "east", "east", 24_003, f'{NETWORK}initial = "start"\n').file)

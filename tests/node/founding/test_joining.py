@@ -138,7 +138,7 @@ def test_a_founder_that_moved_asks_for_a_new_genesis_and_joins_that(folder: Path
 
     with pytest.raises(HomeError, match="has an earlier member file of north: send its author the one in"):
         check_genesis(north, path)
-    assert "is there already" in complaint(made(folder), 1)
+    assert "already exists" in complaint(made(folder), 1)
     assert made(folder, "--force").exit_code == 0
     assert check_genesis(north, path).own.port == 24_009
     assert north.load_account() == account
@@ -146,7 +146,7 @@ def test_a_founder_that_moved_asks_for_a_new_genesis_and_joins_that(folder: Path
 
 def test_who_agreed_to_something_else_is_told_so(folder: Path) -> None:
     introduced(folder, "south", 24_002, NETWORK.replace("rounds = 3", "rounds = 30"), time_ms=NOW_MS + 1)
-    assert "east and north agreed to another network's file" in complaint(made(folder, "--force"), 1)
+    assert "east and north agreed to another network file" in complaint(made(folder, "--force"), 1)
     with pytest.raises(HomeError, match="has an earlier member file of south"):
         check_genesis(Home(folder / "south"), folder / "genesis.json")
 
@@ -195,7 +195,7 @@ def test_a_draft_for_a_table_asks_for_its_schema(tmp_path: Path) -> None:
 
 
 def test_nobody_joins_unasked(folder: Path) -> None:
-    assert "there is no terminal to ask on" in complaint(
+    assert "cannot prompt without a terminal" in complaint(
         run("join", folder / "genesis.json", "--home", folder / "north"), 2
     )
     assert not Home(folder / "north").genesis_file.exists()
@@ -218,7 +218,7 @@ def test_data_stay_where_an_address_is_corrected(folder: Path) -> None:
         (("--name", "north", "--host", "0.0.0.0"), "peers cannot dial 0.0.0.0: give --address"),
         (("--name", "north", "--port", "0"), "the other founders need a fixed port for this node"),
         (("--name", "north", "--data", "npz:none.npz"), "none.npz does not exist: check the path"),
-        (("--name", "north", "--peer", "x"), "--peer is for a network that exists already"),
+        (("--name", "north", "--peer", "x"), "--peer is only for joining an existing network"),
         (("--name", "north", "--genesis", "x"), "give --genesis to join a network, or --network to found one"),
     ],
 )
@@ -238,7 +238,9 @@ def test_a_newcomer_gets_peers_with_the_genesis_and_the_network_key_with_its_adm
     assert f"have north run\n  bflnode keys admit --out admission.json {account}" in said.output
     with pytest.raises(HomeError, match="there is no such file; it comes with the admission"):
         load_network_key(Home(west), load_configuration(Home(west)))
-    assert "lets newcomers in: ask its owner" in complaint(run("keys", "admit", account, "--home", folder / "south"), 1)
+    assert "can admit new members: ask its owner" in complaint(
+        run("keys", "admit", account, "--home", folder / "south"), 1
+    )
     credential = folder / "admission.json"
     assert run("keys", "admit", account, "--home", folder / "north", "--out", credential).exit_code == 0
     assert run("keys", "accept", credential, "--home", west).exit_code == 0

@@ -217,7 +217,7 @@ def test_a_passphrase_is_asked_for_twice_and_must_be_long(home: Home, monkeypatc
 def test_a_key_is_protected_once_and_unprotected_once(home: Home, passphrase_file: Path) -> None:
     assert "is not protected" in run("keys", "unprotect", "--home", home.root).output
     run("keys", "protect", "--home", home.root)
-    assert "is protected already" in run("keys", "protect", "--home", home.root).output
+    assert "is already protected" in run("keys", "protect", "--home", home.root).output
 
 
 def test_another_key_file_can_be_protected(home: Home, passphrase_file: Path, tmp_path: Path) -> None:

@@ -132,7 +132,7 @@ async def test_tasks_wait_for_the_owner_and_the_report_shows_each_decision(tmp_p
         assert "'study' from north: dataset shard, epsilon 1" in (await by_command(node, "status")).stdout
         assert b"bflnode_tasks_pending 2.0" in await RpcMethods(node, "").metrics()
         async with caller(node, "127.0.0.1") as http:
-            assert "<td>shard</td><td>epsilon 1 at delta 1e-05" in (await http.get("/")).text
+            assert 'shard</td><td data-label="privacy cost">epsilon 1 at delta 1e-05' in (await http.get("/")).text
         for verb in ("approve", "register"):
             assert "training.epsilon is 4" in complaint(await by_command(node, "task", verb, "greedy"), 1)
 
@@ -162,12 +162,12 @@ async def test_tasks_wait_for_the_owner_and_the_report_shows_each_decision(tmp_p
 @pytest.mark.parametrize(
     ("words", "code", "text"),
     [
-        (("data", "policy", "nothing"), 1, "there is no data set"),
+        (("data", "policy", "nothing"), 1, "there is no dataset"),
         (("data", "policy", "--requesters", "nobody"), 2, "or one of north"),
-        (("data", "policy", "--requesters", ""), 2, "give a whole account"),
+        (("data", "policy", "--requesters", ""), 2, "give a full account id"),
         (("data", "policy", "--budget", "../x"), 1, "there is no dataset"),
         (("data", "policy", "--budget", "shard", "--disjoint"), 2, "not both"),
-        (("task", "approve", "0", "--data", "../shard"), 1, "there is no data set"),
+        (("task", "approve", "0", "--data", "../shard"), 1, "there is no dataset"),
         (("task", "approve", ""), 2, "name the task"),
         (("task", "reject", "7"), 1, "7"),
     ],

@@ -282,7 +282,7 @@ def test_aggregator_is_told_its_fees(faulty: Case) -> None:
     assert settled.aggregation is not None
     found = faulty.explanation(faulty.harness.actor(settled.aggregation.aggregator), "1")
     assert found["aggregator_income"] == settled.aggregator_income > 0
-    assert any("As the aggregator it got" in sentence for sentence in found["explanation"])
+    assert any("As the aggregator, the account received" in sentence for sentence in found["explanation"])
 
 
 @pytest.mark.parametrize(
@@ -291,13 +291,13 @@ def test_aggregator_is_told_its_fees(faulty: Case) -> None:
         (ABSENT, "sent no COMMIT"),
         (SILENT, "no valid REVEAL"),
         (COPIER, "not its own"),
-        (UNAVAILABLE, "no more than a third"),
+        (UNAVAILABLE, "at most a third"),
     ],
 )
 def test_client_that_got_nothing_is_told_why(faulty: Case, actor: int, reason: str) -> None:
     found = faulty.explanation(actor)
     assert (found["included"], found["net"], found["cluster"]) == (False, 0, None)
-    assert found["explanation"][0] == "It got nothing."
+    assert found["explanation"][0] == "The client received no payout."
     assert reason in found["explanation"][1]
 
 

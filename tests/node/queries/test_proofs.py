@@ -164,7 +164,7 @@ def test_refused_proof_is_one_line_and_exit_code_4_offline(learned: Learned, tmp
     )
 
     assert (done.returncode, done.stdout, done.stderr.count("\n")) == (4, "", 1)
-    assert "forged.proof proves nothing to you: wrong-root" in done.stderr
+    assert "forged.proof failed verification: wrong-root" in done.stderr
 
 
 # The command line
@@ -206,7 +206,7 @@ def test_proof_from_a_block_is_checked_by_who_trusts_that_block(learned: Learned
     late = ("proof", "check", *ANY_AGE, learned.file("late.proof"), "--trust")
     assert "wrong-hash" in complaint(run(*late, f"9:{chain}"), 4)
     assert "wrong-height" in complaint(run(*late, f"8:{block}"), 4)
-    assert "doesn't start from the genesis" in complaint(run(*late, chain), 4)
+    assert "does not start from the genesis" in complaint(run(*late, chain), 4)
 
 
 def test_check_prints_as_of_when_and_refuses_what_is_too_old(learned: Learned) -> None:
@@ -217,24 +217,24 @@ def test_check_prints_as_of_when_and_refuses_what_is_too_old(learned: Learned) -
     assert result.exit_code == 0
     assert "as of    block 11, 1970-01-01 00:16:41 UTC" in result.stdout
     assert "days ago" in result.stdout
-    assert "you want at most 10.0 min" in complaint(run(*check, "--max-age", "10m"), 4)
+    assert "but --max-age is 10.0 min" in complaint(run(*check, "--max-age", "10m"), 4)
     assert run(*check, "--max-age", "999999d").exit_code == 0
 
 
 def test_trusted_block_that_is_too_old_is_refused_unless_its_reader_says_otherwise(learned: Learned) -> None:
     check = ("proof", "check", learned.file("balance.proof"), "--genesis", learned.genesis)
 
-    assert "say with --trusting-period (a time, or `any`)" in complaint(run(*check), 4)
+    assert "extend --trusting-period (a duration, or `any`)" in complaint(run(*check), 4)
     assert "expired" in complaint(run(*check, "--trusting-period", "14d"), 4)
     assert run(*check, "--trusting-period", "any").exit_code == 0
-    assert "no length of time" in complaint(run(*check, "--trusting-period", "all"), 2)
+    assert "not a duration" in complaint(run(*check, "--trusting-period", "all"), 2)
     assert run(*check, "--trusting-period", "999999d").exit_code == 0
 
 
 def test_age_beyond_the_unbonding_time_is_pointed_out(learned: Learned) -> None:
     result = run("proof", "check", *ANY_AGE, learned.file("balance.proof"), "--genesis", learned.genesis)
 
-    assert "stake stays bound for 21.0 days only" in result.stdout
+    assert "the unbonding period is only 21.0 days" in result.stdout
 
 
 def test_model_file_is_told_from_others(learned: Learned, tmp_path: Path) -> None:
@@ -254,16 +254,16 @@ def test_model_file_is_told_from_others(learned: Learned, tmp_path: Path) -> Non
     assert "is neither the client's model" in complaint(run(*check, tmp_path / "other.safetensors"), 4)
     assert "cannot read" in complaint(run(*check, tmp_path / "missing"), 1)
     needs = run("proof", "check", *ANY_AGE, learned.file("tx.proof"), "--genesis", learned.genesis, "--model", "x")
-    assert "needs a proof of a model" in complaint(needs, 1)
+    assert "needs a model proof" in complaint(needs, 1)
 
 
 def test_check_needs_to_know_what_is_trusted(learned: Learned) -> None:
     check = ("proof", "check", *ANY_AGE, learned.file("balance.proof"))
 
-    assert "say what you trust" in complaint(run(*check), 2)
-    assert "say what you trust" in complaint(run(*check, "--trust", "1:00", "--genesis", learned.genesis), 2)
-    assert "neither HEIGHT:ID nor a chain's id" in complaint(run(*check, "--trust", "head"), 2)
-    assert "no length of time" in complaint(run(*check, "--trust", "00" * 32, "--max-age", "10"), 2)
+    assert "one trust anchor" in complaint(run(*check), 2)
+    assert "one trust anchor" in complaint(run(*check, "--trust", "1:00", "--genesis", learned.genesis), 2)
+    assert "neither HEIGHT:ID nor a chain id" in complaint(run(*check, "--trust", "head"), 2)
+    assert "not a duration" in complaint(run(*check, "--trust", "00" * 32, "--max-age", "10"), 2)
     assert "the genesis" in complaint(run(*check, "--genesis", learned.file("tx.proof")), 1)
     assert "cannot read" in complaint(run("proof", "check", *ANY_AGE, "missing", "--trust", "00" * 32), 1)
     assert "not a proof file" in complaint(run("proof", "check", *ANY_AGE, learned.genesis, "--trust", "00" * 32), 4)
@@ -272,7 +272,7 @@ def test_check_needs_to_know_what_is_trusted(learned: Learned) -> None:
 def test_file_is_not_overwritten_unasked(learned: Learned) -> None:
     make = ("proof", "balance", "--home", learned.home, "-o", learned.file("balance.proof"))
 
-    assert "is there already" in complaint(run(*make), 1)
+    assert "already exists" in complaint(run(*make), 1)
     assert run(*make, "--force").exit_code == 0
 
 
@@ -397,11 +397,11 @@ def test_running_node_proves_over_rpc(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("answer", "said"),
     [
-        (None, "holds no proof"),
-        ({"proof": 7}, "holds no proof"),
-        ({"proof": "xyz"}, "holds no proof"),
-        ({"proof": "00ff"}, "doesn't hold (malformed"),
-        ({"proof": "BALANCE"}, "proves something else than was asked for"),
+        (None, "contains no proof"),
+        ({"proof": 7}, "contains no proof"),
+        ({"proof": "xyz"}, "contains no proof"),
+        ({"proof": "00ff"}, "is invalid (malformed"),
+        ({"proof": "BALANCE"}, "proof does not match the request"),
     ],
 )
 def test_node_that_gives_something_else_is_found_out(answer: Any, said: str, learned: Learned, tmp_path: Path) -> None:

@@ -69,7 +69,7 @@ def test_history_names_the_tasks_that_made_a_standing(home: Home, played: Harnes
     assert history["standing"] == history["tasks"][-1]["standing"]
     shown = run("reputation", "history", silent, "--home", home.root).stdout
     assert "-5.500, barred" in shown
-    assert shown.count("it broke more commitments than it kept") == 2
+    assert shown.count("bad: broke more commitments than it kept") == 2
 
 
 def test_a_task_says_which_part_of_the_pay_for_reputation_one_would_have(home: Home, played: Harness) -> None:
@@ -77,7 +77,7 @@ def test_a_task_says_which_part_of_the_pay_for_reputation_one_would_have(home: H
     pot = ORDER.reward // 4
     assert (shown["standing"], shown["part"], shown["amount"], shown["is_barred"]) == (2.5, 1.0, pot, False)
     assert (
-        "2.500 points: 100 % of its part, 2.500000 a learning round"
+        "2.500 points: 100 % of the reputation reward, 2.500000 per learning round"
         in run("task", "show", "third", "--home", home.root).stdout
     )
 

@@ -101,7 +101,7 @@ def test_what_unbonds_is_shown_with_its_time(case: Case) -> None:
         case.harness.blocks[1].header.time_ms + PARAMETERS.unbonding_ms,
     )
     assert "at least 0.000005 tokens" in shown["advice"]
-    assert "free at" in case.run("validator", "show", case.name(POOR)).stdout
+    assert "released at" in case.run("validator", "show", case.name(POOR)).stdout
     account = case.read("account", case.name(POOR))
     assert (account["stake"], account["unbonding"]) == (4, 6)
 
@@ -154,7 +154,7 @@ def test_a_slashed_aggregator_is_listed_without_a_proof_and_nobody_where_nobody_
         if name == "before":
             assert found == []
             words = CliRunner().invoke(bflnode, ["evidence", "list", "--home", str(home.root)])
-            assert words.stdout == "nobody was slashed\n"
+            assert words.stdout == "no validator has been slashed\n"
         else:
             [offence] = found
             assert (offence["kind"], offence["transaction"]) == ("wrong-output", aggregate.id.hex())

@@ -180,7 +180,7 @@ def test_snapshots_of_a_stopped_node_are_made_listed_and_deleted(home: Home) -> 
     assert list(made) == ["height", "block", "time_ms", "entries", "size_bytes", "state"]
     assert json.loads(run_cli("snapshot", "list", "--json", *where)) == [made]
     assert f"{BASE}:{made['block']}" in run_cli("snapshot", "list", *where).replace("\n", "")
-    assert run_cli("snapshot", "delete", str(BASE), *where) == f"the snapshot of height {BASE} is gone\n"
+    assert run_cli("snapshot", "delete", str(BASE), *where) == f"deleted the snapshot at height {BASE}\n"
     assert "there is no snapshot of height 6: there are none" in run_cli(
         "snapshot", "delete", str(BASE), *where, exit_code=1
     )

@@ -269,6 +269,16 @@ def test_founders_agree_on_the_content_of_a_probe_set(folder: Path) -> None:
     assert first.hash != other.hash
 
 
+def test_founders_keep_a_copy_of_the_probe_set(folder: Path) -> None:
+    probe_set = sites(folder, {"probe": "probe.npz"}).specification.probe_set
+    (folder / "probe.npz").unlink()
+    for home in load_testnet(folder / "net").homes:
+        assert agreement(home.network_file.parent, home.network_file.read_text()).task.files[1:] == (
+            serialize_samples(PROBE.inputs, PROBE.labels),
+        )
+        assert probe_set.hex()[-32:] in home.network_file.read_text()
+
+
 def test_set_overrides_flags_which_override_the_file(folder: Path) -> None:
     flags = ("--rounds", 5, "--epochs", 3, "--set", "training.epochs=4", "--set", "name=2025", "--election", "stake")
     task = partitioned(folder, {"rounds": 9, "training.epochs": 2, "training.batch_size": 8}, *flags)

@@ -178,7 +178,7 @@ def test_a_published_model_is_a_start_for_private_learning_from_images(folder: P
         (f'{SMALLEST}initial = "none"\n', "No such file or directory: put the file there, or name another one"),
         (f'{SMALLEST}initial = "."\n', "Is a directory: put the file there, or name another one in `initial`"),
         (f'{SMALLEST}initial = "/dev/zero"\n', "/dev/zero is not a model of mlp/1x6x5/3 (more than "),
-        (f"{VALUED}rounds = 1000\n", "value fewer rounds, or allow fewer clients"),
+        (f"{VALUED}rounds = 1000\n", "evaluate fewer rounds, or allow fewer clients"),
     ],
 )
 def test_what_is_wrong_with_an_order_is_said_with_what_to_do(folder: Path, text: str, said: str) -> None:

@@ -306,7 +306,7 @@ def test_a_folder_with_something_in_it_is_refused_and_left_alone(tmp_path: Path)
     [
         ({"min_clients": 5}, HomeError, "a round needs 5 clients but there are 4 nodes"),
         ({"base_port": 65_530}, HomeError, "ports 65530 to 65537 do not exist"),
-        ({"dataset": "nothing"}, DatasetError, "there is no kind of data 'nothing'"),
+        ({"dataset": "nothing"}, DatasetError, "unknown dataset kind 'nothing'"),
         ({"dataset": "npz", "dataset_path": "/nowhere.npz"}, DatasetError, "/nowhere.npz does not exist"),
         ({"validators": 400}, DatasetError, "for 400 --validators and 3 later nodes: .* too few for 403 clients"),
         ({"architecture": "mlp/1x9x9/10"}, DatasetError, "doesn't fit the data: digits has 1x8x8 and 10 classes"),

@@ -1,15 +1,17 @@
 """PAA and its controls: one model a cluster, where clusters come from prototypes, from labels, or from chance."""
 
 from abc import ABC, abstractmethod
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import lru_cache
 
 import numpy as np
 
+from bflnode.fl.fitting import Work
 from bflnode.fl.prototypes import CorrelationMatrix, correlation_matrix, prototypes
 from bflnode.fl.weights import serialize
 
-from .method import Gathered, Given, Method, MethodError, by_cluster
+from .look_ahead import client_state, starting_weights
+from .method import Gathered, Given, Local, Method, MethodError, Update, by_cluster
 
 
 def similarities(gathered: Gathered) -> CorrelationMatrix:
@@ -47,10 +49,26 @@ class Paa(_Clustered):
     """Prototype-based aggregation (BFLN 2024, section 4.2): what the chain does under the rule of the same name.
 
     Prototypes of one category (eq. 1), Pearson's correlation (eq. 2, 3), spectral clustering, FedAvg in each cluster.
+
+    Attributes:
+        momentum: look-ahead momentum of the clients, 0 to 1; the paper has none.
     """
 
     name = "paa"
     source = "BFLN 2024, section 4.2, eq. 1 to 3"
+    momentum: float = 0.0
+
+    def __post_init__(self) -> None:
+        super().__post_init__()
+        if not 0 <= self.momentum <= 1:
+            raise MethodError(f"momentum is {self.momentum}: give 0 to 1")
+
+    def work(self, local: Local) -> Work[Update]:
+        """Local training as in FedAvg, from the look-ahead weights."""
+        ahead = replace(local, received=starting_weights(local, self.momentum))
+        update = yield from super().work(ahead)
+        start = ahead.classifier() if self.momentum else None
+        return replace(update, kept=client_state(local, self.momentum), start=start)
 
     def _labels(self, gathered: Gathered) -> tuple[int, ...]:
         matrix = similarities(gathered) if gathered.matrix is None else gathered.matrix

@@ -14,7 +14,6 @@ from torch import nn
 
 from bflnode.fl.fitting import Work
 from bflnode.fl.interpolation import INTERPOLATION, MEMORY, between
-from bflnode.fl.momentum import looked_ahead, share_of_last_round
 from bflnode.fl.networks import get_tensors
 from bflnode.fl.prior import WithPrior, with_prior
 from bflnode.fl.prototypes import CorrelationMatrix
@@ -23,6 +22,8 @@ from bflnode.fl.training import learning
 from bflnode.fl.updates import sharing_by_evidence, update_correlations
 from bflnode.fl.weights import Tensors
 
+from .look_ahead import ROUND as ROUND  # as released, importable from here
+from .look_ahead import client_state, starting_weights, was_in_previous_round
 from .method import (
     NOTHING,
     Gathered,
@@ -32,7 +33,6 @@ from .method import (
     MethodError,
     Update,
     by_cluster,
-    merged,
     prefixed,
     refuse_unknown_expectation,
     same_for_all,
@@ -43,9 +43,8 @@ from .paa import similarities
 PROTOTYPES, UPDATES = SIMILARITIES = ("prototypes", "updates")
 """What clients are compared by."""
 
-ROUND, SENT = "round", "sent."
-"""What a client keeps beside the model that it received: the number of the learning round, and, before their names, the
-tensors that it sent."""
+SENT = "sent."
+"""The prefix of the tensors that a client sent, in its state."""
 
 
 def correlations(gathered: Gathered, similarity: str) -> CorrelationMatrix:
@@ -112,13 +111,12 @@ class PriorRows(Method):
 
     def work(self, local: Local) -> Work[Update]:
         """Train with the prior in the loss; send the classifier without it."""
-        start, model = (self._with_prior(local, self._ahead(local)) for _ in range(2))
+        start, model = (self._with_prior(local, starting_weights(local, self.momentum)) for _ in range(2))
         losses = yield from learning(model, local.shard.train, local.config)
         sent = get_tensors(model.classifier)
-        kept = merged(local.received if self.momentum else NOTHING, prefixed(SENT, sent) if self.memory else NOTHING)
         return Update(
             sent=sent,
-            kept=merged(kept, {ROUND: np.array(local.round)}) if kept else NOTHING,
+            kept=client_state(local, self.momentum, prefixed(SENT, sent) if self.memory else NOTHING),
             model=self._predicting(model),
             loss=losses[-1],
             start=self._predicting(start),
@@ -146,18 +144,13 @@ class PriorRows(Method):
         """Between what was received and what it sent last, with the own prior; the former if it expects all classes."""
         if self.expects != "own":
             return self.general_model(local)
-        if not (self.memory and _has_just_taken_part(local)):
+        if not (self.memory and was_in_previous_round(local)):
             return self._with_prior(local, local.received)
         return self._with_prior(local, between(local.received, stripped(SENT, local.kept), self.memory))
 
     def general_model(self, local: Local) -> nn.Module:
         """What was received: no prior, since nobody knows that of everybody's data."""
         return local.classifier()
-
-    def _ahead(self, local: Local) -> Tensors:
-        if not (self.momentum and _has_just_taken_part(local)):
-            return local.received
-        return looked_ahead(local.received, local.kept, share_of_last_round(self.momentum, local.round))
 
     def _with_prior(self, local: Local, tensors: Tensors) -> WithPrior:
         counts = np.array(local.shard.train.histogram(), dtype=np.float64)
@@ -172,8 +165,3 @@ def _of_holders_of_all(gathered: Gathered) -> Gathered:
     """The same as if each client held all classes."""
     ones = (1,) * gathered.architecture.classes
     return replace(gathered, sent=tuple(replace(sent, histogram=ones) for sent in gathered.sent))
-
-
-def _has_just_taken_part(local: Local) -> bool:
-    """Whether what the client has kept is of the learning round before."""
-    return ROUND in local.kept and bool(local.kept[ROUND] == local.round - 1)

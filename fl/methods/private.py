@@ -1,6 +1,6 @@
 """What nodes do with tables: one model for all, trained so that it tells next to nothing about any single sample."""
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from math import sqrt
 
 from torch import nn
@@ -8,11 +8,13 @@ from torch import nn
 from bflnode.fl.aggregation import mean
 from bflnode.fl.networks import get_tensors
 from bflnode.fl.own_model import own_model
-from bflnode.fl.privacy import task_cost
+from bflnode.fl.privacy import noisy_count, task_cost
 from bflnode.fl.private_training import Privacy, learn_privately
+from bflnode.fl.samples import LabelledData
 from bflnode.fl.splitting import unit_count
 from bflnode.fl.training import TrainingConfig
 
+from .look_ahead import client_state, starting_weights
 from .method import NOTHING, Gathered, Given, Local, Method, MethodError, Update, same_for_all
 
 FIXED_DELTA_EDITION = 4
@@ -58,10 +60,16 @@ class Private(Method):
 
     def train(self, local: Local) -> Update:
         """Take the steps; the own model is fitted afterwards, and stays."""
+        return self._train(local, published_count=0)
+
+    def _train(self, local: Local, published_count: int) -> Update:
         data, classifier = local.shard.train, local.classifier().cpu()
-        noise = noise_multiplier(self.epsilon, unit_count(data), self.steps * local.rounds, self.edition)
+        noise = noise_multiplier(
+            self.epsilon, published_count or unit_count(data), self.steps * local.rounds, self.edition
+        )
         config = TrainingConfig(epochs=self.steps, learning_rate=self.learning_rate)
-        losses = learn_privately(classifier, data, config, Privacy(noise, local.config.seed.to_bytes(8, "big")))
+        privacy = Privacy(noise, local.config.seed.to_bytes(8, "big"), published_count)
+        losses = learn_privately(classifier, data, config, privacy)
         return Update(sent=get_tensors(classifier), kept=NOTHING, model=own_model(classifier, data), loss=losses[-1])
 
     def aggregate(self, gathered: Gathered) -> Given:
@@ -78,3 +86,27 @@ class Private(Method):
     def general_model(self, local: Local) -> nn.Module:
         """What was received."""
         return local.classifier()
+
+
+@dataclass(frozen=True, kw_only=True)
+class PrivateClient(Private):
+    """A node's local training in a task with epsilon, under any aggregation strategy: with a noisy sample count.
+
+    Attributes:
+        momentum: look-ahead momentum, 0 to 1.
+        seed: random seed for the noise of the counts.
+    """
+
+    momentum: float = 0.0
+    seed: int = 0
+
+    def published_count(self, client: int, data: LabelledData) -> int:
+        """The noisy number of training units that a client registers; the same in every round."""
+        cost = task_cost(self.epsilon, 0, is_fixed=self.edition >= FIXED_DELTA_EDITION).count
+        return noisy_count(unit_count(data), cost, f"count {self.seed} {client}".encode())
+
+    def train(self, local: Local) -> Update:
+        """DP-SGD from the look-ahead weights."""
+        ahead = replace(local, received=starting_weights(local, self.momentum))
+        update = self._train(ahead, self.published_count(local.client, local.shard.train))
+        return replace(update, kept=client_state(local, self.momentum))

@@ -6,6 +6,7 @@ moves the queue. Who owes what is `consensus.duties`, what a block does is `cons
 each block is signed by all validators at once. So are the models: here they are ids.
 
     play_round:  COMMIT -> REVEAL -> AVAILABLE -> [aggregate, called once] -> AGGREGATE -> ATTEST -> settled
+    pay_contributions:  UNSEAL -> [coalition losses, computed once] -> VALUE -> JUDGE -> paid
 """
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
@@ -25,6 +26,8 @@ from bflnode.consensus.block import (
     sign_vote,
 )
 from bflnode.consensus.duties import Duty, OfferedModel, duties
+from bflnode.consensus.economy.tables import VALUATIONS, WORTH, Stage
+from bflnode.consensus.economy.valuation import valued_rounds
 from bflnode.consensus.edition import FIRST_EDITION
 from bflnode.consensus.genesis import (
     DEFAULT_HOSTILE_PERMILLE,
@@ -40,6 +43,7 @@ from bflnode.consensus.hashing import tagged_hash
 from bflnode.consensus.keys import SecretKey
 from bflnode.consensus.leaders import current_leader
 from bflnode.consensus.ledger import Execution, build_block, genesis_state, validate_block
+from bflnode.consensus.registration import has_broken_too_often
 from bflnode.consensus.rejection import Rejection
 from bflnode.consensus.tables import (
     ACCOUNTS,
@@ -67,12 +71,19 @@ from bflnode.consensus.transaction import (
     Body,
     Commit,
     Fault,
+    Probe,
+    ProbeOpening,
     Reveal,
+    Slot,
+    TaskJudge,
     TaskLeave,
     TaskRegister,
+    TaskUnseal,
+    TaskValue,
     Transaction,
     bitmap,
     model_commitment,
+    probe_commitment,
     sign_transaction,
 )
 from bflnode.consensus.types import MAX_CLIENTS, MAX_VALIDATORS, TOKEN, AccountId, BlobId, Hash
@@ -91,6 +102,9 @@ STAKE = 5 * TOKEN
 """Initial stake of a client (Li et al., table 1)."""
 
 NO_BLOB = BlobId(bytes(32))
+
+VALIDATION_KEY = tagged_hash("experiment-validation")
+"""The key that the requester reveals. Simulated clients never read the validation set, so it is not encrypted."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -124,6 +138,8 @@ class ChainOptions:
         shared_permille: part of everybody's model in each cluster's output.
         similarity: what clients are compared by.
         settings: the task's settings, which replace those above; the ledger then has `TASK_EDITION`.
+        validation_set: id of the samples for contribution evaluation.
+        own_probe: gives the id of a client's probe samples in a round, if aggregators use their own data.
     """
 
     name: str
@@ -152,6 +168,8 @@ class ChainOptions:
     shared_permille: int = PERMILLE
     similarity: Similarity = Similarity.PROTOTYPES
     settings: TaskSettings | None = None
+    validation_set: BlobId = NO_BLOB
+    own_probe: Callable[[int, int], BlobId] | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -161,10 +179,12 @@ class Offer:
     Attributes:
         clients: whose models are included, ascending.
         probe_seed: decides the probe.
+        probe_owner: the client whose data supplies the probe; None for the public probe set.
     """
 
     clients: tuple[int, ...]
     probe_seed: Hash
+    probe_owner: int | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -183,8 +203,20 @@ class Registration:
     histogram: tuple[int, ...]
 
 
+@dataclass(frozen=True, slots=True)
+class FinalPayout:
+    """An account's contribution in micro-nats (None without an included model), and its pay in micro-tokens."""
+
+    client: int
+    contribution: int | None
+    amount: int
+    centre_income: int
+
+
 class VirtualChain:
     """The ledger of one run. Clients are numbered by the order of their keys, as the ledger orders them.
+
+    Each computing centre that the task names is replaced by a simulated account, numbered after the clients.
 
     Attributes:
         clusters: that clustering looks for.
@@ -200,7 +232,10 @@ class VirtualChain:
         """
         seed = options.seed.to_bytes(8, "big")
         keys = (SecretKey(tagged_hash("experiment-key", seed, n.to_bytes(8, "big"))) for n in range(options.clients))
-        self._keys = tuple(sorted(keys, key=lambda key: key.account))
+        named = dict.fromkeys(() if options.settings is None else options.settings.centres)
+        centres = (SecretKey(tagged_hash("experiment-centre", seed, name.encode())) for name in named)
+        self._keys = (*sorted(keys, key=lambda key: key.account), *centres)
+        self._own_probe = options.own_probe
         self._accounts = tuple(key.account for key in self._keys)
         self._numbers = {account: number for number, account in enumerate(self._accounts)}
         self._registration = registration
@@ -268,6 +303,34 @@ class VirtualChain:
             assert before != (self.height, current.phase), "a phase ends once everybody has acted"
         return settled
 
+    def pay_contributions(self, losses: Callable[[Sequence[SettledRound]], bytes]) -> list[FinalPayout]:
+        """Run contribution evaluation after the last round; there are no payouts if the task has reserved nothing.
+
+        Args:
+            losses: computes the coalition losses of the evaluated rounds. The committee is taken to agree.
+        """
+        task = TASKS.get(self.tree, self._task)
+        assert task is not None, "the genesis has a task"
+        while (valuation := VALUATIONS.get(self.tree, task.id)) and valuation.stage is not Stage.DONE:
+            bodies: dict[AccountId, Body]
+            if valuation.stage is Stage.UNSEAL:
+                bodies = {task.requester: TaskUnseal(task.id, VALIDATION_KEY)}
+            elif valuation.value is None:
+                bodies = {valuation.centres[0]: TaskValue(task.id, losses(valued_rounds(self.tree, task)))}
+            else:
+                bodies = {judge.account: TaskJudge(task.id, valuation.value, True) for judge in valuation.committee}
+            self._include(self._sign(self._numbers[account], body) for account, body in bodies.items())
+        if valuation is None:
+            return []
+        payouts = []
+        for client, account in enumerate(self._accounts):
+            income = valuation.centre_income if account == valuation.centres[0] else 0
+            if worth := WORTH.get(self.tree, task.id + account):
+                payouts.append(FinalPayout(client, worth.value, worth.amount, income))
+            elif income:
+                payouts.append(FinalPayout(client, None, 0, income))
+        return payouts
+
     def settled(self, number: int) -> SettledRound | None:
         """A learning round that has been settled."""
         return SETTLED.get(self.tree, settled_key(self._task, number))
@@ -304,11 +367,16 @@ class VirtualChain:
 
     def _change_clients(self, now: Iterable[int], later: Sequence[int]) -> None:
         """Let those leave who aren't in the next round, then register those who are only there."""
-        present, wanted = set(now), set(later)
+        present, wanted = ({client for client in group if not self._is_expelled(client)} for group in (now, later))
         if not later or present == wanted:
             return
         leaving = [self._paid(client, TaskLeave(self._task)) for client in sorted(present - wanted)]
         self._include([*leaving, *(self._register(client) for client in sorted(wanted - present))])
+
+    def _is_expelled(self, client: int) -> bool:
+        """Whether the ledger has removed a client from the task for good, as it does with persistent free riders."""
+        key = participant_key(self._task, self._accounts[client])
+        return self.task.terms is not None and has_broken_too_often(PARTICIPANTS.get(self.tree, key))
 
     def _register(self, client: int) -> Transaction:
         data = self._registration(client)
@@ -335,6 +403,8 @@ class VirtualChain:
             members = {member.account for member in current.committee}
         elif current.phase is Phase.AGGREGATE:
             members = {current.aggregator}
+        elif current.phase is Phase.COMMIT and self._own_probe is not None:
+            members |= {member.account for member in current.line}
         answers = []
         for account in sorted(members):
             client = self._numbers[account]
@@ -342,7 +412,7 @@ class VirtualChain:
                 body = self._answer(client, duty, models, aggregate)
                 if body is not None:
                     answers.append(self._sign(client, body))
-        return answers
+        return sorted(answers, key=lambda answer: not isinstance(answer.body, Probe))  # the last commit ends the phase
 
     def _answer(
         self,
@@ -353,6 +423,9 @@ class VirtualChain:
     ) -> Body | None:
         account = self._accounts[client]
         match duty:
+            case owed.PostProbe(slot):
+                probe = self._probe_opening(client, slot)
+                return Probe(slot, probe_commitment(self._genesis.chain_id, slot, account, probe.samples, probe.salt))
             case owed.Train(slot):
                 salt = self._keys[client].derive_salt("commit", self._genesis.chain_id, slot.to_bytes())
                 return Commit(slot, model_commitment(self._genesis.chain_id, slot, account, models[client][0], salt))
@@ -362,12 +435,18 @@ class VirtualChain:
             case owed.FetchAndVote(slot):
                 return Available(slot, bitmap({model.index for model in duty.models}, duty.clients))
             case owed.Aggregate(slot):
-                outcome = aggregate(Offer(self._clients_of(duty.models), duty.probe_seed))
-                return AggregateBody(slot, outcome.triangle, outcome.outputs, None)
+                opening = None if duty.probe is None else self._probe_opening(client, slot)
+                outcome = aggregate(Offer(self._clients_of(duty.models), duty.probe_seed, client if opening else None))
+                return AggregateBody(slot, outcome.triangle, outcome.outputs, opening)
             case owed.AttestTo(slot):
                 return Attest(slot, duty.aggregation.transaction, Fault.NONE, bitmap(set(), len(duty.models)))
             case _:
                 return None
+
+    def _probe_opening(self, client: int, slot: Slot) -> ProbeOpening:
+        assert self._own_probe is not None, "the task's aggregators use their own data"
+        salt = self._keys[client].derive_salt("probe", self._genesis.chain_id, slot.to_bytes())
+        return ProbeOpening(self._own_probe(client, slot.number), salt)
 
     def _clients_of(self, models: Iterable[OfferedModel]) -> tuple[int, ...]:
         return tuple(self._numbers[model.account] for model in models)
@@ -377,6 +456,11 @@ class VirtualChain:
         if current is None:
             task = TASKS.get(self.tree, self._task)
             assert task is not None, "the genesis has a task"
+            if task.round > 1 and task.clients < task.specification.clients_min:
+                raise ExperimentError(
+                    f"the ledger has expelled free riders, which leaves {task.clients} clients for round {task.round}: "
+                    "lower min_participants or attack.share"
+                )
             raise ExperimentError(f"no learning round runs: the task is {task.status.name.lower()}")
         return current
 
@@ -427,23 +511,31 @@ class VirtualChain:
 
 
 def _genesis(options: ChainOptions, accounts: Sequence[AccountId], seed: bytes) -> Genesis:
-    validators = tuple(Validator(account, STAKE) for account in accounts[:MAX_VALIDATORS])
+    validators = tuple(Validator(account, STAKE) for account in accounts[: min(options.clients, MAX_VALIDATORS)])
     settings = options.settings or _settings(options)
     inputs = TaskInputs(
-        options.architecture, options.classes, options.model_bytes, options.initial_model, options.probe_set
+        options.architecture,
+        options.classes,
+        options.model_bytes,
+        options.initial_model,
+        options.probe_set,
+        options.validation_set,
     )
     task = build_specification(settings, inputs)
+    terms = optional_terms(settings, VALIDATION_KEY)
+    if terms is not None:
+        terms = replace(terms, centres=tuple(accounts[options.clients :]))
     return Genesis(
         name=options.name[:64],
         time_ms=START_MS,
         mode=Mode.CACC,
         parameters=replace(default_parameters(), admission_amount=STAKE),
-        accounts=tuple(GenesisAccount(account, 0) for account in accounts),
+        accounts=tuple(GenesisAccount(account, 0) for account in sorted(accounts)),
         validators=validators,
         queue=(),
         admission_key=SecretKey(tagged_hash("experiment-admission", seed)).account,
         admission_pool=0,
-        tasks=(GenesisTask(task, accounts[0], task.reward * task.rounds, optional_terms(settings)),),
+        tasks=(GenesisTask(task, accounts[0], task.reward * task.rounds, terms),),
         edition=FIRST_EDITION if options.settings is None else TASK_EDITION,
         beacon=tagged_hash("first-beacon", seed),
     )

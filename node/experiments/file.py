@@ -46,7 +46,7 @@ MAX_EXPERIMENT_CLIENTS = 100_000
 """Each has a line in every checkpoint."""
 
 CHAIN_METHODS: Mapping[str, frozenset[str]] = {
-    "paa": frozenset({"clusters"}),
+    "paa": frozenset({"clusters", "momentum"}),
     "prior-rows": frozenset({"clusters", "server_step", "momentum", "shared"}),
 }
 """Methods whose aggregation is a rule of the chain, which run on a real ledger in virtual time; with those of their

@@ -137,6 +137,11 @@ def _sentence(folder: ExperimentFolder, described: dict[str, Any]) -> str:
             is_fixed = entry.settings.get("edition", 3) >= 4
             delta = "min(1e-5, n^-1.1)" if is_fixed else "max(n, 100)^-1.1 (up to 0.0063)"
             parts.append(f"The epsilon of {entry.title} is at delta {delta} for a client with n training samples.")
+    if (task := experiment.task_settings).epsilon:
+        parts.append(
+            f"The method task uses DP-SGD ({task.training.epochs} full-batch steps per round, learning rate "
+            f"{task.training.learning_rate:g}) with epsilon {task.epsilon:g} at delta 1e-5 or less."
+        )
     parts.append(f"{described['finished']} of {len(described['runs'])} runs are done. Made with {used}.")
     return " ".join(parts)
 
@@ -215,7 +220,13 @@ def _payouts(folder: ExperimentFolder) -> dict[tuple[str, str, str], _Payouts]:
             run.net[client][number] = int(row["net"])
             run.sizes[client][number] = int(row["cluster_size"])
 
+    def add_final(row: dict[str, str]) -> None:
+        if row["contribution"]:
+            nets, number = found[row["method"], row["alpha"], row["seed"]].net[int(row["client"])], int(row["round"])
+            nets[number] = nets.get(number, 0) + int(row["payout"])
+
     deque(read_table(folder, "payouts.csv", add), maxlen=0)
+    deque(read_table(folder, "contributions.csv", add_final), maxlen=0)
     return found
 
 

@@ -17,6 +17,7 @@ from bflnode.node.api.learning_types import NO_CLIENT
 from bflnode.storage.durable import write_durably
 from bflnode.storage.errors import from_os_error
 
+from .chain import FinalPayout
 from .file import ExperimentError, RunPlan
 from .store import TABLES, ExperimentFolder, Row, RunFolder
 
@@ -182,6 +183,13 @@ def payout_rows(plan: RunPlan, settled: SettledRound, number_of: Callable[[Accou
             )
         )
     return rows
+
+
+def contribution_rows(plan: RunPlan, number: int, payouts: Sequence[FinalPayout]) -> list[Row]:
+    """Rows of `contributions.csv`: the payouts after the last round."""
+    return [
+        (*_place(plan, number), paid.client, paid.contribution, paid.amount, paid.centre_income) for paid in payouts
+    ]
 
 
 def combine_tables(folder: ExperimentFolder) -> None:

@@ -16,29 +16,32 @@ from bflnode.consensus.blob import BlobHasher
 from bflnode.consensus.clustering import cluster, triangle_from_matrix
 from bflnode.consensus.hashing import tagged_hash
 from bflnode.consensus.registration import largest_cluster
-from bflnode.consensus.task import Combination, Rule, Similarity
+from bflnode.consensus.task import PERMILLE, Combination, Rule, Similarity
 from bflnode.consensus.types import MAX_CLIENTS, TOKEN, BlobId, Hash
 from bflnode.fl.architectures import Architecture
+from bflnode.fl.partition import subset
 from bflnode.fl.population import Population, default_architecture, fitting_architecture
-from bflnode.fl.prototypes import choose_probe, serialize_samples
+from bflnode.fl.prototypes import choose_probe, own_probe, serialize_samples
 from bflnode.fl.robust import RobustRule
 from bflnode.fl.rules import AggregationRule
+from bflnode.fl.samples import LabelledData
 from bflnode.fl.weights import Tensors, parse
 from bflnode.node.tasks.builder import OrderError, check_settings, uses_prototypes
-from bflnode.node.tasks.publish import complete_architecture, initial_weights, samples_for
-from bflnode.node.tasks.task_file import TaskSettings
+from bflnode.node.tasks.publish import MOST_VALIDATION_SAMPLES, complete_architecture, initial_weights, samples_for
+from bflnode.node.tasks.task_file import MICRO, MILLI, TaskSettings
 from bflnode.node.workers.aggregation_jobs import choice_name, choice_value
 
-from .chain import ChainOptions, Offer, Outcome, Registration, VirtualChain
+from .chain import NO_BLOB, ChainOptions, FinalPayout, Offer, Outcome, Registration, VirtualChain
 from .file import CENTRALISED, CHAIN_METHODS, Experiment, ExperimentError, RunPlan, Training, permille
 from .pool import Pool
-from .results import ClientMeasures, client_rows, mean_of, measure_rows, payout_rows, round_row
+from .results import ClientMeasures, client_rows, contribution_rows, mean_of, measure_rows, payout_rows, round_row
 from .store import ExperimentFolder, RunFolder, RunState
-from .task import TASK_LABEL
+from .task import TASK_EDITION, TASK_LABEL
 
 if TYPE_CHECKING:
     from bflnode.fl.client_round import ClientJob, ClientResult
     from bflnode.fl.methods.method import Gathered, Method, Sent
+    from bflnode.fl.methods.private import PrivateClient
     from bflnode.fl.training import TrainingConfig
 
 _log = logging.getLogger(__name__)
@@ -78,13 +81,16 @@ class Run:
         settings, classes = self._task_settings(), population.held.rest.train.class_names
         self._task = settings if folder.experiment.task is not None and plan.entry.title == TASK_LABEL else None
         self._initial = initial_weights(settings, folder.source, self._architecture)
-        self._probe = samples_for(settings, folder.source, self._architecture, classes).probe or population.held.probe
+        samples = samples_for(settings, folder.source, self._architecture, classes)
+        self._probe = samples.probe or population.held.probe
+        self._validation = self._validation_file(samples.validation)
         if self._architecture.name == "linear" and plan.entry.name in CHAIN_METHODS and self._similarity != "updates":
             _log.warning("%s: linear models all have equal prototypes, so its clusters mean nothing", plan.name)
         self._parsed: dict[str, Tensors] = {}
         saved = self._folder.state()
         self._folder.prepare(saved)
         self.chain = self._make_chain() if folder.experiment.is_on_chain(plan.entry) else None
+        self._private = self._private_client()
         self._state = self._first_state() if saved is None else saved
         self._saved_round, self._saved_s = self._state.round, -CHECKPOINT_INTERVAL_S
         if self.chain is not None:
@@ -114,11 +120,38 @@ class Run:
             "seed": self._plan.seed,
             "participants": min(self._experiment.clients_per_round, MAX_CLIENTS),
             "min_participants": settings.min_participants or 1,
-            "max_participants": settings.max_participants or MAX_CLIENTS,
+            # The ledger bounds evaluated rounds times this maximum.
+            "max_participants": settings.max_participants or (None if settings.pay == "shapley" else MAX_CLIENTS),
         }
         settings = settings.model_copy(update=own)
         check_settings(settings)
         return settings
+
+    def _validation_file(self, given: LabelledData | None) -> bytes:
+        """The sample file for contribution evaluation; empty if this run has none."""
+        if self._task is None or self._task.pay != "shapley":
+            return b""
+        held = self._population.held
+        data = given or held.validation
+        if given is None and self._experiment.has_sites:  # sites hold nothing out but their test sets
+            data = subset(held.global_test, min(len(held.global_test), MOST_VALIDATION_SAMPLES), self._plan.seed)
+        return serialize_samples(data.inputs, data.labels)
+
+    def _private_client(self) -> "PrivateClient | None":
+        """The local training of a task with epsilon, which replaces that of the aggregation strategy."""
+        from bflnode.fl.methods.private import PrivateClient
+
+        if self.chain is None or (terms := self.chain.task.terms) is None or not terms.epsilon_milli:
+            return None
+        specification = self.chain.task.specification
+        return PrivateClient(
+            epsilon=terms.epsilon_milli / MILLI,
+            steps=specification.epochs,
+            learning_rate=specification.learning_rate_micro / MICRO,
+            momentum=specification.momentum_permille / PERMILLE,
+            edition=TASK_EDITION,
+            seed=self._plan.seed,
+        )
 
     def _play(self, number: int) -> RoundRecord:
         started = time.perf_counter()
@@ -133,6 +166,12 @@ class Run:
             results[own[0]] = replace(result, kept=b"")
         sent = self._gather(number, results)
         given, head, settled = self._aggregate(number, sent)
+        retained, final = self._retain_models(number, sent), []
+        if self.chain is not None:
+            if self._validation and number == self._experiment.rounds:
+                retained, final = (), self._pay_contributions(self.chain)
+            head = self.chain.head
+            self._folder.put_blocks(number, self.chain.take_blocks())
         state, measures = self._next_state(number, results, given), self._measures(owners, results, given)
         seconds = time.perf_counter() - started
         rows: dict[str, Sequence[Sequence[object]]] = {
@@ -140,17 +179,41 @@ class Run:
             "measures.csv": measure_rows(self._plan, number, measures),
             "rounds.csv": [round_row(self._plan, number, measures, seconds, head.hex())],
             "payouts.csv": settled,
+            "contributions.csv": contribution_rows(self._plan, number, final),
         }
         self._folder.append(rows, number)
         self._state = replace(
             state,
             head=head.hex(),
             kept=kept,
+            retained=retained,
             seconds=self._state.seconds + seconds,
             device=next(iter(results.values())).device,
         )
         received, post = (mean_of(measures, what) for what in ("received", "post"))
         return RoundRecord(number, received or 0.0, post or 0.0, seconds)
+
+    def _retain_models(self, number: int, sent: "Mapping[int, Sent]") -> tuple[str, ...]:
+        """Store this round's models if it will be evaluated; returns the ids of all models retained so far."""
+        if self._task is None or not self._validation or 0 < self._task.valued < number:
+            return self._state.retained
+        trained = self._put_all([entry.tensors for entry in sent.values()])
+        return tuple(sorted({*self._state.retained, *trained, *map(self._received_id, sent)}))
+
+    def _pay_contributions(self, chain: VirtualChain) -> list[FinalPayout]:
+        from .contribution import coalition_losses
+
+        specification = chain.task.specification
+        self._folder.put_model(specification.validation_set.hex(), self._validation)
+        return chain.pay_contributions(partial(coalition_losses, self._folder, specification))
+
+    def _own_probe(self, client: int, number: int) -> LabelledData:
+        seed = tagged_hash("experiment-own-probe", *self._place(number), client.to_bytes(8, "big"))
+        return own_probe(self._population.shard((client,)), seed, self._experiment.probe.psi)
+
+    def _own_probe_id(self, client: int, number: int) -> BlobId:
+        probe = self._own_probe(client, number)
+        return model_id(serialize_samples(probe.inputs, probe.labels))
 
     @property
     def _is_centralised(self) -> bool:
@@ -175,7 +238,7 @@ class Run:
         for own in owners:
             kept = self._state.kept.get(own[0])
             yield ClientJob(
-                method=self._method,
+                method=self._private or self._method,
                 architecture_id=self._architecture.id,
                 round=number,
                 rounds=self._experiment.rounds,
@@ -202,15 +265,19 @@ class Run:
                 seed = drawn_seed("attack", self._plan.seed, number, client)
                 own, given = tensors[client], received[client]
                 tensors[client] = dict(attack.forged(own, given, honest, seed, hostile=len(attackers)))
+        registered = {
+            client: self._registration(client) if self._private else Registration(result.samples, result.histogram)
+            for client, result in results.items()
+        }
         return {
             client: Sent(
                 client=client,
-                samples=result.samples,
-                histogram=result.histogram,
+                samples=entry.samples,
+                histogram=entry.histogram,
                 received=received[client],
                 tensors=tensors[client],
             )
-            for client, result in results.items()
+            for client, entry in registered.items()
         }
 
     def _aggregate(self, number: int, sent: "dict[int, Sent]") -> "tuple[_Given, Hash, list[Sequence[object]]]":
@@ -237,7 +304,7 @@ class Run:
 
         def aggregate(offer: Offer) -> Outcome:
             included = tuple(sent[client] for client in offer.clients)
-            gathered = self._gathered(number, included, offer.probe_seed)
+            gathered = self._gathered(number, included, offer.probe_seed, offer.probe_owner)
             matrix = correlations(gathered, self._similarity)
             given = self._method.aggregate(replace(gathered, matrix=matrix))
             labels = gathered.clustered(matrix, chain.clusters) if given.labels is None else given.labels
@@ -253,14 +320,15 @@ class Run:
 
         later = self._clients(number + 1) if number < self._experiment.rounds else ()
         settled = chain.play_round(ids, later, aggregate)
-        self._folder.put_blocks(number, chain.take_blocks())
         assert settled.aggregation is not None, "a round that is not void has one"
         labels = {chain.number_of(client.account): client.cluster for client in settled.clients if client.cluster >= 0}
         newcomers = settled.aggregation.outputs[largest_cluster(settled.aggregation.labels)].hex()
         received = {client: chain.base(client).hex() for client in sent}
         return _Given(received, newcomers, labels), chain.head, payout_rows(self._plan, settled, chain.number_of)
 
-    def _gathered(self, number: int, sent: "tuple[Sent, ...]", probe_seed: bytes) -> "Gathered":
+    def _gathered(
+        self, number: int, sent: "tuple[Sent, ...]", probe_seed: bytes, probe_owner: int | None = None
+    ) -> "Gathered":
         from bflnode.fl.methods.method import Gathered
 
         from .task_aggregation import TaskAggregationInput
@@ -268,8 +336,10 @@ class Run:
         gather: Callable[..., Gathered] = Gathered
         if self._task is not None and self.chain is not None:
             gather = partial(TaskAggregationInput, specification=self.chain.task.specification)
-        probe_set = self._probe
-        probe = choose_probe(probe_seed, probe_set.labels, self._experiment.probe.psi)
+        if probe_owner is None:
+            probe = self._probe.take(choose_probe(probe_seed, self._probe.labels, self._experiment.probe.psi).indices)
+        else:
+            probe = self._own_probe(probe_owner, number)
         robust = self._experiment.robust
         return gather(
             round=number,
@@ -277,7 +347,7 @@ class Run:
             architecture=self._architecture,
             clients=self._experiment.clients,
             sent=sent,
-            probe=probe_set.take(probe.indices),
+            probe=probe,
             cluster=cluster_exactly,
             combine=RobustRule(name=robust.name, hostile=robust.hostile, clip=robust.clip),
         )
@@ -361,10 +431,17 @@ class Run:
             shared_permille=permille(getattr(self._method, "shared", 1.0)),
             similarity=Similarity[choice_value(self._similarity)],
             settings=self._task,
+            validation_set=model_id(self._validation) if self._validation else NO_BLOB,
         )
+        if self._task is not None and self._task.probe_mode == "aggregator":
+            options = replace(options, probe_set=NO_BLOB, own_probe=self._own_probe_id)
         return VirtualChain(options, self._registration)
 
     def _registration(self, client: int) -> Registration:
+        if self._private is not None:  # a node publishes only a noisy count, spread evenly over the classes
+            count = self._private.published_count(client, self._population.shard((client,)).train)
+            classes = self._architecture.classes
+            return Registration(count, tuple((count + label) // classes for label in range(classes)))
         histogram = self._population.histogram(client)
         return Registration(sum(histogram), histogram)
 

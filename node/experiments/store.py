@@ -51,6 +51,10 @@ TABLES: Mapping[str, tuple[str, ...]] = {
         *("method", "alpha", "seed", "round", "client", "exclusion", "cluster", "cluster_size"),
         *("gross", "fee", "net", "aggregator_income", "height"),
     ),
+    "contributions.csv": (
+        *("method", "alpha", "seed", "round", "client"),
+        *("contribution", "payout", "centre_income"),
+    ),
 }
 """Tables and their columns. Accuracies are shares from 0 to 1, amounts micro-tokens; an empty cell is no value.
 What was measured beside accuracy, on clients' own test data, is in `measures.csv`; recalls are those of the classes in
@@ -78,6 +82,7 @@ class RunState:
         sizes: bytes of each table that belong to rounds that ended; `RunFolder.save` finds them.
         seconds: that all rounds took.
         device: that clients trained on.
+        retained: hex ids of the models that contribution evaluation needs after the last round.
     """
 
     round: Count
@@ -89,6 +94,7 @@ class RunState:
     sizes: dict[str, Count] = field(default_factory=dict)
     seconds: Annotated[float, Field(ge=0, allow_inf_nan=False)] = 0.0
     device: str = ""
+    retained: tuple[Identifier, ...] = ()
 
 
 _STATE = TypeAdapter(RunState)
@@ -174,14 +180,14 @@ class RunFolder:
 
     def put_model(self, identifier: str, content: bytes) -> None:
         """Keep what clients are given; an equal one is there already."""
-        path = self._model(identifier)
+        path = self.model_path(identifier)
         if not path.exists():
             self._write(path, content)
 
     def model(self, identifier: str) -> bytes:
         """What clients are given, by its id; most are given the same as the one before."""
         if identifier != self._last[0]:
-            self._last = identifier, self._read(self._model(identifier))
+            self._last = identifier, self._read(self.model_path(identifier))
         return self._last[1]
 
     def put_kept(self, client: int, learning_round: int, content: bytes) -> None:
@@ -249,11 +255,13 @@ class RunFolder:
         """Models, and what clients kept, that a state doesn't need: they may not be whole."""
         needed = set()
         if state is not None:
-            needed = {self._model(identifier) for identifier in (state.newcomers, *state.received.values())}
+            models = (state.newcomers, *state.received.values(), *state.retained)
+            needed = {self.model_path(identifier) for identifier in models}
             needed |= {self._kept_file(client, number) for client, number in state.kept.items()}
         return [path for folder in (self._models, self._kept) for path in folder.iterdir() if path not in needed]
 
-    def _model(self, identifier: str) -> Path:
+    def model_path(self, identifier: str) -> Path:
+        """The file that `put_model` writes."""
         return self._models / f"{identifier}.safetensors"
 
     def _kept_file(self, client: int, learning_round: int) -> Path:

@@ -5,7 +5,7 @@ from typing import Any
 
 from bflnode.consensus.specification import PERMILLE
 from bflnode.consensus.types import MAX_CLIENTS
-from bflnode.node.tasks.builder import OrderError, aggregation_fields, check_settings, unused_settings
+from bflnode.node.tasks.builder import OrderError, aggregation_fields, check_settings, optional_terms, unused_settings
 from bflnode.node.tasks.task_file import DEFAULTS, TaskSettings, flatten, merge_settings, nest, parse_settings
 from bflnode.node.workers.aggregation_jobs import choice_name
 
@@ -29,12 +29,6 @@ EXPERIMENT_KEYS: Mapping[str, str] = {
 }
 """An experiment's own spelling of the task settings that it has outside `[task]`."""
 
-_LEDGER_KEYS = (
-    *("rule", "clusters", "weighting", "server_step", "momentum", "shared", "similarity", "probe", "psi"),
-    *("election", "rho", "min_participants", "max_participants"),
-)
-"""Settings that the method `private` cannot simulate."""
-
 
 def expand_task(document: Mapping[str, Any], default_clients: int) -> dict[str, Any]:
     """An experiment's document with `[task]` completed, its shared settings in place, and its method first.
@@ -49,7 +43,7 @@ def expand_task(document: Mapping[str, Any], default_clients: int) -> dict[str, 
     base = {"name": TASK_LABEL, "reward": DEFAULTS.reward} | ({} if "schema" in given else {"architecture": ""})
     table = merge_settings(base | nest(inherited), document["task"])
     settings = parse_settings(table)
-    for reason in _unsupported(settings, given, outer):
+    for reason in _unsupported(settings, outer):
         raise OrderError(reason)
     check_settings(settings)
     for key, message in unused_settings(settings):
@@ -69,37 +63,27 @@ def expand_task(document: Mapping[str, Any], default_clients: int) -> dict[str, 
     return merge_settings(nest(shared), document) | {"task": table, "methods": methods}
 
 
-def _unsupported(settings: TaskSettings, given: Mapping[str, Any], outer: Mapping[str, Any]) -> Iterator[str]:
+def _unsupported(settings: TaskSettings, outer: Mapping[str, Any]) -> Iterator[str]:
     remedy = "leave it out, or use `bflnode testnet run`"
-    if settings.pay == "shapley":
-        yield f'pay = "shapley" needs contribution evaluation by nodes, which experiments do not simulate: {remedy}'
     if settings.times.model_fields_set:
         yield f"times has no effect in an experiment, whose clients are never late: {remedy}"
-    if settings.probe_mode != "public":
-        yield f"probe_mode needs an aggregator with its own data, which experiments do not simulate: {remedy}"
+    if settings.probe_mode != "public" and optional_terms(settings) is not None:
+        risk = "would publish raw samples" if settings.epsilon else "could void rounds whose models are known"
+        yield f"an aggregator's own probe {risk}: leave out probe_mode"
     if settings.columns is not None and outer.get("data.kind") != "sites":
         yield 'a schema describes the sites\' tables: set data.kind = "sites", or leave it out'
-    if settings.epsilon:
-        for key in (key for key in _LEDGER_KEYS if key in given):
-            yield f"with epsilon an experiment simulates FedAvg without a ledger, which has no {key}: {remedy}"
-    elif outer.get("chain.use") == "never":
+    if outer.get("chain.use") == "never":
         yield 'a task runs on a ledger: leave out chain.use = "never", or list a method instead'
-    if settings.rule == "paa" and settings.momentum:
-        yield f"the method paa has no momentum: {remedy}"
 
 
 def _method_entry(settings: TaskSettings) -> dict[str, Any]:
-    if settings.epsilon:
-        training = {"steps": settings.training.epochs, "learning_rate": settings.training.learning_rate}
-        privacy = {"epsilon": settings.epsilon, "edition": TASK_EDITION}
-        return {"name": "private", "label": TASK_LABEL, **privacy, **training}
     fields = aggregation_fields(settings)
     entry = {"name": settings.rule, "label": TASK_LABEL, "clusters": fields["clusters"]}
+    entry["momentum"] = fields["momentum_permille"] / PERMILLE
     if settings.rule == "paa":
         return entry
     return entry | {
         "server_step": fields["step_permille"] / PERMILLE,
-        "momentum": fields["momentum_permille"] / PERMILLE,
         "shared": fields["shared_permille"] / PERMILLE,
         "similarity": choice_name(fields["similarity"].name),
     }

@@ -78,7 +78,7 @@ reward = {DEFAULTS.reward:g}  # tokens per round, for all participants together
 # election = "{DEFAULTS.election}"   # aggregator election: cluster centroids, or all validators with "race" or "stake"
 # private = true      # only nodes with the network's pre-shared key can connect
 # admits = "{{first}}"    # the founder who admits new members
-# newcomers = 4       # maximum number of new members
+# newcomers = 4       # new members that the admission pool funds
 
 # [training]
 # epochs = {{epochs}}

@@ -23,8 +23,16 @@ from bflnode.node.config.home import HomeError
 from bflnode.node.config.settings import load_configuration
 from bflnode.node.experiments.file import parse_experiment
 from bflnode.node.experiments.pool import SamePool
+from bflnode.node.experiments.results import read_table
 from bflnode.node.experiments.round import Run, model_id
-from bflnode.node.experiments.run import make_configured_method, population_options, read_data, read_sites
+from bflnode.node.experiments.run import (
+    Workers,
+    make_configured_method,
+    population_options,
+    read_data,
+    read_sites,
+    run_experiment,
+)
 from bflnode.node.experiments.store import ExperimentFolder, make_folder
 from bflnode.node.experiments.task import EXPERIMENT_KEYS
 from bflnode.node.founding.genesis import found
@@ -187,8 +195,6 @@ ENTRY_POINTS = (task_file, network_file, partitioned, sites, experiment)
 
 REFUSED: Mapping[tuple[str, object], str] = {
     ("times", experiment): "never late",
-    ("shapley", experiment): "do not simulate",
-    ("own probe", experiment): "do not simulate",
     ("table", experiment): 'set data.kind = "sites"',
     ("table", partitioned): "with --sites",
     **{("shapley", entry): "needs a requester" for entry in (network_file, sites)},
@@ -202,7 +208,7 @@ def test_the_cases_cover_the_model() -> None:
 
 @pytest.mark.parametrize(
     ("case", "entry"),
-    [(case, entry) for case in CASES for entry in ENTRY_POINTS if (case, entry) != ("privacy", experiment)],
+    [(case, entry) for case in CASES for entry in ENTRY_POINTS],
 )
 def test_settings_reach_the_task_or_are_refused(folder: Path, case: str, entry: Callable[..., Any]) -> None:
     settings = {key: value for key, (value, _, _) in CASES[case].items()}
@@ -211,14 +217,16 @@ def test_settings_reach_the_task_or_are_refused(folder: Path, case: str, entry: 
             entry(folder, settings)
         return
     task, expected = entry(folder, settings), {path: value for _, path, value in CASES[case].values()}
+    if entry is experiment and expected.pop("terms.centres", None):
+        assert len(task.terms.centres) == 1, "a simulated account replaces the centre"
     assert {path: attrgetter(path)(task) for path in expected} == expected
 
 
 def test_an_experiment_simulates_a_private_task_on_tables(folder: Path) -> None:
-    settings = {"schema": SCHEMA, "architecture": "linear", "epsilon": 3}
+    settings = {"schema": SCHEMA, "architecture": "linear", "epsilon": 3, "rounds": 1, "pay": "shapley"}
     made = experiment_folder(folder, settings, data={"kind": "sites", "path": "tables"})
-    (entry,) = made.experiment.methods
-    assert (entry.name, entry.settings) == ("private", {"epsilon": 3, "edition": 4, "steps": 1, "learning_rate": 0.3})
+    run_experiment(made, Workers(), lambda _: None)
+    assert sum(read_table(made, "contributions.csv", lambda row: int(row["payout"]))) == pytest.approx(650_000, abs=3)
     assert {shard.train.class_names for shard in read_sites(made, lambda *_: None)} == {("no", "yes")}
 
 

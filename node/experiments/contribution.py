@@ -1,0 +1,39 @@
+"""Contribution evaluation in an experiment, with the jobs that a computing centre runs."""
+
+from collections.abc import Sequence
+from math import inf
+
+from bflnode.consensus.economy.contribution import Coalition, coalitions, is_complete, packed
+from bflnode.consensus.economy.valuation import players
+from bflnode.consensus.task import SettledRound, TaskSpecification
+from bflnode.node.workers.coalition_jobs import all_files, coalitions_job
+from bflnode.node.workers.worker_jobs import run_job
+from bflnode.node.workers.worker_protocol import CoalitionsResult
+
+from .file import ExperimentError
+from .store import RunFolder
+
+
+def coalition_losses(folder: RunFolder, specification: TaskSpecification, rounds: Sequence[SettledRound]) -> bytes:
+    """All coalition losses that the ledger requires. The folder holds the rounds' models and the validation set.
+
+    Raises:
+        ExperimentError: a stored model is missing or damaged.
+    """
+    paths = {blob: str(folder.model_path(blob.hex())) for blob in all_files(rounds)}
+    data = folder.model_path(specification.validation_set.hex())
+    clients, losses = players(rounds), b""
+    known: dict[Coalition, int] = {}
+    while not is_complete(clients, losses):
+        wanted = coalitions(clients, losses)
+        while missing := [coalition for coalition in dict.fromkeys(wanted) if coalition not in known]:
+            batch = [coalition for coalition in missing if coalition.round == missing[0].round]
+            job = coalitions_job(specification, rounds, batch, paths, data, time_s=inf)
+            try:
+                result = run_job(job, lambda *_: None, threads=1)
+            except (OSError, ValueError) as error:
+                raise ExperimentError(f"cannot evaluate contributions ({error}): {folder.remedy}") from error
+            assert isinstance(result, CoalitionsResult)
+            known.update(zip(batch, result.losses, strict=True))
+        losses = packed(known[coalition] for coalition in wanted)
+    return losses

@@ -1,0 +1,144 @@
+"""The settings in an experiment's `[task]` table have their effect on models and payouts."""
+
+from collections.abc import Callable
+from itertools import count
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+import pytest
+import tomli_w
+
+from bflnode.consensus.keys import SecretKey, account_text
+from bflnode.consensus.task import SettledRound
+from bflnode.consensus.types import TOKEN
+from bflnode.fl.population import make_population
+from bflnode.fl.samples import LabelledData, Shard, save_shard
+from bflnode.node.experiments.file import ExperimentError, parse_experiment
+from bflnode.node.experiments.pool import SamePool
+from bflnode.node.experiments.report import write_report
+from bflnode.node.experiments.results import read_table
+from bflnode.node.experiments.round import Run
+from bflnode.node.experiments.run import make_configured_method, population_options, read_data
+from bflnode.node.experiments.store import ExperimentFolder, make_folder
+
+Make = Callable[..., ExperimentFolder]
+
+SHAPLEY = {"pay": "shapley"}
+OWN_PROBE = {"rule": "paa", "probe_mode": "aggregator"}
+
+
+@pytest.fixture
+def make(tmp_path: Path) -> Make:
+    inputs = np.random.default_rng(1).random((200, 1, 2, 2), np.float32) - np.float32(0.5)
+    labels = (inputs[:, 0, 0, 0] > 0).astype(np.int64)
+    for name, own in (("data", labels), ("flipped", 1 - labels)):
+        data = LabelledData(inputs, own, ("no", "yes"))
+        save_shard(tmp_path / f"{name}.npz", Shard(data, data))
+    numbers = count()
+
+    def folder(task: dict[str, Any], **outer: Any) -> ExperimentFolder:
+        base = {"name": "test", "clients": 4, "rounds": 2, "alphas": [0], "architecture": "mlp"}
+        content = tomli_w.dumps({**base, "data": {"kind": "npz", "path": "data.npz"}, **outer, "task": task}).encode()
+        file = tmp_path / "experiment.toml"
+        return make_folder(tmp_path / str(next(numbers)), file, parse_experiment(content, file), content)
+
+    return folder
+
+
+def play(folder: ExperimentFolder, until: int = 2) -> SettledRound:
+    (plan,) = folder.plans
+    population = make_population(read_data(folder), population_options(folder.experiment, plan.alpha, plan.seed))
+    run = Run(folder, plan, make_configured_method(plan.entry), population, SamePool(population))
+    next(record for record in run.rounds() if record.number == until)
+    run.save()
+    assert run.chain is not None
+    settled = run.chain.settled(until)
+    assert settled is not None
+    return settled
+
+
+def column(folder: ExperimentFolder, table: str, name: str) -> list[int]:
+    return list(read_table(folder, f"{table}.csv", lambda row: int(row[name] or 0)))
+
+
+def test_the_reward_is_split_and_a_label_flipper_earns_nothing_by_contribution(make: Make) -> None:
+    split = {"value": 40, "reputation": 30, "aggregator": 20, "centre": 10}
+    task = {**SHAPLEY, "reward": 50, "split": split, "centres": [account_text(SecretKey(bytes(32)).account)]}
+    folder = make(task, attack={"name": "label-flip", "share": 0.25})
+    play(folder)
+    final, centre = (column(folder, "contributions", name) for name in ("payout", "centre_income"))
+    net, aggregator = (column(folder, "payouts", name) for name in ("net", "aggregator_income"))
+    parts = [sum(final), sum(net), sum(aggregator), centre[4]]
+    assert sum(parts) == 100 * TOKEN
+    assert parts == pytest.approx([part * TOKEN for part in split.values()], abs=10)
+    assert [amount == 0 for amount in final[:4]] == column(folder, "clients", "hostile")[:4]
+    write_report([folder], folder.path, False)
+    assert "| task-alpha0-seed1 | 7.500 | 17.500 |" in (folder.path / "report.md").read_text()
+
+
+def test_validation_and_valued_decide_the_contributions(make: Make) -> None:
+    totals = []
+    for change in ({"validation": "flipped.npz"}, {"valued": 1}, {}):
+        play(folder := make(SHAPLEY | change))
+        totals.append(sum(column(folder, "contributions", "contribution")))
+    assert totals[0] == 0 < totals[1] < totals[2], "rounds that raise the loss count for nothing"
+
+
+def test_expelled_free_riders_stay_out_and_count_against_the_minimum(make: Make) -> None:
+    attack = {"name": "lazy", "share": 0.25}
+    play(folder := make(SHAPLEY | {"valued": 1}, attack=attack, sample=3, rounds=9), until=9)
+    copies = sum(read_table(folder, "payouts.csv", lambda row: row["exclusion"] == "copy"))
+    assert copies == 3 < sum(column(folder, "clients", "hostile"))
+    with pytest.raises(ExperimentError, match="leaves 3 clients for round 4"):
+        play(make(SHAPLEY | {"min_participants": 4}, attack=attack, rounds=4), until=4)
+
+
+def test_a_lost_model_is_reported(make: Make) -> None:
+    revealed = play(folder := make(SHAPLEY), until=1).clients[0].revealed
+    assert revealed is not None
+    folder.run(folder.plans[0]).model_path(revealed.model.hex()).unlink()
+    with pytest.raises(ExperimentError, match=r"cannot evaluate contributions .* to restart this run"):
+        play(folder)
+
+
+@pytest.mark.parametrize(
+    "task", [{**SHAPLEY, "epsilon": 2, "election": "race", "min_participants": 3, "max_participants": 3}, OWN_PROBE]
+)
+def test_a_resumed_run_with_sampled_clients_has_the_same_heads(make: Make, task: dict[str, Any]) -> None:
+    whole, resumed = (make(task | {"momentum": 0.5}, clients=5, sample=3, rounds=3) for _ in range(2))
+    for folder, until in ((whole, 3), (resumed, 1), (resumed, 2), (resumed, 3)):
+        play(folder, until)
+    heads = [list(read_table(folder, "rounds.csv", lambda row: row["head"])) for folder in (whole, resumed)]
+    assert heads[0] == heads[1]
+    assert len(list(resumed.path.glob("runs/*/models/*"))) <= 2, "only the clusters' models remain"
+
+
+def test_aggregation_settings_change_private_models(make: Make) -> None:
+    changes: list[dict[str, Any]] = [
+        *({}, {"epsilon": 8}, {"weighting": "uniform"}, {"server_step": 2}, {"momentum": 0.5}),
+        *({"clusters": 2, "rule": "paa"}, {"clusters": 2, "shared": 0.5, "similarity": "prototypes"}),
+    ]
+    results = [play(make({"epsilon": 2} | change)).aggregation for change in changes]
+    assert len({result.outputs[0] for result in results if result}) == len(changes)
+
+
+def test_private_clients_register_noisy_counts_and_are_paid_by_rho(make: Make) -> None:
+    flat, steep = (play(make({"epsilon": 2, "clusters": 3, "rho": rho}), until=1).clients for rho in (1, 3))
+    assert len({client.samples for client in flat}) > 2, "each client has 50 samples"
+    assert max(client.gross for client in flat) < max(client.gross for client in steep)
+
+
+def test_momentum_changes_paa_from_the_second_round(make: Make) -> None:
+    plain, ahead = (play(make({"rule": "paa", "clusters": 1, "momentum": value})).clients[0] for value in (0, 0.5))
+    assert plain.base == ahead.base
+    assert len({client.revealed.model for client in (plain, ahead) if client.revealed}) == 2
+
+
+def test_an_aggregator_compares_models_on_its_own_samples(make: Make, monkeypatch: pytest.MonkeyPatch) -> None:
+    results = [play(make(OWN_PROBE), until=1).aggregation]
+    monkeypatch.setattr("bflnode.node.experiments.round.choose_probe", lambda *_: pytest.fail("public probe"))
+    results.append(play(make(OWN_PROBE | {"psi": 1}), until=1).aggregation)
+    assert len({result.triangle for result in results if result}) == 2
+    with pytest.raises(ExperimentError, match="would publish raw samples"):
+        make(OWN_PROBE | {"epsilon": 2})

@@ -17,9 +17,10 @@ import torch
 from numpy.typing import NDArray
 from torch import nn
 
+from .batch_norm import recalibrate
 from .networks import laid_out_for_training
 from .optimisers import Adam, GradientDescent, Optimiser
-from .samples import LabelledData, as_float
+from .samples import Inputs, LabelledData, as_float
 from .stacked import Stack, dense_parameters, slopes
 
 Losses: TypeAlias = tuple[float, ...]
@@ -306,24 +307,30 @@ def _fit_alone(one: Fit) -> tuple[Losses, bool]:
     """Train any module; also returns whether that has changed it."""
     module, device = one.module, one.device
     before = [parameter.detach().clone() for parameter in one.trained]
-    inputs = torch.from_numpy(as_float(one.data.inputs).copy()).to(device)
-    labels = torch.from_numpy(one.data.labels.copy()).to(device)
+
+    def objective(batch: NDArray[np.int64]) -> torch.Tensor:
+        inputs, labels = as_float(one.data.inputs[batch]), one.data.labels[batch]
+        return one.objective(
+            module, torch.from_numpy(np.ascontiguousarray(inputs)).to(device), torch.from_numpy(labels).to(device)
+        )
+
     course = _Course(one, min(one.config.batch_size, len(one.data)))
     with laid_out_for_training(module):
         optimiser = _new_optimiser(one.trained, one.config)
         while course.left:
             losses = []
-            order = torch.from_numpy(course.take(len(course.sizes))).to(device)
+            order = course.take(len(course.sizes))
             for places, size in zip(order, course.sizes.tolist(), strict=True):
                 batch = places[:size]
                 # BatchNorm can't normalise a single sample: such a batch uses the running statistics.
                 module.train(size > 1)
                 optimiser.zero_grad()
-                loss = one.objective(module, inputs[batch], labels[batch])
+                loss = objective(batch)
                 loss.backward()  # type: ignore[no-untyped-call]  # torch leaves Tensor.backward unannotated
                 optimiser.step()
                 losses.append(loss.detach())
             course.add(torch.stack(losses).double().cpu().numpy())
+        recalibrate(module, objective, len(one.data), one.config.batch_size, one.config.seed)
     return tuple(course.losses), not all(map(torch.equal, before, one.trained))
 
 
@@ -332,12 +339,12 @@ def _fit_stack(fits: Sequence[Fit]) -> list[tuple[Losses, bool]]:
     """Do `_fit_alone` for modules of one kind, each with batches of its own; those with fewer samples end earlier."""
     order = sorted(range(len(fits)), key=lambda place: len(fits[place].data), reverse=True)
     ordered = [fits[place] for place in order]
-    inputs = np.concatenate([as_float(one.data.inputs).reshape(len(one.data), -1) for one in ordered])
+    inputs = _rows([one.data for one in ordered])
     labels = np.concatenate([one.data.labels for one in ordered])
     firsts = np.cumsum([0, *(len(one.data) for one in ordered[:-1])])[:, np.newaxis]
     whole = stack = Stack.of([one.module for one in ordered])
     device, doubt = stack.parameters[0].device, ordered[0].doubt or 0.0
-    samples, truth = torch.from_numpy(inputs).to(device), torch.from_numpy(labels).to(device)
+    truth = torch.from_numpy(labels).to(device)
     is_trained = _trained(ordered[0], dense_parameters(ordered[0].module) or ())
 
     held = [one.objective for one in ordered if isinstance(one.objective, Near)]
@@ -352,11 +359,12 @@ def _fit_stack(fits: Sequence[Fit]) -> list[tuple[Losses, bool]]:
             optimiser.keep(tuple(compress(stack.parameters, is_trained)))
         steps = min(running[-1].left, max(1, NUMBERS_AHEAD // (len(running) * width * inputs.shape[1])))
         taken = np.stack([course.take(steps) for course in running], 1)
-        places = torch.from_numpy(np.maximum(taken, 0) + firsts[: len(running)]).to(device)
+        places = np.maximum(taken, 0) + firsts[: len(running)]
+        samples = torch.from_numpy(as_float(inputs.take(places, axis=0))).to(device)
         is_sample = torch.from_numpy(taken >= 0).to(device)
-        falls = slopes(truth[places], is_sample, ordered[0].data.classes, doubt)
+        falls = slopes(truth[torch.from_numpy(places).to(device)], is_sample, ordered[0].data.classes, doubt)
         found = []
-        for batch in zip(torch.embedding(samples, places), falls, strict=True):
+        for batch in zip(samples, falls, strict=True):
             losses = stack.descend(*batch)
             found.append(losses if anchors is None else losses + stack.pull(anchors, held[0].strength))
             optimiser.step()
@@ -366,6 +374,12 @@ def _fit_stack(fits: Sequence[Fit]) -> list[tuple[Losses, bool]]:
     is_changed = whole.copy_to([one.module for one in ordered])
     ended = dict(zip(order, zip(courses, is_changed, strict=True), strict=True))
     return [(tuple(course.losses), has_changed) for _, (course, has_changed) in sorted(ended.items())]
+
+
+def _rows(datasets: Sequence[LabelledData]) -> Inputs:
+    """All inputs as rows. A single dataset, which may be mapped from disk, is not copied."""
+    parts = [data.inputs.reshape(len(data), -1) for data in datasets]
+    return parts[0] if len(parts) == 1 else np.concatenate([as_float(part) for part in parts])
 
 
 def _new_optimiser(parameters: Sequence[torch.Tensor], config: TrainingConfig) -> Optimiser:

@@ -45,16 +45,19 @@ def own_model(classifier: Classifier, data: LabelledData) -> WithPrior:
     regression algorithm").
     """
     prior = fitted_prior(classifier, data)
-    sample = data.take(np.arange(0, len(data), -(-len(data) // MAX_SAMPLES)))
-    codes = representations(classifier, sample.inputs).reshape(len(sample), -1).astype(np.float64)
-    if codes.shape[1] > MAX_CODE or not np.abs(codes).max() < SURELY_SOUND:
+    if classifier.decision.in_features > MAX_CODE:
+        return prior
+    stride = -(-len(data) // MAX_SAMPLES)
+    labels = data.labels[::stride]
+    codes = representations(classifier, data.inputs[::stride]).reshape(len(labels), -1).astype(np.float64)
+    if not np.abs(codes).max() < SURELY_SOUND:
         return prior
     own = Classifier(classifier.representation, copy.deepcopy(classifier.decision))
     with torch.no_grad():
         weight = own.decision.weight
         shared = weight.cpu().numpy().astype(np.float64)
         constants = (own.decision.bias + prior.log_prior).cpu().numpy().astype(np.float64)
-        weight.copy_(torch.from_numpy(shared + _change(codes, sample.labels, codes @ shared.T + constants)))
+        weight.copy_(torch.from_numpy(shared + _change(codes, labels, codes @ shared.T + constants)))
     return fitted_prior(own, data)
 
 

@@ -12,7 +12,7 @@ import safetensors.numpy
 from numpy.typing import NDArray
 
 from .architectures import Architecture, architecture
-from .weights import DType, Tensor, serialize
+from .weights import DType, Tensor, parse, serialize
 
 MEANS = np.array([0.485, 0.456, 0.406])
 DEVIATIONS = np.array([0.229, 0.224, 0.225])
@@ -51,7 +51,7 @@ def adopted(content: bytes, chosen: Architecture) -> bytes | None:
     changed = {
         _FIRST: scaled if channels > GREY else scaled.sum(axis=1, keepdims=True),
         _NORMALISED: found[_NORMALISED] + np.einsum("ocyx,c->o", scaled, MEANS),
-        _LAST: _directions(found[_LAST], chosen.code_length),
+        _LAST: _projection(found[_LAST], chosen),
         "fc.bias": np.zeros(chosen.code_length),
     }
     tensors: dict[str, Tensor] = {}
@@ -72,6 +72,15 @@ def _published(content: bytes) -> dict[str, NDArray[np.float64]] | None:
     shapes |= {name: (*found.get(name, np.empty(0)).shape[:1], *shapes[name][1:]) for name in (_LAST, "fc.bias")}
     is_whole = all(name in found and found[name].shape == shape for name, shape in shapes.items())
     return found if is_whole and all(np.isfinite(tensor).all() for tensor in found.values()) else None
+
+
+def _projection(decision: NDArray[np.float64], chosen: Architecture) -> NDArray[np.float64]:
+    """The embedding layer. A checkpoint with few classes has too few directions; the other rows start at random."""
+    directions = _directions(decision, chosen.code_length)
+    if len(directions) == chosen.code_length:
+        return directions
+    drawn = parse(chosen.initial_weights(0), chosen.table)[_ROOT + _LAST]
+    return np.concatenate([directions, drawn[len(directions) :].astype(np.float64)])
 
 
 def _directions(decision: NDArray[np.float64], count: int) -> NDArray[np.float64]:

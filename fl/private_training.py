@@ -145,7 +145,7 @@ def _secret_of(classifier: Classifier, data: LabelledData, config: TrainingConfi
     digest = sha256(privacy.secret)
     for tensor in (*get_tensors(classifier).values(), np.ascontiguousarray(data.inputs), data.labels):
         digest.update(f"{tensor.dtype} {tensor.shape}".encode())
-        digest.update(tensor.tobytes())
+        digest.update(np.ascontiguousarray(tensor).data)
     digest.update(f"{config.learning_rate!r} {config.epochs} {privacy.noise!r}".encode())
     if privacy.count:
         digest.update(f" count {privacy.count}".encode())

@@ -17,6 +17,8 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
+from .mapped_arrays import mapped_array
+
 Inputs = NDArray[np.float32] | NDArray[np.uint8]
 """(samples, channels, height, width); uint8 means 0 to 255 for what float32 has as 0 to 1."""
 
@@ -91,7 +93,10 @@ class LabelledData:
                 f"labels go from {self.labels.min()} to {self.labels.max()}: "
                 f"with {self.classes} classes they must lie in 0 to {self.classes - 1}"
             )
-        if self.inputs.dtype == np.float32 and not np.isfinite(self.inputs).all():
+        if (
+            self.inputs.dtype == np.float32
+            and not np.isfinite([self.inputs.min(initial=0), self.inputs.max(initial=0)]).all()
+        ):
             raise DatasetError("inputs have a NaN or an infinity: clean the data first")
 
     def __len__(self) -> int:
@@ -320,7 +325,9 @@ def load_shard(path: Path) -> Shard:
     Raises:
         DatasetError: the file is missing or isn't a shard.
     """
-    arrays = read_npz(path, (*_SHARD_ARRAYS, "schema", "answers", "unit", "split", "units_train", "units_test"))
+    arrays = read_npz(
+        path, (*_SHARD_ARRAYS, "schema", "answers", "unit", "split", "units_train", "units_test"), is_mapped=True
+    )
     missing = [key for key in _SHARD_ARRAYS if key not in arrays]
     if missing:
         raise DatasetError(
@@ -359,8 +366,10 @@ def printable(text: str) -> str:
     return shown if shown.isprintable() else ascii(shown)
 
 
-def read_npz(path: Path, keys: Iterable[str]) -> dict[str, NDArray[Any]]:
+def read_npz(path: Path, keys: Iterable[str], *, is_mapped: bool = False) -> dict[str, NDArray[Any]]:
     """Those of the arrays named `keys` that an .npz has; never unpickles.
+
+    With `is_mapped`, large arrays stay on disk; see `mapped_arrays`.
 
     Raises:
         DatasetError: no such file, not an .npz, or an array of Python objects.
@@ -370,7 +379,7 @@ def read_npz(path: Path, keys: Iterable[str]) -> dict[str, NDArray[Any]]:
             archive = np.load(file, allow_pickle=False)
             if not isinstance(archive, np.lib.npyio.NpzFile):
                 raise DatasetError(f"{path} holds one bare array: save it with numpy.savez under named keys")
-            return {key: _array(path, archive, key) for key in keys if key in archive.files}
+            return {key: _array(path, archive, key, is_mapped) for key in keys if key in archive.files}
     except DatasetError:
         raise
     except FileNotFoundError as error:
@@ -391,12 +400,15 @@ _UNREADABLE = (
 """How an .npz fails to be read; RecursionError and NotImplementedError are RuntimeErrors."""
 
 
-def _array(path: Path, archive: "np.lib.npyio.NpzFile", key: str) -> NDArray[Any]:
+def _array(path: Path, archive: "np.lib.npyio.NpzFile", key: str, is_mapped: bool) -> NDArray[Any]:
     """One array; numpy takes both `key` and `key.npy` for its name."""
     sizes = {entry.filename: entry.file_size for entry in archive.zip.infolist()} if archive.zip is not None else {}
     size = max(sizes.get(key, 0), sizes.get(f"{key}.npy", 0))
     if size > MAX_ARRAY_SIZE:
         raise ValueError(f"{key} has {size} bytes unpacked, at most {MAX_ARRAY_SIZE} are read")
+    mapped = mapped_array(archive.zip, f"{key}.npy", path.parent) if is_mapped and archive.zip is not None else None
+    if mapped is not None:
+        return mapped
     try:
         array = _unpacked(archive, key)
     except ValueError as error:

@@ -94,6 +94,8 @@ def program_file(module: FromImages | FromRows, form: str, about: dict[str, Any]
     text, samples = json.dumps(about, ensure_ascii=False), {0: torch.export.Dim("samples")}
     with warnings.catch_warnings(action="ignore"):
         program = torch.export.export(module, (module.example,), dynamic_shapes=(samples,))
+        for step in program.graph.nodes:
+            step.meta.pop("stack_trace", None)  # names the paths of this installation
         if form == "torch":
             file = io.BytesIO()
             torch.export.save(program, file, extra_files={ABOUT: text})
@@ -105,6 +107,8 @@ def program_file(module: FromImages | FromRows, form: str, about: dict[str, Any]
         except ImportError as error:
             raise DatasetError("ONNX files need more packages: install bflnode[onnx]") from error
     assert graph is not None
+    for operator in graph.model.graph:
+        operator.metadata_props.clear()
     graph.model.metadata_props["about"] = text
     content: bytes = graph.model_proto.SerializeToString()
     return content

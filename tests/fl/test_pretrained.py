@@ -109,5 +109,11 @@ def test_what_is_no_published_model_for_an_architecture_is_none(published: dict[
     assert adopted(safetensors.torch.save({"fc.weight": published["fc.weight"].bfloat16()}), COLOUR) is None
     for other in published["bn1.running_mean"][:5], published["bn1.running_mean"] * torch.inf:
         assert adopted(safetensors.torch.save(published | {"bn1.running_mean": other}), COLOUR) is None
-    del published["layer4.1.bn2.bias"]
-    assert adopted(safetensors.torch.save(published), COLOUR) is None
+    incomplete = {name: tensor for name, tensor in published.items() if name != "layer4.1.bn2.bias"}
+    assert adopted(safetensors.torch.save(incomplete), COLOUR) is None
+
+
+def test_a_checkpoint_with_few_classes_fills_the_whole_embedding(published):
+    few = published | {name: published[name][:10].clone() for name in ("fc.weight", "fc.bias")}
+    weights = COLOUR.load(adopted(safetensors.torch.save(few), COLOUR)).representation.fc.weight
+    assert torch.linalg.matrix_rank(weights) == COLOUR.code_length - 1

@@ -90,3 +90,10 @@ def test_a_program_takes_images_as_bytes() -> None:
 
     assert found == pytest.approx(probabilities(module, images.astype(np.float32) / 255), abs=1e-5)
     assert about == ABOUT
+
+
+@pytest.mark.parametrize("form", ["torch", "onnx"])
+def test_a_program_names_no_path_of_the_installation(form):
+    content = program_file(FromImages(module_of("cnn/1x8x8/3"), (1, 8, 8)), form, ABOUT)
+    assert b"standalone.py" not in content
+    assert b"site-packages" not in content

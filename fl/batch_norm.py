@@ -1,0 +1,48 @@
+"""Recalibration of BatchNorm statistics after local training. Importing this imports torch.
+
+BatchNorm's running averages assume many steps. A learning round may have five, after which 59 % of the initial variance
+is left, and the model predicts at chance although its weights have learned. Private training must not recalibrate:
+the statistics would publish the data without noise.
+"""
+
+from collections.abc import Callable
+
+import numpy as np
+import torch
+from numpy.typing import NDArray
+from torch import nn
+from torch.nn.modules.batchnorm import _BatchNorm
+
+MAX_SAMPLES = 1024
+"""Samples from which the statistics are estimated: the error of a mean is then 3 % of a standard deviation."""
+
+
+def recalibrate(
+    module: nn.Module, forward: Callable[[NDArray[np.int64]], object], samples: int, batch_size: int, seed: int
+) -> None:
+    """Replace the running statistics by the mean of the batch statistics under the present weights.
+
+    Unlike `torch.optim.swa_utils.update_bn`, this takes any forward pass and keeps the step counters.
+
+    Args:
+        module: changed in place; nothing happens if it has no BatchNorm layer.
+        forward: runs the module on the training samples with these indices.
+        samples: size of the training data.
+        batch_size: of training. Single samples are trained with the running statistics, which then stay.
+        seed: chooses the samples.
+    """
+    layers = [layer for layer in module.modules() if isinstance(layer, _BatchNorm)]
+    if not layers or min(samples, batch_size) < 2:
+        return
+    chosen = np.random.default_rng(seed).permutation(samples)[:MAX_SAMPLES]
+    settings = [(layer.momentum, layer.num_batches_tracked) for layer in layers]
+    module.train()
+    try:
+        for number, batch in enumerate(np.array_split(chosen, max(1, len(chosen) // batch_size)), 1):
+            for layer in layers:
+                layer.momentum, layer.num_batches_tracked = 1 / number, None
+            with torch.no_grad():
+                forward(batch)
+    finally:
+        for layer, own in zip(layers, settings, strict=True):
+            layer.momentum, layer.num_batches_tracked = own

@@ -220,10 +220,13 @@ class Node:
         )
 
     def _is_current(self) -> bool:
-        """Whether this node has heard from a peer, or needs none, and knows of no block that it lacks."""
+        """Whether the chain is up to date, by a recent block or by a quorum of validators: one peer may lag too."""
         validators = current_validators(self.chain.tree)
-        is_informed = bool(self.peers.all()) or validators.is_quorum(validators.weight_of([self.key.account]))
-        return is_informed and not self.synchroniser.knows_of_more
+        heard = {self.key.account, *(peer.account for peer in self.peers.all())}
+        age_ms = now_ms() - self.chain.tip_time_ms
+        is_recent = self.chain.height > 0 and age_ms < 2 * self.chain.genesis.parameters.heartbeat_ms
+        is_confirmed = validators.is_quorum(validators.weight_of(heard)) or (len(heard) > 1 and is_recent)
+        return is_confirmed and not self.synchroniser.knows_of_more
 
     async def connect(self, stack: AsyncExitStack) -> None:
         """Join the network, until the stack is left."""

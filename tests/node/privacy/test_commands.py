@@ -15,6 +15,7 @@ from bflnode.node.rpc.methods import RpcMethods
 from bflnode.node.rpc.server import make_application
 from bflnode.node.state.privacy_ledger import Event, approved_tasks
 from tests.node.command_line import complaint, read, run
+from tests.node.networks import eventually
 from tests.node.nodes import by_command, running, until, until_done
 
 from .sites import SCHEMA, founded, patients
@@ -59,6 +60,15 @@ async def test_a_restored_home_releases_nothing_before_it_has_caught_up_and_keep
             assert Event.COUNT not in {entry.event for entry in node.participant.gate.ledger.entries()}
     assert added["policy"]["unit"] == "patient"
     assert read("status", "--home", restored.root)["privacy"]["epsilon"] == pytest.approx(4)
+
+
+async def test_one_peer_without_blocks_does_not_show_that_the_chain_is_current(tmp_path):
+    homes = founded(tmp_path, ("north", "south", "east"))
+    async with running(homes[:2], training={"control": False}) as [node, _]:
+        await eventually(lambda: bool(node.peers.all()))
+        assert not node._is_current()
+        async with running(homes[2:], training={"control": False}):
+            await eventually(node._is_current)
 
 
 def test_a_copy_of_a_dataset_keeps_its_requesters_and_needs_its_unit(tmp_path):

@@ -15,8 +15,8 @@ def print_report(report: dict[str, Any]) -> None:
     """Print a report, as `Report.to_json` gives it."""
     chain, options = report["chain"], report["options"]
     learnt = (
-        f"{options['dataset']}, alpha {options['alpha']}, {options['rule']} of {options['combination']}, "
-        f"{options['clusters']} clusters, seed {options['seed']}"
+        f"{options['dataset']}, alpha {options['alpha']}, strategy {options['rule']} ({options['combination']}), "
+        f"clusters {options['clusters']}, seed {options['seed']}"
     )
     if options.get("sites"):
         learnt = f"sites from {printable(options['sites'])}"

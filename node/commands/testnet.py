@@ -82,6 +82,7 @@ def _names(name: str | None) -> tuple[str, ...]:
 @click.option("--compose", is_flag=True, help="Also write a compose.yml that runs each node in a container.")
 def init(output: Path, compose: bool, **values: Any) -> None:
     """Create the genesis, and a home with data for each node."""
+    from bflnode.node.privacy.guarantee import founding_privacy_text
     from bflnode.node.testnets.compose import write_compose_file
     from bflnode.node.testnets.homes import make_testnet
     from bflnode.node.workers.aggregation_jobs import rule_text
@@ -95,8 +96,10 @@ def init(output: Path, compose: bool, **values: Any) -> None:
     task = genesis.tasks[0].specification
     click.echo(f"made {output}: {len(made.nodes)} nodes ({made.nodes[0]} to {made.nodes[-1]}), chain {genesis.name}")
     click.echo(
-        f"  task {task.name}: {task.rounds} rounds, {task.architecture}, {rule_text(task)}, {task.clusters} clusters"
+        f"  task {task.name}: {task.rounds} rounds, {task.architecture}, {rule_text(task)}, clusters {task.clusters}"
     )
+    if privacy := founding_privacy_text(genesis):
+        click.echo(f"  privacy: {privacy}")
     click.echo(f"  chain id {genesis.chain_id.hex()}")
     if not options.sites:
         click.echo(f"  {output / 'admission.key'} admits further nodes, whose data is in {output / 'spare'}")

@@ -77,7 +77,7 @@ def as_program(content: bytes, form: str, prior: "LabelledData | None" = None, *
         about["input"] = f"bytes (samples, {', '.join(map(str, chosen.input_shape))})"
         return program_file(FromImages(module, chosen.input_shape), form, about)
     schema = Schema.from_bytes(description.schema.encode())
-    about["input"] = "float32 (rows, columns): numbers, places of levels from 0, NaN for gaps"
+    about["input"] = "float32 (rows, columns): numbers, zero-based category indices, NaN for missing values"
     about["columns"] = schema.to_document()["columns"]
     return program_file(FromRows(module, schema), form, about)
 

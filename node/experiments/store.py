@@ -368,7 +368,7 @@ def _refuse_links(path: Path) -> None:
         for found in (Path(folder, name) for name in (*folders, *files)):
             if found.is_symlink():
                 raise ExperimentError(
-                    f"{found} is a link, and runs write to their folder alone: put a copy in its place"
+                    f"{found} is a link, and experiments write only inside their folder: replace it with a copy"
                 )
 
 

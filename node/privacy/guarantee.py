@@ -253,7 +253,7 @@ def exposure_json(told: Exposure, limit: float) -> PrivacyBudget | None:
 def told_text(found: PrivacyTold) -> str:
     """The result of `public_json` as text."""
     delta = f" at delta {found['delta']:.2g}" if "delta" in found else ""
-    return f"epsilon {found['epsilon']:.3g} spent{delta}, {found['agreed_epsilon']:.3g} once its tasks have ended"
+    return f"epsilon {found['epsilon']:.3g} spent{delta}, {found['agreed_epsilon']:.3g} including reserved budget"
 
 
 def budget_text(found: PrivacyBudget) -> str:

@@ -5,6 +5,7 @@ and the files; nothing here reads a disk.
 """
 
 import json
+import logging
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, replace
 from typing import Any
@@ -29,6 +30,8 @@ from bflnode.node.config.home import HomeError
 from bflnode.node.workers.aggregation_jobs import choice_value
 
 from .task_file import DEFAULTS, MICRO, MILLI, PERCENT, STANDARD_TASK, TaskSettings
+
+_log = logging.getLogger(__name__)
 
 MOST_PARTICIPANTS = STANDARD_TASK.clients_max
 """Default of `max_participants`, unless more participants are expected."""
@@ -79,6 +82,12 @@ def check_settings(settings: TaskSettings, spell: Spelling = toml_spelling) -> N
     """
     for conflict in (*_aggregation_conflicts(settings, spell), *_task_conflicts(settings, spell)):
         raise OrderError(conflict)
+    if settings.model_kind == "linear" and uses_prototypes(settings):
+        _log.warning(
+            "linear models have no feature extractor, so their prototypes are equal and all clients form one cluster: "
+            "compare updates, or use %s",
+            spell("architecture", "mlp"),
+        )
 
 
 def _aggregation_conflicts(settings: TaskSettings, spell: Spelling) -> Iterator[str]:
@@ -91,9 +100,6 @@ def _aggregation_conflicts(settings: TaskSettings, spell: Spelling) -> Iterator[
         remedy = f"leave out {spell('shared', '')}, or use {spell('rule', 'prior-rows')}"
         yield f"{settings.rule} has no global model to share: {remedy}"
     is_own_probe = settings.probe_mode == "aggregator"
-    if settings.model_kind == "linear" and (settings.similarity == "prototypes" or is_own_probe):
-        key = "probe_mode" if is_own_probe else "similarity"
-        yield f"linear models have no feature extractor, so their prototypes are all equal: leave out {spell(key, '')}"
     if is_own_probe and not uses_prototypes(settings):
         remedy = f"leave out {spell('probe_mode', '')}, or use {spell('similarity', 'prototypes')}"
         yield f"updates are compared without probe samples: {remedy}"
@@ -139,7 +145,8 @@ def uses_prototypes(settings: TaskSettings) -> bool:
     if settings.similarity is not None:
         return settings.similarity == "prototypes"
     by_rule = DEFAULTS_BY_RULE[Rule[choice_value(settings.rule)]]["similarity"]
-    return settings.model_kind != "linear" and (bool(settings.probe) or by_rule is Similarity.PROTOTYPES)
+    is_possible = settings.model_kind != "linear" or settings.probe_mode == "aggregator"
+    return is_possible and (bool(settings.probe) or by_rule is Similarity.PROTOTYPES)
 
 
 def needs_probe_set(settings: TaskSettings) -> bool:

@@ -107,7 +107,7 @@ def check_publishable(settings: TaskSettings) -> None:
         OrderError: names the setting.
     """
     if settings.probe_mode != "public":
-        raise OrderError("an aggregator's own probe could void rounds whose models are known: leave out probe_mode")
+        raise OrderError("an aggregator could cancel a round by withholding its probe: leave out probe_mode")
     check_settings(settings)
     if settings.pay == "shapley" and not settings.validation:
         raise OrderError('pay = "shapley" needs a validation set: name a file or folder in validation')

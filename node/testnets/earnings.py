@@ -91,7 +91,7 @@ def _worth_text(state: StateReader, worth: Amount) -> str:
     ended = [valuation for _, valuation in VALUATIONS.scan(state) if valuation.pot]
     if not ended:
         return ""
-    by = "worth" if any(found_worths(state, valuation.task) for valuation in ended) else "rounds instead of worth"
+    by = "contribution" if any(found_worths(state, valuation.task) for valuation in ended) else "participation"
     return f"{by} {_percent(worth, sum(valuation.pot for valuation in ended))}"
 
 

@@ -108,5 +108,5 @@ def _check_terms(settings: TaskSettings, edition: int) -> None:
         if is_missing:
             raise OrderError(f"edition {edition} does not support {feature}: leave out --edition")
     if settings.probe_mode != "public":
-        risk = "would publish raw samples" if settings.epsilon else "could void rounds whose models are known"
-        raise OrderError(f"an aggregator's own probe {risk}: leave out --probe-mode")
+        risk = "would publish raw samples" if settings.epsilon else "could cancel a round by withholding its probe"
+        raise OrderError(f"an aggregator {risk}: leave out --probe-mode")

@@ -66,7 +66,7 @@ def test_init_says_the_rule_that_was_asked_for(
     code, out, _ = run(capsys, "testnet", "init", "-v", "1", "-o", str(tmp_path / "net"), *options)
 
     assert code == 0
-    assert f", mlp/1x8x8/10, {text}, 2 clusters" in out
+    assert f", mlp/1x8x8/10, {text}, clusters 2" in out
     task = load_testnet(tmp_path / "net").homes[0].load_genesis().tasks[0].specification
     assert task.hostile_permille == (300 if "--hostile" in options else 200)
 

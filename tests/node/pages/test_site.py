@@ -96,7 +96,7 @@ def test_pages_show_what_the_models_of_each_client_have_told(tmp_path: Path) -> 
     with visitor(home_of(tmp_path / "home", harness, REQUESTER)) as browser:
         for address in "/tasks/order", "/rounds/1":
             assert browser.get(address).text.count("<td>1.39</td>") == 3
-        told = "epsilon 1.39 spent at delta 1e-05, 2 once its tasks have ended"
+        told = "epsilon 1.39 spent at delta 1e-05, 2 including reserved budget"
         assert told in browser.get(f"/accounts/{harness.account(0).hex()}").text
 
 

@@ -161,7 +161,7 @@ def test_people_see_what_is_told_and_what_is_left() -> None:
     assert (shown["agreed_epsilon"], shown["limit"]) == (pytest.approx(2), 4)
     assert shown["left_epsilon"] == pytest.approx(3.1, abs=0.05)
     assert budget_text(shown) == (
-        "epsilon 1.01 spent at delta 0.0029, 2 once its tasks have ended; the limit is 4, another task may ask for "
+        "epsilon 1.01 spent at delta 0.0029, 2 including reserved budget; the limit is 4, another task may ask for "
         "3.06. DP-SGD with the Gaussian mechanism, for adding or removing one row (with --unit, one person). "
         "Membership inference between two records succeeds in at most 78 of 100 cases (guessing: 50)"
     )

@@ -198,7 +198,7 @@ REFUSED: Mapping[tuple[str, object], str] = {
     ("table", experiment): 'set data.kind = "sites"',
     ("table", partitioned): "with --sites",
     **{("shapley", entry): "needs a requester" for entry in (network_file, sites)},
-    **{("own probe", entry): "could void rounds" for entry in (task_file, network_file, sites)},
+    **{("own probe", entry): "could cancel a round" for entry in (task_file, network_file, sites)},
 }
 
 
@@ -249,7 +249,6 @@ def test_an_experiment_refuses_two_values_for_a_setting(folder: Path) -> None:
 @pytest.mark.parametrize(
     ("settings", "reason"),
     [
-        ({"architecture": "linear/1x2x2/2", "similarity": "prototypes"}, "linear models have no feature extractor"),
         ({"combination": "krum", "weighting": "samples"}, "krum counts clients equally"),
         ({"participants": 3, "max_participants": 2}, "max_participants is below participants"),
         ({"clusters": 33}, "clusters: give at most 32"),
@@ -258,6 +257,12 @@ def test_an_experiment_refuses_two_values_for_a_setting(folder: Path) -> None:
 def test_conflicts_are_refused(folder: Path, entry: Callable[..., Any], settings: dict[str, Any], reason: str) -> None:
     with pytest.raises(HomeError, match=reason):
         entry(folder, settings)
+
+
+@pytest.mark.parametrize("flags", [("--similarity", "prototypes"), ("--probe-mode", "aggregator")])
+def test_released_flags_for_prototypes_of_linear_models_work_with_a_warning(folder, caplog, flags):
+    partitioned(folder, {"architecture": "linear/1x2x2/2"}, "--rule", "paa", *flags)
+    assert "linear models have no feature extractor" in caplog.text
 
 
 def test_a_setting_without_effect_is_reported(folder: Path, caplog: pytest.LogCaptureFixture) -> None:

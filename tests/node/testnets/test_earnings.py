@@ -24,9 +24,9 @@ def test_an_account_earned_by_worth_what_its_balance_has_grown() -> None:
     assert [each.total for each in found] == [harness.balance(actor) - old for actor, old in enumerate(before)]
     assert sum(each.total for each in found) == ORDER.rounds * ORDER.reward
     assert [each.why.split(", ")[:2] for each in found[:3]] == [
-        ["worth 30 %", "reputation 33 %"],
-        ["worth 33 %", "reputation 33 %"],
-        ["worth 36 %", "reputation 33 %"],
+        ["contribution 30 %", "reputation 33 %"],
+        ["contribution 33 %", "reputation 33 %"],
+        ["contribution 36 %", "reputation 33 %"],
     ]
     assert sum(each.why.endswith("valued") for each in found) == 1
 

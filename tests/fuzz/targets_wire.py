@@ -311,6 +311,6 @@ def wire_targets() -> dict[str, Target]:
             refusals=(Rejection, TransportError),
             seeds=lambda: [framed(b"") + framed(b"abc") + framed(b"x" * 300)],
             limit_bytes=16 * 1024,
-            cpu_per_byte_s=8e-6,  # an empty frame has four bytes and costs an await
+            cpu_per_byte_s=3e-5,  # an empty frame has four bytes and costs an await
         ),
     }

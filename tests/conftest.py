@@ -26,7 +26,11 @@ settings.load_profile("tests")
 """How long an example takes depends on what else the machine does. `--hypothesis-profile default` tries more, others
 each time."""
 
-NETWORKS = ("partitions", "e2e", "compat", "economy", "interop", "node", "node/diagnosis", "node/sync", "node/p2p")
+NETWORKS = (
+    *("partitions", "e2e", "compat", "economy", "interop"),
+    *(f"node/{name}" for name in ("runtime", "duties", "bft", "commands", "privacy", "tasks", "state")),
+    *("node/diagnosis", "node/sync", "node/p2p"),
+)
 """Folders whose tests start nodes that mostly wait for each other."""
 
 LONG = ("simulation", "reliability", "fuzz", "properties", ".")

@@ -127,7 +127,7 @@ def _work_texts(aggregated: int, valued: int) -> Iterator[str]:
     if aggregated:
         yield f"aggregated {aggregated}"
     if valued:
-        yield "valued"
+        yield "evaluated contributions"
 
 
 def _is_by_worth(state: StateReader, record: SettledRound) -> bool:

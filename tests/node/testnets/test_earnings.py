@@ -28,7 +28,7 @@ def test_an_account_earned_by_worth_what_its_balance_has_grown() -> None:
         ["contribution 33 %", "reputation 33 %"],
         ["contribution 36 %", "reputation 33 %"],
     ]
-    assert sum(each.why.endswith("valued") for each in found) == 1
+    assert sum(each.why.endswith("evaluated contributions") for each in found) == 1
 
 
 def test_who_was_left_out_of_a_round_sees_why() -> None:

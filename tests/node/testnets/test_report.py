@@ -318,7 +318,7 @@ def test_a_contract_paid_by_worth_says_so_and_its_balances_add_up(tmp_path: Path
     assert failed(report) == []
     assert all(line.after == line.before + line.earned for line in report.balances)
     assert sum(line.worth for line in report.balances) > 0
-    assert all(line.why.startswith("worth ") for line in report.balances)
+    assert all(line.why.startswith("contribution ") for line in report.balances)
 
 
 def test_a_loss_that_gives_other_amounts_fails_the_check_of_payouts(tmp_path: Path) -> None:

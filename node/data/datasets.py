@@ -263,9 +263,14 @@ def registration(path: Path, task: Hash, classes: int, salt: Hash, *, is_private
     histogram = summary(path).histogram
     samples = sum(histogram)
     if is_private:
-        histogram = tuple((samples + place) // classes for place in range(classes))
+        histogram = uniform_histogram(samples, classes)
     padded = (*histogram, *(0 for _ in range(classes - len(histogram))))
     return TaskRegister(task, samples, padded, data_commitment(path, salt))
+
+
+def uniform_histogram(count: int, classes: int) -> tuple[int, ...]:
+    """A count spread evenly over the classes, which a private task registers instead of the class counts."""
+    return tuple((count + label) // classes for label in range(classes))
 
 
 def shown(names: tuple[str, ...]) -> str:

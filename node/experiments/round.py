@@ -26,6 +26,7 @@ from bflnode.fl.robust import RobustRule
 from bflnode.fl.rules import AggregationRule
 from bflnode.fl.samples import LabelledData
 from bflnode.fl.weights import Tensors, parse
+from bflnode.node.data.datasets import uniform_histogram
 from bflnode.node.tasks.builder import OrderError, check_settings, uses_prototypes
 from bflnode.node.tasks.publish import MOST_VALIDATION_SAMPLES, complete_architecture, initial_weights, samples_for
 from bflnode.node.tasks.task_file import MICRO, MILLI, TaskSettings
@@ -440,8 +441,7 @@ class Run:
     def _registration(self, client: int) -> Registration:
         if self._private is not None:  # a node publishes only a noisy count, spread evenly over the classes
             count = self._private.published_count(client, self._population.shard((client,)).train)
-            classes = self._architecture.classes
-            return Registration(count, tuple((count + label) // classes for label in range(classes)))
+            return Registration(count, uniform_histogram(count, self._architecture.classes))
         histogram = self._population.histogram(client)
         return Registration(sum(histogram), histogram)
 

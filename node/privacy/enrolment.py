@@ -11,7 +11,7 @@ from dataclasses import replace
 from bflnode.consensus.transaction import TaskRegister
 from bflnode.consensus.types import Hash
 from bflnode.fl.samples import DatasetError
-from bflnode.node.data.datasets import data_commitment, summary
+from bflnode.node.data.datasets import data_commitment, summary, uniform_histogram
 from bflnode.node.state.privacy_ledger import Approval, Entry, Event
 
 from .budget import balance, last_registration, models_cost, unrecorded_count_cost
@@ -94,7 +94,7 @@ def register(gate: Gate, context: Context, task: TaskView, name: str, approval: 
     classes = task.specification.classes
     if task.is_private:
         count = _registered_count(gate, task, name) or gate.release_count(context, task, name)
-        histogram = tuple((count + place) // classes for place in range(classes))
+        histogram = uniform_histogram(count, classes)
     else:
         histogram = summary(gate.store.path(name)).histogram
         histogram += (0,) * (classes - len(histogram))

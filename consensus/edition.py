@@ -79,6 +79,9 @@ class Rules:
     """A new task waits seven days, or as long as it says, for its minimum of participants, without extra blocks. Else
     it is cancelled after twice its registration time, by default twenty minutes."""
 
+    has_manifests: bool = False
+    """A task may have a manifest, which names an encoder or a recipe. Else it has a built-in model alone."""
+
 
 _SECOND = Rules(
     waits_by_heads=True,
@@ -97,7 +100,7 @@ _SECOND = Rules(
 
 _THIRD = replace(_SECOND, has_tables=True)
 
-_FOURTH = replace(_THIRD, has_fixed_delta=True, waits_for_approvals=True)
+_FOURTH = replace(_THIRD, has_fixed_delta=True, waits_for_approvals=True, has_manifests=True)
 
 _RULES: Mapping[int, Rules] = MappingProxyType({FIRST_EDITION: Rules(), 2: _SECOND, 3: _THIRD, 4: _FOURTH})
 

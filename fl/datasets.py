@@ -24,6 +24,7 @@ from .class_names import deciding_label, number_of
 from .file_tree import Progress, silent
 from .image_file import FAINT, IMAGE_SUFFIXES, UnreadableImage, decode
 from .image_folder import load_image_folder
+from .manifest import NO_PREPROCESSING, Preprocessing
 from .samples import (
     EXPLICIT_SPLIT,
     DatasetError,
@@ -111,6 +112,8 @@ class LoadOptions:
         table: what is known about a table besides its file.
         progress: of reading many images, or a large table.
         is_for_new_model: images without an `input_shape` may be of several sizes, and are scaled then.
+        preprocessing: the task's encoder and intensity range.
+        text: the column that a text encoder reads from a table.
     """
 
     seed: int = 0
@@ -121,6 +124,8 @@ class LoadOptions:
     table: TableOptions = UNKNOWN
     progress: Progress = silent
     is_for_new_model: bool = False
+    preprocessing: Preprocessing = NO_PREPROCESSING
+    text: str = ""
 
 
 DEFAULT_OPTIONS = LoadOptions()

@@ -121,6 +121,8 @@ class Terms(Record):
     """Whether epsilon holds at delta 1e-5 or less. The chain sets it, not the requester: see `terms_in_force`."""
     approval_ms: Annotated[int, Between(0, MAX_PHASE_MS)] = 0
     """How long the first learning round waits for `clients_min` before the task is cancelled; 0 for the default."""
+    manifest: BlobId = NO_BLOB
+    """The file that names the task's encoder or recipe, its classes and its preprocessing. Consensus never reads it."""
 
     @property
     def is_of_tables(self) -> bool:
@@ -169,8 +171,18 @@ def approval_time_ms(specification: TaskSpecification, terms: Terms | None, rule
 
 def unsupported_term(terms: Terms | None, rules: Rules) -> str:
     """The name of a field that is set although the rules do not have it; empty if there is none."""
-    supported = {"has_fixed_delta": rules.has_fixed_delta, "approval_ms": rules.waits_for_approvals}
-    return next((name for name, is_known in supported.items() if terms and getattr(terms, name) and not is_known), "")
+    supported = {
+        "has_fixed_delta": rules.has_fixed_delta,
+        "approval_ms": rules.waits_for_approvals,
+        "manifest": rules.has_manifests,
+    }
+    unknown = (name for name, is_known in supported.items() if not is_known)
+    return next((name for name in unknown if terms and getattr(terms, name) != getattr(BFLN_TERMS, name)), "")
+
+
+def manifest_id(terms: Terms | None) -> BlobId:
+    """The id of a task's manifest; `NO_BLOB` if it has none."""
+    return NO_BLOB if terms is None else terms.manifest
 
 
 def task_files(specification: TaskSpecification, terms: Terms | None) -> dict[str, BlobId]:
@@ -180,6 +192,7 @@ def task_files(specification: TaskSpecification, terms: Terms | None) -> dict[st
         "probe set": specification.probe_set,
         "validation set": specification.validation_set,
         "schema": NO_BLOB if terms is None else terms.schema,
+        "manifest": manifest_id(terms),
     }
     return {name: blob for name, blob in files.items() if blob != NO_BLOB}
 

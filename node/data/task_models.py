@@ -1,0 +1,18 @@
+"""Resolves the `TaskModel` of a task from its specification, its terms and its manifest file."""
+
+from collections.abc import Callable
+
+from bflnode.consensus.economy.terms import NO_BLOB, Terms, manifest_id
+from bflnode.consensus.specification import TaskSpecification
+from bflnode.consensus.types import BlobId
+from bflnode.fl.task_model import TaskModel, task_model
+
+
+def model_of(specification: TaskSpecification, terms: Terms | None, read: Callable[[BlobId], bytes]) -> TaskModel:
+    """The model of a task. `read`, such as `BlobStore.get`, is called only if the task has a manifest.
+
+    Raises:
+        UnknownArchitecture: this version does not know the model, or the manifest is invalid.
+    """
+    blob = manifest_id(terms)
+    return task_model(specification.architecture, b"" if blob == NO_BLOB else read(blob))

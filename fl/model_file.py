@@ -13,6 +13,7 @@ from typing import Any
 import safetensors
 import safetensors.numpy
 
+from .manifest import TaskManifest
 from .weights import HEADER_ALIGNMENT, SIZE_PREFIX, serialize
 
 IMAGES = "float32 (samples, channels, height, width), 0 to 1: bytes are divided by 255"
@@ -36,12 +37,14 @@ class ModelDescription:
         architecture: its id, which has the input's shape and the number of classes.
         class_names: in the order of the logits.
         schema: canonical text of the schema by which rows of tables become inputs; empty for images.
+        manifest: canonical text of the task's manifest (encoder, intensity range or recipe); empty if it has none.
     """
 
     id: str
     architecture: str
     class_names: tuple[str, ...]
     schema: str = ""
+    manifest: str = ""
 
 
 def described_header(header: bytes, description: ModelDescription) -> bytes:
@@ -50,8 +53,9 @@ def described_header(header: bytes, description: ModelDescription) -> bytes:
         "id": description.id,
         "architecture": description.architecture,
         "class_names": json.dumps(description.class_names),
-        "inputs": ROWS if description.schema else IMAGES,
+        "inputs": _inputs(description),
         **({"schema": description.schema} if description.schema else {}),
+        **({"manifest": description.manifest} if description.manifest else {}),
     }
     entries = {_METADATA: metadata, **json.loads(header[SIZE_PREFIX:])}
     text = json.dumps(entries, separators=(",", ":")).encode("ascii")
@@ -82,4 +86,14 @@ def read_model(content: bytes) -> tuple[bytes, ModelDescription | None]:
 
 def _description(metadata: dict[str, Any]) -> ModelDescription:
     names = tuple(map(str, json.loads(metadata["class_names"])))
-    return ModelDescription(metadata["id"], metadata["architecture"], names, str(metadata.get("schema", "")))
+    schema, manifest = str(metadata.get("schema", "")), str(metadata.get("manifest", ""))
+    return ModelDescription(metadata["id"], metadata["architecture"], names, schema, manifest)
+
+
+def _inputs(description: ModelDescription) -> str:
+    manifest = TaskManifest.from_bytes(description.manifest.encode()) if description.manifest else TaskManifest()
+    if manifest.recipe is not None:
+        return f"defined by the recipe {manifest.recipe.name}"
+    if (encoder := manifest.preprocessing.encoder) is not None:
+        return f"float32 (samples, 1, 1, {encoder.dimension}): embeddings of {encoder.name}, of length {encoder.norm}"
+    return ROWS if description.schema else IMAGES

@@ -72,6 +72,8 @@ class TaskLine(TypedDict):
     name: str
     status: str
     architecture: str
+    model_label: str
+    """The model for people: the architecture with its encoder, or the recipe's name."""
     rule: str
     clients: int
     round: int
@@ -145,12 +147,24 @@ class TaskDetails(TaskLine):
     reserved: int
     valuing: str | None
     privacy: str
+    class_names: list[str]
+    """In label order, from the manifest or the terms; empty if the task names none."""
 
 
 class Task(TaskDetails):
     """A task, and what taking part in it would pay this node."""
 
     prospect: Prospect | None
+
+
+class Manifest(TypedDict):
+    """A task's manifest: its class names and preprocessing, or its recipe."""
+
+    task: str
+    id: str
+    """Content id; empty if the task has no manifest."""
+    content: str | None
+    """Canonical JSON; empty if the task has no manifest, None if the node has not fetched it yet."""
 
 
 class Candidate(TypedDict):
@@ -539,6 +553,10 @@ class Model(TypedDict):
     class_names: list[str]
     schema: str
     schema_path: str | None
+    manifest: str
+    """Content id of the task's manifest; empty if it has none."""
+    manifest_path: str | None
+    model_label: str
     origin: str
     has_prior: bool
     is_private: bool

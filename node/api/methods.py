@@ -37,6 +37,7 @@ from .learning_types import (
     Clusters,
     JournalEntry,
     Json,
+    Manifest,
     Model,
     ModelLine,
     Publishing,
@@ -183,6 +184,10 @@ class Questions(Protocol):
     def tasks(self) -> list[TaskLine]:
         """All tasks."""
         return self.call("tasks")
+
+    def manifest(self, task: int | str = "") -> Manifest:
+        """A task's manifest, which names its encoder or recipe."""
+        return self.call("manifest", task=task)
 
     def publishing(self, architecture: str, class_names: str = "") -> Publishing:
         """What publishing a task costs, and who has data for it; names of classes are separated by commas."""

@@ -27,6 +27,7 @@ INSPECTIONS: dict[str, Callable[..., Any]] = {
     "accounts": Inspector.accounts,
     "task": Inspector.task,
     "tasks": Inspector.tasks,
+    "manifest": Inspector.manifest,
     "publishing": Inspector.publishing,
     "result": Inspector.result,
     "queue": Inspector.queue,

@@ -52,6 +52,7 @@ from . import models as inspection_models
 from . import rewards as inspection_rewards
 from . import rounds as inspection_rounds
 from .contribution import prospect_json
+from .manifests import manifest_json
 from .references import MIN_PREFIX as MIN_PREFIX  # as released, importable from here
 from .references import by_prefix, digest, find_task
 from .tasks import latest_entry, participation, publishing, rounds_ended, task_json, task_line
@@ -312,7 +313,7 @@ class Inspector:
 
     def tasks(self) -> list[learning_types.TaskLine]:
         """All tasks."""
-        return [task_line(task) for task in all_tasks(self._state)]
+        return [task_line(task, self._sources.blobs) for task in all_tasks(self._state)]
 
     def task(self, reference: str = "") -> learning_types.Task:
         """A task with its specification and participants.
@@ -321,7 +322,16 @@ class Inspector:
             InspectionError: no such task.
         """
         task = self.resolve_task(reference)
-        return {**task_json(self._state, task), "prospect": prospect_json(self._state, task, self.account_id)}
+        details = task_json(self._state, task, self._sources.blobs)
+        return {**details, "prospect": prospect_json(self._state, task, self.account_id)}
+
+    def manifest(self, task: str = "") -> learning_types.Manifest:
+        """A task's manifest.
+
+        Raises:
+            InspectionError: no such task.
+        """
+        return manifest_json(self._sources.blobs, self.resolve_task(task))
 
     def publishing(self, architecture: str, class_names: str = "") -> learning_types.Publishing:
         """What publishing a task costs now, and who has such data; names of classes are separated by commas."""

@@ -2,7 +2,7 @@
 
 from collections.abc import Iterable
 
-from bflnode.consensus.economy.terms import INITIAL_MODEL, task_files
+from bflnode.consensus.economy.terms import INITIAL_MODEL, manifest_id, task_files
 from bflnode.consensus.economy.terms import NO_BLOB as NO_BLOB  # as released, importable from here
 from bflnode.consensus.keys import account_text
 from bflnode.consensus.state import StateReader
@@ -14,6 +14,8 @@ from bflnode.node.api.learning_types import Memory, Model, ModelLine
 from bflnode.node.privacy.guarantee import epsilon_asked
 from bflnode.node.workers.aggregation_jobs import has_prior
 from bflnode.storage.blob_store import BlobStore
+
+from .manifests import known_model, model_label, stored_manifest, task_class_names
 
 
 def models_json(
@@ -86,6 +88,7 @@ def model_json(
     is_private = epsilon_asked(task.terms) > 0
     schema = NO_BLOB if task.terms is None else task.terms.schema
     blob = BlobId(bytes.fromhex(identifier))
+    manifest, model = manifest_id(task.terms), known_model(blobs, task)
     memory: Memory | None = None
     if remembered is not None and not is_private and blobs.has(remembered):
         memory = {"path": str(blobs.path(remembered).absolute()), "share": MEMORY}
@@ -95,9 +98,12 @@ def model_json(
         "task_name": task.specification.name,
         "round": number,
         "architecture": task.specification.architecture,
-        "class_names": [] if task.terms is None else list(task.terms.class_names),
+        "class_names": task_class_names(task, model),
         "schema": "" if schema == NO_BLOB else schema.hex(),
         "schema_path": str(blobs.path(schema).absolute()) if schema != NO_BLOB and blobs.has(schema) else None,
+        "manifest": "" if manifest == NO_BLOB else manifest.hex(),
+        "manifest_path": str(blobs.path(manifest).absolute()) if stored_manifest(blobs, task) else None,
+        "model_label": model_label(task, model),
         "origin": origin,
         "is_initial": blob == task.specification.initial_model,
         "has_prior": is_private or has_prior(task.specification),

@@ -18,10 +18,14 @@ from bflnode.consensus.tables import PARTICIPANTS, SETTLED, TASKS, all_tasks, cu
 from bflnode.consensus.task import Participant, Task, TaskStatus
 from bflnode.consensus.types import AccountId, Hash
 from bflnode.fl.architectures import UnknownArchitecture, architecture
+from bflnode.fl.manifest import is_recipe
 from bflnode.node.api import chain_types, learning_types
 from bflnode.node.privacy.guarantee import epsilons_told, privacy_text
 from bflnode.node.state.journal import RoundEntry
 from bflnode.node.workers.aggregation_jobs import rule_text
+from bflnode.storage.blob_store import BlobStore
+
+from .manifests import known_model, model_label, task_class_names
 
 
 def rounds_ended(state: StateReader, task: Task) -> int:
@@ -31,7 +35,7 @@ def rounds_ended(state: StateReader, task: Task) -> int:
     return task.round if task.status is TaskStatus.DONE else task.round - 1
 
 
-def task_line(task: Task) -> learning_types.TaskLine:
+def task_line(task: Task, blobs: BlobStore | None = None) -> learning_types.TaskLine:
     """A task in a list."""
     specification = task.specification
     return {
@@ -40,6 +44,7 @@ def task_line(task: Task) -> learning_types.TaskLine:
         "name": specification.name,
         "status": task.status.name.lower(),
         "architecture": specification.architecture,
+        "model_label": model_label(task, known_model(blobs, task)),
         "rule": rule_text(specification),
         "clients": task.clients,
         "round": task.round,
@@ -54,7 +59,7 @@ def task_line(task: Task) -> learning_types.TaskLine:
     }
 
 
-def task_json(state: StateReader, task: Task) -> learning_types.TaskDetails:
+def task_json(state: StateReader, task: Task, blobs: BlobStore | None = None) -> learning_types.TaskDetails:
     """A task with its specification and participants; of a published one also its terms, and who has accepted it.
 
     A participant's `epsilon` is what its models have told so far; None where training is ordinary. `closes_ms` is when
@@ -65,7 +70,7 @@ def task_json(state: StateReader, task: Task) -> learning_types.TaskDetails:
     is_waiting = task.status in (TaskStatus.PROPOSED, TaskStatus.REGISTRATION)
     valuation = VALUATIONS.get(state, task.id)
     return {
-        **task_line(task),
+        **task_line(task, blobs),
         "specification": record_to_json(task.specification),
         "participants": [_participant_json(state, task, entry, told.get(entry.account)) for entry in participants],
         "terms": None if task.terms is None else record_to_json(task.terms),
@@ -75,6 +80,7 @@ def task_json(state: StateReader, task: Task) -> learning_types.TaskDetails:
         "reserved": task.reserved,
         "valuing": None if valuation is None else valuation.stage.name.lower(),
         "privacy": privacy_text(task.terms),
+        "class_names": task_class_names(task, known_model(blobs, task)),
     }
 
 
@@ -150,6 +156,8 @@ def _participant_json(
 
 def _is_alike(task: Task, architecture_id: str, names: Sequence[str]) -> bool:
     """Whether a task is learnt from data as another one is."""
+    if is_recipe(architecture_id):
+        return task.specification.architecture == architecture_id
     try:
         one, other = architecture(task.specification.architecture), architecture(architecture_id)
     except UnknownArchitecture:

@@ -10,7 +10,17 @@ from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, replace
 from typing import Any
 
-from bflnode.consensus.economy.terms import BFLN_TERMS, NO_BLOB, Election, Pay, Terms, contract_faults, seal_of
+from bflnode.consensus.economy.terms import (
+    BFLN_TERMS,
+    MAX_CLASS_NAME,
+    MAX_NAMED_CLASSES,
+    NO_BLOB,
+    Election,
+    Pay,
+    Terms,
+    contract_faults,
+    seal_of,
+)
 from bflnode.consensus.genesis import DEFAULTS_BY_RULE
 from bflnode.consensus.keys import parse_account
 from bflnode.consensus.specification import (
@@ -43,11 +53,14 @@ AS_ONE_MODEL: Mapping[str, Any] = {
     "shared_permille": PERMILLE,
     "clusters": 1,
 }
-"""Defaults for tables and for differential privacy: one global model, weighted by samples.
+"""Defaults for tables, recipes and differential privacy: one global model, weighted by samples.
 
 Sites with tables differ sixfold in size and have few rows. Noise hides which clients are similar, and a mean of few
 models keeps more of it. With one cluster, a hospital with unusual patients is paid like the others.
 """
+
+MANY_PRIVATE_CLASSES = 20
+"""Above this, a private task warns: DP-SGD adds the same noise to each class's weights, however few its samples."""
 
 Spelling = Callable[[str, str], str]
 """Writes a setting, with a value unless that is empty, as the user of an entry point would type it."""
@@ -80,14 +93,51 @@ def check_settings(settings: TaskSettings, spell: Spelling = toml_spelling) -> N
     Raises:
         OrderError: names the first conflict.
     """
-    for conflict in (*_aggregation_conflicts(settings, spell), *_task_conflicts(settings, spell)):
-        raise OrderError(conflict)
+    for conflicts in (_recipe_conflicts, _input_conflicts, _aggregation_conflicts, _task_conflicts):
+        for conflict in conflicts(settings, spell):
+            raise OrderError(conflict)
     if settings.model_kind == "linear" and uses_prototypes(settings):
         _log.warning(
             "linear models have no feature extractor, so their prototypes are equal and all clients form one cluster: "
             "compare updates, or use %s",
             spell("architecture", "mlp"),
         )
+
+
+def _recipe_conflicts(settings: TaskSettings, spell: Spelling) -> Iterator[str]:
+    if not settings.recipe:
+        return
+    own_inputs = "a recipe reads and prepares its own data"
+    prototypes = "every validator would have to run the recipe to compute prototypes"
+    for key, value, is_set, reason in (
+        ("schema", "", settings.columns is not None, own_inputs),
+        *(
+            (key, "", getattr(settings, key), own_inputs)
+            for key in ("encoder", "intensity", "text", "target", "classes")
+        ),
+        ("architecture", "", settings.architecture, "a recipe defines its own model"),
+        ("epsilon", "", settings.epsilon, "the node cannot enforce differential privacy in a recipe's training code"),
+        ("rule", "prior-rows", settings.rule == "prior-rows", "that strategy needs a built-in classifier head"),
+        ("similarity", "prototypes", settings.similarity == "prototypes", prototypes),
+        ("probe", "", settings.probe, prototypes),
+        ("probe_mode", "", settings.probe_mode != "public", prototypes),
+        ("shared", "", settings.shared not in (None, 1), "only prior-rows mixes cluster models with the global model"),
+    ):
+        if is_set:
+            yield f"{spell(key, value)} cannot be used with {spell('recipe', '')}, because {reason}: leave it out"
+
+
+def _input_conflicts(settings: TaskSettings, spell: Spelling) -> Iterator[str]:
+    for key in ("encoder", "intensity"):
+        if getattr(settings, key) and settings.columns is not None:
+            yield f"{spell(key, '')} cannot be used with a schema, which defines the inputs itself: leave one out"
+    for key in ("text", "target"):
+        if getattr(settings, key) and not settings.encoder:
+            yield f"{spell(key, '')} names a column for a text encoder: add {spell('encoder', 'minilm')}, or leave it out"
+    if settings.text and settings.text == settings.target:
+        yield f"{spell('text', '')} and {spell('target', '')} name the same column: change one of them"
+    if settings.encoder and settings.model_kind not in DENSE:
+        yield f"an encoder's classifier head is {' or '.join(DENSE)}: change {spell('architecture', '')}, or leave it out"
 
 
 def _aggregation_conflicts(settings: TaskSettings, spell: Spelling) -> Iterator[str]:
@@ -142,7 +192,7 @@ def unused_settings(settings: TaskSettings, spell: Spelling = toml_spelling) -> 
 
 def uses_prototypes(settings: TaskSettings) -> bool:
     """Whether the similarity metric is prototypes. It is never the default for linear models, which have equal ones."""
-    if settings.similarity is not None:
+    if settings.similarity is not None or settings.recipe:
         return settings.similarity == "prototypes"
     by_rule = DEFAULTS_BY_RULE[Rule[choice_value(settings.rule)]]["similarity"]
     is_possible = settings.model_kind != "linear" or settings.probe_mode == "aggregator"
@@ -154,6 +204,27 @@ def needs_probe_set(settings: TaskSettings) -> bool:
     return uses_prototypes(settings) and settings.probe_mode == "public"
 
 
+def fit_on_chain(names: tuple[str, ...]) -> bool:
+    """Whether a task's terms can hold these class names."""
+    return len(names) <= MAX_NAMED_CLASSES and all(name.isascii() and len(name) <= MAX_CLASS_NAME for name in names)
+
+
+def manifest_setting(settings: TaskSettings) -> str:
+    """The key of a setting that needs a manifest, and so edition 4; empty if there is none."""
+    key = next((key for key in ("recipe", "encoder", "intensity") if getattr(settings, key)), "")
+    return key or ("" if fit_on_chain(settings.classes) else "classes")
+
+
+def noise_warning(epsilon: float, classes: int) -> str:
+    """A warning if differential privacy is likely to ruin the model; otherwise empty."""
+    if not epsilon or classes <= MANY_PRIVATE_CLASSES:
+        return ""
+    return (
+        f"with epsilon {epsilon:g} and {classes} classes, the noise can make the model worse than a local-only "
+        "baseline: merge classes or raise epsilon, unless each site has hundreds of samples per class"
+    )
+
+
 def default_minimum(participants: int) -> int:
     """More than two thirds, as in BFT consensus: learning survives as many failures as the chain does."""
     return 2 * participants // 3 + 1
@@ -163,7 +234,7 @@ def aggregation_fields(settings: TaskSettings) -> dict[str, Any]:
     """The fields of a specification that define aggregation, with all defaults resolved."""
     rule = Rule[choice_value(settings.rule)]
     fields = {"clusters": STANDARD_TASK.clusters, "weighting": STANDARD_TASK.weighting, **DEFAULTS_BY_RULE[rule]}
-    if settings.columns is not None or settings.epsilon:
+    if settings.columns is not None or settings.epsilon or settings.recipe:
         fields |= AS_ONE_MODEL
     if settings.combination != "mean":  # robust aggregation needs many clients, and cannot trust their sample counts
         fields |= {"shared_permille": PERMILLE, "weighting": Weighting.UNIFORM}
@@ -213,12 +284,15 @@ def build_specification(
     )
 
 
-def build_terms(settings: TaskSettings, key: Hash | None = None, schema: BlobId = NO_BLOB) -> Terms:
-    """The terms of a task; `key` seals its validation set, and `schema` is the id of its schema file."""
+def build_terms(
+    settings: TaskSettings, key: Hash | None = None, schema: BlobId = NO_BLOB, manifest: BlobId = NO_BLOB
+) -> Terms:
+    """The terms of a task; `key` seals its validation set, and `schema` and `manifest` are the ids of those files."""
     terms = replace(
         BFLN_TERMS,
         election=Election[choice_value(settings.election)],
-        class_names=settings.classes,
+        class_names=settings.classes if fit_on_chain(settings.classes) else (),
+        manifest=manifest,
         schema=schema,
         epsilon_milli=round(settings.epsilon * MILLI),
         approval_ms=MILLI * (settings.times.approval or 0),
@@ -235,9 +309,9 @@ def build_terms(settings: TaskSettings, key: Hash | None = None, schema: BlobId 
     )
 
 
-def optional_terms(settings: TaskSettings, key: Hash | None = None) -> Terms | None:
+def optional_terms(settings: TaskSettings, key: Hash | None = None, manifest: BlobId = NO_BLOB) -> Terms | None:
     """The terms of a genesis task, or None if it needs none and so runs on every edition."""
-    terms = build_terms(settings, key)
+    terms = build_terms(settings, key, manifest=manifest)
     return None if terms == BFLN_TERMS else terms
 
 

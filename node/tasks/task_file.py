@@ -4,7 +4,9 @@ Each setting's type, range and plain default is declared here. `builder` resolve
 the settings into a task.
 """
 
+from collections import Counter
 from collections.abc import Mapping
+from contextlib import suppress
 from functools import cache
 from pathlib import Path
 from typing import Annotated, Any, Literal, Self, cast
@@ -23,7 +25,6 @@ from bflnode.consensus.economy.terms import (
     MAX_CENTRES,
     MAX_CLASS_NAME,
     MAX_EPSILON_MILLI,
-    MAX_NAMED_CLASSES,
     NO_BLOB,
     SHAPLEY_TERMS,
     WHOLE,
@@ -39,6 +40,8 @@ from bflnode.consensus.specification import (
     PERMILLE,
 )
 from bflnode.consensus.types import MAX_CLIENTS, TOKEN
+from bflnode.fl.architectures import MAX_CLASSES
+from bflnode.fl.manifest import MAX_NAME, Preprocessing
 from bflnode.fl.tables.schema import Schema
 from bflnode.node.config.toml_file import Section, TomlFileError, first_fault, parse_toml, read_bytes, shown
 from bflnode.node.workers.aggregation_jobs import choice_name
@@ -86,6 +89,25 @@ Centre = Annotated[str, AfterValidator(lambda text: account_text(parse_account(t
 """An account with its checksum."""
 
 ClassName = Annotated[Text, Field(min_length=1, max_length=MAX_CLASS_NAME)]
+"""A class name that the chain itself can hold; other names need a manifest."""
+
+
+def _checked_classes(names: tuple[str, ...]) -> tuple[str, ...]:
+    if len(names) > MAX_CLASSES:
+        raise ValueError(f"{len(names)} classes are named, the maximum is {MAX_CLASSES}: merge or remove some")
+    for name, count in Counter(names).items():
+        if not name.isprintable() or not 0 < len(name) <= MAX_NAME:
+            raise ValueError(f"{shown(repr(name))} is not a class name: use 1 to {MAX_NAME} printable characters")
+        if count > 1:
+            raise ValueError(f"{shown(name)} is named {count} times: give each class a unique name")
+    return names
+
+
+def _intensity(value: object) -> tuple[float, float] | None:
+    if isinstance(value, list | tuple) and len(value) == 2 and all(type(bound) in (int, float) for bound in value):
+        with suppress(ValueError, OverflowError):
+            return Preprocessing(intensity=(value[0], value[1])).intensity
+    raise ValueError("give the values that become black and white, the lower one first, such as [-1000, 400]")
 
 
 class Training(Section):
@@ -133,6 +155,8 @@ class Split(Section):
 
 
 def _schema(value: object) -> Schema:
+    if not isinstance(value, Schema | Mapping):
+        raise ValueError("give a table, as `bflnode data schema` writes it")
     return value if isinstance(value, Schema) else Schema.from_document(value)
 
 
@@ -145,6 +169,21 @@ PRIVATE_TRAINING: Mapping[str, object] = {"epochs": 1, "learning_rate": 0.3}
 PRIVATE_IMAGES: Mapping[str, object] = {**PRIVATE_TRAINING, "learning_rate": 1.0}
 """The same for images, whose steps are shorter: they say less by themselves than rows of a table."""
 
+PRIVATE_TEXT: Mapping[str, object] = {**PRIVATE_TRAINING, "learning_rate": 4.0}
+"""The same for text, which tends to have many classes and so a small gradient for each."""
+
+ENCODER_TRAINING: Mapping[str, object] = {"learning_rate": 0.01}
+"""Training defaults for a classifier head on embeddings of length 8."""
+
+FOR_RECIPES: Mapping[str, object] = {"architecture": "", "rule": "paa"}
+"""Defaults with a recipe: PAA with one cluster is FedAvg."""
+
+
+def _training_defaults(values: Mapping[str, Any]) -> Mapping[str, object]:
+    if not values.get("epsilon"):
+        return ENCODER_TRAINING if values.get("encoder") else {}
+    return PRIVATE_TRAINING if "schema" in values else PRIVATE_TEXT if values.get("text") else PRIVATE_IMAGES
+
 
 class TaskSettings(Section):
     """All settings of a task; docs/reference/task-file.md describes each. None is a default that depends on others."""
@@ -154,10 +193,20 @@ class TaskSettings(Section):
     name: Annotated[Text, Field(min_length=1, max_length=64)]
     architecture: str
     """An id such as `cnn/3x64x64/7`, or `cnn` alone where data or a schema give the input shape and classes."""
-    classes: Annotated[tuple[ClassName, ...], Field(strict=False, max_length=MAX_NAMED_CLASSES)] = ()
+    classes: Annotated[tuple[str, ...], Field(strict=False), AfterValidator(_checked_classes)] = ()
     """Class names in label order, by which participants match their datasets."""
     columns: Annotated[Schema | None, PlainValidator(_schema), Field(alias="schema")] = None
     """The schema of tabular data, which selects the defaults `FOR_TABLES`."""
+    encoder: str = ""
+    """A frozen pretrained encoder: a built-in name, a repository name or a folder. `architecture` is then its head."""
+    text: str = ""
+    """The column that a text encoder reads."""
+    target: str = ""
+    """The column with the class of each text."""
+    intensity: Annotated[tuple[float, float] | None, BeforeValidator(_intensity)] = None
+    """The values that become black and white in images of more than 8 bits."""
+    recipe: str = ""
+    """The folder of the model and training code, or its hash if `initial` describes the model."""
     initial: str = ""
     """Path of pretrained weights; random weights when empty."""
     seed: Annotated[int, Field(ge=0, lt=2**63)] = 1
@@ -220,9 +269,13 @@ class TaskSettings(Section):
         if not isinstance(values, Mapping):
             return values
         said = {**FOR_TABLES, **values} if "schema" in values else dict(values)
-        training = said.get("training", {})
-        if said.get("epsilon") and isinstance(training, Mapping):
-            said["training"] = {**(PRIVATE_TRAINING if "schema" in values else PRIVATE_IMAGES), **training}
+        if said.get("recipe"):
+            said = {**FOR_RECIPES, **said}
+        elif said.get("encoder") and said.get("architecture", "") == "":
+            said["architecture"] = "linear"
+        training, defaults = said.get("training", {}), _training_defaults(said)
+        if defaults and isinstance(training, Mapping):
+            said["training"] = {**defaults, **training}
         return said
 
     @model_validator(mode="after")

@@ -27,6 +27,7 @@ from .image_folder import load_image_folder
 from .manifest import NO_PREPROCESSING, Preprocessing
 from .samples import (
     EXPLICIT_SPLIT,
+    PREPROCESSING_KEY,
     DatasetError,
     Inputs,
     LabelledData,
@@ -143,6 +144,8 @@ def load(kind: str, path: Path | None = None, options: LoadOptions = DEFAULT_OPT
         DatasetError: names the path, what is wrong and what to do.
     """
     loader = _LOADERS.get(kind)
+    if kind == "folder":
+        raise DatasetError(f"only a recipe can read folder:{path}: for images or a table, give the path alone")
     if loader is None:
         raise DatasetError(f"unknown dataset kind {kind!r}: use one of {', '.join(KINDS)}")
     if path is None:
@@ -151,7 +154,14 @@ def load(kind: str, path: Path | None = None, options: LoadOptions = DEFAULT_OPT
             raise DatasetError(f"data of kind {kind} needs a path: give the file or folder")
     elif kind != "digits" and not path.exists() and not options.download:
         raise DatasetError(f"{path} does not exist: check the path of the {kind} data")
-    shard = loader(path, options)
+    if kind == "npz" and read_npz(path, (PREPROCESSING_KEY,)):
+        shard = _load_preprocessed(path, options)
+    elif options.preprocessing.encoder is not None:
+        from .encoders.datasets import load_encoded
+
+        shard = load_encoded(kind, path, options)
+    else:
+        shard = replace(loader(path, options), preprocessing=options.preprocessing)
     if options.class_names is not None and shard.train.class_names != options.class_names:
         raise DatasetError(
             f"{kind} data has the classes {', '.join(shard.train.class_names[:20])}, expected "
@@ -228,12 +238,25 @@ def load_npz(path: Path, options: LoadOptions = DEFAULT_OPTIONS) -> Shard:
         return _with_split_and_units(Shard(*parts), path)
 
 
+def _load_preprocessed(path: Path, options: LoadOptions) -> Shard:
+    """A saved shard whose inputs are already encoded or scaled: only its labels can be translated."""
+    shard = load_shard(path)
+    if options.preprocessing not in (NO_PREPROCESSING, shard.preprocessing):
+        raise DatasetError(f"{path} was prepared with another encoder or intensity range: give the raw data instead")
+    names, parts = options.class_names or shard.train.class_names, (shard.train, shard.test)
+    with naming(path):
+        labels = _translated([part.labels for part in parts], shard.train.class_names, names)
+        train, test = (replace(part, labels=own, class_names=names) for part, own in zip(parts, labels, strict=True))
+    return replace(shard, train=train, test=test)
+
+
 def _with_split_and_units(shard: Shard, path: Path) -> Shard:
     """Mark the split of a user's own .npz as explicit; a file that `save_shard` wrote keeps its mark and its units."""
     if is_saved_shard(path):
         with suppress(DatasetError):  # the same names with other shapes or types: a user wrote it
             saved = load_shard(path)
-            train, test = replace(shard.train, units=saved.train.units), replace(shard.test, units=saved.test.units)
+            train = replace(shard.train, units=saved.train.units, digests=saved.train.digests)
+            test = replace(shard.test, units=saved.test.units, digests=saved.test.digests)
             return Shard(train, test, unit=saved.unit, split=saved.split)
     return replace(shard, split=EXPLICIT_SPLIT)
 

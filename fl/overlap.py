@@ -18,8 +18,8 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
-from .samples import DatasetError, LabelledData, Shard
-from .splitting import all_records, input_hashes, subkey, unit_hashes
+from .samples import DatasetError, LabelledData, Shard, input_digests
+from .splitting import all_records, subkey, unit_hashes
 
 PERMUTATIONS = 1999
 """Draws of the permutation test: it mistakes at most one pair of independent samples in 2,000 for an overlap."""
@@ -62,14 +62,26 @@ def fingerprints(shard: Shard, key: bytes) -> bytes:
     """Keyed hashes of a dataset's units (8 bytes each) and distinct rows (13 bytes each), whatever its split.
 
     Labels are ignored: a record with a corrected label is still the same record.
+    Records count by their raw digests, which are the same under every encoder, and unless they are embeddings also by
+    their inputs, as a second dataset.
     """
-    data = all_records(shard)
-    hashes = input_hashes(data, subkey(key, "overlap inputs"))
+    data, encoder = all_records(shard), shard.preprocessing.encoder
+    views = [] if data.digests is None else [data.digests]
+    if encoder is None or not views:
+        views.append(input_digests(data.inputs))
+    # Different people write the same short text, and an embedding does not show how likely that is.
+    is_text = encoder is not None and encoder.modality == "text"
+    bits = np.zeros(len(data)) if is_text else _information_bits(data).clip(max=255)
+    units = np.empty(0, dtype=np.uint64) if data.units is None else np.unique(data.units)
+    units, row_key = np.unique(unit_hashes(units, subkey(key, "overlap units"))), subkey(key, "overlap inputs")
+    return b"".join(_Dataset(units, _distinct_rows(unit_hashes(view, row_key), bits)).to_bytes() for view in views)
+
+
+def _distinct_rows(hashes: NDArray[np.uint64], bits: NDArray[np.float64]) -> NDArray[Any]:
     distinct, first, counts = np.unique(hashes, return_index=True, return_counts=True)
     rows = np.empty(len(distinct), dtype=_ROW)
-    rows["hash"], rows["count"], rows["bits"] = distinct, counts, _information_bits(data)[first].clip(max=255)
-    units = np.empty(0, dtype=np.uint64) if data.units is None else np.unique(data.units)
-    return _Dataset(np.unique(unit_hashes(units, subkey(key, "overlap units"))), rows).to_bytes()
+    rows["hash"], rows["count"], rows["bits"] = distinct, counts, bits[first]
+    return rows
 
 
 def merged(a: bytes, b: bytes) -> bytes:
@@ -93,7 +105,7 @@ def shared_records(new: bytes, known: bytes) -> int:
     """The number of unit identifiers in both; if there is none, the number of equal rows that chance does not explain.
 
     Args:
-        new: from `fingerprints` or `merged`, or empty.
+        new: from `fingerprints` or `merged`, or empty. Of several datasets, the one with most equal rows counts.
         known: likewise, under the same key.
 
     Raises:
@@ -103,8 +115,12 @@ def shared_records(new: bytes, known: bytes) -> int:
     units = {unit for one, other in pairs for unit in np.intersect1d(one.units, other.units).tolist()}
     if units:
         return len(units)
+    return max((_shared_count(one, known) for one in _parse(new)), default=0)
+
+
+def _shared_count(one: _Dataset, known: bytes) -> int:
     rows: dict[int, int] = {}
-    for one, other in pairs:
+    for other in _parse(known):
         for row, count in _shared_rows(one, other):
             rows[row] = max(count, rows.get(row, 0))
     return sum(rows.values())

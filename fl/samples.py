@@ -11,12 +11,14 @@ import zlib
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field, replace
+from hashlib import blake2b
 from pathlib import Path
 from typing import Any
 
 import numpy as np
 from numpy.typing import NDArray
 
+from .manifest import NO_PREPROCESSING, ManifestError, Preprocessing, TaskManifest
 from .mapped_arrays import mapped_array
 
 Inputs = NDArray[np.float32] | NDArray[np.uint8]
@@ -44,6 +46,15 @@ EXPLICIT_SPLIT = b"explicit"
 _SHARD_ARRAYS = ("x_train", "y_train", "x_test", "y_test", "class_names")
 """The arrays of every shard file, in the order in which they are written."""
 
+_RECORD_ARRAYS = ("units_train", "units_test", "digests_train", "digests_test")
+"""Optional arrays of a shard file, with one hash per record."""
+
+PREPROCESSING_KEY = "preprocessing_manifest"
+"""The array of a shard file that holds `Shard.preprocessing`."""
+
+FOLDER_KEY = "recipe_folder"
+"""The only array in the file of a `folder_dataset.FolderDataset`."""
+
 _UNUSUAL_RANGE = "%s goes up to %g: divide it by its highest possible value, models expect 0 to 1"
 
 _log = logging.getLogger(__name__)
@@ -63,12 +74,15 @@ class LabelledData:
         class_names: one name a class.
         units: (samples,) uint64, a hash of each row's unit identifier, such as a patient number. Rows of one unit are
             split and clipped together. None if each row is its own unit.
+        digests: (samples,) uint64, the `content_digest` of each record before preprocessing; None if unknown. An
+            embedding cannot identify its record: it depends on the encoder, and in its last bits on the batch.
     """
 
     inputs: Inputs
     labels: Labels
     class_names: tuple[str, ...]
     units: NDArray[np.uint64] | None = field(default=None, kw_only=True)
+    digests: NDArray[np.uint64] | None = field(default=None, kw_only=True)
 
     def __post_init__(self) -> None:
         if self.inputs.ndim != 4 or self.inputs.dtype not in (np.float32, np.uint8):
@@ -81,11 +95,12 @@ class LabelledData:
                 f"labels are {self.labels.dtype} of shape {self.labels.shape} for {len(self.inputs)} samples: give "
                 "one int64 per sample"
             )
-        if self.units is not None and (self.units.dtype != np.uint64 or self.units.shape != self.labels.shape):
-            raise DatasetError(
-                f"units are {self.units.dtype} of shape {self.units.shape} for {len(self.inputs)} samples: "
-                "give one uint64 per sample"
-            )
+        for name, hashes in (("units", self.units), ("digests", self.digests)):
+            if hashes is not None and (hashes.dtype != np.uint64 or hashes.shape != self.labels.shape):
+                raise DatasetError(
+                    f"{name} are {hashes.dtype} of shape {hashes.shape} for {len(self.inputs)} samples: "
+                    "give one uint64 per sample"
+                )
         if not self.class_names or any(not name or len(name) > MAX_CLASS_NAME for name in self.class_names):
             raise DatasetError(f"class names must have 1 to {MAX_CLASS_NAME} characters, got {self.class_names[:5]}")
         if len(self.labels) and not 0 <= self.labels.min() <= self.labels.max() < self.classes:
@@ -124,6 +139,7 @@ class LabelledData:
         for name, value in parts.items():
             object.__setattr__(taken, name, value)
         object.__setattr__(taken, "units", None if self.units is None else self.units[indices])
+        object.__setattr__(taken, "digests", None if self.digests is None else self.digests[indices])
         return taken
 
 
@@ -138,6 +154,7 @@ class Shard:
         answers: what its owner said about that table, to read further ones alike: see `tables.answers`.
         unit: name of the column that `LabelledData.units` comes from; empty if each row is its own unit.
         split: fingerprint of the key that `splitting.split_by_key` used, or `EXPLICIT_SPLIT`; empty for other splits.
+        preprocessing: the encoder and the intensity range that produced the inputs.
     """
 
     train: LabelledData
@@ -146,6 +163,7 @@ class Shard:
     answers: bytes = field(default=b"", kw_only=True)
     unit: str = field(default="", kw_only=True)
     split: bytes = field(default=b"", kw_only=True)
+    preprocessing: Preprocessing = field(default=NO_PREPROCESSING, kw_only=True)
 
     def __post_init__(self) -> None:
         if not len(self.train) or not len(self.test):
@@ -174,6 +192,21 @@ def as_float(inputs: Inputs) -> NDArray[np.float32]:
     if inputs.dtype == np.uint8:
         return inputs.astype(np.float32) / np.float32(255.0)
     return inputs.astype(np.float32, copy=False)
+
+
+def content_digest(content: bytes) -> int:
+    """A 64-bit hash of a raw record: an image file's bytes, or a text in UTF-8."""
+    return int.from_bytes(blake2b(content, digest_size=8).digest(), "big")
+
+
+def input_bytes(row: Inputs) -> bytes:
+    """One sample's inputs, independent of dtype, byte order and the sign of zero."""
+    return (as_float(row) + np.float32(0)).astype("<f4", copy=False).tobytes()
+
+
+def input_digests(inputs: Inputs) -> NDArray[np.uint64]:
+    """The `content_digest` of each sample of an array."""
+    return np.array([content_digest(input_bytes(row)) for row in inputs], dtype=np.uint64)
 
 
 def floats_of(name: str, array: NDArray[Any]) -> NDArray[np.float32]:
@@ -270,7 +303,11 @@ def concatenated(parts: Sequence[LabelledData]) -> LabelledData:
             if part.units is not None:
                 units[start : start + len(part)] = part.units
             start += len(part)
-    return LabelledData(inputs, np.concatenate([part.labels for part in parts]), parts[0].class_names, units=units)
+    digests = None
+    if any(part.digests is not None for part in parts):
+        digests = np.concatenate([input_digests(one.inputs) if one.digests is None else one.digests for one in parts])
+    labels = np.concatenate([part.labels for part in parts])
+    return LabelledData(inputs, labels, parts[0].class_names, units=units, digests=digests)
 
 
 def numbered_classes(classes: int) -> tuple[str, ...]:
@@ -312,9 +349,11 @@ def save_shard(path: Path, shard: Shard) -> None:
         "class_names": np.array(shard.train.class_names, dtype=np.str_),
     }
     texts = {"schema": shard.schema, "answers": shard.answers, "unit": shard.unit.encode(), "split": shard.split}
+    if shard.preprocessing:
+        texts[PREPROCESSING_KEY] = TaskManifest(preprocessing=shard.preprocessing).to_bytes()
     arrays |= {key: np.frombuffer(text, dtype=np.uint8) for key, text in texts.items() if text}
-    units = {"units_train": shard.train.units, "units_test": shard.test.units}
-    arrays |= {key: values for key, values in units.items() if values is not None}
+    hashes = (shard.train.units, shard.test.units, shard.train.digests, shard.test.digests)
+    arrays |= {key: values for key, values in zip(_RECORD_ARRAYS, hashes, strict=True) if values is not None}
     with path.open("wb") as file:
         np.savez_compressed(file, **arrays)
 
@@ -325,9 +364,10 @@ def load_shard(path: Path) -> Shard:
     Raises:
         DatasetError: the file is missing or isn't a shard.
     """
-    arrays = read_npz(
-        path, (*_SHARD_ARRAYS, "schema", "answers", "unit", "split", "units_train", "units_test"), is_mapped=True
-    )
+    texts = ("schema", "answers", "unit", "split", PREPROCESSING_KEY, FOLDER_KEY)
+    arrays = read_npz(path, (*_SHARD_ARRAYS, *_RECORD_ARRAYS, *texts), is_mapped=True)
+    if FOLDER_KEY in arrays:
+        raise DatasetError(f"{path} refers to a folder that only a recipe can read: choose another dataset")
     missing = [key for key in _SHARD_ARRAYS if key not in arrays]
     if missing:
         raise DatasetError(
@@ -336,11 +376,26 @@ def load_shard(path: Path) -> Shard:
     class_names = tuple(str(name) for name in arrays["class_names"].ravel())
     with naming(path):
         return Shard(
-            LabelledData(arrays["x_train"], arrays["y_train"], class_names, units=arrays.get("units_train")),
-            LabelledData(arrays["x_test"], arrays["y_test"], class_names, units=arrays.get("units_test")),
+            _stored_part(arrays, "train", class_names),
+            _stored_part(arrays, "test", class_names),
+            preprocessing=_stored_preprocessing(arrays),
             unit=arrays["unit"].tobytes().decode(errors="replace") if "unit" in arrays else "",
             **{key: arrays[key].tobytes() for key in ("schema", "answers", "split") if key in arrays},
         )
+
+
+def _stored_part(arrays: Mapping[str, NDArray[Any]], part: str, class_names: tuple[str, ...]) -> LabelledData:
+    units, digests = arrays.get(f"units_{part}"), arrays.get(f"digests_{part}")
+    return LabelledData(arrays[f"x_{part}"], arrays[f"y_{part}"], class_names, units=units, digests=digests)
+
+
+def _stored_preprocessing(arrays: Mapping[str, NDArray[Any]]) -> Preprocessing:
+    if PREPROCESSING_KEY not in arrays:
+        return NO_PREPROCESSING
+    try:
+        return TaskManifest.from_bytes(arrays[PREPROCESSING_KEY].tobytes()).preprocessing
+    except ManifestError as error:
+        raise DatasetError(f"its preprocessing cannot be read ({error}): add the dataset again") from error
 
 
 def is_saved_shard(path: Path) -> bool:
@@ -348,7 +403,8 @@ def is_saved_shard(path: Path) -> bool:
     with zipfile.ZipFile(path) as archive:
         names = tuple(name.removesuffix(".npy") for name in archive.namelist())
         is_compressed = all(entry.compress_type == zipfile.ZIP_DEFLATED for entry in archive.infolist())
-    return not {"schema", "split", "units_train"}.isdisjoint(names) or (is_compressed and names == _SHARD_ARRAYS)
+    marks = {"schema", "split", "units_train", "digests_train", PREPROCESSING_KEY}
+    return not marks.isdisjoint(names) or (is_compressed and names == _SHARD_ARRAYS)
 
 
 @contextmanager

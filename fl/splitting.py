@@ -12,7 +12,7 @@ from hashlib import blake2b, sha256
 import numpy as np
 from numpy.typing import NDArray
 
-from .samples import EXPLICIT_SPLIT, DatasetError, LabelledData, Shard, as_float, concatenated
+from .samples import EXPLICIT_SPLIT, DatasetError, LabelledData, Shard, concatenated, input_bytes
 
 TEST_THRESHOLD = np.uint64(2**64 // 5)
 """A unit with a lower 64-bit hash is test data: one in five, as in the seeded split."""
@@ -28,6 +28,7 @@ def split_by_key(shard: Shard, key: bytes) -> Shard:
 
     The hash covers the unit identifier. Without identifiers it covers the row's inputs, its class and its occurrence
     number, so equal rows are assigned independently. A shard for which `is_split_by` holds is returned unchanged.
+    An embedding varies with the other records of its batch, so the digest of its raw content takes its place.
     If no unit falls on the test side, a copy of a training row stands in for it and a warning is logged.
 
     Raises:
@@ -36,7 +37,14 @@ def split_by_key(shard: Shard, key: bytes) -> Shard:
     if is_split_by(shard.split, key):
         return shard
     data = all_records(shard)
-    hashes = _record_hashes(data, key) if data.units is None else unit_hashes(data.units, subkey(key, "split units"))
+    if data.units is not None:
+        hashes = unit_hashes(data.units, subkey(key, "split units"))
+    elif shard.preprocessing.encoder is None:
+        hashes = _record_hashes(data, input_hashes(data, subkey(key, "split inputs")), key)
+    elif data.digests is not None:
+        hashes = _record_hashes(data, data.digests, key)
+    else:
+        raise DatasetError("the embeddings have no digests of their records: add the raw data with `bflnode data add`")
     order = np.argsort(hashes, kind="stable")
     is_test = hashes[order] < TEST_THRESHOLD
     train, test, split = order[~is_test], order[is_test], subkey(key, "split fingerprint")
@@ -75,12 +83,11 @@ def unit_hashes(units: NDArray[np.uint64], key: bytes) -> NDArray[np.uint64]:
 
 def input_hashes(data: LabelledData, key: bytes) -> NDArray[np.uint64]:
     """A hash of each row's inputs under a `subkey`; independent of dtype, byte order and the sign of zero."""
-    rows = ((as_float(row) + np.float32(0)).astype("<f4", copy=False).tobytes() for row in data.inputs)
-    return np.array([_hash(row, key) for row in rows], dtype=np.uint64)
+    return np.array([_hash(input_bytes(row), key) for row in data.inputs], dtype=np.uint64)
 
 
-def _record_hashes(data: LabelledData, key: bytes) -> NDArray[np.uint64]:
-    inputs, record_key = input_hashes(data, subkey(key, "split inputs")), subkey(key, "split records")
+def _record_hashes(data: LabelledData, inputs: NDArray[np.uint64], key: bytes) -> NDArray[np.uint64]:
+    record_key = subkey(key, "split records")
     occurrences, hashes = Counter[str](), []
     for row, label in zip(inputs.tolist(), data.labels.tolist(), strict=True):
         record = f"{row} {data.class_names[label]!a}"

@@ -311,7 +311,7 @@ def fitting_data(home: "Home", task: "learning_types.Task", name: str = "") -> P
     if not name:
         return data_sets(home).fitting(specification, terms)
     path = named(data_sets(home), name)
-    misfit = summary(path).misfit(specification, None)
+    misfit = summary(path).misfit(specification, terms, is_named=True)
     if misfit:
         raise DatasetError(f"{path} {misfit}")
     return path

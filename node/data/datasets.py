@@ -7,20 +7,24 @@ What belongs here: finding and choosing, and what a node says of its data when i
 is in them is `fl.samples`'s.
 """
 
+import hashlib
 from collections.abc import Iterator
+from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import lru_cache
 from pathlib import Path
 
 from bflnode.consensus.blob import manifest_of
-from bflnode.consensus.economy.terms import NO_BLOB, Terms
-from bflnode.consensus.hashing import tagged_hash
+from bflnode.consensus.economy.terms import NO_BLOB, Terms, manifest_id
+from bflnode.consensus.hashing import DOMAIN
 from bflnode.consensus.keys import AccountKey
 from bflnode.consensus.task import TaskSpecification
 from bflnode.consensus.transaction import TaskRegister
 from bflnode.consensus.types import BlobId, ChainId, Hash
-from bflnode.fl.architectures import architecture
+from bflnode.fl.architectures import Architecture, architecture
 from bflnode.fl.datasets import KINDS, LoadOptions, load
+from bflnode.fl.folder_dataset import stored_folder
+from bflnode.fl.manifest import NO_PREPROCESSING, ManifestError, Preprocessing, TaskManifest, is_recipe
 from bflnode.fl.samples import DatasetError, Shard, load_shard
 from bflnode.fl.splitting import unit_count
 from bflnode.node.config.home import expanded
@@ -29,6 +33,9 @@ SUFFIX = ".npz"
 
 TABLE = "table"
 """The kind of data that takes a schema."""
+
+FOLDER = "folder"
+"""The kind of data that only a recipe reads."""
 
 ARCHIVES = frozenset({".zip", ".tar", ".tgz", ".tbz2", ".txz"})
 """Ends of files that hold a folder of images."""
@@ -61,6 +68,8 @@ class Summary:
         split: identifies the key of the train/test split; see `fl.splitting`.
         unit: column that identifies a person; empty if the privacy unit is the row.
         units: number of privacy units in the training data.
+        preprocessing: the encoder and the intensity range that produced the inputs.
+        folder: where a folder dataset is. The node knows nothing else about one: it has no classes and no samples.
     """
 
     input_shape: tuple[int, int, int]
@@ -71,24 +80,56 @@ class Summary:
     split: bytes = field(default=b"", compare=False)
     unit: str = ""
     units: int = field(default=0, compare=False)
+    preprocessing: Preprocessing = NO_PREPROCESSING
+    folder: Path | None = None
 
-    def misfit(self, specification: TaskSpecification, terms: Terms | None) -> str:
+    def shape_misfit(self, model: Architecture) -> str:
+        """Why a built-in network cannot take these inputs and labels; empty if it can."""
+        if self.folder is not None:
+            return "is a folder that only a recipe can read"
+        if self.input_shape != model.input_shape or len(self.class_names) > model.classes:
+            return (
+                f"has inputs of {self.input_shape} and {len(self.class_names)} classes, but the task's model expects "
+                f"{model.input_shape} and {model.classes}"
+            )
+        return ""
+
+    def manifest_misfit(self, manifest: BlobId) -> str:
+        """Why the data was not prepared for a task with this manifest, or with `NO_BLOB`; empty if it was."""
+        if self.folder is not None or (manifest == NO_BLOB and not self.preprocessing):
+            return ""
+        with suppress(ManifestError):  # class names that no manifest can have
+            own = TaskManifest(class_names=self.class_names, preprocessing=self.preprocessing)
+            if manifest_of([own.to_bytes()]).id == manifest:
+                return ""
+        wanted = "takes the data as it is" if manifest == NO_BLOB else "has another encoder, intensity or class list"
+        return (
+            f"was prepared with {preprocessing_text(self.preprocessing)}, but the task {wanted}: add the raw data "
+            "with `bflnode data add NAME SOURCE --task TASK`"
+        )
+
+    def misfit(self, specification: TaskSpecification, terms: Terms | None, *, is_named: bool = False) -> str:
         """Why a task can't be learnt with this data; empty where it can.
 
         Strangers order models, so for a contract the classes must be those that it names, or else as many as it has.
+        Any dataset fits a recipe, which only the owner's approval restricts.
+
+        Args:
+            specification: the task's model.
+            terms: the task's class names, schema and manifest.
+            is_named: the owner chose this dataset, and answers for its class names and schema. The shape and the
+                manifest must still fit.
 
         Raises:
             UnknownArchitecture: this version doesn't know the task's model.
         """
-        model, classes = architecture(specification.architecture), len(self.class_names)
-        if self.input_shape != model.input_shape or classes > specification.classes:
-            return (
-                f"has inputs of {self.input_shape} and {classes} classes, but the task's model expects "
-                f"{model.input_shape} and {specification.classes}"
-            )
-        if terms is None:
+        if is_recipe(specification.architecture):
             return ""
-        if classes != specification.classes:
+        model, classes = architecture(specification.architecture), len(self.class_names)
+        misfit = self.manifest_misfit(manifest_id(terms)) or self.shape_misfit(model)
+        if misfit or ((terms is None or is_named) and classes <= specification.classes):
+            return misfit
+        if terms is None or classes != specification.classes:
             return f"has {classes} classes but the task has {specification.classes}"
         if terms.class_names and self.class_names != terms.class_names:
             return f"has the classes {shown(self.class_names)}, but the task has {shown(terms.class_names)}"
@@ -173,7 +214,7 @@ def kind_and_place(source: str, folder: Path = Path()) -> tuple[str, Path | None
         DatasetError: it is none of these.
     """
     kind, colon, place = source.partition(":")
-    if kind in KINDS:
+    if kind in KINDS or (kind == FOLDER and colon):
         if colon and not place:
             raise DatasetError(f"{source!r} has no path: write KIND:PATH")
         return kind, folder / expanded(place) if place else None
@@ -208,7 +249,12 @@ def summary(path: Path) -> Summary:
 
 @lru_cache(maxsize=MAX_REMEMBERED)
 def _summary(path: Path, _written_ns: int, _size_bytes: int) -> Summary:
-    shard = load_shard(path)
+    folder = stored_folder(path)
+    return summary_of(load_shard(path)) if folder is None else Summary((0, 0, 0), (), (), 0, folder=folder)
+
+
+def summary_of(shard: Shard) -> Summary:
+    """The summary of a dataset in memory."""
     schema = schema_blob(shard.schema)
     return Summary(
         shard.input_shape,
@@ -219,7 +265,20 @@ def _summary(path: Path, _written_ns: int, _size_bytes: int) -> Summary:
         shard.split,
         shard.unit,
         unit_count(shard.train),
+        shard.preprocessing,
     )
+
+
+def recipe_input(dataset_file: Path) -> Path:
+    """The path that a recipe gets for a dataset: the .npz, or the registered folder. Raises `DatasetError`."""
+    return stored_folder(dataset_file) or dataset_file
+
+
+def preprocessing_text(preprocessing: Preprocessing) -> str:
+    """An encoder and an intensity range in a message."""
+    encoder, intensity = preprocessing.encoder, preprocessing.intensity
+    text = "no encoder" if encoder is None else f"encoder {encoder.name} ({encoder.digest[:12]})"
+    return text if intensity is None else f"{text} and intensity {intensity[0]:g} to {intensity[1]:g}"
 
 
 def schema_blob(schema: bytes) -> BlobId:
@@ -248,7 +307,8 @@ def data_commitment(path: Path, salt: Hash) -> Hash:
 @lru_cache(maxsize=MAX_REMEMBERED)
 def _commitment(path: Path, _written_ns: int, _size_bytes: int, salt: Hash) -> Hash:
     """Remembered: each learning round asks which data were registered, and a gigabyte takes seconds to hash."""
-    return tagged_hash("data", salt, path.read_bytes())
+    with path.open("rb") as file:  # tagged_hash("data", salt, content), without the content in memory
+        return Hash(hashlib.file_digest(file, lambda: hashlib.sha256(DOMAIN + b"data\0" + salt)).digest())
 
 
 def registration(path: Path, task: Hash, classes: int, salt: Hash, *, is_private: bool = False) -> TaskRegister:

@@ -205,5 +205,5 @@ def _within_limit(gate: Gate, context: Context, task: TaskView, entry: Entry, co
 def _require_fit(gate: Gate, task: TaskView, name: str) -> None:
     """An owner who names a dataset answers for its class names and schema; the shape must fit in any case."""
     path = gate.store.path(name)
-    if misfit := summary(path).misfit(task.specification, None):
+    if misfit := summary(path).misfit(task.specification, task.terms, is_named=True):
         raise DatasetError(f"{path} {misfit}")

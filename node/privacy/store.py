@@ -9,6 +9,7 @@ from typing import Self
 
 from bflnode.consensus.hashing import tagged_hash
 from bflnode.consensus.types import Hash
+from bflnode.fl.folder_dataset import FolderDataset, save_folder_dataset, stored_folder
 from bflnode.fl.overlap import fingerprints, merged, shared_records
 from bflnode.fl.samples import DatasetError, Shard, load_shard, save_shard
 from bflnode.fl.splitting import is_split_by, split_by_key
@@ -87,11 +88,24 @@ class DatasetStore:
         with self.ledger.locked():
             policy = policy or self.policy(name)
             self._set_policy(name, policy.model_copy(update={"unit": shard.unit or policy.unit}), shard)
-            self._retire(name)
-            note = "replaced" if self.path(name).exists() else ""
-            _write(self.path(name), shard)
-            self.ledger.append(replace(self.describe(Event.ADDED, name), note=note))
+            self._replace(name, shard)
         return shard
+
+    def add_folder(self, name: str, dataset: FolderDataset, policy: Policy | None = None) -> None:
+        """Register a folder for recipes, in place of any dataset of that name."""
+        for own in (self._first, self._folder, self._copies, self.home.data_key_file):
+            if own.resolve().is_relative_to(dataset.path):
+                raise PolicyError(f"{dataset.path} contains this node's datasets or keys: give a folder with only data")
+        self._ensure_key()
+        with self.ledger.locked():
+            self._set_policy(name, policy or self.policy(name), None)
+            self._replace(name, dataset)
+
+    def _replace(self, name: str, dataset: Shard | FolderDataset) -> None:
+        self._retire(name)
+        note = "replaced" if self.path(name).exists() else ""
+        _write(self.path(name), dataset)
+        self.ledger.append(replace(self.describe(Event.ADDED, name), note=note))
 
     def remove(self, name: str) -> None:
         """Delete a dataset. Its policy and its spent budget stay."""
@@ -105,7 +119,7 @@ class DatasetStore:
         """Change the policy of a stored dataset."""
         self._ensure_key()
         with self.ledger.locked():
-            moves = policy.budget != self.policy(name).budget
+            moves = policy.budget != self.policy(name).budget and not stored_folder(self.path(name))
             self._set_policy(name, policy, load_shard(self.path(name)) if moves else None)
 
     def for_private_use(self, name: str) -> Path:
@@ -126,7 +140,9 @@ class DatasetStore:
 
     def overlaps(self, shard: Shard, name: str) -> bool:
         """Whether new data detectably shares records with a stored dataset."""
-        if summary(self.path(name)).input_shape != shard.input_shape:
+        stored = summary(self.path(name))
+        has_digests = shard.train.digests is not None or stored.preprocessing.encoder is not None
+        if stored.folder is not None or (stored.input_shape != shard.input_shape and not has_digests):
             return False
         key = secrets.token_bytes(32)
         return shared_records(fingerprints(shard, key), fingerprints(load_shard(self.path(name)), key)) > 0
@@ -197,7 +213,7 @@ class DatasetStore:
         known = [
             (f"dataset {other}", self.policy(other).budget, fingerprints(load_shard(self.path(other)), key))
             for other in self.names()
-            if other != name and self.policy(other).budget != budget
+            if other != name and self.policy(other).budget != budget and not stored_folder(self.path(other))
         ]
         known += [
             ("a dataset that was used earlier", used, path.read_bytes())
@@ -252,8 +268,11 @@ def _version(path: Path, _written_ns: int, _size_bytes: int) -> str:
         return hashlib.file_digest(file, "sha256").hexdigest()
 
 
-def _write(path: Path, shard: Shard) -> None:
+def _write(path: Path, dataset: Shard | FolderDataset) -> None:
     with disk_errors(path, "writing a dataset"):
         make_private_folder(path.parent)
         with atomic_file(path) as file:
-            save_shard(Path(file.name), shard)
+            if isinstance(dataset, Shard):
+                save_shard(Path(file.name), dataset)
+            else:
+                save_folder_dataset(Path(file.name), dataset)

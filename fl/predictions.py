@@ -5,6 +5,7 @@ Here belongs what a prediction is called, and why it was made. Where samples and
 
 import csv
 import json
+import re
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
@@ -28,6 +29,9 @@ LEAST_REASON = 0.1
 
 FORMULA_STARTS = ("=", "+", "-", "@", "\t", "\r")
 """How texts begin that a spreadsheet would compute."""
+
+_HARMLESS = re.compile(r"[-+](?:[0-9.,]++(?:[eE][-+]?[0-9]++)?+ ?%?)?")
+"""A signed number or a lone sign, which starts like a formula but is none."""
 
 SUFFIXES = (".csv", ".json")
 
@@ -53,7 +57,7 @@ class Predictions:
 
     def records(self) -> Iterator[dict[str, Any]]:
         """One a sample, in their order."""
-        prediction, kept = self.prediction, [(column.name, _texts(column)) for column in self.kept]
+        prediction, kept = self.prediction, [(column.name, column.verbatim()) for column in self.kept]
         for place, (sample, label) in enumerate(zip(self.samples.names, prediction.labels.tolist(), strict=True)):
             probabilities = prediction.probabilities[place].tolist()
             yield {
@@ -120,17 +124,9 @@ def _value(found: Translated, place: int) -> str:
     return found.column.levels[int(value)]
 
 
-def _texts(column: Column) -> list[str]:
-    """A column's values as they would be typed; empty for gaps."""
-    if column.numbers is None:
-        assert column.texts is not None
-        return ["" if text is None else str(text) for text in column.texts]
-    if column.is_date:
-        days = column.numbers.astype("datetime64[D]")
-        return ["" if np.isnat(day) else str(day) for day in days]
-    return ["" if np.isnan(number) else text_of(float(number)) for number in column.numbers]
-
-
 def _inert(value: object) -> object:
-    """A text as a spreadsheet shows it, instead of computing it."""
-    return f"'{value}" if isinstance(value, str) and value.startswith(FORMULA_STARTS) else value
+    """Prefix a formula with an apostrophe, so that a spreadsheet shows it as text."""
+    if not isinstance(value, str):
+        return value
+    text = value.strip(" \n")  # some spreadsheets trim cells on import
+    return f"'{value}" if text.startswith(FORMULA_STARTS) and not _HARMLESS.fullmatch(text) else value

@@ -7,6 +7,7 @@ from collections import Counter
 from collections.abc import Iterable, Iterator
 from typing import TextIO
 
+from .limits import MAX_LINE_BYTES
 from .table import UnreadableTable
 
 SEPARATORS = ("\t", ";", "|", ",")
@@ -75,6 +76,8 @@ def has_rival(head: str, separator: str, width: int) -> bool:
 
 
 def _parsed(lines: Iterable[str], separator: str, *, strict: bool = False) -> Iterator[list[str]]:
+    # The csv module only has a process-wide limit, and its default is too low for documents.
+    csv.field_size_limit(max(csv.field_size_limit(), MAX_LINE_BYTES))
     return csv.reader(lines, delimiter=separator, skipinitialspace=separator != "\t", strict=strict)
 
 

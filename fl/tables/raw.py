@@ -16,6 +16,20 @@ Distinct = tuple[Sequence[Cell], NDArray[np.integer]]
 """The distinct cells of a column, and each row's index into them."""
 
 
+class FormattedNumber(float):
+    """A workbook's number with the text that its format displays, such as `40%` or `00123`."""
+
+    __slots__ = ("text",)
+    text: str
+
+
+def cell_text(cell: Cell) -> str:
+    """Return a text cell unchanged, a number in its shortest exact form, and a date in ISO 8601."""
+    if isinstance(cell, FormattedNumber):
+        return cell.text
+    return str(cell).removesuffix(".0") if isinstance(cell, float) else str(cell)
+
+
 @dataclass(frozen=True, slots=True)
 class IndexedCells:
     """Arbitrary cells, dictionary-encoded."""

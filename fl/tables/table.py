@@ -7,6 +7,7 @@ import enum
 import unicodedata
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
+from functools import lru_cache
 from pathlib import Path
 from typing import TypeVar
 
@@ -16,9 +17,12 @@ from numpy.typing import NDArray
 from bflnode.fl.samples import DatasetError, printable
 
 from .cells import Cell
-from .raw import Distinct, IndexedCells, NumericCells, RawCells
+from .raw import Distinct, IndexedCells, NumericCells, RawCells, cell_text
 
 _Setting = TypeVar("_Setting")
+
+MAX_COLUMNS = 100_000
+"""Columns of a table: enough for one per human gene."""
 
 MAX_NAMED_COLUMNS = 30
 """Columns that a message names one by one."""
@@ -49,6 +53,8 @@ class Column:
         texts: (rows,) str objects, None where missing; None for numbers.
         is_date: whether the numbers are days since 1970-01-01.
         raw: the cells as the file has them; None if the values above are all that is known.
+        display: the cells for `verbatim`, where `raw` loses their notation.
+        label_codes: for each value label among the cells, the code that a statistics file stores for it.
     """
 
     name: str
@@ -57,6 +63,17 @@ class Column:
     texts: NDArray[np.object_] | None = None
     is_date: bool = False
     raw: RawCells | None = field(default=None, repr=False, compare=False)
+    display: IndexedCells | None = field(default=None, repr=False, compare=False)
+    label_codes: Mapping[Cell, Cell] = field(default_factory=dict, repr=False, compare=False)
+
+    def verbatim(self) -> list[str]:
+        """Return each row's cell as the file has it; an empty cell is an empty string. Call this before `take`."""
+        if self.is_date and self.numbers is not None and self.raw is None and self.display is None:
+            times = np.round(self.numbers * 86_400).astype("datetime64[s]")
+            return ["" if np.isnat(time) else str(time).replace("T", " ").removesuffix(" 00:00:00") for time in times]
+        cells, codes = self.cells() if self.display is None else self.display.distinct()
+        texts = [cell_text(cell) for cell in cells]
+        return [texts[code] for code in codes.tolist()]
 
     def cells(self) -> Distinct:
         """Return the distinct cells, uninterpreted if possible, and each row's index into them."""
@@ -76,6 +93,7 @@ class Column:
             numbers=None if self.numbers is None else self.numbers[rows],
             texts=None if self.texts is None else self.texts[rows],
             raw=IndexedCells(self.raw.values, self.raw.codes[rows]) if isinstance(self.raw, IndexedCells) else None,
+            display=self.display and IndexedCells(self.display.values, self.display.codes[rows]),
         )
 
 
@@ -119,6 +137,7 @@ class Structure:
         summaries: rows that were kept although they start like a total, by their index in the table.
         places: each column's index among a row's cells.
         likely_decimal: the decimal mark that usually goes with the file's separator.
+        row_notes: with `Reading.for_prediction`, a note for each row that may not be a record, by its index.
     """
 
     votes: list[Vote] = field(default_factory=list)
@@ -126,6 +145,7 @@ class Structure:
     summaries: dict[int, tuple[int, Sequence[Cell]]] = field(default_factory=dict)
     places: dict[str, int] = field(default_factory=dict)
     likely_decimal: str = "."
+    row_notes: dict[int, str] = field(default_factory=dict)
 
 
 @dataclass(frozen=True, slots=True)
@@ -154,6 +174,10 @@ class Reading:
         decimal_in: by column, the decimal mark of ambiguous numbers, whatever other cells suggest.
         suffix: by column, the unit of measurement beside its numbers; numbers with another one are missing.
         keep_all_rows: whether to turn off the search for titles, units, totals and footers among the records.
+        for_prediction: whether every row below the header is kept, even an empty one, and cells keep their spaces.
+        stored_units: whether a workbook's 40% is 0.4 and a Parquet duration is in the file's unit, as schemas of
+            formats 1 to 3 expect; otherwise they are 40 and in days.
+        max_columns: the limit on columns.
     """
 
     encoding: str | None = None
@@ -168,6 +192,9 @@ class Reading:
     decimal_in: Mapping[str, str] = field(default_factory=dict)
     suffix: Mapping[str, str] = field(default_factory=dict)
     keep_all_rows: bool = False
+    for_prediction: bool = False
+    stored_units: bool = False
+    max_columns: int = MAX_COLUMNS
 
     def missing_in(self, name: str) -> tuple[str, ...] | None:
         """Return the missing-value codes stated for a column, here or for an earlier file."""
@@ -200,6 +227,14 @@ class Table:
     parsed: Mapping[str, Column] = field(default_factory=dict, repr=False)
     unit: str = ""
     units: NDArray[np.uint64] | None = field(default=None, repr=False)
+    _by_key: dict[str, list[Column]] = field(default_factory=dict, init=False, repr=False, compare=False)
+
+    def _similar(self, name: str) -> list[Column]:
+        """Return the columns with the same `name_key`, from an index that is built on first use."""
+        if not self._by_key:
+            for column in self.columns:
+                self._by_key.setdefault(name_key(column.name), []).append(column)
+        return self._by_key.get(name_key(name), [])
 
     def rows_where(self, is_kept: NDArray[np.bool_]) -> "Table":
         """The same table with some of its rows only."""
@@ -215,7 +250,7 @@ class Table:
 
     def has(self, name: str) -> bool:
         """Whether a column has that name, or one that `column` takes for it."""
-        return any(name_key(column.name) == name_key(name) for column in self.columns)
+        return bool(self._similar(name))
 
     def column(self, name: str) -> Column:
         """The column of that name, or else the only one whose name differs in no more than `name_key` leaves out.
@@ -223,8 +258,8 @@ class Table:
         Raises:
             DatasetError: none has the name, or several.
         """
-        found = [column for column in self.columns if column.name == name]
-        found = found or [column for column in self.columns if name_key(column.name) == name_key(name)]
+        similar = self._similar(name)
+        found = [column for column in similar if column.name == name] or similar
         if len(found) == 1:
             return found[0]
         if found:
@@ -238,10 +273,15 @@ class Table:
 
 def setting_for(name: str, settings: Mapping[str, _Setting]) -> _Setting | None:
     """Look up a column's setting by its exact name, or else by `name_key`."""
-    return settings.get(name, {name_key(key): value for key, value in settings.items()}.get(name_key(name)))
+    if name in settings:
+        return settings[name]
+    return dict(zip(map(_cached_key, settings), settings.values(), strict=True)).get(name_key(name))
 
 
 def name_key(name: str) -> str:
     """A column's name as it is compared: without letter case, spaces, underscores, hyphens and forms of one letter."""
     kept = unicodedata.normalize("NFKC", name).casefold()
     return "".join(letter for letter in kept if not letter.isspace() and letter not in "_-")
+
+
+_cached_key = lru_cache(MAX_COLUMNS)(name_key)

@@ -4,6 +4,7 @@ import json
 import shutil
 import sys
 import time
+import unicodedata
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from typing import TextIO, TypeVar
@@ -38,6 +39,7 @@ def emit(answer: Answer, as_json: bool, render: Callable[[Answer], None]) -> Non
 
 def table(headings: Sequence[str], rows: Iterable[Sequence[object]], empty: str = "nothing to show") -> None:
     """Print a table; where a terminal is too narrow for its words, each row as a list of facts."""
+    headings = [printable(heading) for heading in headings]
     cells = [[printable(cell) for cell in row] for row in rows]
     if not cells:
         click.echo(empty)
@@ -60,7 +62,7 @@ def _print_grid(headings: Sequence[str], rows: Sequence[Sequence[str]]) -> bool:
     for row in rows:
         grid.add_row(*row)
     width = terminal_width(sys.stdout)
-    console = Console(width=PIPE_WIDTH if width is None else width, markup=False, highlight=False)
+    console = Console(width=PIPE_WIDTH if width is None else width, markup=False, emoji=False, highlight=False)
     if (
         width is not None
         and console.measure(grid, options=console.options.update(max_width=FULL_WIDTH)).minimum > width
@@ -124,7 +126,12 @@ def printable(value: object) -> str:
         return "-"
     if isinstance(value, bool):
         return "yes" if value else "no"
-    return "".join(character if character.isprintable() else "?" for character in str(value))
+    return "".join(character if character.isprintable() or _is_spacing(character) else "?" for character in str(value))
+
+
+def _is_spacing(character: str) -> bool:
+    """Whether it is a space such as the no-break space, or a joiner that Persian and Indic spelling need."""
+    return unicodedata.category(character) == "Zs" or character in "\u200c\u200d"
 
 
 def size_text(size_bytes: int) -> str:

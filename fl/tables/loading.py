@@ -1,8 +1,8 @@
 """A site's file as data to learn from, or to predict from: read, held against the schema, encoded."""
 
 import logging
-from collections.abc import Iterator
-from dataclasses import dataclass, replace
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 import numpy as np
@@ -18,6 +18,7 @@ from .drafting import DRAFT_WARNING, drafted
 from .encoding import encoded, encoded_inputs
 from .parsing import parse_table
 from .persons import BLANK, hash_identifiers, repetition_warning
+from .questions import log_questions, open_questions
 from .reading import read_table
 from .rules import check_column_rules, check_row_rules
 from .schema import Schema
@@ -109,12 +110,14 @@ class Rows:
         columns: those of the schema, with the table's values.
         inputs: (rows, 1, 1, features).
         remarks: what a person should know about them, a sentence each.
+        notes: by row index, the values that the model does not see as they are written; most rows have none.
     """
 
     table: Table
     columns: tuple[Translated, ...]
     inputs: NDArray[np.float32]
     remarks: tuple[str, ...]
+    notes: Mapping[int, tuple[str, ...]] = field(default_factory=dict)
 
 
 def load_rows(path: Path, schema: Schema, answers: bytes = b"", progress: Progress = silent) -> Rows:
@@ -148,7 +151,7 @@ def load_rows(path: Path, schema: Schema, answers: bytes = b"", progress: Progre
             faults,
         )
     columns = tuple(translated(table, column, site) for column in schema.columns)
-    remarks = (*(doubt.question for doubt in table.doubts), *(f"{one.column} {one.text}" for one in findings))
+    remarks = open_questions(table, findings)
     return Rows(table, columns, encoded_inputs(table, schema, site), remarks)
 
 
@@ -228,15 +231,15 @@ def load_table(path: Path, options: TableOptions, progress: Progress = silent) -
             _log.warning("%s: the mapping keys column, factor, offset and value have no effect without --schema", path)
         site = replace(site, answers=own)
     site = _select_rows(site, schema)
-    serious = [finding for finding in site.check(schema).findings if finding.is_serious]
+    findings = site.check(schema).findings
+    serious = [finding for finding in findings if finding.is_serious]
     if serious:
         questions = "this" if len(serious) == 1 else f"this and {len(serious) - 1} more"
         raise DatasetError(
             f"{path} doesn't fit the schema: {f'{serious[0].column} {serious[0].text}'.strip()} (`bflnode data check` "
             f"asks about {questions}, and saves your answers in the column mapping file)"
         )
-    for finding in site.findings:
-        _log.warning("%s: %s", path, finding.text)
+    log_questions(site.table, findings)
     data = encoded(site.table, schema, site.answers)
     unlabelled = site.table.rows - len(data)
     if unlabelled or site.left_out:

@@ -1,0 +1,61 @@
+"""Installing an encoder from the Hugging Face Hub or a folder. No other module of the package uses the network."""
+
+from contextlib import suppress
+from pathlib import Path
+
+from bflnode.fl.manifest import EncoderSpec
+from bflnode.fl.samples import printable
+
+from .catalogue import built_in
+from .checkpoint import CONFIG, Checkpoint, EncoderError, read_checkpoint, require_packages
+from .store import REPOSITORY, install, installed_checkpoint, unknown_encoder
+
+
+def fetch_encoder(name: str, *, source: Path | None = None, revision: str = "") -> EncoderSpec:
+    """Install an encoder for this user, or repair it.
+
+    Args:
+        name: a built-in name, a repository name or a folder.
+        source: a folder to copy the named encoder from, instead of downloading it.
+        revision: the commit, tag or branch of a repository that is not built in; by default its main branch.
+
+    Raises:
+        EncoderError: the download fails, the model is not supported, or a built-in encoder's hash differs.
+    """
+    pinned, folder = built_in(name), Path(name).expanduser()
+    if revision and (pinned or source or folder.is_dir()):
+        raise EncoderError("a built-in encoder or a folder has only one revision: omit --revision")
+    if source is not None:
+        return install(read_checkpoint(source), name)
+    if pinned is not None:
+        with suppress(EncoderError):
+            return install(installed_checkpoint(pinned.spec))
+        return install(_download(pinned.repository, pinned.revision), name)
+    if name and folder.is_dir():
+        return install(read_checkpoint(folder))
+    if not REPOSITORY.fullmatch(name):
+        raise unknown_encoder(name)
+    return install(_download(name, revision or "main"), name)
+
+
+def _download(repository: str, revision: str) -> Checkpoint:
+    """Download into the Hub's cache. The configuration comes first, so an unsupported model costs no large file."""
+    snapshot = _download_file(repository, revision, CONFIG).parent
+    checkpoint = read_checkpoint(snapshot, repository)
+    for name in checkpoint.files:
+        _download_file(repository, snapshot.name, name)  # a snapshot is named by its commit; a branch could move
+    return checkpoint
+
+
+def _download_file(repository: str, revision: str, name: str) -> Path:
+    require_packages("huggingface_hub")
+    from huggingface_hub import hf_hub_download
+
+    try:
+        return Path(hf_hub_download(repository, name, revision=revision))
+    except Exception as error:  # the errors of the Hub's transports have no common base class
+        cause = printable(str(error.__cause__ or error).strip().partition("\n")[0])
+        raise EncoderError(
+            f"cannot download {name} of {repository} ({cause}): check the connection and that the repository has "
+            "this file, or give a local copy with --from FOLDER"
+        ) from error

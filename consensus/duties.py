@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 from typing import TypeAlias
 
 from .economy.book import is_barred
-from .economy.contracts import is_accepted
+from .economy.contracts import can_open, may_accept
 from .economy.tables import VALUATIONS, Stage
 from .economy.terms import Terms
 from .economy.turns import open_tasks
@@ -85,7 +85,7 @@ class Register:
 
 @dataclass(frozen=True, slots=True)
 class AcceptTask:
-    """Say, as a validator, that a proposed task's files are here and that its models can be judged."""
+    """Say, as a validator or computing centre, that a proposed task's files are here and that its models can be judged."""
 
     task: Hash
     specification: TaskSpecification
@@ -146,6 +146,7 @@ class FetchAndVote:
     clients: int
     models: tuple[OfferedModel, ...]
     deadline_ms: int = field(compare=False)
+    terms: Terms | None = field(default=None, compare=False)
 
 
 @dataclass(frozen=True, slots=True)
@@ -164,6 +165,7 @@ class Aggregate:
     deadline_ms: int = field(compare=False)
     is_contract: bool = False
     """Whether the common model is wanted too, after those of clusters."""
+    terms: Terms | None = field(default=None, compare=False)
 
 
 @dataclass(frozen=True, slots=True)
@@ -179,6 +181,7 @@ class AttestTo:
     is_contract: bool = False
     decides_alone: bool = False
     """Whether the round ends without anybody else's vote."""
+    terms: Terms | None = field(default=None, compare=False)
 
 
 @dataclass(frozen=True, slots=True)
@@ -192,6 +195,7 @@ class ValueModels:
     specification: TaskSpecification
     key: Hash
     deadline_ms: int = field(compare=False)
+    terms: Terms | None = field(default=None, compare=False)
 
 
 @dataclass(frozen=True, slots=True)
@@ -203,6 +207,7 @@ class JudgeLosses:
     key: Hash
     value: TransactionId
     deadline_ms: int = field(compare=False)
+    terms: Terms | None = field(default=None, compare=False)
 
 
 Duty: TypeAlias = (
@@ -290,8 +295,8 @@ def _contract_duties(reader: StateReader, task: Task, account: AccountId) -> lis
     """What an account owes to a contract outside its learning rounds."""
     if task.status is TaskStatus.PROPOSED:
         validators = current_validators(reader)
-        is_wanted = account not in task.accepted or is_accepted(validators, task.accepted)
-        is_asked = account in validators and is_wanted
+        is_wanted = account not in task.accepted or can_open(validators, task, task.accepted)
+        is_asked = may_accept(validators, task, account) and is_wanted
         return [AcceptTask(task.id, task.specification, task.requester, task.terms)] if is_asked else []
     return _valuing_duties(reader, task, account) if task.status is TaskStatus.VALUING else []
 
@@ -306,10 +311,10 @@ def _valuing_duties(reader: StateReader, task: Task, account: AccountId) -> list
     assert key is not None, "it was waited for"
     if valuation.value is None:
         is_acting = valuation.centres[0] == account
-        return [ValueModels(task.id, task.specification, key, deadline_ms)] if is_acting else []
+        return [ValueModels(task.id, task.specification, key, deadline_ms, task.terms)] if is_acting else []
     is_asked = any(member.account == account for member in valuation.committee)
     has_judged = any(judgement.account == account for judgement in valuation.judgements)
-    duty = JudgeLosses(task.id, task.specification, key, valuation.value, deadline_ms)
+    duty = JudgeLosses(task.id, task.specification, key, valuation.value, deadline_ms, task.terms)
     return [duty] if is_asked and not has_judged else []
 
 
@@ -323,7 +328,7 @@ def _round_duties(
         case Phase.REVEAL:
             return _reveal_duty(current, account)
         case Phase.AVAILABLE:
-            return _vote_duty(current, specification, account)
+            return _vote_duty(current, task, account)
         case Phase.AGGREGATE:
             return [_aggregate_duty(current, task)] if is_acting else []
         case Phase.ATTEST:
@@ -373,13 +378,12 @@ def _reveal_duty(current: LearningRound, account: AccountId) -> list[Duty]:
     return [RevealModel(current.slot, client.committed.commitment, current.deadline_header_ms)]
 
 
-def _vote_duty(current: LearningRound, specification: TaskSpecification, account: AccountId) -> list[Duty]:
+def _vote_duty(current: LearningRound, task: Task, account: AccountId) -> list[Duty]:
     has_voted = any(vote.account == account for vote in current.availability)
     if has_voted or not _is_in_committee(current, account):
         return []
-    return [
-        FetchAndVote(current.slot, specification, len(current.clients), _offered(current), current.deadline_header_ms)
-    ]
+    clients, deadline_ms = len(current.clients), current.deadline_header_ms
+    return [FetchAndVote(current.slot, task.specification, clients, _offered(current), deadline_ms, task.terms)]
 
 
 def _aggregate_duty(current: LearningRound, task: Task) -> Duty:
@@ -391,6 +395,7 @@ def _aggregate_duty(current: LearningRound, task: Task) -> Duty:
         probe=current.line[current.acting].probe,
         deadline_ms=current.deadline_header_ms,
         is_contract=task.terms is not None,
+        terms=task.terms,
     )
 
 
@@ -410,6 +415,7 @@ def _attest_duty(current: LearningRound, task: Task, account: AccountId) -> list
             deadline_ms=current.deadline_header_ms,
             is_contract=task.terms is not None,
             decides_alone=committee.is_quorum(committee.stake_of(account)),
+            terms=task.terms,
         )
     ]
 

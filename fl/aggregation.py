@@ -4,7 +4,7 @@ Whoever aggregates and whoever checks an aggregation (level 2) call this. Which 
 weights they have is decided on chain.
 """
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Iterable, Sequence
 
 import numpy as np
 from numpy.typing import NDArray
@@ -60,12 +60,20 @@ def moved(base: Tensors, target: Tensors, factor: float) -> dict[str, Tensor]:
     }
 
 
-def stepped(base: Tensors, target: Tensors, factor: float) -> dict[str, Tensor]:
+def statistics_among(names: Iterable[str], declared: Collection[str] | None = None) -> frozenset[str]:
+    """The tensors that are statistics: those that a model declares, or else BatchNorm's by their names."""
+    return frozenset((name for name in names if name.endswith(STATISTICS)) if declared is None else declared)
+
+
+def stepped(
+    base: Tensors, target: Tensors, factor: float, statistics: Collection[str] | None = None
+) -> dict[str, Tensor]:
     """A server's step: `moved`, but for BatchNorm's statistics, which are the target's.
 
     Beyond the target a variance can be negative, and a model with one predicts nothing.
     """
-    return moved({name: base[name] for name in base if not name.endswith(STATISTICS)}, target, factor)
+    kept = statistics_among(base, statistics)
+    return moved({name: base[name] for name in base if name not in kept}, target, factor)
 
 
 def by_chunks(models: Sequence[Tensors], combine: Callable[[Sequence[Tensor]], Tensor]) -> dict[str, Tensor]:

@@ -21,13 +21,13 @@ What a round's coalitions are, and what follows from their losses, is for the ch
 """
 
 from collections import Counter
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from math import log, sqrt
 
 import numpy as np
 from numpy.typing import NDArray
 
-from .aggregation import CHUNK_ELEMENTS, STATISTICS, rounded
+from .aggregation import CHUNK_ELEMENTS, rounded, statistics_among
 from .architectures import Architecture
 from .samples import LabelledData
 from .weights import Tensor, Tensors, serialize
@@ -50,6 +50,7 @@ class Coalitions:
         *,
         received: Sequence[Tensors] = (),
         before: Sequence[Tensors] = (),
+        statistics: Collection[str] | None = None,
     ) -> None:
         """Measure and add up the steps.
 
@@ -58,14 +59,16 @@ class Coalitions:
             sent: what each client sent, with the same tensors; at least one.
             received: what those had received who took part in the learning round before.
             before: what they had received for that.
+            statistics: see `statistics_among`.
         """
+        self._statistics = statistics_among(sent[0], statistics)
         self._started, self._sent = started, sent
         self._names = [name for name, tensor in sent[0].items() if tensor.dtype == np.float32]
         self._start = {name: _mean(started, name) for name in self._names}
         self._known = {
             name: _mean(received, name) - _mean(before, name)
             for name in self._names
-            if before and not name.endswith(STATISTICS)
+            if before and name not in self._statistics
         }
         measures = [self._measured(client) for client in range(len(sent))]
         self._shares = _shortened([(weights, statistics) for weights, statistics, _ in measures])
@@ -96,7 +99,7 @@ class Coalitions:
         for name in self._names:
             for chunk in _chunks(self._sent[client][name]):
                 step = self._step(client, name, chunk)
-                squares[name.endswith(STATISTICS)] += float(step @ step)
+                squares[name in self._statistics] += float(step @ step)
                 if name in self._known:
                     product += float(step @ self._known[name].reshape(-1)[chunk])
         return sqrt(squares[0]), sqrt(squares[1]), product
@@ -111,7 +114,7 @@ class Coalitions:
         total = np.zeros(self._sent[0][name].size)
         for chunk in _chunks(total):
             for client in clients:
-                total[chunk] += self._shares[client][name.endswith(STATISTICS)] * self._step(client, name, chunk)
+                total[chunk] += self._shares[client][name in self._statistics] * self._step(client, name, chunk)
         return total.reshape(self._sent[0][name].shape)
 
 

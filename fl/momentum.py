@@ -9,9 +9,11 @@ state, and nothing more travels. Deviation: the share fades, since what hurries 
 No torch.
 """
 
+from collections.abc import Collection
+
 import numpy as np
 
-from .aggregation import STATISTICS, rounded
+from .aggregation import rounded, statistics_among
 from .weights import Tensor, Tensors
 
 FULL_ROUNDS = 5
@@ -28,7 +30,9 @@ def share_of_last_round(momentum: float, number: int) -> float:
     return momentum * min(1.0, FULL_ROUNDS / number) ** 2
 
 
-def looked_ahead(received: Tensors, before: Tensors, share: float) -> dict[str, Tensor]:
+def looked_ahead(
+    received: Tensors, before: Tensors, share: float, statistics: Collection[str] | None = None
+) -> dict[str, Tensor]:
     """`received + share (received - before)` for floats, in float64, rounded once.
 
     Integers and BatchNorm's statistics are those received: a variance moved on by a difference can be negative.
@@ -37,10 +41,12 @@ def looked_ahead(received: Tensors, before: Tensors, share: float) -> dict[str, 
         received: what the aggregator gave for this learning round.
         before: what it gave for the one before.
         share: 0 or more; 0 is what was received.
+        statistics: see `statistics_among`.
     """
+    kept = statistics_among(received, statistics)
     return {
         name: tensor
-        if tensor.dtype != np.float32 or name.endswith(STATISTICS)
+        if tensor.dtype != np.float32 or name in kept
         else rounded(tensor + share * (tensor.astype(np.float64) - before[name]))
         for name, tensor in received.items()
     }

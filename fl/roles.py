@@ -3,7 +3,7 @@
 from collections.abc import Iterable
 from dataclasses import dataclass
 
-from .aggregation import STATISTICS
+from .aggregation import statistics_among
 from .architectures import DECISION
 
 
@@ -23,7 +23,4 @@ class TensorRoles:
 def roles_by_name(names: Iterable[str]) -> TensorRoles:
     """The roles in a built-in network, which follow from the names of its tensors."""
     listed = list(names)
-    return TensorRoles(
-        frozenset(name for name in listed if name.startswith(DECISION)),
-        frozenset(name for name in listed if name.endswith(STATISTICS)),
-    )
+    return TensorRoles(frozenset(name for name in listed if name.startswith(DECISION)), statistics_among(listed))

@@ -17,8 +17,8 @@ from dataclasses import dataclass, replace
 import numpy as np
 
 from .aggregation import mean, moved, stepped
-from .architectures import DECISION
 from .robust import RobustRule
+from .roles import TensorRoles, roles_by_name
 from .weights import Tensor, Tensors
 
 PAA, PRIOR_ROWS = "paa", "prior-rows"
@@ -36,12 +36,14 @@ class AggregationRule:
             bit for bit. BatchNorm's statistics never take a step: a variance beyond the combined one can be negative.
         shared: under PRIOR_ROWS, the part of everybody's representation in a cluster's, 0 to 1; the rest is made of its
             members alone. The decision layer is everybody's: a cluster may lack classes. 1 is one model for all.
+        roles: of the model's tensors; None for those of a built-in network.
     """
 
     name: str = PAA
     combination: RobustRule = RobustRule()  # noqa: RUF009 - frozen
     server_step: float = 1.0
     shared: float = 1.0
+    roles: TensorRoles | None = None
 
     def __post_init__(self) -> None:
         if self.name not in (PAA, PRIOR_ROWS):
@@ -100,7 +102,8 @@ def outputs(
             yield label, for_all
         else:
             own = _stepped(rule, members, _combined(rule, members))
-            representation = {name: tensor for name, tensor in own.items() if not name.startswith(DECISION)}
+            head = _roles(rule, own).class_rows
+            representation = {name: tensor for name, tensor in own.items() if name not in head}
             yield label, moved(representation, for_all, rule.shared)
 
 
@@ -113,7 +116,8 @@ def _prior_rows(rule: AggregationRule, everybody: Sequence[Contribution]) -> dic
     """
     combined = _combined(rule, everybody)
     received = _received(everybody)
-    layer = [name for name in combined if name.startswith(DECISION)]
+    head = _roles(rule, combined).class_rows
+    layer = [name for name in combined if name in head]
     for name in layer:
         combined[name] = received[name].copy()
     classes = range(len(everybody[0].holds))
@@ -151,7 +155,11 @@ def _combined(rule: AggregationRule, members: Sequence[Contribution]) -> dict[st
 def _stepped(rule: AggregationRule, members: Sequence[Contribution], combined: dict[str, Tensor]) -> dict[str, Tensor]:
     if rule.server_step == 1:
         return combined
-    return stepped(_received(members), combined, rule.server_step)
+    return stepped(_received(members), combined, rule.server_step, _roles(rule, combined).statistics)
+
+
+def _roles(rule: AggregationRule, tensors: Tensors) -> TensorRoles:
+    return roles_by_name(tensors) if rule.roles is None else rule.roles
 
 
 def _received(members: Sequence[Contribution]) -> Tensors:

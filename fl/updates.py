@@ -14,9 +14,9 @@ from fractions import Fraction
 import numpy as np
 from numpy.typing import NDArray
 
-from .aggregation import CHUNK_ELEMENTS, STATISTICS
-from .architectures import DECISION
+from .aggregation import CHUNK_ELEMENTS
 from .prototypes import CORRELATION_SCALE, CorrelationMatrix, matrix_of_covariances
+from .roles import TensorRoles, roles_by_name
 from .rules import AggregationRule
 from .weights import Tensors
 
@@ -28,7 +28,9 @@ whose similarities are 0 on one kind of processor and 1 on another: their sums d
 """
 
 
-def update_correlations(sent: Sequence[Tensors], received: Sequence[Tensors]) -> CorrelationMatrix:
+def update_correlations(
+    sent: Sequence[Tensors], received: Sequence[Tensors], roles: TensorRoles | None = None
+) -> CorrelationMatrix:
     """Pearson's correlation of all pairs of steps of the representation, as integers.
 
     Sums are float64 in BLAS's order, so last bits may differ between machines, as those of prototypes may. A client
@@ -39,6 +41,7 @@ def update_correlations(sent: Sequence[Tensors], received: Sequence[Tensors]) ->
     Args:
         sent: by each client, all with the same names and shapes.
         received: what each had received.
+        roles: of the tensors; None for those of a built-in network.
 
     Returns:
         (clients, clients) int16 in [-10000, 10000].
@@ -47,8 +50,9 @@ def update_correlations(sent: Sequence[Tensors], received: Sequence[Tensors]) ->
     sums: NDArray[np.float64] = np.zeros(clients)
     products: NDArray[np.float64] = np.zeros((clients, clients))
     elements = 0
-    learned = [name for name, first in sent[0].items() if first.dtype == np.float32 and not name.endswith(STATISTICS)]
-    for name in [name for name in learned if not name.startswith(DECISION)] or learned:
+    roles = roles_by_name(sent[0]) if roles is None else roles
+    learned = [name for name, first in sent[0].items() if first.dtype == np.float32 and name not in roles.statistics]
+    for name in [name for name in learned if name not in roles.class_rows] or learned:
         for start in range(0, sent[0][name].size, CHUNK_ELEMENTS):
             chunk = slice(start, start + CHUNK_ELEMENTS)
             steps = np.stack(

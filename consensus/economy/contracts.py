@@ -20,7 +20,7 @@ from bflnode.consensus.types import TOKEN, AccountId, Amount, Hash, TransactionI
 from bflnode.consensus.workspace import EventKind, Workspace
 
 from .tables import MAX_OPEN_TASKS
-from .terms import approval_time_ms, contract_faults, terms_in_force, unsupported_term
+from .terms import approval_time_ms, contract_faults, is_valued_by_recipe, terms_in_force, unsupported_term
 from .turns import enter_task, open_tasks, task_index
 
 MAX_TASKS_OF_REQUESTER = 4
@@ -98,20 +98,36 @@ def accept(work: Workspace, sender: AccountId, body: TaskAccept) -> None:
     if task.status is not TaskStatus.PROPOSED:
         raise Rejection(Reason.NOT_OPEN, task=task.id, status=task.status.name)
     validators = current_validators(work.view)
-    if sender not in validators:
+    if not may_accept(validators, task, sender):
         raise Rejection(Reason.UNKNOWN_VALIDATOR, sender=sender)
-    accepted = tuple(sorted({*(account for account in task.accepted if account in validators), sender}))
-    if sender in task.accepted and not is_accepted(validators, accepted):
+    accepted = tuple(sorted({*(one for one in task.accepted if may_accept(validators, task, one)), sender}))
+    if sender in task.accepted and not can_open(validators, task, accepted):
         raise Rejection(Reason.DUPLICATE, task=task.id, sender=sender)
-    if not is_accepted(validators, accepted):
+    if not can_open(validators, task, accepted):
         work.put_task(replace(task, accepted=accepted))
         return
     work.put_task(waiting_from_now(work, replace(task, status=TaskStatus.REGISTRATION, accepted=accepted)))
     work.note(EventKind.TASK_ACCEPTED, task.slot, f"{len(accepted)} validators", account=task.requester)
 
 
+def may_accept(validators: ValidatorSet, task: Task, account: AccountId) -> bool:
+    """Whether an account's acceptance of a task counts."""
+    return account in validators or account in _awaited_centres(task)
+
+
+def can_open(validators: ValidatorSet, task: Task, accepted: tuple[AccountId, ...]) -> bool:
+    """Whether enough validators have accepted a task, and one of its named centres if they need its recipe."""
+    centres = _awaited_centres(task)
+    has_centre = not centres or any(centre in accepted for centre in centres)
+    return has_centre and is_accepted(validators, accepted)
+
+
+def _awaited_centres(task: Task) -> tuple[AccountId, ...]:
+    return task.terms.centres if task.terms is not None and is_valued_by_recipe(task.specification, task.terms) else ()
+
+
 def is_accepted(validators: ValidatorSet, accepted: tuple[AccountId, ...]) -> bool:
-    """Whether these accounts are enough to open a task."""
+    """Whether these accounts include enough validators to open a task."""
     return validators.is_quorum(validators.weight_of(accepted))
 
 

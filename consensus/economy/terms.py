@@ -54,6 +54,9 @@ NO_BLOB = BlobId(bytes(32))
 
 INITIAL_MODEL = "initial model"
 
+RECIPE_PREFIX = "recipe/"
+"""The start of an architecture id that names a recipe."""
+
 MAX_EPSILON_MILLI = 100_000
 """Privacy that bounds nothing any more."""
 
@@ -183,6 +186,12 @@ def unsupported_term(terms: Terms | None, rules: Rules) -> str:
 def manifest_id(terms: Terms | None) -> BlobId:
     """The id of a task's manifest; `NO_BLOB` if it has none."""
     return NO_BLOB if terms is None else terms.manifest
+
+
+def is_valued_by_recipe(specification: TaskSpecification, terms: Terms | None) -> bool:
+    """Whether contribution evaluation needs code that only the accounts that accept the task are known to have."""
+    is_recipe = manifest_id(terms) != NO_BLOB and specification.architecture.startswith(RECIPE_PREFIX)
+    return is_recipe and terms is not None and terms.pay is Pay.SHAPLEY
 
 
 def task_files(specification: TaskSpecification, terms: Terms | None) -> dict[str, BlobId]:

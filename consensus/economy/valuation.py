@@ -40,7 +40,7 @@ from .book import note_task, settled_rounds
 from .contribution import RoundPlayers, is_complete, worth
 from .payment import FinalPayment, final_payment
 from .tables import VALUATIONS, VALUING, WORTH, Deadline, Judgement, Stage, Valuation, Valuing, Worth
-from .terms import Pay, Terms, seal_of
+from .terms import Pay, Terms, is_valued_by_recipe, seal_of
 from .turns import leave_task
 
 ValuationBody: TypeAlias = TaskUnseal | TaskValue | TaskJudge
@@ -168,7 +168,10 @@ def _unseal(work: Workspace, sender: AccountId, body: TaskUnseal) -> None:
     validators = current_validators(work.view)
     stand_ins = aggregator_line((), validators, current_beacon(work.view), task.slot, ())
     named = (account for account in _terms(task).centres if ACCOUNTS.get(work.view, account) is not None)
-    chosen = replace(valuation, centres=tuple(dict.fromkeys((*named, *stand_ins))), committee=validators.validators)
+    centres = list(dict.fromkeys((*named, *stand_ins)))
+    if is_valued_by_recipe(task.specification, task.terms):  # a centre without the recipe costs a whole time-out
+        centres.sort(key=lambda account: account not in task.accepted)
+    chosen = replace(valuation, centres=tuple(centres), committee=validators.validators)
     _enter(work, replace(chosen, stage=Stage.VALUE, key=body.key))
 
 

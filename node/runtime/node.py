@@ -56,6 +56,7 @@ from bflnode.node.sync.announcements import TELL_PAUSE_S as TELL_PAUSE_S
 from bflnode.node.sync.announcements import FinalBlocks
 from bflnode.node.sync.announcements import check_commit as check_commit
 from bflnode.node.sync.exchange import Exchange
+from bflnode.node.sync.manifests import keep_manifests
 from bflnode.node.sync.snapshots import Snapshots
 from bflnode.node.sync.state_sync import parse_trust
 from bflnode.node.sync.synchroniser import Synchroniser
@@ -250,6 +251,7 @@ class Node:
             nursery.start_soon(self.synchroniser.run)
             nursery.start_soon(self.relay.run)
             nursery.start_soon(self.participant.run)
+            nursery.start_soon(keep_manifests, self.chain, self.exchange)
             nursery.start_soon(self.peers.run)
             nursery.start_soon(self.snapshots.run)
             nursery.start_soon(self.final_blocks.run)

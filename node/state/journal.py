@@ -13,10 +13,11 @@ from pathlib import Path
 from threading import Lock
 from typing import get_type_hints
 
-from pydantic import TypeAdapter, ValidationError
+from pydantic import FiniteFloat, TypeAdapter, ValidationError
 
 from bflnode.consensus.transaction import Slot
 from bflnode.fl.evaluation import Evaluation
+from bflnode.fl.metrics import Metrics, metrics_of
 from bflnode.storage.durable import write_durably
 from bflnode.storage.errors import disk_errors
 
@@ -43,6 +44,7 @@ class RoundEntry:
         received: all that was measured of what `received_accuracy` is of.
         post: the same for `post_accuracy`.
         control: the same for `control_accuracy`.
+        reported: the metrics that a recipe reported, by stage; None for other models. Read them through `metrics`.
     """
 
     task: str
@@ -60,12 +62,24 @@ class RoundEntry:
     received: Evaluation | None = None
     post: Evaluation | None = None
     control: Evaluation | None = None
+    reported: dict[str, Metrics] | None = None
+
+    @property
+    def metrics(self) -> dict[str, Metrics]:
+        """The named metrics of each stage in `EVALUATIONS` that was measured, for every kind of model."""
+        found = {}
+        for stage in EVALUATIONS:
+            accuracy = getattr(self, f"{stage}_accuracy")  # all that the entries of format 1 have
+            named = {} if accuracy is None else {"accuracy": accuracy}
+            found[stage] = named | metrics_of(getattr(self, stage)) | (self.reported or {}).get(stage, {})
+        return {stage: named for stage, named in found.items() if named}
 
 
 EVALUATIONS = ("received", "post", "control")
 """Fields of an entry that say all that was measured of a model."""
 
 _EVALUATION = TypeAdapter(Evaluation)
+_REPORTED: TypeAdapter[dict[str, Metrics] | None] = TypeAdapter(dict[str, dict[str, FiniteFloat]] | None)
 _TYPES = get_type_hints(RoundEntry)
 
 
@@ -155,13 +169,14 @@ def _parse(data: bytes) -> RoundEntry:
             content[name] = _evaluation(content[name])
     if not isinstance(content, dict) or not {"task", "number", "attempt"} <= content.keys() <= _TYPES.keys():
         raise ValueError("unexpected fields in a journal entry")
+    reported = _REPORTED.validate_python(content.pop("reported", None))
     for field in fields(RoundEntry):
         expected = _TYPES[field.name]
         if field.name in content and not isinstance(content[field.name], expected):
             raise ValueError(f"{field.name} is {content[field.name]!r}")
     for name in ("model", "base"):
         bytes.fromhex(content.get(name) or "")
-    return RoundEntry(**content)
+    return RoundEntry(**content, reported=reported)
 
 
 def _evaluation(content: object) -> Evaluation:

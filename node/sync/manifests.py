@@ -1,0 +1,58 @@
+"""Keeps the manifests of tasks in the blob store, on every node.
+
+A data owner needs a task's manifest before taking part: it says which encoder or recipe to install.
+"""
+
+import logging
+from collections.abc import Iterator
+
+import trio
+
+from bflnode.consensus.duties import last_settled
+from bflnode.consensus.economy.terms import NO_BLOB, manifest_id
+from bflnode.consensus.economy.turns import open_tasks, task_index
+from bflnode.consensus.rejection import Rejection
+from bflnode.consensus.state import StateReader
+from bflnode.consensus.tables import TASKS, current_rules
+from bflnode.consensus.task import TaskStatus
+from bflnode.consensus.types import BlobId
+from bflnode.fl.manifest import MAX_MANIFEST_BYTES
+from bflnode.node.state.chain import Chain
+from bflnode.storage.errors import QuotaError
+
+from .exchange import Exchange
+
+_log = logging.getLogger(__name__)
+
+PAUSE_S = 0.5
+"""Minimum time between two checks."""
+
+MAX_PAUSE_S = 10.0
+"""While a manifest is unavailable, the pause doubles up to this."""
+
+
+async def keep_manifests(chain: Chain, exchange: Exchange) -> None:
+    """Fetch missing manifests until cancelled."""
+    pause_s = PAUSE_S
+    while True:
+        changed, is_complete = chain.changed, True
+        for blob in set(_wanted(chain.tree)) - {NO_BLOB}:
+            try:
+                is_complete &= await exchange.attempt(blob, max_bytes=MAX_MANIFEST_BYTES)
+            except (Rejection, QuotaError) as error:
+                _log.debug("manifest %s was not fetched: %s", blob.hex()[:12], error)
+                is_complete = False
+        pause_s = PAUSE_S if is_complete else min(2 * pause_s, MAX_PAUSE_S)
+        await trio.sleep(pause_s)
+        if is_complete:
+            await changed.wait()
+
+
+def _wanted(reader: StateReader) -> Iterator[BlobId]:
+    """The manifests of accepted tasks, and of ended ones whose models pruning keeps."""
+    if not current_rules(reader).has_manifests:
+        return
+    yield from (manifest_id(task.terms) for task in open_tasks(reader) if task.status is not TaskStatus.PROPOSED)
+    for ended in (TASKS.get(reader, task) for task in task_index(reader).ended):
+        if ended is not None and manifest_id(ended.terms) != NO_BLOB and last_settled(reader, ended):
+            yield manifest_id(ended.terms)

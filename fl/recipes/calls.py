@@ -1,0 +1,141 @@
+"""Calls of recipes: the processes that are kept between calls, the log, and failures as `RecipeError`."""
+
+import atexit
+import json
+import os
+import signal
+import threading
+import time
+from collections.abc import Callable
+from dataclasses import asdict, dataclass, field
+from pathlib import Path
+from typing import Any, BinaryIO, TypeVar
+
+from .installation import Installation, RecipeConfig, RecipeError
+from .process import RecipeProcess
+from .runner.channel import Arrays, Failure, Fault
+
+MAX_PROCESSES = 3
+"""Kept at once, each with a model in memory: two tasks and a contribution evaluation."""
+
+MAX_LOG_BYTES = 8 * 2**20
+"""A longer log is cut to its tail before the next call."""
+
+TAIL_BYTES = 64 * 2**10
+"""Enough for a chain of long tracebacks."""
+
+Result = TypeVar("Result")
+
+_processes: dict[tuple[object, ...], RecipeProcess] = {}
+"""The least recently used one first. A process is taken out while it works."""
+
+_lock = threading.Lock()
+
+
+@dataclass(frozen=True, slots=True)
+class Request:
+    """One call. `action` is `describe`, `count`, `train` or `evaluate`."""
+
+    action: str
+    data: Path | None
+    config: RecipeConfig
+    tensors: Arrays = field(default_factory=dict)
+
+
+def call(installation: Installation, request: Request, parse: Callable[[dict[str, Any], Arrays], Result]) -> Result:
+    """Run a request, and return the response as `parse` reads it. After any failure the next call starts afresh.
+
+    Args:
+        installation: the recipe.
+        request: the call.
+        parse: checks the response, and raises `Failure`.
+
+    Raises:
+        RecipeError: the recipe cannot start, or failed.
+    """
+    try:
+        for folder in (Path(installation.state), Path(installation.log).parent):
+            folder.mkdir(mode=0o700, parents=True, exist_ok=True)
+        with open(installation.log, "a+b", 0, opener=lambda name, flags: os.open(name, flags, 0o600)) as log:
+            start = _begin_entry(log, request)
+            try:
+                return _exchange(installation, request, parse, log)
+            except Failure as failure:
+                if str(failure):
+                    log.write(f"{failure}\n".encode(errors="replace"))
+                raise RecipeError(
+                    f"the recipe {failure.fault.value} in {request.action}: see {installation.log}",
+                    _tail(log, start).decode(errors="replace"),
+                ) from None
+    except OSError as error:
+        raise RecipeError(f"cannot run the recipe: {error}: check permissions and free space") from error
+
+
+def stop_processes(log: str | None = None) -> None:
+    """End the idle recipe processes, or only those that write to one log, and so free their memory."""
+    with _lock:
+        for key in [key for key in _processes if log in (None, key[0])]:
+            _processes.pop(key).stop()
+
+
+def _exchange(
+    installation: Installation, request: Request, parse: Callable[[dict[str, Any], Arrays], Result], log: BinaryIO
+) -> Result:
+    config = request.config
+    header = {
+        "action": request.action,
+        "data": None if request.data is None else str(request.data.absolute()),
+        "config": asdict(config),
+        "state": str(Path(installation.state).absolute()),
+        "node_config": json.loads(installation.node_config),
+    }
+    key = (installation.log, installation.digest, installation.python, config.device, config.threads)
+    process = _take(key) or RecipeProcess(installation, config, log)
+    try:
+        response, arrays = process.request(header, request.tensors, config.timeout_s)
+        if "fault" in response:
+            raise Failure(Fault.__members__.get(str(response["fault"]), Fault.PROTOCOL))
+        result = parse(response, arrays)
+    except BaseException as error:
+        status = process.stop()
+        if isinstance(error, TimeoutError):
+            raise Failure(Fault.TIMEOUT, f"Stopped after {config.timeout_s:g} s.") from None
+        if isinstance(error, (EOFError, ConnectionError)):
+            fault = Fault.KILLED if status == 128 + signal.SIGKILL else Fault.EXITED
+            raise Failure(fault, f"Exit status {status}.") from None
+        raise
+    with _lock:
+        if _processes.setdefault(key, process) is not process:
+            process.stop()
+    return result
+
+
+def _take(key: tuple[object, ...]) -> RecipeProcess | None:
+    """The kept process if it still runs; otherwise make room for a new one."""
+    with _lock:
+        process = _processes.pop(key, None)
+        if process is not None:
+            if process.is_running:
+                return process
+            process.stop()
+        while len(_processes) >= MAX_PROCESSES:
+            _processes.pop(next(iter(_processes))).stop()
+    return None
+
+
+def _begin_entry(log: BinaryIO, request: Request) -> int:
+    if log.seek(0, os.SEEK_END) > MAX_LOG_BYTES:
+        tail = _tail(log, 0)
+        log.truncate(0)
+        log.write(tail)
+    log.write(f"--- {time.strftime('%Y-%m-%d %H:%M:%S')} round {request.config.round}: {request.action}\n".encode())
+    return log.tell()
+
+
+def _tail(log: BinaryIO, start: int) -> bytes:
+    log.seek(max(start, log.seek(0, os.SEEK_END) - TAIL_BYTES))
+    return log.read(TAIL_BYTES)
+
+
+atexit.register(stop_processes)
+os.register_at_fork(after_in_child=_processes.clear)

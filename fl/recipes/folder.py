@@ -1,0 +1,95 @@
+"""A recipe's files: which belong to it, their hash, and copies of exactly the hashed bytes.
+
+A recipe always runs from such a copy. So a file outside the hash, such as cached bytecode, is never imported, and a
+file that the recipe writes does not change the approved folder.
+"""
+
+import hashlib
+import os
+import re
+import tomllib
+from collections.abc import Iterator
+from itertools import islice
+from pathlib import Path
+
+from .installation import RecipeError
+
+MAX_FILES = 2000
+"""A person has to review a recipe; more files are a dataset or an environment."""
+
+MAX_BYTES = 256 * 2**20
+"""All files together, since they are copied at each start. Leaves room for a small checkpoint."""
+
+_IGNORED = re.compile(r"__pycache__|\.(git|hg|DS_Store|idea|vscode|ipynb_checkpoints|\w+_cache)|.*\.(egg-info|pyc)")
+"""Files and folders that tools create, and that differ between two copies of the same code."""
+
+_ENTRY_FILES = ("recipe.py", "pyproject.toml", "client_app.py", "client.py")
+
+
+def recipe_files(folder: Path) -> list[str]:
+    """The sorted relative paths of a recipe's files.
+
+    Raises:
+        RecipeError: the folder is not a recipe, is too large, or contains a link or a special file.
+    """
+    try:
+        paths = list(islice(_walk(folder), MAX_FILES + 1))
+        size_bytes = sum(path.stat().st_size for path in paths)
+    except OSError as error:
+        raise RecipeError(f"cannot read {error.filename}: {error.strerror}: give the folder of a recipe") from error
+    if len(paths) > MAX_FILES or size_bytes > MAX_BYTES:
+        raise RecipeError(
+            f"{folder} has more than {MAX_FILES} files or {MAX_BYTES >> 20} MiB: move data and large models out of it"
+        )
+    names = sorted((path.relative_to(folder).as_posix() for path in paths), key=os.fsencode)
+    if set(names).isdisjoint(_ENTRY_FILES):
+        raise RecipeError(f"{folder} has neither a recipe.py nor a Flower app: create one with `bflnode recipe new`")
+    return names
+
+
+def recipe_digest(folder: Path, copy_to: Path | None = None) -> str:
+    """SHA-256 over the names and contents of a recipe's files; raises `RecipeError`.
+
+    Args:
+        folder: the recipe.
+        copy_to: a new folder that receives the bytes that were hashed.
+    """
+    digest = hashlib.sha256(b"bflnode recipe\0")
+    for name in recipe_files(folder):
+        try:
+            content = (folder / name).read_bytes()
+            if copy_to is not None:
+                (copy_to / name).parent.mkdir(parents=True, exist_ok=True)
+                (copy_to / name).write_bytes(content)
+        except OSError as error:
+            raise RecipeError(
+                f"cannot copy {folder / name}: {error.strerror}: check permissions and free space"
+            ) from error
+        digest.update(os.fsencode(name) + b"\0" + hashlib.sha256(content).digest())
+    return digest.hexdigest()
+
+
+def recipe_name(folder: Path) -> str:
+    """The project's name in pyproject.toml, or else the folder's, reduced to the characters that a manifest allows."""
+    try:
+        name = str(tomllib.loads((folder / "pyproject.toml").read_text("utf-8"))["project"]["name"])
+    except (OSError, ValueError, KeyError, TypeError):
+        name = folder.resolve().name
+    return re.sub(r"[^\w.-]+", "-", name, flags=re.ASCII).strip(".-")[:64] or "recipe"
+
+
+def is_flower(folder: Path) -> bool:
+    """Whether a recipe is a Flower app or client, as opposed to a recipe.py."""
+    return not (folder / "recipe.py").is_file()
+
+
+def _walk(folder: Path) -> Iterator[Path]:
+    for path in folder.iterdir():
+        if _IGNORED.fullmatch(path.name) or (path / "pyvenv.cfg").is_file():
+            continue
+        if path.is_symlink() or not (path.is_dir() or path.is_file()):
+            raise RecipeError(f"{path} is a link or a special file, which the hash cannot cover: replace it by a copy")
+        if path.is_dir():
+            yield from _walk(path)
+        else:
+            yield path

@@ -1,0 +1,63 @@
+"""The plain values that describe a call of a recipe: where it is installed, its settings, and its failure."""
+
+from dataclasses import dataclass
+
+
+class RecipeError(ValueError):
+    """A recipe that cannot be used, or that failed.
+
+    The message is one line and never quotes the recipe's output, which may contain records.
+
+    Attributes:
+        output: what the recipe printed during the failed call, with the traceback. For the data owner only.
+    """
+
+    def __init__(self, message: str, output: str = "") -> None:
+        super().__init__(message)
+        self.output = output
+
+
+@dataclass(frozen=True, slots=True)
+class Installation:
+    """A recipe at one site. Installations that differ only in `state` and `node_config` share a process.
+
+    Attributes:
+        folder: the recipe's files.
+        digest: the hash that the files must have.
+        python: the interpreter; empty for the one that runs bflnode.
+        state: a folder that the recipe keeps between rounds; created on first use.
+        log: the file that receives the recipe's output and tracebacks.
+        node_config: a JSON object with the site's own settings, such as Flower's `partition-id`.
+    """
+
+    folder: str
+    digest: str
+    python: str
+    state: str
+    log: str
+    node_config: str = "{}"
+
+
+@dataclass(frozen=True, slots=True)
+class RecipeConfig:
+    """The settings of one call.
+
+    Attributes:
+        round: the task's learning round, from 1.
+        epochs: local epochs.
+        batch_size: samples per step.
+        learning_rate: the local optimiser's.
+        seed: for the generators of Python, NumPy and PyTorch.
+        device: `auto`, `cpu` or `cuda`.
+        threads: for numeric libraries.
+        timeout_s: the process is killed after this time, which includes its start.
+    """
+
+    round: int = 1
+    epochs: int = 1
+    batch_size: int = 32
+    learning_rate: float = 0.01
+    seed: int = 0
+    device: str = "auto"
+    threads: int = 1
+    timeout_s: float = 3600.0

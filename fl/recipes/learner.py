@@ -1,0 +1,159 @@
+"""Training and evaluation with a recipe. Everything that a recipe returns is checked here."""
+
+import json
+import math
+import tempfile
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+
+from bflnode.fl.manifest import ManifestError, RecipeSpec
+from bflnode.fl.metrics import Metrics
+from bflnode.fl.weights import Tensors, serialize, table_of
+
+from .calls import Request, call, stop_processes
+from .folder import recipe_digest, recipe_name
+from .installation import Installation, RecipeConfig, RecipeError
+from .runner.channel import Arrays, Failure, Fault, require_like
+
+__all__ = [
+    "RecipeConfig",
+    "RecipeError",
+    "RecipeLearner",
+    "count_samples",
+    "describe",
+    "describe_recipe",
+    "recipe_learner",
+    "stop_processes",
+    "trial",
+]
+
+MAX_METRICS = 32
+"""Per call: each is stored in the journal for every round."""
+
+MAX_METRIC_NAME = 64
+"""Characters; the name is a column heading."""
+
+MAX_SAMPLES = 2**31 - 1
+"""A larger count is a mistake."""
+
+
+@dataclass(frozen=True, slots=True)
+class RecipeLearner:
+    """A recipe for one task. Its process starts with the first call and is kept. Methods raise `RecipeError`."""
+
+    installation: Installation
+    spec: RecipeSpec
+
+    def train(self, tensors: Tensors, data: Path, config: RecipeConfig) -> tuple[Tensors, Metrics]:
+        """Train on the training split. Returns finite tensors of the same shapes, and the metrics of training."""
+
+        def parse(response: dict[str, Any], trained: Arrays) -> tuple[Tensors, Metrics]:
+            require_like(trained, tensors, Fault.TENSORS)
+            return _finite(trained), _metrics(response, needs_loss=False)
+
+        return call(self.installation, Request("train", data, config, tensors), parse)
+
+    def evaluate(self, tensors: Tensors, data: Path, config: RecipeConfig) -> Metrics:
+        """The metrics on the test split, which include `loss`."""
+        request = Request("evaluate", data, config, tensors)
+        return call(self.installation, request, lambda response, _: _metrics(response, needs_loss=True))
+
+
+def recipe_learner(installation: Installation, spec: RecipeSpec) -> RecipeLearner:
+    """The learner for a task's recipe; raises `RecipeError` if another recipe is installed."""
+    if installation.digest != spec.digest:
+        raise RecipeError(f"the task needs the recipe {spec.digest}: approve it with `bflnode recipe add`")
+    return RecipeLearner(installation, spec)
+
+
+def describe_recipe(
+    folder: Path, python: str | Path | None = None, seed: int = 0, data: Path | None = None
+) -> tuple[RecipeSpec, bytes]:
+    """Run a recipe to get its description and its initial model file; raises `RecipeError`.
+
+    `data` is needed only by a Flower client that reads its dataset before it returns initial parameters.
+    """
+    with trial(folder, python) as installation:
+        spec, tensors = describe(installation, RecipeConfig(seed=seed, device="cpu"), data)
+    return spec, serialize(tensors)
+
+
+def describe(installation: Installation, config: RecipeConfig, data: Path | None = None) -> tuple[RecipeSpec, Tensors]:
+    """The description and the initial tensors of an installed recipe; raises `RecipeError`."""
+
+    def parse(response: dict[str, Any], tensors: Arrays) -> tuple[RecipeSpec, Tensors]:
+        specs = {spec.name: spec for spec in table_of(tensors).tensors}
+        try:
+            spec = RecipeSpec(
+                name=recipe_name(Path(installation.folder)),
+                digest=installation.digest,
+                tensors=tuple(specs[name] for name in tensors),
+                statistics=tuple(name for name in specs if name in response["statistics"]),
+            )
+        except ManifestError as error:
+            raise Failure(Fault.TENSORS, str(error)) from error
+        return spec, _finite(tensors)
+
+    return call(installation, Request("describe", data, config), parse)
+
+
+def count_samples(installation: Installation, data: Path, config: RecipeConfig) -> int:
+    """The number of training samples; raises `RecipeError`. A Flower client trains once to report it."""
+
+    def parse(response: dict[str, Any], _: Arrays) -> int:
+        samples = response.get("samples")
+        if not isinstance(samples, int) or not 0 < samples <= MAX_SAMPLES:
+            raise Failure(Fault.SAMPLES, f"The number of training samples is {samples}.")
+        return samples
+
+    return call(installation, Request("count", data, config), parse)
+
+
+@contextmanager
+def trial(
+    folder: Path, python: str | Path | None = None, node_config: Mapping[str, object] | None = None
+) -> Iterator[Installation]:
+    """A temporary installation of a folder. Its log remains only if an error refers to it."""
+    digest, is_log_needed = recipe_digest(folder), False
+    with (
+        tempfile.TemporaryDirectory(prefix="bflnode-state-") as state,
+        tempfile.NamedTemporaryFile(prefix="bflnode-recipe-", suffix=".log", delete=False) as log,
+    ):
+        try:
+            settings = json.dumps(dict(node_config or {}))
+            yield Installation(str(folder), digest, str(python or ""), state, log.name, settings)
+        except RecipeError as error:
+            is_log_needed = bool(error.output)
+            raise
+        finally:
+            stop_processes(log.name)
+            if not is_log_needed:
+                Path(log.name).unlink()
+
+
+def _finite(tensors: Arrays) -> Tensors:
+    for name, tensor in tensors.items():
+        if not np.isfinite(tensor).all():
+            raise Failure(Fault.NOT_FINITE, f"Tensor {name} has a NaN or an infinity: try a lower learning rate.")
+    return tensors
+
+
+def _metrics(response: dict[str, Any], *, needs_loss: bool) -> Metrics:
+    metrics = response.get("metrics")
+    if not isinstance(metrics, dict) or len(metrics) > MAX_METRICS:
+        raise Failure(Fault.METRICS, f"Return a dict of at most {MAX_METRICS} numbers.")
+    for name, value in metrics.items():
+        if not name.isprintable() or not 0 < len(name) <= MAX_METRIC_NAME:
+            raise Failure(Fault.METRICS, f"The name {name!r} is not 1 to {MAX_METRIC_NAME} printable characters.")
+        if not isinstance(value, float) or not math.isfinite(value):
+            raise Failure(Fault.NOT_FINITE, f"The metric {name} is {value}.")
+    if needs_loss and "loss" not in metrics:
+        raise Failure(Fault.METRICS, f"Evaluation must report 'loss', but reported {sorted(metrics)}.")
+    if not 0 <= metrics.get("accuracy", 0) <= 1:
+        raise Failure(Fault.METRICS, f"The accuracy is {metrics['accuracy']}: report a proportion from 0 to 1.")
+    return metrics

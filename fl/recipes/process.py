@@ -1,0 +1,104 @@
+"""A recipe's process as bflnode sees it: a verified copy, a clean environment, and requests with a deadline."""
+
+import os
+import re
+import shutil
+import socket
+import subprocess
+import sys
+import tempfile
+import time
+from contextlib import ExitStack, suppress
+from pathlib import Path
+from typing import Any, BinaryIO
+
+from .folder import recipe_digest
+from .installation import Installation, RecipeConfig, RecipeError
+from .runner.channel import Arrays, Channel
+
+STOP_S = 10.0
+"""How long to wait for the supervisor, which needs about a second at most."""
+
+_INHERITED = re.compile(
+    r"PATH|HOME|USER|LOGNAME|LANG|TZ|TMPDIR|LD_LIBRARY_PATH|XDG_CACHE_HOME|TORCH_HOME|SSL_CERT_(FILE|DIR)"
+    r"|REQUESTS_CA_BUNDLE|HF_(HOME|ENDPOINT|(HUB|DATASETS)_(CACHE|OFFLINE)|HUB_DISABLE_XET)"
+    r"|(NVIDIA|HIP|ROCR)_VISIBLE_DEVICES|(LC|CUDA|CUBLAS|PYTORCH|RECIPE)_\w+"
+)
+"""The environment variables that a recipe gets. An allowlist, because secrets can have any name."""
+
+_RUNNER = "bflnode_runner"
+
+
+def interpreter(python: str | Path | None) -> str:
+    """The absolute path of an interpreter, given as a path, command or virtual environment; raises `RecipeError`."""
+    if not python:
+        return sys.executable
+    found = shutil.which(Path(python) / "bin" / "python") or shutil.which(python)
+    if found is None:
+        raise RecipeError(f"{python} is not an executable: give the Python that has the recipe's packages")
+    return str(Path(found).absolute())  # resolving the link would leave the virtual environment
+
+
+class RecipeProcess:
+    """One running recipe. Construction raises `RecipeError` or `OSError`."""
+
+    def __init__(self, installation: Installation, config: RecipeConfig, log: BinaryIO) -> None:
+        python, here = interpreter(installation.python), Path(__file__).parent
+        with ExitStack() as cleanup:
+            work = Path(tempfile.mkdtemp(prefix="bflnode-recipe-"))
+            cleanup.callback(shutil.rmtree, work, ignore_errors=True)
+            if recipe_digest(Path(installation.folder), work / "recipe") != installation.digest:
+                raise RecipeError(
+                    f"the files in {installation.folder} changed after they were approved: "
+                    "restore them with `bflnode recipe add`"
+                )
+            (work / _RUNNER).mkdir()
+            for source in (here / "runner").glob("*.py"):
+                shutil.copyfile(source, work / _RUNNER / source.name)
+            ours, theirs = socket.socketpair()
+            self._channel = Channel(cleanup.enter_context(ours))
+            supervisor = [sys.executable, "-I", "-S", str(here / "supervisor.py"), str(os.getpid()), str(work)]
+            with theirs:
+                self._supervisor = subprocess.Popen(
+                    [*supervisor, python, "-u", "-m", _RUNNER],
+                    stdin=theirs,
+                    stdout=log,
+                    stderr=log,
+                    cwd=work,
+                    env=_environment(installation, config),
+                    start_new_session=True,
+                )
+            self._cleanup = cleanup.pop_all()
+
+    @property
+    def is_running(self) -> bool:
+        """Whether it can take a request."""
+        return self._supervisor.poll() is None
+
+    def request(self, header: dict[str, Any], arrays: Arrays, timeout_s: float) -> tuple[dict[str, Any], Arrays]:
+        """Send a request and wait for the response; raises as `Channel` does."""
+        self._channel.deadline = time.monotonic() + timeout_s
+        self._channel.send(header, arrays)
+        return self._channel.receive()
+
+    def stop(self) -> int | None:
+        """End the recipe and its children. Returns the exit status, which is 0 if it was still running."""
+        with self._cleanup, suppress(subprocess.TimeoutExpired):
+            self._supervisor.terminate()
+            self._supervisor.wait(STOP_S)
+        return self._supervisor.returncode
+
+
+def _environment(installation: Installation, config: RecipeConfig) -> dict[str, str]:
+    variables = {name: value for name, value in os.environ.items() if _INHERITED.fullmatch(name)}
+    variables |= dict.fromkeys(("OMP_NUM_THREADS", "OPENBLAS_NUM_THREADS", "MKL_NUM_THREADS"), str(config.threads))
+    if config.device == "cpu":
+        variables["CUDA_VISIBLE_DEVICES"] = ""  # Flower apps choose their device themselves
+    return variables | {
+        "RECIPE_STATE": str(Path(installation.state).absolute()),
+        "PYTHONHASHSEED": "0",
+        "PYTHONUTF8": "1",
+        "FLWR_TELEMETRY_ENABLED": "0",
+        "FLWR_DISABLE_UPDATE_CHECK": "1",
+        "HF_HUB_DISABLE_TELEMETRY": "1",
+    }

@@ -1,0 +1,1 @@
+"""The code that runs in a recipe's interpreter. It is copied there, so it imports NumPy and nothing else of bflnode."""

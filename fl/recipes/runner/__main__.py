@@ -1,0 +1,95 @@
+"""Serves bflnode's requests on the socket that arrives as standard input. The recipe is in the folder `recipe`."""
+
+import faulthandler
+import os
+import signal
+import socket
+import sys
+import traceback
+from functools import cache
+from pathlib import Path
+from typing import Any
+
+from .adapter import Adapter, Config, seed_all
+from .channel import Arrays, Channel, Failure, Fault
+from .native import NativeRecipe
+
+
+def main() -> None:
+    """Answer requests until the socket closes."""
+    channel = Channel(socket.socket(fileno=os.dup(0)))
+    os.dup2(os.open(os.devnull, os.O_RDONLY), 0)
+    os.chdir("recipe")
+    sys.path[:0] = [str(Path.cwd()), str(Path.cwd() / "src")]
+    faulthandler.enable()
+    signal.signal(signal.SIGUSR1, signal.SIG_DFL)
+    while True:
+        try:
+            request, tensors = channel.receive()
+        except (EOFError, ConnectionError):
+            return
+        faulthandler.register(signal.SIGUSR1, chain=True)  # the supervisor's signal: show where the recipe hangs
+        try:
+            response = _answer(request, tensors)
+        except Failure as failure:
+            print(failure, file=sys.stderr)
+            response = {"fault": failure.fault.name}, {}
+        except (Exception, SystemExit) as error:  # noqa: BLE001 - the recipe may raise anything
+            traceback.print_exc()
+            response = {"fault": _fault(error).name}, {}
+        faulthandler.unregister(signal.SIGUSR1)
+        channel.send(*response)
+
+
+def _answer(request: dict[str, Any], tensors: Arrays) -> tuple[dict[str, Any], Arrays]:
+    adapter, settings = _adapter(), request["config"]
+    config = Config(
+        **{name: settings[name] for name in ("round", "epochs", "batch_size", "learning_rate", "seed")},
+        device=_device(settings["device"]),
+        state=Path(request["state"]),
+        node_config=request["node_config"],
+    )
+    data = request["data"] and Path(request["data"])
+    if request["action"] == "describe":
+        tensors, statistics = adapter.describe(data, config)
+        return {"statistics": statistics}, tensors
+    if request["action"] == "count":
+        return {"samples": adapter.count(data, config)}, {}
+    if request["action"] == "train":
+        tensors, metrics = adapter.train(tensors, data, config)
+        return {"metrics": metrics}, tensors
+    return {"metrics": adapter.evaluate(tensors, data, config)}, {}
+
+
+@cache
+def _adapter() -> Adapter:
+    seed_all(0)
+    if Path("recipe.py").is_file():
+        return NativeRecipe()
+    from .flower import FlowerRecipe
+
+    return FlowerRecipe()
+
+
+@cache
+def _device(wanted: str) -> str:
+    torch = sys.modules.get("torch")
+    if wanted == "cpu" or torch is None:
+        return "cpu" if wanted == "auto" else wanted
+    try:
+        torch.ones(1, device="cuda").add(1).item()  # a visible GPU may be too old for this build
+    except (RuntimeError, AssertionError) as error:
+        if wanted == "cuda":
+            raise Failure(Fault.DEVICE, f"{error}\nSet the device to auto or cpu.") from error
+        return "cpu"
+    return "cuda"
+
+
+def _fault(error: BaseException) -> Fault:
+    if isinstance(error, MemoryError) or type(error).__name__ == "OutOfMemoryError":
+        return Fault.MEMORY
+    return Fault.IMPORT if isinstance(error, ModuleNotFoundError) else Fault.EXCEPTION
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,65 @@
+"""The interface of both kinds of recipe, and the conversion of their values to those that bflnode exchanges."""
+
+import random
+import sys
+from collections.abc import Mapping
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any, Protocol
+
+import numpy as np
+
+from .channel import Arrays, Failure, Fault
+
+
+@dataclass(frozen=True)
+class Config:
+    """The `config` argument of a recipe's `train` and `evaluate`; docs/how-to/recipes.md describes the fields."""
+
+    round: int
+    epochs: int
+    batch_size: int
+    learning_rate: float
+    seed: int
+    device: str
+    state: Path
+    node_config: dict[str, Any]
+
+
+class Adapter(Protocol):
+    """A loaded recipe."""
+
+    def describe(self, data: Path | None, config: Config) -> tuple[Arrays, list[str]]:
+        """The initial tensors, and the names of those that are not learned."""
+
+    def count(self, data: Path, config: Config) -> int:
+        """The number of training samples."""
+
+    def train(self, tensors: Arrays, data: Path, config: Config) -> tuple[Arrays, dict[str, float]]:
+        """The trained tensors and the metrics of training."""
+
+    def evaluate(self, tensors: Arrays, data: Path, config: Config) -> dict[str, float]:
+        """The metrics on the test split."""
+
+
+def seed_all(seed: int) -> None:
+    """Seed the global generators of Python, NumPy and, if the recipe imported it, PyTorch."""
+    random.seed(seed)
+    np.random.seed(seed % 2**32)
+    if "torch" in sys.modules:
+        sys.modules["torch"].manual_seed(seed % 2**64)
+
+
+def exchanged(weights: Mapping[str, Any]) -> Arrays:
+    """Tensors or arrays of any real type and device, as float32 and int64 arrays that may share their memory."""
+    arrays = {}
+    for name, value in weights.items():
+        if hasattr(value, "detach"):
+            tensor = value.detach().cpu()
+            array = (tensor.float() if tensor.is_floating_point() else tensor).numpy()
+        else:
+            array = np.asarray(value)
+        if array.dtype.kind not in "biuf":
+            raise Failure(Fault.TENSORS, f"Tensor {name} is {array.dtype}: only real numbers can be exchanged.")
+        arrays[name] = array.astype("<f4" if array.dtype.kind == "f" else "<i8", copy=False)
+    return arrays

@@ -1,0 +1,118 @@
+"""Messages between bflnode and a recipe's process, on a socket that no print can reach.
+
+u32 little endian: header size | header: JSON, with name, type and shape of each array | the arrays' bytes
+"""
+
+import json
+import math
+import socket
+import time
+from collections.abc import Mapping
+from enum import Enum
+from typing import Any
+
+import numpy as np
+from numpy.typing import NDArray
+
+Arrays = Mapping[str, NDArray[Any]]
+
+MAX_HEADER_BYTES = 2**20
+"""Room for the 2,048 tensors of a model file."""
+
+MAX_ARRAY_BYTES = 2**30
+"""All arrays of a message: the size of the largest file that a network stores."""
+
+_ITEM_BYTES = {"<f4": 4, "<i8": 8}
+
+
+class Fault(Enum):
+    """Kinds of failure. Other people may see these fixed texts, and nothing else."""
+
+    EXCEPTION = "raised an exception"
+    IMPORT = "needs a package that its Python lacks"
+    INTERFACE = "does not have the required interface"
+    MEMORY = "ran out of memory"
+    DEVICE = "found no usable GPU"
+    TIMEOUT = "timed out"
+    EXITED = "crashed"
+    KILLED = "was killed, possibly for lack of memory,"
+    PROTOCOL = "sent a malformed response"
+    MODEL = "builds another model than the task's"
+    TENSORS = "returned tensors with wrong names, types or shapes"
+    TOO_LARGE = "returned more than 1 GiB"
+    NOT_FINITE = "returned a NaN or an infinity"
+    METRICS = "returned invalid metrics"
+    SAMPLES = "found no training samples"
+
+
+class Failure(Exception):
+    """A failed call. The message is a detail for the owner's log."""
+
+    def __init__(self, fault: Fault, detail: str = "") -> None:
+        super().__init__(detail)
+        self.fault = fault
+
+
+class Channel:
+    """One end of the socket. Methods raise `EOFError`, `ConnectionError`, `TimeoutError` or `Failure`.
+
+    Attributes:
+        deadline: by `time.monotonic`; None to wait without limit.
+    """
+
+    def __init__(self, connection: socket.socket) -> None:
+        self._connection = connection
+        self.deadline: float | None = None
+
+    def send(self, header: Mapping[str, Any], arrays: Arrays) -> None:
+        """Send a header with float32 and int64 arrays."""
+        listed = [(name, array.dtype.str, array.shape) for name, array in arrays.items()]
+        text = json.dumps({**header, "arrays": listed}).encode()
+        self._timed().sendall(len(text).to_bytes(4, "little") + text)
+        for array in arrays.values():
+            self._timed().sendall(array.tobytes())
+
+    def receive(self) -> tuple[dict[str, Any], Arrays]:
+        """The next header, and its writable arrays in the sender's order."""
+        size_bytes = int.from_bytes(self._read(4), "little")
+        if size_bytes > MAX_HEADER_BYTES:
+            raise Failure(Fault.PROTOCOL, f"The header has {size_bytes} bytes.")
+        try:
+            header, arrays, total_bytes = json.loads(self._read(size_bytes)), {}, 0
+            for name, dtype, shape in header["arrays"]:
+                size_bytes = math.prod(map(int, shape)) * _ITEM_BYTES[dtype]
+                total_bytes += size_bytes
+                if total_bytes > MAX_ARRAY_BYTES:
+                    raise Failure(Fault.TOO_LARGE, "Exchange only the trained tensors: define get_weights(model).")
+                arrays[str(name)] = np.frombuffer(self._read(size_bytes), dtype).reshape(shape)
+        except (ValueError, TypeError, KeyError, OverflowError, RecursionError) as error:
+            raise Failure(Fault.PROTOCOL, repr(error)) from error
+        return header, arrays
+
+    def _read(self, size_bytes: int) -> bytearray:
+        content = bytearray(size_bytes)
+        rest = memoryview(content)
+        while rest:
+            count = self._timed().recv_into(rest)
+            if not count:
+                raise EOFError
+            rest = rest[count:]
+        return content
+
+    def _timed(self) -> socket.socket:
+        if self.deadline is not None:
+            left_s = self.deadline - time.monotonic()
+            if left_s <= 0:
+                raise TimeoutError
+            self._connection.settimeout(None if math.isinf(left_s) else left_s)
+        return self._connection
+
+
+def require_like(found: Arrays, expected: Arrays, fault: Fault) -> None:
+    """Raise `Failure` unless both have the same names, types and shapes."""
+    for name in (*expected, *found):
+        has, wanted = (
+            f"{side[name].dtype} {side[name].shape}" if name in side else "absent" for side in (found, expected)
+        )
+        if has != wanted:
+            raise Failure(fault, f"Tensor {name} is {has} in the recipe, but {wanted} in the task's model.")

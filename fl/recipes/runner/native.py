@@ -1,0 +1,119 @@
+"""Runs a recipe.py: builds its model once, and moves tensors into and out of it."""
+
+import importlib
+import sys
+from collections.abc import Mapping
+from contextlib import nullcontext
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+
+from .adapter import Config, exchanged, seed_all
+from .channel import Arrays, Failure, Fault, require_like
+
+_FUNCTIONS = ("build_model", "load_data", "train", "evaluate")
+
+
+class NativeRecipe:
+    """A recipe whose model is a `torch.nn.Module`, a dict of arrays, or anything with its own weight functions."""
+
+    def __init__(self) -> None:
+        self._code = importlib.import_module("recipe")
+        self._model: Any = None
+        self._names: list[str] = []
+        missing = [name for name in _FUNCTIONS if not callable(getattr(self._code, name, None))]
+        if missing:
+            raise Failure(Fault.INTERFACE, f"recipe.py must define {', '.join(missing)}: see `bflnode recipe new`.")
+
+    def describe(self, data: Path | None, config: Config) -> tuple[Arrays, list[str]]:  # noqa: ARG002 - see Adapter
+        """The initial tensors and the names of the buffers."""
+        self._build(config.seed)
+        buffers = [name for name, _ in self._model.named_buffers()] if self._is_module else []
+        tensors, self._model = exchanged(self._weights()), None
+        return tensors, buffers
+
+    def count(self, data: Path, config: Config) -> int:
+        """The length of the training split, or of a DataLoader's dataset."""
+        seed_all(config.seed)
+        samples = self._code.load_data(data, "train")
+        if hasattr(samples, "batch_sampler"):
+            samples = samples.dataset
+        parts = list(samples.values()) if isinstance(samples, Mapping) else samples
+        if isinstance(samples, (tuple, Mapping)) and parts:  # columns, such as (inputs, targets)
+            samples = parts[0]
+        return len(samples)
+
+    def train(self, tensors: Arrays, data: Path, config: Config) -> tuple[Arrays, dict[str, float]]:
+        """Call the recipe's `train`."""
+        self._load(tensors, config, is_training=True)
+        metrics = self._code.train(self._model, self._code.load_data(data, "train"), config)
+        return exchanged(self._weights()), _numbers(metrics)
+
+    def evaluate(self, tensors: Arrays, data: Path, config: Config) -> dict[str, float]:
+        """Call the recipe's `evaluate`, without gradients."""
+        self._load(tensors, config, is_training=False)
+        with sys.modules["torch"].no_grad() if self._is_module else nullcontext():
+            return _numbers(self._code.evaluate(self._model, self._code.load_data(data, "test"), config))
+
+    @property
+    def _is_module(self) -> bool:
+        return "torch" in sys.modules and isinstance(self._model, sys.modules["torch"].nn.Module)
+
+    def _build(self, seed: int) -> None:
+        seed_all(seed)
+        self._model = self._code.build_model()
+        self._names = _exchanged_names(self._model) if self._is_module else []
+
+    def _weights(self) -> Mapping[str, Any]:
+        weights = self._model
+        if hasattr(self._code, "get_weights"):
+            weights = self._code.get_weights(self._model)
+        elif self._is_module:
+            state = self._model.state_dict()
+            weights = {name: state[name] for name in self._names}
+        if not isinstance(weights, Mapping):
+            raise Failure(Fault.INTERFACE, "build_model must return a torch.nn.Module, or get_weights a dict.")
+        return weights
+
+    def _load(self, tensors: Arrays, config: Config, *, is_training: bool) -> None:
+        if self._model is None:
+            self._build(0)  # tensors that are not exchanged must be equal at all sites
+        if self._is_module:
+            self._model.to(config.device)
+            self._model.train(is_training)
+            self._model.zero_grad()
+        current = self._weights()
+        require_like(exchanged(current), tensors, Fault.MODEL)
+        weights = {
+            name: like.new_tensor(tensors[name])
+            if hasattr(like, "new_tensor")
+            else tensors[name].astype(np.asarray(like).dtype)
+            for name, like in current.items()
+        }
+        if hasattr(self._code, "set_weights"):
+            self._code.set_weights(self._model, weights)
+        elif self._is_module and weights.keys() <= self._model.state_dict().keys():
+            self._model.load_state_dict(weights, strict=False)
+        elif isinstance(self._model, dict) and weights.keys() <= self._model.keys():
+            self._model.update(weights)
+        else:
+            raise Failure(Fault.INTERFACE, "get_weights uses its own names: define set_weights(model, weights) too.")
+        seed_all(config.seed)
+
+
+def _exchanged_names(module: Any) -> list[str]:
+    """The state dict's names. Tied tensors count once; buffers with infinities, such as attention masks, stay local."""
+    names: dict[int, str] = {}
+    constants = {id(buffer) for buffer in module.buffers() if not buffer.isfinite().all()}
+    for name, value in module.state_dict(keep_vars=True).items():
+        if hasattr(value, "detach") and id(value) not in constants:
+            names.setdefault(id(value), name)
+    return list(names.values())
+
+
+def _numbers(metrics: Any) -> dict[str, float]:
+    try:
+        return {} if metrics is None else {str(name): float(value) for name, value in metrics.items()}
+    except (AttributeError, TypeError, ValueError, RuntimeError) as error:
+        raise Failure(Fault.METRICS, f"Return a dict of numbers, such as {{'loss': 0.3}} ({error}).") from error

@@ -1,0 +1,238 @@
+"""The recipes that a home's owner has approved.
+
+HOME/data/recipes/ID/code/            the approved files
+HOME/data/recipes/ID/approval.json    for which datasets and requesters
+HOME/data/recipes/ID/state/RUN/       files that the recipe keeps between rounds, per task and dataset
+HOME/data/recipes/ID/logs/RUN.log     its output, which may contain records
+"""
+
+import json
+import re
+import shutil
+import tempfile
+from collections.abc import Iterable, Mapping
+from contextlib import suppress
+from pathlib import Path
+
+from pydantic import BaseModel, ConfigDict, Field, ValidationError
+
+from bflnode.consensus.keys import account_text
+from bflnode.consensus.types import AccountId
+from bflnode.fl.manifest import ID_DIGITS, RECIPE_PREFIX, recipe_architecture
+from bflnode.fl.recipes.folder import is_flower, recipe_digest, recipe_name
+from bflnode.fl.recipes.installation import Installation, RecipeConfig, RecipeError
+from bflnode.fl.recipes.learner import count_samples, trial
+from bflnode.fl.recipes.process import interpreter
+from bflnode.fl.samples import DatasetError
+from bflnode.node.config.home import Home
+from bflnode.node.config.settings import load_configuration, shard_path
+from bflnode.node.keys.private_files import make_private_folder
+from bflnode.storage.durable import sync_folder, sync_tree, write_durably
+from bflnode.storage.errors import disk_errors
+
+from .datasets import SUFFIX, recipe_input, summary
+
+NodeConfig = Mapping[str, bool | int | float | str]
+
+_APPROVAL = "approval.json"
+_ARCHITECTURE = re.compile(rf"{RECIPE_PREFIX}([0-9a-f]{{{ID_DIGITS}}})")
+
+
+class Approval(BaseModel):
+    """The owner's decision on one recipe.
+
+    Attributes:
+        name: for people.
+        digest: the hash of its files.
+        python: its interpreter; empty for the node's own.
+        datasets: those that it may read, each with its number of training samples; None where the node counts them.
+        requesters: accounts whose tasks may run it; empty for any. The founding task always may.
+        validates: whether it may evaluate other clients' models for Shapley pay.
+        node_config: the site's settings for it.
+    """
+
+    model_config = ConfigDict(frozen=True, extra="forbid")
+
+    name: str
+    digest: str = Field(pattern="^[0-9a-f]{64}$")
+    python: str
+    datasets: dict[str, int | None]
+    requesters: tuple[str, ...]
+    validates: bool
+    node_config: NodeConfig
+
+    @property
+    def architecture_id(self) -> str:
+        """The architecture id of its tasks."""
+        return recipe_architecture(self.digest)
+
+
+class RecipeStore:
+    """The recipes of one home. Methods raise `DatasetError`, and `StorageError` if the disk fails."""
+
+    def __init__(self, home: Home) -> None:
+        self._home = home
+        self._root = home.root.absolute() / "data" / "recipes"
+
+    def add(
+        self,
+        folder: Path,
+        datasets: Iterable[str] = (),
+        requesters: Iterable[AccountId] = (),
+        python: str | Path | None = None,
+        validates: bool = False,
+        *,
+        node_config: NodeConfig | None = None,
+        samples: int | None = None,
+        expected: str = "",
+    ) -> Approval:
+        """Copy a recipe into the home and approve it, replacing an earlier approval of the same files.
+
+        Args:
+            folder: the recipe.
+            datasets: names of registered datasets.
+            requesters: see `Approval`.
+            python: see `Approval`.
+            validates: see `Approval`.
+            node_config: see `Approval`.
+            samples: training samples per dataset. Without it, the recipe runs to count those of a folder dataset,
+                and a Flower client always does.
+            expected: the start of the hash that the files must have.
+
+        Raises:
+            RecipeError: the folder is not the expected recipe, or counting failed.
+        """
+        python = interpreter(python) if python else ""
+        inputs = {name: recipe_input(self.dataset_file(name)) for name in datasets}
+        with disk_errors(self._root, "adding a recipe"):
+            make_private_folder(self._root)
+            with tempfile.TemporaryDirectory(dir=self._root, prefix=".adding-") as staging:
+                code = Path(staging) / "code"
+                digest = recipe_digest(folder, code)
+                if not digest.startswith(expected):
+                    raise RecipeError(f"{folder} has the hash {digest}, not {expected}: get the task's exact files")
+                counts = dict.fromkeys(inputs, samples) if samples else self._count(code, python, node_config, inputs)
+                approval = Approval(
+                    name=recipe_name(folder),
+                    digest=digest,
+                    python=python,
+                    datasets=dict(counts),
+                    requesters=tuple(sorted({account_text(account) for account in requesters})),
+                    validates=validates,
+                    node_config=dict(node_config or {}),
+                )
+                self._install(code, approval)
+        return approval
+
+    def approvals(self) -> list[Approval]:
+        """All approved recipes, by name."""
+        found = [self._approval(RECIPE_PREFIX + path.parent.name) for path in self._root.glob(f"*/{_APPROVAL}")]
+        return sorted(found, key=lambda approval: (approval.name, approval.digest))
+
+    def remove(self, architecture_id: str) -> None:
+        """Withdraw the approval, and delete the recipe's copy, state and logs."""
+        place = self.place(architecture_id)
+        with disk_errors(place, "removing a recipe"):
+            (place / _APPROVAL).unlink()
+            sync_folder(place)
+            shutil.rmtree(place)
+
+    def installation(
+        self, architecture_id: str, task_id: bytes, requester: AccountId | None, dataset: str | None
+    ) -> Installation:
+        """The recipe for a task, if the owner has approved this use.
+
+        Args:
+            architecture_id: the task's.
+            task_id: separates the state and logs of tasks.
+            requester: None for the founding task.
+            dataset: its name; None for contribution evaluation on the task's validation set.
+        """
+        option = "--validate" if dataset is None else f"--data {dataset}"
+        approval = self._approval(architecture_id, option)
+        if not (approval.validates if dataset is None else dataset in approval.datasets):
+            use = "contribution evaluation" if dataset is None else f"dataset {dataset}"
+            raise _not_approved(architecture_id, option, f" for {use}")
+        if requester is not None and approval.requesters and account_text(requester) not in approval.requesters:
+            raise _not_approved(
+                architecture_id, f"{option} --requester {account_text(requester)}", " for the requester"
+            )
+        place, run = self.place(architecture_id), task_id.hex()[:32] + (f"-{dataset}" if dataset else ".validation")
+        return Installation(
+            str(place / "code"),
+            approval.digest,
+            approval.python,
+            str(place / "state" / run),
+            str(place / "logs" / f"{run}.log"),
+            json.dumps(dict(approval.node_config)),
+        )
+
+    def samples(self, architecture_id: str, dataset: str) -> int:
+        """The number of training samples in an approved dataset, which weights this client in the average."""
+        option = f"--data {dataset}"
+        counts = self._approval(architecture_id, option).datasets
+        if dataset not in counts:
+            raise _not_approved(architecture_id, option, f" for dataset {dataset}")
+        return counts[dataset] or sum(summary(self.dataset_file(dataset)).histogram)
+
+    def state(self) -> tuple[tuple[str, bytes], ...]:
+        """A value that changes whenever an approval does."""
+        found = []
+        for path in sorted(self._root.glob(f"*/{_APPROVAL}")):
+            with suppress(OSError):
+                found.append((path.parent.name, path.read_bytes()))
+        return tuple(found)
+
+    def place(self, architecture_id: str) -> Path:
+        """The folder for a recipe. The id comes from the network, so it is checked before it becomes a path."""
+        match = _ARCHITECTURE.fullmatch(architecture_id)
+        if match is None:
+            raise DatasetError(f"{architecture_id!r} is not the id of a recipe")
+        return self._root / match[1]
+
+    def dataset_file(self, name: str) -> Path:
+        """The file of a registered dataset."""
+        path = self._home.data_sets / f"{name}{SUFFIX}"
+        if name == "shard":
+            path = shard_path(self._home, load_configuration(self._home))
+        if "/" in name or not path.is_file():
+            raise DatasetError(f"there is no dataset {name!r}: register it with `bflnode data add`, and give its name")
+        return path
+
+    def _count(
+        self, code: Path, python: str, node_config: NodeConfig | None, inputs: Mapping[str, Path]
+    ) -> dict[str, int | None]:
+        counts: dict[str, int | None] = dict.fromkeys(inputs)
+        for name, path in inputs.items():
+            if path.is_dir() or is_flower(code):
+                config = RecipeConfig(device=load_configuration(self._home).training.device)
+                with trial(code, python, node_config) as installation:
+                    counts[name] = count_samples(installation, path, config)
+        return counts
+
+    def _install(self, code: Path, approval: Approval) -> None:
+        place = self.place(approval.architecture_id)
+        place.mkdir(exist_ok=True)
+        sync_tree(code)
+        with suppress(FileNotFoundError):
+            (place / "code").rename(code.with_name("replaced"))
+        code.rename(place / "code")
+        write_durably(place / _APPROVAL, approval.model_dump_json(indent=2).encode(), mode=0o600)
+        sync_folder(self._root)
+
+    def _approval(self, architecture_id: str, option: str = "") -> Approval:
+        path = self.place(architecture_id) / _APPROVAL
+        try:
+            return Approval.model_validate_json(path.read_bytes())
+        except FileNotFoundError:
+            raise _not_approved(architecture_id, option, "") from None
+        except (OSError, ValidationError) as error:
+            raise DatasetError(f"{path} is damaged: delete it, or repeat `bflnode recipe add`") from error
+
+
+def _not_approved(architecture_id: str, option: str, use: str) -> DatasetError:
+    digits = architecture_id.removeprefix(RECIPE_PREFIX)
+    return DatasetError(
+        f"recipe {digits[:12]} is not approved{use}: review its folder, then run "
+        f"`bflnode recipe add FOLDER {option} --hash {digits[:32]}`"
+    )

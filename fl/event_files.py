@@ -53,5 +53,7 @@ def _scalars(row: Mapping[str, Any]) -> Iterator[tuple[str, float]]:
     for name, value in row.items():
         if isinstance(value, float):
             yield name, value
+        elif name == "metrics" and isinstance(value, Mapping):  # by stage, so `post_dice` stands beside `post_loss`
+            yield from _scalars(value)
         elif isinstance(value, Mapping):
             yield from ((f"{name}_{inner}", number) for inner, number in _scalars(value))

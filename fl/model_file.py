@@ -10,8 +10,9 @@ import json
 from dataclasses import dataclass
 from typing import Any
 
+import numpy as np
 import safetensors
-import safetensors.numpy
+from numpy.typing import NDArray
 
 from .manifest import TaskManifest
 from .weights import HEADER_ALIGNMENT, SIZE_PREFIX, serialize
@@ -19,6 +20,11 @@ from .weights import HEADER_ALIGNMENT, SIZE_PREFIX, serialize
 IMAGES = "float32 (samples, channels, height, width), 0 to 1: bytes are divided by 255"
 ROWS = "float32 (rows, 1, 1, features), made of a table by the schema"
 """What the two kinds of models take."""
+
+_DTYPES = {"F64": "<f8", "F32": "<f4", "F16": "<f2", "BF16": "<u2", "BOOL": "?"} | {
+    f"{kind}{8 * size}": f"<{kind.lower()}{size}" for kind in "IU" for size in (1, 2, 4, 8)
+}
+"""NumPy's types by their names in safetensors. It has no bfloat16, which is the upper half of a float32."""
 
 _METADATA = "__metadata__"
 """Where safetensors has text by name."""
@@ -75,13 +81,32 @@ def read_model(content: bytes) -> tuple[bytes, ModelDescription | None]:
         ModelFileError: it is no safetensors file, or has what no model of a network has.
     """
     try:
-        weights = serialize(safetensors.numpy.load(content))
+        weights = serialize(read_tensors(content))
         metadata = json.loads(content[SIZE_PREFIX : header_size(content)]).get(_METADATA, {})
         return weights, _description(metadata) if "architecture" in metadata else None
     except safetensors.SafetensorError as error:
         raise ModelFileError(f"is not a complete safetensors file ({error}): get it again") from error
     except (ValueError, KeyError, TypeError) as error:
         raise ModelFileError(f"is not a bflnode model: {error}") from error
+
+
+def read_tensors(content: bytes) -> dict[str, NDArray[Any]]:
+    """The tensors of a safetensors file. Float16 and bfloat16 become float32, which holds them exactly.
+
+    Raises:
+        safetensors.SafetensorError: the file is malformed.
+        ModelFileError: a tensor has an unsupported type.
+    """
+    tensors = {}
+    for name, stored in safetensors.deserialize(content):
+        dtype = stored["dtype"]
+        if dtype not in _DTYPES:
+            raise ModelFileError(f"tensor {name!r} has the type {dtype}: save the model in float32")
+        values = np.frombuffer(stored["data"], _DTYPES[dtype])
+        if dtype == "BF16":
+            values = (values.astype(np.uint32) << 16).view(np.float32)
+        tensors[name] = (values.astype(np.float32) if dtype == "F16" else values).reshape(stored["shape"])
+    return tensors
 
 
 def _description(metadata: dict[str, Any]) -> ModelDescription:

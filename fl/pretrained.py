@@ -8,10 +8,10 @@ itself are in `weights`.
 
 import numpy as np
 import safetensors
-import safetensors.numpy
 from numpy.typing import NDArray
 
 from .architectures import Architecture, architecture
+from .model_file import ModelFileError, read_tensors
 from .weights import DType, Tensor, parse, serialize
 
 MEANS = np.array([0.485, 0.456, 0.406])
@@ -64,8 +64,8 @@ def adopted(content: bytes, chosen: Architecture) -> bytes | None:
 def _published(content: bytes) -> dict[str, NDArray[np.float64]] | None:
     """The tensors of a ResNet-18 of colour images, whatever its classes."""
     try:
-        found = {name: tensor.astype(np.float64) for name, tensor in safetensors.numpy.load(content).items()}
-    except (safetensors.SafetensorError, KeyError):  # numpy lacks some of its types
+        found = {name: tensor.astype(np.float64) for name, tensor in read_tensors(content).items()}
+    except (safetensors.SafetensorError, ModelFileError):
         return None
     parts = (spec for spec in architecture("resnet18/3x32x32/2").table.tensors if spec.name.startswith(_ROOT))
     shapes = {spec.name.removeprefix(_ROOT): spec.shape for spec in parts if spec.dtype is DType.F32}

@@ -27,6 +27,7 @@ from bflnode.node.api.learning_types import (
     SettledRound,
     Task,
 )
+from bflnode.node.api.named_metrics import STAGES, stage_metrics
 from bflnode.node.experiments.run_reader import RunReader, read_runs
 from bflnode.node.queries.reader import Reader, connect
 
@@ -54,6 +55,7 @@ __all__ = [
     "UnreachableError",
     "column",
     "connect",
+    "metric",
     "read_runs",
 ]
 
@@ -73,3 +75,19 @@ def column(rows: Sequence[Mapping[str, Any]], name: str) -> "NDArray[np.float64]
     import numpy as np
 
     return np.array([math.nan if row[name] is None else row[name] for row in rows], dtype=np.float64)
+
+
+def metric(rows: Sequence[Mapping[str, Any]], name: str, stage: str = "post") -> "NDArray[np.float64]":
+    """Collect a named test metric, such as `accuracy` or `dice`, from a journal; NaN where it was not measured.
+
+    Args:
+        rows: journal entries.
+        name: the metric's name.
+        stage: `received` (before local training), `post` (after it) or `control` (the local-only baseline).
+
+    Raises:
+        ValueError: the stage is unknown.
+    """
+    if stage not in STAGES:
+        raise ValueError(f"there is no stage {stage!r}: use one of {', '.join(STAGES)}")
+    return column([{name: stage_metrics(row, stage).get(name)} for row in rows], name)

@@ -52,6 +52,8 @@ class JournalEntry(Measured):
     received: Evaluation | None
     post: Evaluation | None
     control: Evaluation | None
+    metrics: dict[str, dict[str, float]]
+    """Test metrics by name, under `received`, `post` and `control`; empty where nothing was measured."""
 
 
 # Tasks
@@ -147,6 +149,8 @@ class TaskDetails(TaskLine):
     reserved: int
     valuing: str | None
     privacy: str
+    status_reason: str
+    """Why validators have not accepted the task, with the refund once it has expired; otherwise empty."""
     class_names: list[str]
     """In label order, from the manifest or the terms; empty if the task names none."""
 

@@ -4,6 +4,9 @@ from typing import TYPE_CHECKING
 
 import click
 
+from bflnode.node.api.named_metrics import has_custom_metrics
+
+from .measures import metric_facts
 from .options import examples, reading, reading_options, require_valid, task_option
 from .output import duration, emit, facts, moment, percent, short, table
 
@@ -231,6 +234,9 @@ def _render_round(answer: "learning_types.Round") -> None:
         ("attested", f"{good} good, {len(answer['attestations']) - good} bad"),
     ]
     for entry in answer["own"]:
+        if has_custom_metrics(entry):
+            lines += [(f"local {name}", text) for name, text in metric_facts(entry)]
+            continue
         measured = f"received {percent(entry['received_accuracy'])}, after training {percent(entry['post_accuracy'])}"
         lines.append(("local accuracy", measured))
     facts(lines)

@@ -14,8 +14,10 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from bflnode.node.api.named_metrics import has_custom_metrics, metric_names, stage_values
+
 from .event_files import event_files, tensorboard_option
-from .measures import beside_accuracy
+from .measures import beside_accuracy, metric_facts
 from .options import (
     NOT_READY,
     UNREACHABLE,
@@ -357,7 +359,9 @@ def _render_status(answer: "chain_types.Status", home: "Home") -> None:
             ("RPC", answer["rpc"]),
             *(("listening", address) for address in answer["addresses"]),
         ]
-    if accuracy:
+    if accuracy and has_custom_metrics(accuracy):
+        lines += [(f"test {name}", f"round {accuracy['number']}: {text}") for name, text in metric_facts(accuracy)]
+    elif accuracy and metric_names([accuracy]):
         measured = (
             f"received {percent(accuracy['received_accuracy'])}, after training {percent(accuracy['post_accuracy'])}, "
             f"local-only baseline {percent(accuracy['control_accuracy'])}, global test set "
@@ -432,7 +436,7 @@ def journal(home: "Home", as_json: bool, tensorboard: Path | None) -> None:
 
     Accuracy on the local test set is shown before local training (received), after it (post) and for the local-only
     baseline (local only); global is the accuracy on the global test set. AUC and log loss are measured after local
-    training. The last columns are the training loss and time.
+    training. The last columns are the training loss and time. A recipe task has a row for each of its own metrics.
     """
     with reading(home) as reader:
         answer = reader.journal()
@@ -443,6 +447,31 @@ def journal(home: "Home", as_json: bool, tensorboard: Path | None) -> None:
 
 
 def _render_journal(entries: "list[learning_types.JournalEntry]") -> None:
+    recipes = {entry["task"] for entry in entries if has_custom_metrics(entry)}
+    classifiers = [entry for entry in entries if entry["task"] not in recipes]
+    if classifiers or not recipes:
+        _render_accuracies(classifiers)
+    for task in sorted(recipes):
+        click.echo(f"task {short(task)}")
+        _render_metrics([entry for entry in entries if entry["task"] == task])
+
+
+def _render_metrics(entries: "list[learning_types.JournalEntry]") -> None:
+    table(
+        ["metric", "round", "attempt", "received", "post", "training"],
+        [
+            (name, entry["number"], entry["attempt"], *stage_values(entry, name), _training_time(entry))
+            for name in metric_names(entries)
+            for entry in entries
+        ],
+    )
+
+
+def _training_time(entry: "learning_types.JournalEntry") -> str:
+    return "-" if entry["training_s"] is None else f"{entry['training_s']:.1f} s"
+
+
+def _render_accuracies(entries: "list[learning_types.JournalEntry]") -> None:
     table(
         ["round", "attempt", "received", "post", "local only", "global", "AUC", "log loss", "loss", "training"],
         [
@@ -455,7 +484,7 @@ def _render_journal(entries: "list[learning_types.JournalEntry]") -> None:
                 percent(entry["global_accuracy"]),
                 *beside_accuracy(entry["post"]),
                 "-" if entry["loss"] is None else f"{entry['loss']:.4f}",
-                "-" if entry["training_s"] is None else f"{entry['training_s']:.1f} s",
+                _training_time(entry),
             )
             for entry in entries
         ],

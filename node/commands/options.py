@@ -7,6 +7,7 @@ import errno
 import logging
 import math
 import os
+import re
 import sys
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
@@ -34,6 +35,16 @@ DEBUG_VARIABLE = "BFLNODE_DEBUG"
 
 UNWRITABLE = frozenset({errno.ENOSPC, errno.EDQUOT, errno.EFBIG, errno.EIO})
 """What writing to standard output ends with where it is a file on a disk that takes no more."""
+
+_INSTALLED_BY = {
+    **dict.fromkeys(("torch", "torchvision"), "torch torchvision"),
+    **dict.fromkeys(("transformers", "tokenizers", "huggingface_hub"), "'bflnode[encoders]'"),
+    "sklearn": "scikit-learn",
+}
+"""Large packages that a validator's installation may lack, with the arguments for pip."""
+
+_ALLOCATION_FAILURE = re.compile("allocate memory|out of memory|bad_alloc|failed to map segment")
+"""Torch and the dynamic loader report exhausted memory only in the text of their errors."""
 
 RPC_URL = "bflnode.rpc"
 TOKEN_FILE = "bflnode.rpc-token-file"
@@ -293,6 +304,9 @@ def _outcome(run: Callable[[], Any]) -> int:
         known = _exit_code_of(error)
         if os.environ.get(DEBUG_VARIABLE):
             raise
+        if known is None and (shortage := _missing_resource(error)):
+            _complain(shortage)
+            return FAILURE
         if known is None:
             if logging.root.handlers:  # a daemon's log is where its operator looks for the traceback
                 _log.error("unexpected error", exc_info=error)
@@ -303,6 +317,18 @@ def _outcome(run: Callable[[], Any]) -> int:
         _complain(str(error))
         return known
     return code if isinstance(code, int) else 0
+
+
+def _missing_resource(error: BaseException) -> str:
+    """The message for a missing package or for exhausted memory; empty for other errors."""
+    if isinstance(error, BaseExceptionGroup):
+        return next(filter(None, map(_missing_resource, error.exceptions)), "")
+    if isinstance(error, ModuleNotFoundError) and (package := (error.name or "").partition(".")[0]) in _INSTALLED_BY:
+        return f"this command needs {package}, which is not installed: pip install {_INSTALLED_BY[package]}"
+    is_allocation = isinstance(error, (RuntimeError, ImportError, OSError)) and _ALLOCATION_FAILURE.search(str(error))
+    if is_allocation or isinstance(error, MemoryError):
+        return "out of memory: close other programs, raise this process's memory limit, or use a smaller input"
+    return ""
 
 
 def _exit_code_of(error: Exception) -> int | None:

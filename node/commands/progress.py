@@ -20,6 +20,7 @@ from bflnode.node.testnets.homes import Testnet
 from bflnode.node.testnets.processes import NodeStatus
 from bflnode.node.testnets.run import View
 
+from .measures import metric_cell
 from .output import percent
 
 REFRESH_A_SECOND = 4
@@ -128,7 +129,7 @@ def nodes_table(statuses: Sequence[NodeStatus]) -> Table:
     ):
         table.add_column(heading, justify="left" if heading in ("node", "phase", "activity") else "right")
     for found in statuses:
-        table.add_row(*_cells(found))
+        table.add_row(*map(Text, _cells(found)))  # a name is not markup
     return table
 
 
@@ -136,7 +137,6 @@ def _cells(found: NodeStatus) -> tuple[str, ...]:
     status = found.status
     if status is None:
         return (found.name, "", "", found.error or "down")
-    accuracy = status["accuracy"]
     return (
         found.name,
         str(status["height"]),
@@ -145,7 +145,7 @@ def _cells(found: NodeStatus) -> tuple[str, ...]:
         ", ".join(status["activity"]),
         f"{status['committed']}/{status['clients']}",
         f"{status['revealed']}/{status['clients']}",
-        percent(accuracy and accuracy["received_accuracy"]),
-        percent(accuracy and accuracy["post_accuracy"]),
+        metric_cell(status["accuracy"], "received"),
+        metric_cell(status["accuracy"], "post"),
         plain_tokens(status["balance"]),
     )

@@ -5,10 +5,13 @@ from typing import Any
 
 import click
 
+from bflnode.node.api.named_metrics import metric_names, stage_values
 from bflnode.node.formatting import plain_tokens
 
 from .measures import MEASURES, baseline, measures
 from .output import percent, printable, short, table
+
+_ROUND_HEADINGS = ("round", "aggregator", "packer", "clients", "clusters")
 
 
 def print_report(report: dict[str, Any]) -> None:
@@ -21,15 +24,11 @@ def print_report(report: dict[str, Any]) -> None:
     if options.get("sites"):
         learnt = f"sites from {printable(options['sites'])}"
     click.echo(f"{chain['nodes']} nodes, {learnt}; chain {short(chain['id'])} at height {chain['height']}")
-    if chain.get("privacy"):
-        click.echo(f"Privacy: {chain['privacy']}.")
-    _print_rounds(report["rounds"])
-    click.echo("Accuracies are means over nodes: received = before a client's local training, post = after it,")
-    click.echo(
-        "local only = the local-only baseline, all on the client's test set; global = the client's aggregated model "
-        "on the global test set."
-    )
-    _print_worth([line["measured"] for line in report["rounds"] if line["measured"].get("post")][-1:])
+    if chain.get("model"):
+        click.echo(f"Model: {printable(chain['model'])}.")
+    if privacy := chain.get("privacy") or chain.get("privacy_note"):
+        click.echo(f"Privacy: {privacy.removesuffix('.')}.")
+    (_print_recipe_rounds if chain.get("is_recipe") else _print_classifier_rounds)(report["rounds"])
     _print_balances(report["balances"])
     for check in report["checks"]:
         click.echo(f"{mark(check['ok'])} {check['title']}: {printable(check['detail'])}")
@@ -48,17 +47,50 @@ def mark(is_ok: bool) -> str:
     return "✓" if is_ok else "✗"
 
 
+def _print_classifier_rounds(rounds: list[dict[str, Any]]) -> None:
+    _print_rounds(rounds)
+    click.echo("Accuracies are means over nodes: received = before a client's local training, post = after it,")
+    click.echo(
+        "local only = the local-only baseline, all on the client's test set; global = the client's aggregated model "
+        "on the global test set."
+    )
+    _print_worth([line["measured"] for line in rounds if line["measured"].get("post")][-1:])
+
+
+def _print_recipe_rounds(rounds: list[dict[str, Any]]) -> None:
+    main = next(iter(metric_names(rounds)), "loss")
+    stages = ("received", "post")
+    table(
+        (*_ROUND_HEADINGS, "metric", *stages, "seconds", "reward"),
+        (
+            (
+                *_round_cells(line),
+                main,
+                *stage_values(line, main),
+                f"{line['seconds']:.1f}",
+                plain_tokens(line["reward"]),
+            )
+            for line in rounds
+        ),
+        empty="no learning round was settled",
+    )
+    click.echo("Metrics are the recipe's own, as means over nodes: received = before local training, post = after it.")
+    if len(names := metric_names(rounds[-1:])) > 1:
+        table(("last round", *stages), ((name, *stage_values(rounds[-1], name)) for name in names))
+
+
+def _round_cells(line: dict[str, Any]) -> tuple[object, ...]:
+    number = f"{line['number']} (attempt {line['attempt'] + 1})" if line["attempt"] else line["number"]
+    return number, line["aggregator"], line["packer"], line["clients"], "+".join(map(str, line["clusters"])) or "void"
+
+
 def _print_rounds(rounds: list[dict[str, Any]]) -> None:
-    headings = ("round", "aggregator", "packer", "clients", "clusters", "received", "post", "local only", "global")
+    headings = (*_ROUND_HEADINGS, "received", "post", "local only", "global")
     table(
         (*headings, "loss", "seconds", "reward"),
         (
             (
-                line["number"] if not line["attempt"] else f"{line['number']} (attempt {line['attempt'] + 1})",
-                line["aggregator"],
-                line["packer"],
-                line["clients"],
-                "+".join(map(str, line["clusters"])) or "void",
+                *_round_cells(line),
                 percent(line["received_accuracy"]),
                 percent(line["post_accuracy"]),
                 percent(line["control_accuracy"]),

@@ -8,7 +8,8 @@ import click
 from bflnode.node.api import chain_types, learning_types
 from bflnode.node.formatting import plain_tokens, tokens_text
 
-from .output import facts, moment, short, size_text, table
+from .measures import class_list
+from .output import facts, moment, printable, short, size_text, table
 
 PARTS = {
     "value": "participants, by contribution (approximate Shapley value); paid at the end",
@@ -65,6 +66,9 @@ class Plan(learning_types.Publishing):
     edition: int
     privacy: str
     waiting: NotRequired[str]
+    model_label: NotRequired[str]
+    notes: NotRequired[list[str]]
+    """Warnings about the task's kind of model."""
     spent: NotRequired[dict[str, chain_types.PrivacyTold]]
     """The candidates' privacy loss by the chain. Their limits and policies are not public."""
     unprotected_files: NotRequired[list[str]]
@@ -75,11 +79,15 @@ class Plan(learning_types.Publishing):
 
 def render_plan(plan: Plan) -> None:
     """What an order comes to."""
+    from bflnode.fl.manifest import is_recipe
+
     fewest, expected, most = plan["participants"]
+    model = plan.get("model_label", plan["architecture"])
+    classes = class_list(plan["class_names"]) or "unnamed: participants cannot tell whether their data fits"
     facts(
         [
-            ("task", f"{plan['name']}: {plan['architecture']}, {plan['rounds']} learning rounds"),
-            ("classes", ", ".join(plan["class_names"]) or "unnamed: participants cannot tell whether their data fits"),
+            ("task", f"{plan['name']}: {model}, {plan['rounds']} learning rounds"),
+            *([] if is_recipe(plan["architecture"]) else [("classes", classes)]),
             ("cost", tokens_text(plan["cost"])),
             ("  escrow", f"{plain_tokens(plan['escrow'])}, {plain_tokens(plan['reward'])} per learning round"),
             *((f"    {_part(plan, amount)}", PARTS[name]) for name, amount in plan["parts"].items() if amount),
@@ -100,6 +108,8 @@ def render_plan(plan: Plan) -> None:
     click.echo("Each site decides by its own policy and privacy budget (epsilon 4 by default), which are not public.")
     if plan.get("unprotected_files"):
         click.echo(unprotected_text(plan))
+    for note in plan.get("notes", ()):
+        click.echo(printable(note))
     click.echo("Unspent escrow is refunded when the task ends, or when you cancel it.")
     if plan["obstacle"]:
         click.echo(f"The task cannot be published now: {plan['obstacle']}.")
@@ -131,6 +141,8 @@ def render_task(answer: learning_types.Task) -> None:
         [
             ("task", answer["id"]),
             ("status", f"{status}, round {answer['round']} of {answer['rounds']}"),
+            *([("reason", answer["status_reason"])] if answer.get("status_reason") else []),
+            ("model", answer.get("model_label", answer["architecture"])),
             ("requester", answer["requester"]),
             ("escrow", f"{answer['escrow']} micro-tokens"),
             *_contract_facts(answer),
@@ -184,7 +196,7 @@ def _contract_facts(answer: learning_types.Task) -> list[tuple[str, object]]:
         found.append(("not accepted by", waiting))
     if answer["closes_ms"] is not None:
         found.append(("waits until", moment(answer["closes_ms"])))
-    if answer["is_cancelled"]:
+    if answer["is_cancelled"] and answer["status"] != "cancelled":
         found.append(("cancelled", "the current learning round is the last"))
     is_valued = terms["pay"] == "shapley"
     found += [
@@ -192,7 +204,7 @@ def _contract_facts(answer: learning_types.Task) -> list[tuple[str, object]]:
         *((f"  {terms[name] / 100:g} %", who) for name, who in PARTS.items() if terms[name]),
         *_prospect_facts(answer),
         ("election", ELECTIONS[terms["election"]]),
-        ("class names", ", ".join(terms.get("class_names", ())) or "-"),
+        ("class names", class_list(answer.get("class_names") or terms.get("class_names", ())) or "-"),
         *([("privacy", answer["privacy"])] if answer["privacy"] else []),
         *(("caution", text) for text in CAUTIONS[: 2 + is_valued] if answer["status"] in learning_types.OPEN),
     ]

@@ -2,11 +2,18 @@
 
 from collections.abc import Sequence
 from dataclasses import dataclass
+from math import ceil, floor, log10
 from typing import Literal
 
 from bflnode.node.api.learning_types import JournalEntry
+from bflnode.node.api.named_metrics import format_metric, stage_metrics
 
 WIDTH, HEIGHT, LEFT, BOTTOM = 640, 240, 44, 28
+
+_CHARACTER_WIDTH = 8
+
+_LARGEST = 1e100
+"""Larger values are not drawn, so that the arithmetic of the axis cannot overflow."""
 
 HALF = 0.5
 """Accuracies above this have a line for each tenth, others for every second one."""
@@ -49,7 +56,7 @@ class Line:
 
 @dataclass(frozen=True, slots=True)
 class Chart:
-    """Lines with their axes: shares from `lowest` to 1, and rounds."""
+    """Lines with their axes: a metric's values, and rounds."""
 
     lines: tuple[Line, ...]
     ticks: tuple[Point, ...]
@@ -59,35 +66,60 @@ class Chart:
     height: int = HEIGHT
     left: int = LEFT
     bottom: int = BOTTOM
+    title: str = "Accuracy"
 
 
-def chart(journal: Sequence[JournalEntry]) -> Chart | None:
-    """Accuracy with the network and alone; None where fewer than two rounds were measured."""
-    measured = [entry for entry in journal if entry["post_accuracy"] is not None]
+def chart(journal: Sequence[JournalEntry], metric: str = "accuracy") -> Chart | None:
+    """A metric with federated and with local-only training; None where fewer than two rounds were measured."""
+
+    def value_of(entry: JournalEntry, field: str) -> float | None:
+        value = stage_metrics(entry, field.removesuffix("_accuracy")).get(metric)
+        return value if value is not None and abs(value) <= _LARGEST else None
+
+    measured = [entry for entry in journal if value_of(entry, "post_accuracy") is not None]
     if len(measured) < 2:
         return None
-    values = [share for entry in measured for field, _, _ in LINES if (share := entry[field]) is not None]
-    step = 1 if min(values) >= HALF else 2
-    lowest = min(int(min(values) * 10) // step * step, 9) / 10
+    values = [value for entry in measured for field, _, _ in LINES if (value := value_of(entry, field)) is not None]
+    is_percentage = metric == "accuracy" and 0 <= min(values) <= max(values) <= 1
+    axis = _percentage_axis(min(values)) if is_percentage else _value_axis(min(values), max(values))
+    lowest, highest = min(axis), max(axis)
+    left = max(LEFT, 8 + _CHARACTER_WIDTH * max(map(len, axis.values())))
 
-    def height(share: float) -> float:
-        return round(8 + (HEIGHT - BOTTOM - 8) * (1 - (share - lowest) / (1 - lowest)), 1)
+    def height(value: float) -> float:
+        return round(8 + (HEIGHT - BOTTOM - 8) * (1 - (value - lowest) / (highest - lowest)), 1)
 
-    def place(number: int) -> float:
-        return round(LEFT + (WIDTH - LEFT - 8) * number / (len(measured) - 1), 1)
+    def point(index: int, name: str, value: float) -> Point:
+        x = round(left + (WIDTH - left - 8) * index / (len(measured) - 1), 1)
+        text = f"{value:.1%}" if is_percentage else format_metric(metric, value)
+        return Point(x, height(value), f"round {measured[index]['number']}, {name}: {text}")
 
     lines = tuple(
         Line(
             name,
             style,
             tuple(
-                Point(place(number), height(share), f"round {entry['number']}, {name}: {share:.1%}")
-                for number, entry in enumerate(measured)
-                if (share := entry[field]) is not None
+                point(index, name, value)
+                for index, entry in enumerate(measured)
+                if (value := value_of(entry, field)) is not None
             ),
         )
         for field, name, style in LINES
     )
-    shares = [tenth / 10 for tenth in range(round(10 * lowest), 11, step)]
-    ticks = tuple(Point(LEFT, height(share), f"{share:.0%}") for share in shares)
-    return Chart(lines, ticks, measured[0]["number"], measured[-1]["number"])
+    ticks = tuple(Point(left, height(value), text) for value, text in axis.items())
+    title = metric.capitalize() if metric in ("accuracy", "loss") else metric
+    return Chart(lines, ticks, measured[0]["number"], measured[-1]["number"], left=left, title=title)
+
+
+def _percentage_axis(lowest: float) -> dict[float, str]:
+    """Ticks up to 100 %, with their labels."""
+    step = 1 if lowest >= HALF else 2
+    return {tenth / 10: f"{tenth / 10:.0%}" for tenth in range(min(int(lowest * 10) // step * step, 9), 11, step)}
+
+
+def _value_axis(lowest: float, highest: float) -> dict[float, str]:
+    """Two to six ticks at round numbers that enclose a range, with their labels."""
+    least = max(highest - lowest, abs(highest) / 1000, 1 / _LARGEST) / 4 if lowest or highest else 1.0
+    power = 10.0 ** floor(log10(least))
+    step = next(factor * power for factor in (1, 2, 5, 10, 20) if factor * power >= least)
+    first = floor(lowest / step)
+    return {index * step: f"{index * step:g}" for index in range(first, max(ceil(highest / step), first + 1) + 1)}

@@ -8,6 +8,7 @@ from markupsafe import Markup, escape
 
 from bflnode.fl.evaluation import Evaluation, margin
 from bflnode.node.api.learning_types import OPEN, Clusters, JournalEntry, TaskLine
+from bflnode.node.api.named_metrics import has_custom_metrics, metric_names, stage_values
 from bflnode.node.formatting import duration, percent, plain_tokens, short
 from bflnode.node.privacy.guarantee import budget_text, cost_text, told_text
 
@@ -40,6 +41,8 @@ def tokens(amount: int | None) -> str:
 
 def worth(journal: Sequence[JournalEntry]) -> str:
     """What the last measured round says about joining; empty where nothing was measured."""
+    if recipe_entries := [entry for entry in journal if has_custom_metrics(entry)]:
+        return _recipe_summary(recipe_entries)
     known = [
         (joined, alone, entry["post"])
         for entry in journal
@@ -56,6 +59,13 @@ def worth(journal: Sequence[JournalEntry]) -> str:
         return f"No clear difference yet: {compared}{samples}."
     verdict = "Federated learning is better" if joined > alone else "Local-only training is better so far"
     return f"{verdict}: {compared}{samples}."
+
+
+def _recipe_summary(journal: Sequence[JournalEntry]) -> str:
+    """The course of the main metric. There is no verdict: a recipe has no local-only baseline."""
+    first, last, name = journal[0], journal[-1], metric_names(journal)[0]
+    before, after = stage_values(first, name)[0], stage_values(last, name)[1]
+    return f"Test {name}: {after} after round {last['number']}, from {before} before round {first['number']}."
 
 
 def ranked(tasks: Sequence[TaskLine]) -> dict[str, Any]:

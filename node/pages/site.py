@@ -20,8 +20,10 @@ from jinja2 import DictLoader, Environment, StrictUndefined
 from starlette.requests import Request
 from starlette.responses import RedirectResponse, Response
 
+from bflnode.fl.manifest import is_recipe
 from bflnode.node.api.errors import InspectionError, ParameterError
 from bflnode.node.api.methods import Questions
+from bflnode.node.api.named_metrics import has_custom_metrics, metric_names, stage_values
 from bflnode.node.config.account_names import with_names
 
 from . import contribution, shown
@@ -58,6 +60,9 @@ LISTED = 25
 MEASURED_ROUNDS = 200
 """Whose accuracy is shown."""
 
+SHOWN_CHARTS = 4
+"""Metrics of a recipe that get a chart; the table has all of them."""
+
 SHOWN_ROUNDS = 10
 """On pages that lead to the list of all."""
 
@@ -92,7 +97,7 @@ class Pages:
             lstrip_blocks=True,
         )
         self._templates.filters |= {**shown.FILTERS, "said": self._said}
-        self._templates.globals["contribution"] = contribution
+        self._templates.globals.update(contribution=contribution, is_recipe=is_recipe, stage_values=stage_values)
         self._pages: dict[str, Callable[[Request], Awaitable[Context]]] = {
             "/": self._home,
             "/me": self._me,
@@ -178,11 +183,14 @@ class Pages:
         found = await self._ask(lambda node: node.journal(count=MEASURED_ROUNDS))
         journal = [entry for entry in found if entry["task"] == latest["task"]] if latest else []
         learned = next((task for task in tasks if latest and task["id"] == latest["task"]), None)
+        custom = metric_names(journal) if any(map(has_custom_metrics, journal)) else []
+        charts = [chart(journal, name) for name in custom[:SHOWN_CHARTS] or ["accuracy"]]
         return {
             "status": now,
             "tasks": tasks,
             "learned": learned,
-            "chart": chart(journal),
+            "charts": [one for one in charts if one is not None],
+            "custom_metrics": custom,
             "worth": shown.worth(journal),
             "journal": journal[::-1],
         }

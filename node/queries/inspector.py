@@ -55,7 +55,7 @@ from .contribution import prospect_json
 from .manifests import manifest_json
 from .references import MIN_PREFIX as MIN_PREFIX  # as released, importable from here
 from .references import by_prefix, digest, find_task
-from .tasks import latest_entry, participation, publishing, rounds_ended, task_json, task_line
+from .tasks import latest_entry, participation, publishing, rounds_ended, status_reason, task_json, task_line
 from .transactions import transaction_details as transaction_details
 from .transactions import transaction_line as transaction_line
 from .validators import offences_json, validator_json, validators_away, validators_json
@@ -346,6 +346,8 @@ class Inspector:
         """
         owner = self.result_task(task)
         name, last = owner.specification.name, settled_rounds(self._state, owner)
+        if reason := status_reason(self._state, owner):
+            raise InspectionError(f"task {name} has no result: {reason}")
         if last == 0:
             remedy = f"see `bflnode task show {owner.number}`"
             raise InspectionError(f"no learning round of task {name} is settled yet: {remedy}")

@@ -26,6 +26,7 @@ from bflnode.consensus.task import (
 from bflnode.consensus.types import AccountId
 from bflnode.node.api import learning_types
 from bflnode.node.api.chain_types import RoundProgress
+from bflnode.node.api.named_metrics import STAGES
 from bflnode.node.state.journal import RoundEntry
 from bflnode.node.workers.aggregation_jobs import rule_text
 
@@ -183,7 +184,9 @@ def why_void(settled: SettledRound, needed: int) -> str:
 
 def entry_json(entry: RoundEntry) -> learning_types.JournalEntry:
     """What a node measured in an attempt."""
-    return cast(learning_types.JournalEntry, asdict(entry))
+    fields = {name: value for name, value in asdict(entry).items() if name != "reported"}
+    metrics = {stage: {} for stage in STAGES} | entry.metrics
+    return cast(learning_types.JournalEntry, {**fields, "metrics": metrics})
 
 
 def round_line(settled: SettledRound) -> learning_types.RoundLine:

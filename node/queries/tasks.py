@@ -5,11 +5,13 @@ What belongs here: JSON of tasks and participants. Finding a task by its name is
 
 import math
 from collections.abc import Iterable, Sequence
+from dataclasses import replace
 from typing import cast
 
 from bflnode.consensus.economy.book import POINT, settled_rounds, standing
-from bflnode.consensus.economy.contracts import MAX_TASKS_OF_REQUESTER, publishing_price
+from bflnode.consensus.economy.contracts import MAX_TASKS_OF_REQUESTER, can_open, is_accepted, publishing_price
 from bflnode.consensus.economy.tables import MAX_OPEN_TASKS, VALUATIONS
+from bflnode.consensus.economy.terms import is_valued_by_recipe
 from bflnode.consensus.economy.turns import open_tasks
 from bflnode.consensus.keys import account_text
 from bflnode.consensus.record_json import record_to_json
@@ -20,12 +22,18 @@ from bflnode.consensus.types import AccountId, Hash
 from bflnode.fl.architectures import UnknownArchitecture, architecture
 from bflnode.fl.manifest import is_recipe
 from bflnode.node.api import chain_types, learning_types
+from bflnode.node.formatting import plain_tokens
 from bflnode.node.privacy.guarantee import epsilons_told, privacy_text
 from bflnode.node.state.journal import RoundEntry
 from bflnode.node.workers.aggregation_jobs import rule_text
 from bflnode.storage.blob_store import BlobStore
 
 from .manifests import known_model, model_label, task_class_names
+
+RECIPE_APPROVAL = (
+    "pay by contribution needs validators with more than two thirds of the stake, and a computing centre if the task "
+    "names any, to approve the recipe with `bflnode recipe add FOLDER --validate`"
+)
 
 
 def rounds_ended(state: StateReader, task: Task) -> int:
@@ -80,8 +88,38 @@ def task_json(state: StateReader, task: Task, blobs: BlobStore | None = None) ->
         "reserved": task.reserved,
         "valuing": None if valuation is None else valuation.stage.name.lower(),
         "privacy": privacy_text(task.terms),
+        "status_reason": status_reason(state, task),
         "class_names": task_class_names(task, known_model(blobs, task)),
     }
+
+
+def status_reason(state: StateReader, task: Task) -> str:
+    """Why a task waits for validators or has expired without their acceptance; empty in all other cases."""
+    if task.terms is None:
+        return ""
+    needs_recipe = is_valued_by_recipe(task.specification, task.terms)
+    if task.status is TaskStatus.PROPOSED:
+        return RECIPE_APPROVAL if needs_recipe else ""
+    if not _has_expired_unaccepted(state, task):
+        return ""
+    refund = f"the escrow of {plain_tokens(task.specification.rounds * task.specification.reward)} tokens was refunded"
+    if needs_recipe:
+        lacking = (
+            "no computing centre" if is_accepted(current_validators(state), task.accepted) else "too few validators"
+        )
+        return f"{lacking} approved the recipe in time, and {refund}; {RECIPE_APPROVAL}"
+    return f"too few validators accepted the task in time, and {refund}"
+
+
+def _has_expired_unaccepted(state: StateReader, task: Task) -> bool:
+    """The state stores no cause of a cancellation. An accepted task is extended once before it expires."""
+    return (
+        task.status is TaskStatus.CANCELLED
+        and not task.is_extended
+        and task.clock_ms >= replace(task, status=TaskStatus.PROPOSED).registration_deadline_ms
+        and not can_open(current_validators(state), task, task.accepted)
+        and not any(PARTICIPANTS.scan(state, task.id))
+    )
 
 
 def participation(task: Task, entry: Participant) -> chain_types.Participation:

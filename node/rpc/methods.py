@@ -13,9 +13,10 @@ from typing import Any, TypeVar, cast
 import trio
 
 from bflnode.consensus.keys import account_text
+from bflnode.consensus.tables import TASKS
 from bflnode.consensus.transaction import MAX_AGGREGATE_BYTES, Transaction
 from bflnode.consensus.types import BlobId, Hash
-from bflnode.fl.architectures import architecture
+from bflnode.fl.manifest import is_recipe
 from bflnode.node.api import chain_types, learning_types
 from bflnode.node.api.errors import InspectionError, ParameterError
 from bflnode.node.api.learning_types import Json
@@ -26,6 +27,7 @@ from bflnode.node.data.datasets import DataSets
 from bflnode.node.privacy.overview import privacy_status
 from bflnode.node.queries.dispatch import INSPECTIONS, bind
 from bflnode.node.queries.inspector import Inspector, Sources, transaction_details, transaction_line
+from bflnode.node.queries.manifests import known_model
 from bflnode.node.queries.models import note_file
 from bflnode.node.queries.peers import ban_peer, network_information, unban_peer
 from bflnode.node.queries.proofs import collect, finish
@@ -141,11 +143,16 @@ class RpcMethods:
 
     async def _shareable(self, entries: list[learning_types.JournalEntry]) -> list[learning_types.JournalEntry]:
         gate, context = self._node.participant.gate, self._node.participant.context()
-        tasks = {entry["task"] for entry in entries}
+        tasks = set(filter(self._is_built_in, {entry["task"] for entry in entries}))
         allowed = await trio.to_thread.run_sync(
             lambda: {task for task in tasks if gate.allows_metrics(context, task)}, limiter=self._pricing
         )
         return [entry for entry in entries if entry["task"] in allowed]
+
+    def _is_built_in(self, task_id: str) -> bool:
+        """Whether the node's own code measured a task. A recipe's metrics and their names can contain anything."""
+        task = TASKS.get(self._node.chain.tree, bytes.fromhex(task_id))
+        return task is not None and not is_recipe(task.specification.architecture)
 
     async def _in_turn(self, look: Callable[[], Answer], *, reads_chain: bool = True) -> Answer:
         """Look at what only the node's own thread may see: callers one after the other have half of its time.
@@ -339,9 +346,11 @@ class RpcMethods:
         """Have a model that isn't here sent by peers, as far as that is quick, and note where its file is."""
         if found["is_stored"]:
             return
-        max_bytes = architecture(found["architecture"]).size_bytes
+        model = known_model(self._node.blobs, self._inspector.resolve_task(found["task"]))
+        if model is None:  # its size is unknown until the manifest arrives
+            return
         with trio.move_on_after(RESULT_PATIENCE_S):
-            await self._node.exchange.fetch(BlobId(bytes.fromhex(found["id"])), max_bytes=max_bytes)
+            await self._node.exchange.fetch(BlobId(bytes.fromhex(found["id"])), max_bytes=model.size_bytes)
         await trio.to_thread.run_sync(note_file, found, self._node.blobs, limiter=self._reading)
 
     async def model_file(self, choice: Json) -> ModelAnswer:

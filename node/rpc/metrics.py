@@ -11,6 +11,8 @@ from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, InfoM
 from prometheus_client.metrics_core import Metric
 from prometheus_client.registry import Collector
 
+from bflnode.node.api.named_metrics import STAGES, stage_metrics
+
 CONTENT_TYPE = CONTENT_TYPE_LATEST
 
 PHASES = ("idle", "commit", "reveal", "available", "aggregate", "attest")
@@ -62,6 +64,7 @@ class StatusCollector(Collector):
         )
         yield GaugeMetricFamily("bflnode_trainer_waiting", "Jobs queued for the trainer", float(trainer["waiting"]))
         yield self._accuracy(status["accuracy"] or {})
+        yield self._named_metrics(status["accuracy"] or {})
         yield from self._privacy(status)
 
     def _privacy(self, status: Mapping[str, Any]) -> Iterator[Metric]:
@@ -102,6 +105,15 @@ class StatusCollector(Collector):
             if entry.get(name) is not None:
                 accuracy.add_metric([name.removesuffix("_accuracy")], entry[name])
         return accuracy
+
+    def _named_metrics(self, entry: dict[str, Any]) -> Metric:
+        """A metric's name is a label value, where any text is allowed."""
+        text = "Test metrics in the last journal entry"
+        family = GaugeMetricFamily("bflnode_model_metric", text, labels=["task", "kind", "metric"])
+        for stage in STAGES:
+            for name, value in stage_metrics(entry, stage).items():
+                family.add_metric([entry["task"], stage, name], value)
+        return family
 
 
 class _Collected(Collector):

@@ -117,3 +117,12 @@ def test_a_checkpoint_with_few_classes_fills_the_whole_embedding(published):
     few = published | {name: published[name][:10].clone() for name in ("fc.weight", "fc.bias")}
     weights = COLOUR.load(adopted(safetensors.torch.save(few), COLOUR)).representation.fc.weight
     assert torch.linalg.matrix_rank(weights) == COLOUR.code_length - 1
+
+
+def test_a_bfloat16_checkpoint_gives_the_same_model_as_its_values_in_float32(
+    published: dict[str, torch.Tensor],
+) -> None:
+    halves = {name: tensor.bfloat16() for name, tensor in published.items()}
+    start = adopted(safetensors.torch.save(halves), COLOUR)
+    assert start is not None
+    assert start == adopted(safetensors.torch.save({name: tensor.float() for name, tensor in halves.items()}), COLOUR)

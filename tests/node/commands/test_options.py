@@ -1,6 +1,7 @@
 """What verbs share: names of files to write, questions without a terminal, usage errors."""
 
 import os
+import sys
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -8,7 +9,7 @@ import click
 import pytest
 
 from bflnode.node.cli import bflnode
-from bflnode.node.commands.options import CommandError, OwnPath, require_free
+from bflnode.node.commands.options import CommandError, OwnPath, Root, require_free
 from bflnode.node.config.home import Home, write_seed
 from tests.consensus.setups import ADMISSION
 from tests.node.command_line import complaint, run
@@ -101,3 +102,31 @@ def test_every_path_may_begin_with_the_users_own_folder(tmp_path: Path, monkeypa
     assert OwnPath().convert("~/net", None, None) == tmp_path / "net"
     assert OwnPath().convert("~$list.csv", None, None) == Path("~$list.csv")
     assert {type(kind) for kind in _types(bflnode) if isinstance(kind, click.Path)} == {OwnPath}
+
+
+def allocate_too_much() -> None:
+    import torch
+
+    torch.empty(2**60, dtype=torch.uint8)
+
+
+def import_missing_torch() -> None:
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setitem(sys.modules, "torch", None)
+        __import__("torch")
+
+
+@pytest.mark.parametrize(
+    ("action", "message"),
+    [
+        (lambda: bytes(2**60), "out of memory: close other programs"),
+        (allocate_too_much, "out of memory: close other programs"),
+        (import_missing_torch, "this command needs torch, which is not installed: pip install torch torchvision"),
+        (lambda: __import__("bflnode.nothing"), "unexpected ModuleNotFoundError"),
+    ],
+)
+def test_missing_memory_or_torch_is_not_reported_as_a_bug(action, message, capsys, monkeypatch) -> None:
+    monkeypatch.delenv("BFLNODE_DEBUG", raising=False)
+    with pytest.raises(SystemExit, match="1"):
+        Root(commands=[click.Command("work", callback=action)]).main(["work"])
+    assert capsys.readouterr().err.startswith(f"bflnode: {message}")

@@ -1,0 +1,146 @@
+"""Datasets as embeddings.
+
+Records are first read, labelled and split, and only then encoded. So a mistake in the data is reported before the slow
+part, and a caller that needs a subset pays only for that. Records are identified by `LabelledData.digests`.
+"""
+
+import warnings
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass, replace
+from functools import partial
+from pathlib import Path
+
+import numpy as np
+from numpy.typing import NDArray
+
+from bflnode.fl.datasets import LoadOptions, load, split_off_tests
+from bflnode.fl.file_tree import Progress, files_of, silent
+from bflnode.fl.image_file import decode
+from bflnode.fl.manifest import Preprocessing
+from bflnode.fl.samples import DatasetError, LabelledData, Shard, content_digest, input_digests, naming
+
+from .cached import embed_images, embed_texts
+from .checkpoint import EncoderError
+from .encoder import Embeddings, Encoder, load_encoder
+from .texts import classes_of, read_texts
+
+THUMBNAIL = (1, 8, 8)
+"""The shape at which a folder's images are held until they are encoded from their files."""
+
+
+@dataclass(frozen=True, slots=True)
+class Records:
+    """A dataset that is ready to be encoded.
+
+    Attributes:
+        shard: its labels, units, digests and split. The inputs may be placeholders.
+        preprocessing: the stamp of the result.
+        embed: gives the embeddings of the records with these digests, in their order.
+    """
+
+    shard: Shard
+    preprocessing: Preprocessing
+    embed: Callable[[Sequence[int]], Embeddings]
+
+    def encode(self, subset: Shard | None = None) -> Shard:
+        """Encode all records, or a subset that was taken from `shard`."""
+        shard = subset or self.shard
+        train, test = np.split(self.embed(_digests(shard)), [len(shard.train)])
+        return replace(
+            shard,
+            train=replace(shard.train, inputs=train),
+            test=replace(shard.test, inputs=test),
+            preprocessing=self.preprocessing,
+        )
+
+
+def load_encoded(kind: str, path: Path | None, options: LoadOptions) -> Shard:
+    """Read a dataset as `datasets.load` does, and encode it with the encoder of `options.preprocessing`.
+
+    Raises:
+        DatasetError: the data cannot be read or does not suit the encoder, or the encoder is not installed.
+    """
+    return read_records(kind, path, options).encode()
+
+
+def read_records(kind: str, path: Path | None, options: LoadOptions) -> Records:
+    """The first step of `load_encoded`."""
+    preprocessing = options.preprocessing
+    encoder = _encoder(preprocessing, "text" if kind == "table" else "image")
+    if kind == "table" and path is not None:
+        return _text_records(encoder, path, options)
+    plain = replace(options, preprocessing=replace(preprocessing, encoder=None), input_shape=None)
+    if kind == "imagefolder" and path is not None:
+        shard = load(kind, path, replace(plain, input_shape=THUMBNAIL))
+        return Records(shard, preprocessing, partial(_embed_files, encoder, path, options))
+    return _pixel_records(encoder, load(kind, path, plain), preprocessing, options.progress)
+
+
+def encode_shard(shard: Shard, preprocessing: Preprocessing, progress: Progress = silent) -> Shard:
+    """Encode images that are already in memory."""
+    return _pixel_records(_encoder(preprocessing, "image"), shard, preprocessing, progress).encode()
+
+
+def _encoder(preprocessing: Preprocessing, modality: str) -> Encoder:
+    assert preprocessing.encoder is not None, "callers read other data with datasets.load"
+    encoder = load_encoder(preprocessing.encoder)
+    encoder.require_modality(modality)
+    return encoder
+
+
+def _digests(shard: Shard) -> list[int]:
+    assert shard.train.digests is not None, "records have digests"
+    assert shard.test.digests is not None, "records have digests"
+    return [*shard.train.digests.tolist(), *shard.test.digests.tolist()]
+
+
+def _text_records(encoder: Encoder, path: Path, options: LoadOptions) -> Records:
+    rows = read_texts(path, options)
+    names = options.class_names or classes_of(rows.labels, path)
+    labels = rows.numbered(names, options.table.target)
+    rows.report()
+    digests = [content_digest(text.encode()) for text in rows.texts]
+    texts, placeholders = dict(zip(digests, rows.texts, strict=True)), np.zeros((len(labels), 1, 1, 1), np.uint8)
+    with naming(path):
+        data = LabelledData(placeholders, labels, names, units=rows.table.units, digests=np.array(digests, np.uint64))
+        shard = split_off_tests(data, options.seed, options.test_share)
+    return Records(
+        replace(shard, unit=rows.table.unit, answers=rows.mapping),
+        options.preprocessing,
+        lambda wanted: embed_texts(encoder, [texts[digest] for digest in wanted], options.progress),
+    )
+
+
+def _pixel_records(encoder: Encoder, shard: Shard, preprocessing: Preprocessing, progress: Progress) -> Records:
+    if shard.input_shape[:2] == (1, 1):
+        raise EncoderError(
+            f"the dataset holds rows of numbers, and {encoder.spec.name} encodes images: omit the encoder"
+        )
+    train, test = (
+        replace(part, digests=input_digests(part.inputs)) if part.digests is None else part
+        for part in (shard.train, shard.test)
+    )
+    shard = replace(shard, train=train, test=test)
+    images = dict(zip(_digests(shard), (*train.inputs, *test.inputs), strict=True))
+    return Records(
+        shard,
+        preprocessing,
+        lambda wanted: embed_images(encoder, (images[digest] for digest in wanted), len(wanted), progress),
+    )
+
+
+def _embed_files(encoder: Encoder, path: Path, options: LoadOptions, digests: Sequence[int]) -> Embeddings:
+    """Decode the files again at full size, in the order in which they are stored: an archive is a stream."""
+    wanted, rows = set(digests), dict[int, int]()
+
+    def images() -> Iterator[NDArray[np.uint8]]:
+        for file in files_of(path, silent):
+            if (digest := content_digest(file.content)) in wanted and digest not in rows:
+                rows[digest] = len(rows)
+                yield decode(file.content, None)
+        if len(rows) < len(wanted):
+            raise DatasetError(f"{path} changed while it was encoded: run the command again, which resumes")
+
+    with warnings.catch_warnings(action="ignore"):  # Pillow warns about odd metadata
+        embeddings = embed_images(encoder, images(), len(wanted), options.progress)
+    return embeddings[[rows[digest] for digest in digests]]

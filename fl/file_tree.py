@@ -4,16 +4,17 @@ Here belongs where files lie and how they are got at; what is in them is for oth
 nothing is unpacked to disk, so its names can't escape from anywhere; sizes and counts are bounded.
 """
 
-import lzma
 import os
-import tarfile
 import zipfile
-import zlib
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator
 from dataclasses import dataclass
+from functools import partial
+from itertools import islice
 from pathlib import Path, PurePosixPath
 
+from .archives import ARCHIVE_FAILURES, Member, tar_members, zip_members
 from .image_file import IMAGE_SUFFIXES, PARSER_FAILURES
+from .image_formats import REMEDIES, SIGNATURE_SIZE, full_suffix, is_dicom, refuse_unsupported
 from .samples import DatasetError, printable
 
 MAX_IMAGE_FILE_SIZE = 64 * 2**20
@@ -22,10 +23,16 @@ MAX_IMAGE_FILE_SIZE = 64 * 2**20
 MAX_ARCHIVE_SIZE = 256 * 2**30
 """Bytes of an archive once unpacked: ends the reading of a bomb."""
 
+MAX_FILES = 4_000_000
+"""Entries of a folder or an archive: the largest dataset with one annotation file per image."""
+
+MAX_NAMES_SIZE = 2**28
+"""Characters of all paths in an archive, which are held in memory."""
+
 SYSTEM_NAMES = frozenset(
     {
         *("thumbs.db", "ehthumbs.db", "desktop.ini", "$recycle.bin", "system volume information"),
-        *("lost+found", "__macosx", "@eadir"),
+        *("lost+found", "__macosx", "@eadir", "dicomdir"),
     }
 )
 """Files and folders, in small letters, that systems put among people's own; the others that they put are hidden."""
@@ -72,8 +79,77 @@ def files_of(path: Path, progress: Progress) -> Iterator[File]:
     Raises:
         DatasetError: the folder can't be listed, or the archive is damaged, too large or leads out of itself.
     """
-    found = _files_of_folder(path, progress) if path.is_dir() else _files_of_archive(path, progress)
-    return (file for file in found if not any(map(_is_systems, file.path.parts)))
+    for name, member in _members(path, progress):
+        yield _read(name, member) if _is_image(name) else File(name)
+
+
+def list_files(path: Path) -> tuple[list[PurePosixPath], list[PurePosixPath]]:
+    """The sorted paths of the images, including DICOM files of any name, and of the other files; see `files_of`."""
+    images: set[PurePosixPath] = set()
+    others = []
+    for name, member in _members(path, silent):
+        if name in images:
+            raise DatasetError(f"{path} has {printable(str(name))} twice: pack the archive again")
+        if _has_image(name, member):
+            images.add(name)
+        else:
+            others.append(name)
+    return sorted(images, key=lambda name: name.parts), sorted(others)
+
+
+def read_files(path: Path, names: Collection[PurePosixPath], progress: Progress = silent) -> Iterator[File]:
+    """Read a set of the files that `list_files` found, in storage order."""
+    if names:
+        yield from (_read(name, member) for name, member in _members(path, progress) if name in names)
+
+
+def is_image_file(path: Path) -> bool:
+    """Whether a path is a single image, by its suffix or by DICOM's signature."""
+    return not path.is_dir() and _has_image(PurePosixPath(path.name), _on_disk(path, path.name))
+
+
+def _has_image(name: PurePosixPath, member: Member) -> bool:
+    if _is_image(name):
+        return True
+    try:
+        return member.read is not None and full_suffix(name) not in REMEDIES and is_dicom(member.read(SIGNATURE_SIZE))
+    except (*ARCHIVE_FAILURES, *PARSER_FAILURES):
+        return False
+
+
+def _read(name: PurePosixPath, member: Member) -> File:
+    if member.read is None:
+        return File(name, fault="is missing or not a regular file")
+    if fault := _size_fault(member.size_bytes):
+        return File(name, fault=fault)
+    try:
+        return File(name, member.read(member.size_bytes))
+    except OSError as error:
+        return File(name, fault=f"cannot be read ({error.strerror or printable(str(error))})")
+    except (*ARCHIVE_FAILURES, *PARSER_FAILURES) as error:
+        return File(name, fault=f"cannot be unpacked ({printable(str(error))})")
+
+
+def _members(path: Path, progress: Progress) -> Iterator[tuple[PurePosixPath, Member]]:
+    if path.is_dir():
+        yield from _members_of_folder(path, progress)
+    elif is_image_file(path):
+        yield PurePosixPath(path.name), _on_disk(path, path.name)
+    else:
+        refuse_unsupported(path)
+        yield from _members_of_archive(path, progress)
+
+
+def _on_disk(path: Path, name: str) -> Member:
+    try:
+        return Member(name, path.stat().st_size, partial(_read_start, path) if path.is_file() else None)
+    except OSError:
+        return Member(name, 0, None)
+
+
+def _read_start(path: Path, size: int) -> bytes:
+    with path.open("rb") as file:
+        return file.read(size)
 
 
 def _is_systems(name: str) -> bool:
@@ -84,20 +160,15 @@ def _is_image(path: PurePosixPath) -> bool:
     return path.suffix.lower() in IMAGE_SUFFIXES
 
 
-def _files_of_folder(folder: Path, progress: Progress) -> Iterator[File]:
-    paths = sorted(_below(folder, ()))
+def _members_of_folder(folder: Path, progress: Progress) -> Iterator[tuple[PurePosixPath, Member]]:
+    paths = sorted(islice(_below(folder, ()), MAX_FILES + 1), key=lambda path: path.parts)
+    if len(paths) > MAX_FILES:
+        raise DatasetError(f"{folder} has over {MAX_FILES} files: use fewer")
     _refuse_unreachable(folder, [path for path in paths if _is_image(PurePosixPath(path))])
     for done, path in enumerate(paths):
         progress(done, len(paths))
-        name = PurePosixPath(path.relative_to(folder).as_posix())
-        if not _is_image(name):
-            yield File(name)
-            continue
-        try:
-            fault = _size_fault(path.stat().st_size)
-            yield File(name, b"" if fault else path.read_bytes(), fault)
-        except OSError as error:
-            yield File(name, fault=f"cannot be read ({error.strerror})")
+        name = "/".join(path.parts[len(folder.parts) :])
+        yield PurePosixPath(name), _on_disk(path, name)
     progress(len(paths), len(paths))
 
 
@@ -132,63 +203,47 @@ def _below(folder: Path, above: tuple[Path, ...]) -> Iterator[Path]:
             yield path
 
 
-def _files_of_archive(path: Path, progress: Progress) -> Iterator[File]:
+def _members_of_archive(path: Path, progress: Progress) -> Iterator[tuple[PurePosixPath, Member]]:
     kind = "tar"
     try:
         with path.open("rb") as file:
-            if file.read(4) in _ZIP_STARTS:
+            if file.peek(4).startswith(_ZIP_STARTS):
                 kind = "zip"
-        yield from _files_of_zip(path, progress) if kind == "zip" else _files_of_tar(path, progress)
+                with zipfile.ZipFile(file) as archive:
+                    members = list(_checked(path, zip_members(archive)))
+                    whole = len(members)
+                    for done, found in enumerate(members):
+                        progress(done, whole)
+                        yield found
+            else:
+                whole = path.stat().st_size
+                for found in _checked(path, tar_members(file)):
+                    progress(file.tell(), whole)
+                    yield found
+        progress(whole, whole)
     except DatasetError:
         raise
-    except (tarfile.TarError, zipfile.BadZipFile, zlib.error, lzma.LZMAError, *PARSER_FAILURES) as error:
+    except (*ARCHIVE_FAILURES, *PARSER_FAILURES) as error:
         why = printable(str(error))
         raise DatasetError(f"{path} cannot be read as a {kind} archive ({why}): get or pack the file again") from error
 
 
-def _files_of_tar(path: Path, progress: Progress) -> Iterator[File]:
-    unpacked, size_bytes = 0, path.stat().st_size
-    with path.open("rb") as packed, tarfile.open(fileobj=packed, mode="r|*") as archive:
-        for member in archive:
-            progress(packed.tell(), size_bytes)
-            unpacked += member.size
-            name = _checked_name(path, member.name, unpacked)
-            if member.isdir():
-                continue
-            if not _is_image(name):
-                yield File(name)
-                continue
-            if not member.isreg():
-                raise DatasetError(
-                    f"{path}: {printable(str(name))} is not a regular file: pack it again with links resolved (tar -h)"
-                )
-            fault, reader = _size_fault(member.size), archive.extractfile(member)
-            assert reader is not None, "extractfile gives a reader for every plain file"
-            yield File(name, b"" if fault else reader.read(), fault)
-    progress(size_bytes, size_bytes)
-
-
-def _files_of_zip(path: Path, progress: Progress) -> Iterator[File]:
-    unpacked = 0
-    with zipfile.ZipFile(path) as archive:
-        members = archive.infolist()
-        for done, member in enumerate(members):
-            progress(done, len(members))
-            unpacked += member.file_size
-            # Old programs for Windows write backslashes.
-            name = _checked_name(path, member.filename.replace("\\", "/"), unpacked)
-            if member.is_dir():
-                continue
-            if not _is_image(name):
-                yield File(name)
-                continue
-            fault = _size_fault(member.file_size)
-            try:
-                content = b"" if fault else archive.read(member)
-            except (zipfile.BadZipFile, zlib.error, lzma.LZMAError, *PARSER_FAILURES) as error:
-                content, fault = b"", f"cannot be unpacked ({printable(str(error))})"
-            yield File(name, content, fault)
-        progress(len(members), len(members))
+def _checked(path: Path, members: Iterable[Member]) -> Iterator[tuple[PurePosixPath, Member]]:
+    """Enforce an archive's limits from its headers, and skip folders and system files."""
+    unpacked = names_size = 0
+    for count, member in enumerate(members, 1):
+        unpacked += member.size_bytes
+        names_size += len(member.name)
+        if count > MAX_FILES or names_size > MAX_NAMES_SIZE:
+            raise DatasetError(f"{path} has over {MAX_FILES} files or {MAX_NAMES_SIZE} characters of names: use fewer")
+        name = _checked_name(path, member.name, unpacked)
+        if member.name.endswith("/") or any(map(_is_systems, name.parts)):
+            continue
+        if member.read is None and _is_image(name):
+            raise DatasetError(
+                f"{path}: {printable(str(name))} is not a regular file: pack it again with links resolved (tar -h)"
+            )
+        yield name, member
 
 
 def _checked_name(path: Path, name: str, unpacked: int) -> PurePosixPath:

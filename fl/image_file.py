@@ -1,11 +1,12 @@
 """One image file as the pixels that a person sees in it.
 
 Here belongs everything about a single image: which formats are read, which way is up, how deep its greys are, what lies
-behind transparent ink, its size. Which images make up a data set is in `image_folder`.
+behind transparent ink, its size. Which images make up a data set is in `image_listing`.
 """
 
 import io
 import struct
+from dataclasses import dataclass, field
 from functools import cache
 from importlib.util import find_spec
 from typing import TYPE_CHECKING
@@ -13,6 +14,8 @@ from typing import TYPE_CHECKING
 import numpy as np
 from numpy.typing import NDArray
 
+from .image_formats import DICOM_SUFFIXES, EXPORT_SLICES, UnsupportedImage, is_dicom
+from .image_intensity import Intensity, Remark, default_range, scale_greys
 from .samples import printable
 
 if TYPE_CHECKING:
@@ -32,6 +35,7 @@ HAS_HEIC = find_spec("pillow_heif") is not None
 IMAGE_SUFFIXES = frozenset(
     {
         *(".jpg", ".jpeg", ".jfif", ".png", ".bmp", ".gif", ".webp", ".ppm", ".pgm", ".tif", ".tiff"),
+        *DICOM_SUFFIXES,
         *(HEIC_SUFFIXES if HAS_HEIC else ()),
     }
 )
@@ -43,14 +47,14 @@ IMAGE_FORMATS = ("JPEG", "PNG", "BMP", "GIF", "WEBP", "PPM", "TIFF", *(("HEIF",)
 MAX_IMAGE_PIXELS = 64 * 10**6
 """Pixels of one image before it is scaled, against decompression bombs."""
 
-GREY_MODES = frozenset({"1", "L", "LA", "La", "I", "I;16", "I;16B", "I;16L", "I;16N"})
+GREY_MODES = frozenset({"1", "L", "LA", "La", "F", "I", "I;16", "I;16B", "I;16L", "I;16N"})
 """Pillow's modes without colour."""
 
 MODES = {1: "L", 3: "RGB"}
 """Pillow's mode for a number of channels."""
 
 FAINT = 16
-"""If all pixels of a whole data set are below this, its 16-bit greys have but 12 bits: cameras save them so."""
+"""12-bit greys stay below this level when they are scaled as 16-bit."""
 
 _ORIENTATION = 0x0112
 """The EXIF tag that says how a camera was held."""
@@ -60,39 +64,109 @@ class UnreadableImage(ValueError):
     """This file can't be read as an image; the message says why, and names no file."""
 
 
+@dataclass(frozen=True, slots=True)
+class DecodedImage:
+    """One image.
+
+    Attributes:
+        pixels: (channels, height, width).
+        remarks: observations for warnings.
+        patient: DICOM's patient ID, only to warn that it repeats; it is never stored or shown.
+    """
+
+    pixels: NDArray[np.uint8]
+    remarks: frozenset[Remark]
+    patient: str = field(default="", repr=False)
+
+
 def decode(content: bytes, shape: tuple[int, int, int] | None, *, grey_bits: int = 16) -> NDArray[np.uint8]:
-    """One image as (channels, height, width).
+    """The pixels of `decode_image`, with white at `grey_bits` bits in 16-bit images other than DICOM."""
+    return _decode(content, shape, None, (0, 2**grey_bits - 1)).pixels
+
+
+def decode_image(
+    content: bytes, shape: tuple[int, int, int] | None, intensity: Intensity | None = None
+) -> DecodedImage:
+    """Decode one image, the same way for training and for prediction.
 
     Args:
-        content: of the file.
+        content: the file's bytes.
         shape: channels (1 or 3, or 0 for the image's own), height, width to convert to; without it, the image's own.
-        grey_bits: how many bits white has in a grey image with 16 bits for each pixel; see `FAINT`.
+        intensity: the task's range for grey images of more than 8 bits; None for the default.
 
     Raises:
-        UnreadableImage: it is damaged, too large, or of another format.
+        UnreadableImage: it is damaged, too large, a volume, or of another format.
     """
+    return _decode(content, shape, intensity, None)
+
+
+def _decode(
+    content: bytes, shape: tuple[int, int, int] | None, intensity: Intensity | None, default: Intensity | None
+) -> DecodedImage:
     from PIL import Image, UnidentifiedImageError
 
     _add_heic()
+    remarks: set[Remark] = set()
     try:
+        if is_dicom(content):
+            levels, patient = _read_dicom(content, intensity, remarks)
+            whole = Image.fromarray(levels)
+            return DecodedImage(_in_shape(whole, whole, shape), frozenset(remarks), patient)
         with Image.open(io.BytesIO(content), formats=IMAGE_FORMATS) as image:
             width, height = image.size
             if width * height > MAX_IMAGE_PIXELS:
-                raise UnreadableImage(f"is {width}x{height} pixels: scale it down")
+                raise UnsupportedImage(f"is {width}x{height} pixels: scale it down")
+            _check_frames(image, content, remarks)
             # Pillow's draft mode would be four times as fast, but every eighth value would differ by one: data that
             # were read before, and results on them, could not be made again.
             image.load()
-            channels = (shape is not None and shape[0]) or (1 if image.mode in GREY_MODES else 3)
-            whole = _on_ground(_with_bytes(image, grey_bits))
-            seen = _upright(image, whole if whole.mode == MODES[channels] else whole.convert(MODES[channels]))
-            if shape is not None and (seen.height, seen.width) != shape[1:]:
-                seen = seen.resize((shape[2], shape[1]), Image.Resampling.BILINEAR)
-    except UnreadableImage:
-        raise
+            whole = _on_ground(_with_bytes(image, intensity, default, remarks))
+            return DecodedImage(_in_shape(image, whole, shape), frozenset(remarks))
+    except UnsupportedImage as error:
+        raise UnreadableImage(str(error)) from error
     except UnidentifiedImageError as error:
-        raise UnreadableImage(f"is not a readable image (none of {', '.join(IMAGE_FORMATS)})") from error
-    except (SyntaxError, Image.DecompressionBombError, *PARSER_FAILURES) as error:
+        raise UnreadableImage(f"is not a readable image (none of {', '.join(IMAGE_FORMATS)}, DICOM)") from error
+    except Image.DecompressionBombError as error:
+        raise UnreadableImage(f"has over {MAX_IMAGE_PIXELS} pixels: scale it down") from error
+    except MemoryError as error:
+        raise UnreadableImage("does not fit into memory: scale it down") from error
+    except (SyntaxError, *PARSER_FAILURES) as error:
         raise UnreadableImage(f"is not a readable image ({printable(str(error))})") from error
+
+
+def _read_dicom(content: bytes, intensity: Intensity | None, remarks: set[Remark]) -> tuple[NDArray[np.uint8], str]:
+    try:
+        from .image_dicom import read_dicom
+    except ImportError as error:
+        raise UnsupportedImage("is a DICOM file: install bflnode[dicom]") from error
+    return read_dicom(content, intensity, MAX_IMAGE_PIXELS, remarks)
+
+
+def _check_frames(image: "Image", content: bytes, remarks: set[Remark]) -> None:
+    """Refuse a TIFF stack. A smaller second page is a preview, as are the further images in a phone's photograph."""
+    from PIL import Image
+
+    if image.format in ("MPO", "HEIF") or not getattr(image, "is_animated", False):
+        return
+    remarks.add(Remark.FIRST_FRAME)
+    if image.format == "TIFF":
+        with Image.open(io.BytesIO(content), formats=("TIFF",)) as second:
+            try:
+                second.seek(1)
+            except (SyntaxError, *PARSER_FAILURES):
+                return
+            if second.width * second.height >= image.width * image.height:
+                raise UnsupportedImage(f"is a TIFF stack of several pages: {EXPORT_SLICES}")
+
+
+def _in_shape(original: "Image", whole: "Image", shape: tuple[int, int, int] | None) -> NDArray[np.uint8]:
+    """Convert, turn and resize the 8-bit version of an image."""
+    from PIL import Image
+
+    channels = (shape is not None and shape[0]) or (1 if original.mode in GREY_MODES else 3)
+    seen = _upright(original, whole if whole.mode == MODES[channels] else whole.convert(MODES[channels]))
+    if shape is not None and (seen.height, seen.width) != shape[1:]:
+        seen = seen.resize((shape[2], shape[1]), Image.Resampling.BILINEAR)
     pixels = np.asarray(seen, dtype=np.uint8)
     return pixels[np.newaxis] if channels == 1 else np.ascontiguousarray(pixels.transpose(2, 0, 1))
 
@@ -106,18 +180,23 @@ def _add_heic() -> None:
         register_heif_opener()
 
 
-def _with_bytes(image: "Image", grey_bits: int) -> "Image":
-    """The image with at most 8 bits for each value; Pillow by itself cuts deeper greys off at 255.
-
-    Like Pillow for 16-bit colours, this keeps the upper byte.
-    """
+def _with_bytes(
+    image: "Image", intensity: Intensity | None, default: Intensity | None, remarks: set[Remark]
+) -> "Image":
+    """The image with at most 8 bits for each value; Pillow by itself cuts deeper greys off at 255."""
     from PIL import Image
 
-    if image.mode == "F" or (image.mode == "I" and image.format == "TIFF"):
-        raise UnreadableImage("has 32-bit pixels, whose value range is unknown: save it with 8 or 16 bits")
-    if not image.mode.startswith("I"):
+    if not image.mode.startswith(("I", "F")):
+        if intensity is not None:
+            remarks.add(Remark.UNSCALED)
         return image
-    return Image.fromarray(np.minimum(np.asarray(image).astype(np.uint16) >> (grey_bits - 8), 255).astype(np.uint8))
+    if intensity is None and (image.mode == "F" or (image.mode == "I" and image.format == "TIFF")):
+        raise UnsupportedImage(
+            "has signed or 32-bit pixels, whose value range is unknown: save it with 8 or 16 bits, unsigned, or set "
+            "`intensity` in the task"
+        )
+    values = np.asarray(image)
+    return Image.fromarray(scale_greys(values, intensity or default or default_range(values, remarks), remarks))
 
 
 def _on_ground(image: "Image") -> "Image":

@@ -323,9 +323,7 @@ def test_all_that_is_left_out_is_named_in_one_warning(tmp_path: Path, caplog: py
     assert len(load_image_folder(tmp_path).train) == 6
     (message,) = [record.getMessage() for record in caplog.records]
     assert message.startswith(f"{tmp_path}: 6 images; left out: 1 .psd (convert them to .jpg or .png), 1 called list, ")
-    assert "3 broken: a/3.png is not a readable image" in message
-    assert "b/3.png is not a readable" in message
-    assert "b/4.png is not a readable" in message
+    assert "3 unreadable: each of a/3.png, b/3.png, b/4.png is not a readable image" in message
 
 
 def test_phones_photographs_are_counted_with_what_reads_them_where_that_is_missing(
@@ -397,7 +395,7 @@ def test_copy_that_a_mac_made_gives_the_same_data(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(("highest", "expected"), [(4095, [0, 127, 255]), (65535, [0, 127, 255])])
-def test_deep_greys_are_read_with_as_many_bits_as_the_whole_folder_has(
+def test_deep_greys_of_12_and_of_16_bits_need_no_setting(
     tmp_path: Path, highest: int, expected: list[int]
 ) -> None:
     for name, part in (("dark", 0.0), ("dim", 0.5), ("light", 1.0)):

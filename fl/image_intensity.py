@@ -1,0 +1,84 @@
+"""Intensity scaling: from grey values of more than 8 bits to the 256 levels that models take.
+
+The result depends on one image and on the task's range, never on other images.
+"""
+
+import enum
+from typing import Any
+
+import numpy as np
+from numpy.typing import NDArray
+
+Intensity = tuple[float, float]
+"""The values that become black and white."""
+
+TWELVE_BITS: Intensity = (0, 4095)
+SIXTEEN_BITS: Intensity = (0, 65535)
+
+MAX_OUTLIER_SHARE = 0.05
+"""Pixels of a 12-bit image that may exceed 4095: metal, hot pixels and burned-in markers cover less."""
+
+HEAVY_CLIPPING = 0.9
+"""Share of clipped pixels that is reported. A CT window rightly clips all air and bone, often most of a slice."""
+
+FEW_LEVELS = 16
+"""So few grey levels are reported: 12-bit values have no more on a 16-bit scale."""
+
+_CHUNK = 2**20
+"""Values converted at once, which bounds the float64 copies."""
+
+
+class Remark(enum.Enum):
+    """An observation about a decoded image; `image_report` decides which ones the owner sees."""
+
+    TWELVE_BIT = enum.auto()
+    SIXTEEN_BIT = enum.auto()
+    OUTLIERS = enum.auto()
+    CLIPPED = enum.auto()
+    FLAT = enum.auto()
+    UNSCALED = enum.auto()
+    OWN_WINDOW = enum.auto()
+    FIRST_FRAME = enum.auto()
+    BURNED_IN = enum.auto()
+
+
+def to_uint8(values: NDArray[Any], intensity: Intensity) -> NDArray[np.uint8]:
+    """Divide the range into 256 equal bins, and clip values outside it. NaN becomes black.
+
+    For the range 0 to 2^n - 1 this keeps exactly the upper 8 of n bits.
+    """
+    low, high = intensity
+    flat, levels = values.reshape(-1), np.empty(values.size, np.uint8)
+    for start in range(0, values.size, _CHUNK):
+        chunk = np.clip(flat[start : start + _CHUNK].astype(np.float64), low, high)
+        levels[start : start + _CHUNK] = np.minimum(np.nan_to_num((chunk - low) / (high - low) * 256), 255)
+    return levels.reshape(values.shape)
+
+
+def default_range(values: NDArray[Any], remarks: set[Remark]) -> Intensity:
+    """The range of a 16-bit image for which neither task nor file states one.
+
+    Models of tasks without a range exist for both depths and do not record theirs, so a single default would turn the
+    inputs of some of them white or black.
+    """
+    above = np.count_nonzero(values > TWELVE_BITS[1])
+    if above > max(1, MAX_OUTLIER_SHARE * values.size):
+        remarks.add(Remark.SIXTEEN_BIT)
+        return SIXTEEN_BITS
+    if values.any():
+        remarks.add(Remark.TWELVE_BIT)
+    if above or values.min() < 0:
+        remarks.add(Remark.OUTLIERS)
+    return TWELVE_BITS
+
+
+def scale_greys(values: NDArray[Any], intensity: Intensity, remarks: set[Remark]) -> NDArray[np.uint8]:
+    """Apply `to_uint8` to one image, and add a remark if that loses most of its contrast."""
+    levels = to_uint8(values, intensity)
+    is_used = np.zeros(256, np.bool_)
+    is_used[levels] = True
+    if np.count_nonzero(values < intensity[0]) + np.count_nonzero(values > intensity[1]) > HEAVY_CLIPPING * values.size:
+        remarks.add(Remark.CLIPPED)
+    elif is_used.sum() <= FEW_LEVELS and len(np.unique(values)) > 2 * is_used.sum():
+        remarks.add(Remark.FLAT)
+    return levels

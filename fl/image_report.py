@@ -1,0 +1,82 @@
+"""Messages of bounded length about images that were left out or lost contrast."""
+
+from collections import Counter
+from collections.abc import Iterator, Mapping, Sequence
+from pathlib import PurePosixPath
+
+from .image_formats import REMEDIES, full_suffix
+from .image_intensity import FEW_LEVELS, HEAVY_CLIPPING, Remark
+from .samples import printable
+
+MAX_EXAMPLES = 3
+"""Files named for one cause."""
+
+MAX_CAUSES = 10
+"""Causes, or kinds of file, in one message."""
+
+_SET_RANGE = "set `intensity = [low, high]` in the task to the values for black and white"
+
+_WARNINGS = {
+    Remark.OUTLIERS: ("have some values outside the default range 0 to 4095, which are clipped", _SET_RANGE),
+    Remark.CLIPPED: (f"have over {HEAVY_CLIPPING * 100:.0f} % of their pixels clipped to black or white", _SET_RANGE),
+    Remark.FLAT: (f"keep at most {FEW_LEVELS} grey levels", _SET_RANGE),
+    Remark.OWN_WINDOW: (
+        "are CT slices scaled by their own DICOM window, which can differ between sites",
+        "set `intensity = [low, high]` in the task, in Hounsfield units",
+    ),
+    Remark.UNSCALED: (
+        "have 8 bits or colour, so the task's `intensity` does not apply",
+        "check that they were exported with that range",
+    ),
+    Remark.FIRST_FRAME: ("have further frames or smaller pages, which are ignored", "export those that you need"),
+    Remark.BURNED_IN: ("declare burned-in text, which can identify the patient", "mask it before you train or publish"),
+}
+
+
+def examples(items: Sequence[object], limit: int = MAX_EXAMPLES, separator: str = ", ") -> str:
+    """The first items, and the number of the others."""
+    return _joined([printable(str(item)) for item in items[:limit]], len(items), separator)
+
+
+def _joined(shown: Sequence[str], count: int, separator: str) -> str:
+    return separator.join(shown) + (f" and {count - len(shown)} more" if count > len(shown) else "")
+
+
+def describe_left_out(
+    others: Sequence[PurePosixPath], copies: Mapping[PurePosixPath, PurePosixPath], unread: Mapping[PurePosixPath, str]
+) -> str:
+    """Files that are not images, copies with their originals, and unreadable images by cause; empty without any."""
+    counts = Counter(full_suffix(name) or f"called {name.name}" for name in others)
+    kinds = sorted(counts, key=lambda kind: (kind not in REMEDIES, -counts[kind], kind))
+    parts = [
+        f"{counts[kind]} {printable(kind)}" + (f" ({REMEDIES[kind]})" if kind in REMEDIES else "")
+        for kind in kinds[:MAX_CAUSES]
+    ]
+    if rest := sum(counts[kind] for kind in kinds[MAX_CAUSES:]):
+        parts.append(f"{rest} other files")
+    if copies:
+        pairs = [f"{name} of {original}" for name, original in sorted(copies.items())]
+        parts.append(f"{len(pairs)} {'copy' if len(pairs) == 1 else 'copies'}: {examples(pairs, MAX_CAUSES, '; ')}")
+    by_cause: dict[str, list[PurePosixPath]] = {}
+    for name, cause in sorted(unread.items()):
+        by_cause.setdefault(cause, []).append(name)
+    causes = [
+        f"{'each of ' if len(names) > 1 else ''}{examples(names)} {cause}"
+        for cause, names in sorted(by_cause.items(), key=lambda item: -len(item[1]))
+    ]
+    if causes:
+        parts.append(f"{len(unread)} unreadable: {_joined(causes[:MAX_CAUSES], len(causes), '; ')}")
+    return ", ".join(parts)
+
+
+def describe_remarks(remarks: Mapping[Remark, Sequence[PurePosixPath]], images: int) -> Iterator[str]:
+    """One warning for each kind of remark that needs the owner's attention."""
+    narrow, wide = remarks.get(Remark.TWELVE_BIT), remarks.get(Remark.SIXTEEN_BIT)
+    if narrow and wide:
+        yield (
+            f"brightness is not comparable between {len(narrow)} images read as 12-bit ({examples(narrow)}) and "
+            f"{len(wide)} read as 16-bit ({examples(wide)}): {_SET_RANGE}"
+        )
+    for remark, (finding, remedy) in _WARNINGS.items():
+        if names := remarks.get(remark):
+            yield f"{len(names)} of {images} images {finding} ({examples(names)}): {remedy}"

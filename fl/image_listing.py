@@ -215,7 +215,8 @@ def _from_folders(listing: ImageListing, names: Sequence[PurePosixPath]) -> _Pla
             + (f"; {hint}" if tables or not placed else "")
         )
     folders = {one.class_name for one in placed.values()}
-    if tables or (len(folders) > 1 and all(folder.lower() in SPLITS for folder in folders)):
+    are_splits = len(folders) > 1 and all(folder.lower() in SPLITS for folder in folders)
+    if (tables or are_splits) and unknown(folders, listing.class_names):
         listing.notes.append(f"the classes are the folders' names ({examples(sorted(folders))}): {hint}")
     if listing.has_own_classes:
         # A class with only unsupported files must not vanish unnoticed: the reader refuses an empty class.

@@ -20,7 +20,7 @@ from .image_file import MODES, DecodedImage, UnreadableImage, decode_image
 from .image_intensity import Intensity, Remark
 from .image_listing import ImageEntry, ImageListing
 from .image_report import describe_left_out, describe_remarks, examples
-from .samples import DatasetError, LabelledData, naming, printable
+from .samples import DatasetError, LabelledData, content_digest, naming, printable
 
 MAX_THREADS = 4
 """Threads that decode images: a photograph takes up to 200 MiB meanwhile."""
@@ -67,6 +67,7 @@ class ImageReader:
         self._listing, self._shape, self._intensity = listing, shape, intensity
         self._unread = dict(listing.unread)
         self._digests: dict[PurePosixPath, bytes] = {}
+        self._record_digests: dict[PurePosixPath, int] = {}
         self._copies: dict[PurePosixPath, PurePosixPath] = {}
         self._remarks: dict[Remark, list[PurePosixPath]] = {}
         self._header_patients: dict[PurePosixPath, str] = {}
@@ -84,6 +85,7 @@ class ImageReader:
                     self._unread[file.path] = file.fault
                     continue
                 digest = self._digests[file.path] = sha256(file.content).digest()
+                self._record_digests[file.path] = content_digest(file.content)
                 job = None if skip(digest) else pool.submit(decode_image, file.content, self._shape, self._intensity)
                 waiting.append((file.path, job))
                 if len(waiting) > threads:
@@ -125,8 +127,9 @@ class ImageReader:
             inputs = np.stack([np.broadcast_to(rows[entry.path], shape) for entry in chosen])
             labels = np.array([entry.label for entry in chosen], np.int64)
             units = np.array([entry.patient for entry in chosen], np.uint64) if listing.unit else None
+            digests = np.array([self._record_digests[entry.path] for entry in chosen], np.uint64)
             with naming(listing.path):
-                return LabelledData(inputs, labels, listing.class_names, units=units)
+                return LabelledData(inputs, labels, listing.class_names, units=units, digests=digests)
 
         self._warn(len(entries), self._undeclared_patients(entries))
         return ImageFolder(stacked(train), stacked(test) if test else None, listing.unit)

@@ -204,7 +204,7 @@ def test_image_that_is_twice_in_an_archive_is_refused(tmp_path: Path) -> None:
         (image_folder, "MAX_IMAGES", 1, "has over 1 images"),
         (image_folder, "MAX_DATA_SIZE", 71, "or 71 bytes of pixels"),
         (file_tree, "MAX_IMAGE_FILE_SIZE", 10, "bytes, at most 10: scale it down"),
-        (image_file, "MAX_IMAGE_PIXELS", 11, r"a/0\.png is 4x3 pixels: scale it down"),
+        (image_file, "MAX_IMAGE_PIXELS", 11, r"a/0\.png, a/1\.png is 4x3 pixels: scale it down"),
         (file_tree, "MAX_ARCHIVE_SIZE", 20, "unpacks to more than 20 bytes"),
     ],
 )

@@ -32,4 +32,4 @@ def test_a_messy_folder_gives_the_same_samples_as_the_cleaned_one(
     assert np.abs(found.inputs.astype(int) - cleaned.inputs).max() <= MAX_DIFFERENCE
     (said,) = caplog.messages
     assert f"found: {PICTURES} images; left out: 1 .txt, 1 .xlsx, 1 copy: " in said
-    assert "1 broken: " in said
+    assert "1 unreadable: " in said

@@ -85,7 +85,7 @@ class Register:
 
 @dataclass(frozen=True, slots=True)
 class AcceptTask:
-    """Say, as a validator or computing centre, that a proposed task's files are here and that its models can be judged."""
+    """Say, as a validator or computing centre, that a proposed task's files are here and its models can be judged."""
 
     task: Hash
     specification: TaskSpecification

@@ -140,6 +140,11 @@ class RecipeModel:
         raise UnknownArchitecture(f"{self.label} is not a built-in network: only the recipe's own code can run it")
 
 
+def manifest_bytes(model: TaskModel) -> bytes:
+    """The content from which `task_model` resolves this model again."""
+    return b"" if model.manifest == TaskManifest() else model.manifest.to_bytes()
+
+
 @lru_cache(maxsize=64)
 def task_model(architecture_id: str, manifest: bytes = b"") -> TaskModel:
     """The model for an architecture id and the content of its task's manifest, if there is one.

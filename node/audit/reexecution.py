@@ -7,7 +7,7 @@ in `verify`, the arithmetic in `worker_jobs`.
 import struct
 import tempfile
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from enum import StrEnum
 from math import inf
 from pathlib import Path
@@ -15,10 +15,13 @@ from pathlib import Path
 from bflnode.consensus.blob import manifest_of
 from bflnode.consensus.economy.contribution import TOLERANCE, Coalition, agree, coalitions, packed, unpacked
 from bflnode.consensus.economy.tables import Valuation
+from bflnode.consensus.economy.terms import NO_BLOB
 from bflnode.consensus.economy.valuation import players
 from bflnode.consensus.keys import account_text
 from bflnode.consensus.task import Aggregation, ProbeMode, SettledClient, SettledRound, TaskSpecification
 from bflnode.consensus.types import BlobId
+from bflnode.fl.manifest import is_recipe
+from bflnode.fl.task_model import task_model
 from bflnode.node.workers.aggregation_jobs import (
     AggregationFiles,
     aggregate_job,
@@ -109,6 +112,7 @@ class _Audit:
     height: int
     specification: TaskSpecification
     blobs: BlobStore
+    manifest: BlobId = field(default=NO_BLOB, kw_only=True)
 
     def _name(self) -> str:
         """What is executed again, for people."""
@@ -126,6 +130,10 @@ class _Audit:
             except MissingError:
                 missing.append(blob)
         return tuple(paths), tuple(missing)
+
+    def _manifest_content(self) -> bytes:
+        """The manifest, once `_find` has found it."""
+        return b"" if self.manifest == NO_BLOB else self.blobs.get(self.manifest)
 
     def _run(self, job: Job, place: Path) -> Result:
         from bflnode.node.workers.worker_jobs import run_job
@@ -160,6 +168,7 @@ class RoundAudit(_Audit):
         needed = [model for model in models if model is not None]
         assert len(needed) == len(models), "an included client has revealed its model"
         paths, missing = self._find(needed)
+        missing += self._find([] if self.manifest == NO_BLOB else [self.manifest])[1]
         bases = [client.base for client in self._clients()] if needs_bases(self.specification) else []
         base_paths, missing_bases = self._find(bases)
         if not missing and not missing_bases:
@@ -188,7 +197,7 @@ class RoundAudit(_Audit):
             outputs = tuple(str(Path(folder) / str(label)) for label in range(len(self.aggregation.outputs)))
             files = AggregationFiles(paths, base_paths, outputs)
             triangle, labels = self.aggregation.triangle, self.aggregation.labels
-            job = aggregate_job(self.specification, self._clients(), triangle, labels, files)
+            job = aggregate_job(self.specification, self._clients(), triangle, labels, files, self._manifest_content())
             self._run(job, Path(folder))
             for label, (output, claimed) in enumerate(zip(outputs, self.aggregation.outputs, strict=True)):
                 computed = _blob_id(Path(output))
@@ -199,7 +208,7 @@ class RoundAudit(_Audit):
     def _matrix_job(self, paths: tuple[str, ...], base_paths: tuple[str, ...], probe_paths: tuple[str, ...]) -> Job:
         chosen = self.specification.architecture
         if not probe_paths:
-            return UpdateMatrixJob(chosen, paths, base_paths)
+            return UpdateMatrixJob(chosen, paths, base_paths, self._manifest_content())
         if self.specification.probe_mode is ProbeMode.PUBLIC:
             return MatrixJob(
                 chosen, paths, PublicProbe(probe_paths[0], self.settled.probe_seed, self.specification.psi)
@@ -229,10 +238,9 @@ class RoundAudit(_Audit):
 
     def _check_published(self, path: Path) -> None:
         """An aggregator's own probe must be samples of one category, and no more than the task says."""
-        from bflnode.fl.architectures import architecture
         from bflnode.fl.prototypes import SampleLimits, parse_samples
 
-        chosen = architecture(self.specification.architecture)
+        chosen = task_model(self.specification.architecture).network
         limits = SampleLimits(chosen.input_shape, chosen.classes, self.specification.psi)
         try:
             labels = parse_samples(path.read_bytes(), limits).labels
@@ -257,11 +265,13 @@ class ValueAudit(_Audit):
     def run(self) -> int:
         """Find the losses again of all learning rounds whose models are here; returns how many.
 
+        An audit runs no recipe, so it recomputes none of a recipe task.
+
         Raises:
             FaultError: the first that is wrong.
         """
         sealed, missing = self._find([self.specification.validation_set])
-        if missing:
+        if missing or is_recipe(self.specification.architecture):
             return 0
         with tempfile.TemporaryDirectory(prefix="bflnode-verify-") as folder:
             data = Path(folder) / "validation.safetensors"
@@ -275,12 +285,10 @@ class ValueAudit(_Audit):
 
     def _open(self, sealed: Path, data: Path) -> bool:
         """Write the opened validation set, if it can be used; no losses must have been found just where it can't."""
-        from bflnode.fl.architectures import architecture
-
         assert self.valuation.key is not None, "without a key there is no value"
         try:
             samples = open_samples(
-                sealed.read_bytes(), self.valuation.key, architecture(self.specification.architecture)
+                sealed.read_bytes(), self.valuation.key, task_model(self.specification.architecture).network
             )
         except UnusableError as error:
             if self.valuation.losses:

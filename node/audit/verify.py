@@ -14,7 +14,7 @@ from typing import cast
 
 from bflnode.consensus.block import Block, BlockCommit, Header
 from bflnode.consensus.economy.tables import VALUATIONS, Stage
-from bflnode.consensus.economy.terms import LOSS_BYTES
+from bflnode.consensus.economy.terms import LOSS_BYTES, manifest_id
 from bflnode.consensus.economy.valuation import valued_rounds
 from bflnode.consensus.finality import verify_final
 from bflnode.consensus.keys import account_text
@@ -279,8 +279,9 @@ class _Walk:
                 assert settled is not None, "a settled learning round is never deleted"
                 if settled.aggregation is None:
                     continue
-                specification = self._task(settled.slot.task).specification
-                audit = RoundAudit(height, specification, blobs, settled, settled.aggregation)
+                task = self._task(settled.slot.task)
+                manifest = manifest_id(task.terms)
+                audit = RoundAudit(height, task.specification, blobs, settled, settled.aggregation, manifest=manifest)
                 self._rounds_of(settled.slot.task).missing[settled.slot.number] = audit.run()
             elif key.startswith(VALUATIONS.prefix):
                 valuation = VALUATIONS.get(self._tree, key[len(VALUATIONS.prefix) :])

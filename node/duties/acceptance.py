@@ -6,19 +6,21 @@ Not to accept is to refuse. What a person chooses to judge is said in `tasks.pol
 import trio
 
 from bflnode.consensus.duties import AcceptTask
-from bflnode.consensus.economy.terms import INITIAL_MODEL, NO_BLOB, Terms, task_files
+from bflnode.consensus.economy.terms import INITIAL_MODEL, NO_BLOB, Terms, is_valued_by_recipe, manifest_id, task_files
 from bflnode.consensus.rejection import Rejection
-from bflnode.consensus.specification import TaskSpecification
+from bflnode.consensus.specification import Rule, Similarity, TaskSpecification
 from bflnode.consensus.transaction import TaskAccept
 from bflnode.consensus.types import BlobId
-from bflnode.fl.architectures import Architecture, architecture
+from bflnode.fl.architectures import Architecture
 from bflnode.fl.prototypes import SampleLimits, parse_samples
+from bflnode.fl.task_model import TaskModel, task_model
 from bflnode.fl.weights import parse
 from bflnode.node.data.datasets import MAX_SAMPLE_FILES_BYTES
 from bflnode.storage.blob_store import BlobStore
 
 from .context import Tools
 from .errors import CannotFulfilError
+from .models import approved_recipe, fetch_task_model
 
 
 class Acceptance:
@@ -35,7 +37,10 @@ class Acceptance:
         """
         specification = duty.specification
         try:
-            model = known_architecture(specification)
+            model = await fetch_task_model(self._tools, specification, duty.terms)
+            check_model(specification, duty.terms, model)
+            if is_valued_by_recipe(specification, duty.terms):
+                await approved_recipe(self._tools, duty.task, model)
             await self._fetch(duty)
             await trio.to_thread.run_sync(check_files, self._tools.blobs, specification, model)
         except (ValueError, Rejection) as error:
@@ -49,6 +54,7 @@ class Acceptance:
         await self._tools.exchange.fetch(specification.initial_model, max_bytes=specification.model_bytes, first=first)
         left_bytes = MAX_SAMPLE_FILES_BYTES
         files = further_files(specification, duty.terms)
+        files.pop("manifest", None)  # it is here already, and has a limit of its own
         for blob in files.values():
             await self._tools.exchange.fetch(blob, max_bytes=left_bytes, first=first)
             left_bytes -= self._tools.blobs.size(blob)
@@ -63,13 +69,35 @@ def known_architecture(specification: TaskSpecification) -> Architecture:
         UnknownArchitecture: this version doesn't know it.
         ValueError: the specification says something else.
     """
-    model = architecture(specification.architecture)
+    model = task_model(specification.architecture)
+    check_model(specification, None, model)
+    return model.network
+
+
+def check_model(specification: TaskSpecification, terms: Terms | None, model: TaskModel) -> None:
+    """Refuse a task whose settings its model cannot follow. Requesters need not use our own task builder.
+
+    Raises:
+        ValueError: names the first conflict.
+    """
     if (model.size_bytes, model.classes) != (specification.model_bytes, specification.classes):
         raise ValueError(
             f"models of {model.id} have {model.size_bytes} bytes and {model.classes} classes, its specification says "
             f"{specification.model_bytes} and {specification.classes}"
         )
-    return model
+    if terms is None:
+        return
+    if manifest_id(terms) != NO_BLOB and terms.class_names not in ((), model.manifest.class_names):
+        raise ValueError("its manifest and its terms name different classes")
+    unsupported = {
+        "prototypes": specification.similarity is Similarity.PROTOTYPES or specification.probe_set != NO_BLOB,
+        "prior-rows": specification.rule is Rule.PRIOR_ROWS,
+        "epsilon": terms.epsilon_milli > 0,
+        "a schema": terms.schema != NO_BLOB,
+    }
+    for feature, is_used in unsupported.items():
+        if is_used and model.manifest.recipe is not None:
+            raise ValueError(f"a recipe cannot be used with {feature}")
 
 
 def further_files(specification: TaskSpecification, terms: Terms | None) -> dict[str, BlobId]:
@@ -77,7 +105,7 @@ def further_files(specification: TaskSpecification, terms: Terms | None) -> dict
     return {name: blob for name, blob in task_files(specification, terms).items() if name != INITIAL_MODEL}
 
 
-def check_files(blobs: BlobStore, specification: TaskSpecification, model: Architecture) -> None:
+def check_files(blobs: BlobStore, specification: TaskSpecification, model: Architecture | TaskModel) -> None:
     """Check the initial model and the probe set; what is in the validation set shows only when it is unsealed.
 
     Raises:
@@ -86,7 +114,8 @@ def check_files(blobs: BlobStore, specification: TaskSpecification, model: Archi
     """
     parse(blobs.get(specification.initial_model), model.table)
     if specification.probe_set != NO_BLOB:
-        parse_samples(blobs.get(specification.probe_set), SampleLimits(model.input_shape, model.classes))
+        network = model if isinstance(model, Architecture) else model.network
+        parse_samples(blobs.get(specification.probe_set), SampleLimits(network.input_shape, model.classes))
 
 
 def missing_files(blobs: BlobStore, specification: TaskSpecification, terms: Terms | None = None) -> str:

@@ -16,9 +16,12 @@ from bflnode.consensus.rejection import Rejection
 from bflnode.consensus.task import PERMILLE, SettledClient, TaskSpecification
 from bflnode.consensus.transaction import Commit, Reveal, Slot, TaskRegister, model_commitment
 from bflnode.consensus.types import BlobId, Hash
+from bflnode.fl.architectures import UnknownArchitecture
 from bflnode.fl.interpolation import INTERPOLATION, MEMORY, share_of_training
 from bflnode.fl.momentum import share_of_last_round
 from bflnode.fl.privacy import noise_of
+from bflnode.fl.task_model import manifest_bytes
+from bflnode.node.data.datasets import recipe_input
 from bflnode.node.privacy.enrolment import register_by_node, registered_dataset
 from bflnode.node.privacy.guarantee import epsilon_asked
 from bflnode.node.state.journal import RoundEntry
@@ -29,13 +32,14 @@ from bflnode.storage.errors import MissingError, QuotaError
 
 from .context import Tools, Work
 from .errors import CannotFulfilError
+from .models import approved_recipe, fetch_task_model
 
 _log = logging.getLogger(__name__)
 
 MOMENTUM_PATIENCE_S = 20.0
 """How long peers are asked for what was received a round before, if this home has lost it; training can do without."""
 
-MEASURED = ("received_accuracy", "post_accuracy", "loss", "training_s", "received", "post")
+MEASURED = ("received_accuracy", "post_accuracy", "loss", "training_s", "received", "post", "reported")
 """Fields of a journal's entry that say how training went."""
 
 NEW_DATA_S = 2.0
@@ -154,7 +158,9 @@ class ClientWork(Work):
         if plan.noise is None and has_prior(duty.specification):
             share = share_of_training(INTERPOLATION, slot.number)
             job = replace(job, has_prior=True, memory=await self._memory(last), share=share)
+        job = await self._with_model(job, duty, plan.entry.dataset)
         result = await tools.trainer.run(job)
+        before, after = dict(result.received_metrics), dict(result.post_metrics)
         model = await self._release(task, plan, output)
         tools.journal.update(
             slot,
@@ -167,15 +173,25 @@ class ClientWork(Work):
             exposure=plan.entry.cost,
             received=result.received,
             post=result.post,
+            reported=None if job.recipe is None else {"received": before, "post": after},
         )
-        _log.info(
-            "learning round %d: trained in %.1f s, accuracy %.3f -> %.3f",
-            slot.number,
-            result.seconds,
-            result.received_accuracy,
-            result.post_accuracy,
-        )
+        changes = "".join(f", {name} {before[name]:.3f} -> {after[name]:.3f}" for name in after if name in before)
+        _log.info("learning round %d: trained in %.1f s%s", slot.number, result.seconds, changes)
         return model
+
+    async def _with_model(self, job: TrainJob, duty: Train, dataset: str) -> TrainJob:
+        """Complete a job with the task's manifest, and with its recipe if it has one."""
+        try:
+            model = await fetch_task_model(self._tools, duty.specification, duty.terms)
+        except UnknownArchitecture as error:
+            raise CannotFulfilError(f"cannot train the model of task {duty.specification.name!r}: {error}") from error
+        job = replace(job, manifest=manifest_bytes(model))
+        recipe = await approved_recipe(self._tools, duty.slot.task, model, dataset)
+        if recipe is None:
+            return job
+        data = await self._look_at_data(duty.specification, partial(recipe_input, Path(job.shard_path)))
+        timeout_s = duty.specification.deadlines.commit_ms / 1000
+        return replace(job, shard_path=str(data), recipe=replace(recipe, round=duty.slot.number, timeout_s=timeout_s))
 
     async def _ahead(self, duty: Train, last: SettledClient | None) -> LookAhead | None:
         """How far to go on before training; without the file of the round before, from what was received."""

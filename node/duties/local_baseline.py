@@ -11,6 +11,7 @@ from pathlib import Path
 
 import trio
 
+from bflnode.consensus.economy.terms import NO_BLOB, Terms, manifest_id
 from bflnode.consensus.task import TaskSpecification
 from bflnode.consensus.transaction import Slot
 from bflnode.consensus.types import BlobId
@@ -40,6 +41,7 @@ class Trained:
     """What it trained on; the node's first data set where that isn't said."""
     is_private: bool = False
     """Whether it trained with noise: the control, which nobody else sees, then trains in the same way without."""
+    terms: Terms | None = None
 
 
 class Controls:
@@ -71,7 +73,7 @@ class Controls:
 
     async def _measure(self, trained: Trained) -> None:
         tools, slot, specification = self._tools, trained.slot, trained.specification
-        if self._test_set is not None and await trio.to_thread.run_sync(_fits, self._test_set, specification):
+        if self._test_set is not None and await trio.to_thread.run_sync(_fits, self._test_set, trained):
             base = await trio.to_thread.run_sync(tools.blobs.path, trained.base)
             evaluate = EvaluateJob(specification.architecture, str(base), str(self._test_set))
             tools.journal.update(slot, global_accuracy=(await self._trainer.run(evaluate)).accuracy)
@@ -87,10 +89,11 @@ class Controls:
         tools.journal.update(slot, control_accuracy=trained_alone.post_accuracy, control=trained_alone.post)
 
 
-def _fits(test_set: Path, specification: TaskSpecification) -> bool:
+def _fits(test_set: Path, trained: Trained) -> bool:
     """Whether the test set is of a task's data: a network may have tasks about several things."""
     try:
-        return not summary(test_set).misfit(specification, None)
+        terms = None if manifest_id(trained.terms) == NO_BLOB else trained.terms
+        return not summary(test_set).misfit(trained.specification, terms)
     except DatasetError as error:
         _log.warning("the global test set cannot be used: %s", error)
         return False

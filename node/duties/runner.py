@@ -39,6 +39,7 @@ from bflnode.consensus.tables import ACCOUNTS, TASKS, current_validators
 from bflnode.consensus.task import SettledRound
 from bflnode.consensus.transaction import FREE_KINDS, Body, Transaction, sign_transaction
 from bflnode.consensus.types import Hash, Signature
+from bflnode.fl.manifest import is_recipe
 from bflnode.node.bft.transaction_relay import TransactionRelay
 from bflnode.node.config.home import HomeError
 from bflnode.node.config.settings import Tasks
@@ -49,7 +50,7 @@ from bflnode.node.privacy.guarantee import epsilon_asked
 from bflnode.node.privacy.history import import_history
 from bflnode.node.state.chain import Chain
 from bflnode.node.tasks.policy import TaskPolicy
-from bflnode.node.workers.trainer import TrainerError
+from bflnode.node.workers.trainer import JobError, TrainerError
 from bflnode.node.workers.worker_protocol import WarmUpJob
 from bflnode.storage.errors import MissingError, QuotaError
 
@@ -288,15 +289,20 @@ class DutyRunner:
     async def _train(self, duty: Train) -> bodies.Commit:
         task = TASKS.get(self._chain.tree, duty.slot.task)
         assert task is not None, "a learning round has a task"
+        has_recipe = is_recipe(duty.specification.architecture)
         try:
             body = await self._work.train(duty, last_part(self._chain.tree, task, self._key.account))
         except DatasetUnusableError as error:
             self._unusable[task.id] = str(error)
             raise
+        except JobError as error:
+            if has_recipe:  # its message names the log with the traceback, and quotes no data
+                self._unusable[task.id] = f"learning round {duty.slot.number} failed: {error.explanation}"
+            raise
         self._unusable.pop(task.id, None)
-        if self._controls is not None:
+        if self._controls is not None and not has_recipe:  # a second copy of a large model may not fit in memory
             data, is_private = await self._work.data_of(duty), epsilon_asked(duty.terms) > 0
-            self._controls.note(Trained(duty.slot, duty.base, duty.specification, data, is_private))
+            self._controls.note(Trained(duty.slot, duty.base, duty.specification, data, is_private, duty.terms))
         return body
 
     async def _sign(self, body: Body) -> Transaction:

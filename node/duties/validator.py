@@ -20,8 +20,9 @@ from bflnode.consensus.transaction import (
     Slot,
     probe_commitment,
 )
-from bflnode.consensus.types import BlobId, Hash
-from bflnode.fl.architectures import UnknownArchitecture, architecture
+from bflnode.consensus.types import BlobId
+from bflnode.fl.architectures import UnknownArchitecture
+from bflnode.fl.task_model import TaskModel, manifest_bytes
 from bflnode.fl.weights import InvalidWeights, parse
 from bflnode.node.p2p.messages import MAX_BUNDLED_BYTES
 from bflnode.node.privacy.enrolment import registered_dataset, usable_datasets
@@ -47,6 +48,7 @@ from bflnode.storage.errors import MissingError, QuotaError
 
 from .context import Tools, Work
 from .errors import CannotFulfilError
+from .models import fetch_task_model
 
 _log = logging.getLogger(__name__)
 
@@ -80,7 +82,7 @@ class ValidatorWork(Work):
         super().__init__(tools)
         self._aggregated: AggregateBody | None = None
         self._aggregated_in_s = 0.0
-        self._sound: dict[tuple[BlobId, str], None] = {}
+        self._sound: dict[tuple[BlobId, bytes], None] = {}
 
     async def post_probe(self, duty: PostProbe) -> Probe:
         """Choose samples of the own data to compare models with, and promise them."""
@@ -116,18 +118,18 @@ class ValidatorWork(Work):
         Raises:
             CannotFulfilError: this version doesn't know the task's models.
         """
-        _require_known_architecture(duty.specification)
+        model = await self._model(duty)
         left_s = self._share_of_time_left_s(duty.deadline_ms)
         judged: set[int] = set()
         good: set[int] = set()
         all_judged = trio.Event()
         with trio.move_on_after(left_s):
             with trio.move_on_after(SHARE_FOR_BUNDLES * left_s):
-                await self._gather(duty)
+                await self._gather(duty, model)
             async with trio.open_nursery() as nursery:
 
                 async def fetch(offered: OfferedModel) -> None:
-                    if await self._fetch_model(offered, duty.specification):
+                    if await self._fetch_model(offered, model):
                         good.add(offered.index)
                     judged.add(offered.index)
                     if len(judged) == len(duty.models):
@@ -146,7 +148,14 @@ class ValidatorWork(Work):
                     quiet_s, heard_s = quiet_s + TICK_S if is_quiet else 0.0, self._tools.exchange.heard_s
         return Available(duty.slot, bitmap(good, duty.clients))
 
-    async def _fetch_model(self, offered: OfferedModel, specification: TaskSpecification) -> bool:
+    async def _model(self, duty: FetchAndVote | Aggregate | AttestTo) -> TaskModel:
+        """The model of a duty's task; refuses the work if this version does not know it."""
+        try:
+            return await fetch_task_model(self._tools, duty.specification, duty.terms)
+        except UnknownArchitecture as error:
+            raise CannotFulfilError(f"cannot validate models of task {duty.specification.name!r}: {error}") from error
+
+    async def _fetch_model(self, offered: OfferedModel, model: TaskModel) -> bool:
         """Have a model in the store; whether it is a model of the task at all."""
         peer = self._tools.peers.of_account(offered.account)
         first = peer.id if peer else None
@@ -157,8 +166,8 @@ class ValidatorWork(Work):
                 await self._tools.exchange.fetch(
                     offered.model, max_bytes=offered.size_bytes, first=first, is_durable=False
                 )
-                if (offered.model, specification.architecture) not in self._sound:
-                    await trio.to_thread.run_sync(self._check, offered.model, specification.architecture)
+                if (offered.model, model.table.layout.prefix) not in self._sound:
+                    await trio.to_thread.run_sync(self._check, offered.model, model)
             except MissingError as error:
                 _log.warning("fetching the model of %s again: %s", offered.account.hex()[:12], error)
             except QuotaError as error:
@@ -170,19 +179,19 @@ class ValidatorWork(Work):
             else:
                 return True
 
-    def _check(self, model: BlobId, name: str) -> None:
-        """Read a model and see whether it is one of an architecture, in a thread.
+    def _check(self, blob: BlobId, model: TaskModel) -> None:
+        """Read a model and see whether it has the tensors of the task, in a thread.
 
         Raises:
             InvalidWeights: it isn't.
             MissingError: it isn't here.
         """
-        parse(self._tools.blobs.get(model), architecture(name).table)
-        self._sound[model, name] = None
+        parse(self._tools.blobs.get(blob), model.table)
+        self._sound[blob, model.table.layout.prefix] = None
         for known in tuple(self._sound)[:-MAX_SOUND]:  # a copy: other threads add to it
             self._sound.pop(known, None)
 
-    async def _gather(self, duty: FetchAndVote) -> None:
+    async def _gather(self, duty: FetchAndVote, model: TaskModel) -> None:
         """Have most of many small models at once; what is wrong with one is found when it is fetched by itself."""
         if duty.specification.model_bytes > MAX_BUNDLED_BYTES:
             return
@@ -192,16 +201,16 @@ class ValidatorWork(Work):
         def check() -> None:
             for blob in came:
                 with suppress(MissingError, InvalidWeights):
-                    self._check(blob, duty.specification.architecture)
+                    self._check(blob, model)
 
         if came:
             await trio.to_thread.run_sync(check)
 
-    async def _fetch_all(self, models: tuple[OfferedModel, ...], specification: TaskSpecification) -> None:
-        _require_known_architecture(specification)
+    async def _fetch_all(self, duty: Aggregate | AttestTo) -> None:
+        model = await self._model(duty)
         async with trio.open_nursery() as nursery:
-            for offered in models:
-                nursery.start_soon(self._fetch_model, offered, specification)
+            for offered in duty.models:
+                nursery.start_soon(self._fetch_model, offered, model)
 
     async def aggregate(self, duty: Aggregate) -> AggregateBody:
         """Compare the included models, cluster them, and make of them what the task's rule says."""
@@ -210,8 +219,8 @@ class ValidatorWork(Work):
         if duty.specification.probe_mode is ProbeMode.AGGREGATOR:
             samples = await self._own_samples(duty.slot, duty.specification)
             opening = ProbeOpening(samples, await self.derive_salt("probe", duty.slot))
-        await self._fetch_all(duty.models, duty.specification)
-        job = await self._matrix_job(duty.specification, duty.models, duty.probe_seed, opening)
+        await self._fetch_all(duty)
+        job = await self._matrix_job(duty, opening)
         triangle = (await self._tools.trainer.run(job)).triangle
         labels = cluster(matrix_from_triangle(triangle, len(duty.models)), duty.specification.clusters)
         outputs = await self._combine(duty, triangle, labels)
@@ -235,7 +244,7 @@ class ValidatorWork(Work):
             if not duty.decides_alone:
                 await trio.sleep(min(self._aggregated_in_s, self._share_of_time_left_s(duty.deadline_ms)))
             return Fault.NONE, set()
-        await self._fetch_all(duty.models, duty.specification)
+        await self._fetch_all(duty)
         outputs = await self._combine(duty, aggregation.triangle, aggregation.labels)
         if outputs != aggregation.outputs:
             return Fault.OUTPUT_MISMATCH, set()
@@ -255,7 +264,7 @@ class ValidatorWork(Work):
     async def _misjudged(self, duty: AttestTo) -> set[int]:
         """Positions of clients with a similarity that is out of tolerance, and that rounding doesn't decide."""
         specification, theirs = duty.specification, duty.aggregation.triangle
-        job = await self._matrix_job(specification, duty.models, duty.probe_seed, duty.aggregation.opening)
+        job = await self._matrix_job(duty, duty.aggregation.opening)
         ours = (await self._tools.trainer.run(job)).triangle
         flags = differing(ours, theirs, len(duty.models), specification.tolerance)
         if flags and isinstance(job, MatrixJob):
@@ -277,16 +286,14 @@ class ValidatorWork(Work):
         return max(PATIENCE_FLOOR_S, (deadline_ms - self._tools.time_ms()) / 1000 * CUT_OFF)
 
     async def _matrix_job(
-        self,
-        specification: TaskSpecification,
-        models: tuple[OfferedModel, ...],
-        seed: Hash,
-        opening: ProbeOpening | None,
+        self, duty: Aggregate | AttestTo, opening: ProbeOpening | None
     ) -> MatrixJob | UpdateMatrixJob:
         """What computes the similarity matrix of the models: on the task's probe, or of what was learned."""
+        specification, models, seed = duty.specification, duty.models, duty.probe_seed
         paths = await self._paths(models)
         if not needs_probe(specification):
-            return UpdateMatrixJob(specification.architecture, paths, await self._bases(specification, models))
+            bases, manifest = await self._bases(specification, models), manifest_bytes(await self._model(duty))
+            return UpdateMatrixJob(specification.architecture, paths, bases, manifest)
         probe: PublicProbe | ProbeSamples
         if opening is None:
             await self._tools.exchange.fetch(specification.probe_set, max_bytes=MAX_SAMPLES_BYTES)
@@ -309,7 +316,8 @@ class ValidatorWork(Work):
             bases=await self._bases(specification, models),
             outputs=tuple(map(str, outputs)),
         )
-        await tools.trainer.run(aggregate_job(specification, models, triangle, labels, files))
+        manifest = manifest_bytes(await self._model(duty))
+        await tools.trainer.run(aggregate_job(specification, models, triangle, labels, files, manifest))
         return tuple([await self._keep(path) for path in outputs])
 
     async def _paths(self, models: tuple[OfferedModel, ...]) -> tuple[str, ...]:
@@ -326,14 +334,6 @@ class ValidatorWork(Work):
             await self._tools.exchange.fetch(base, max_bytes=specification.model_bytes)
             paths[base] = str(await self._path(base))
         return tuple(paths[offered.base] for offered in models)
-
-
-def _require_known_architecture(specification: TaskSpecification) -> None:
-    """Refuse the work on a task whose models this version doesn't know."""
-    try:
-        architecture(specification.architecture)
-    except UnknownArchitecture as error:
-        raise CannotFulfilError(f"cannot validate models of task {specification.name!r}: {error}") from error
 
 
 def differing(ours: bytes, theirs: bytes, clients: int, tolerance: int) -> set[int]:

@@ -9,6 +9,7 @@ What belongs here: the duties `ValueModels` and `JudgeLosses`. The jobs are in `
 import logging
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
+from dataclasses import replace
 from pathlib import Path
 from random import Random
 
@@ -21,14 +22,16 @@ from bflnode.consensus.rejection import Rejection
 from bflnode.consensus.task import SettledRound
 from bflnode.consensus.transaction import TaskJudge, TaskValue
 from bflnode.consensus.types import Hash
+from bflnode.fl.task_model import manifest_bytes
 from bflnode.node.data.datasets import MAX_SAMPLE_FILES_BYTES
 from bflnode.node.keys.async_signing import asked
-from bflnode.node.workers.coalition_jobs import UnusableError, all_files, coalitions_job, open_samples, round_files
+from bflnode.node.workers.coalition_jobs import UnusableError, all_files, coalitions_job, open_validation, round_files
 from bflnode.storage.errors import from_os_error
 
-from .acceptance import known_architecture
+from .acceptance import check_model
 from .context import Tools
 from .errors import CannotFulfilError
+from .models import approved_recipe, fetch_task_model
 
 _log = logging.getLogger(__name__)
 
@@ -129,9 +132,11 @@ class Valuer:
         """
         specification, tools = duty.specification, self._tools
         try:
-            model = known_architecture(specification)
+            model = await fetch_task_model(tools, specification, duty.terms)
+            check_model(specification, duty.terms, model)
         except ValueError as error:
             raise CannotFulfilError(f"cannot evaluate models of task {specification.name!r}: {error}") from error
+        await approved_recipe(tools, duty.task, model)
         try:
             await tools.exchange.fetch(specification.validation_set, max_bytes=MAX_SAMPLE_FILES_BYTES)
         except Rejection as error:
@@ -139,7 +144,7 @@ class Valuer:
         path = tools.scratch / f"validation-{duty.task.hex()[:16]}.safetensors"
 
         def write() -> None:
-            samples = open_samples(tools.blobs.get(specification.validation_set), duty.key, model)
+            samples = open_validation(tools.blobs.get(specification.validation_set), duty.key, model)
             try:
                 path.write_bytes(samples)
             except OSError as error:
@@ -164,6 +169,8 @@ class Valuer:
         blobs = round_files(rounds, wanted[0].round)
         paths = {blob: str(await trio.to_thread.run_sync(self._tools.blobs.path, blob)) for blob in blobs}
         job = coalitions_job(duty.specification, rounds, chosen, paths, data, time_s=JOB_S)
+        model = await fetch_task_model(self._tools, duty.specification, duty.terms)
+        job = replace(job, manifest=manifest_bytes(model), recipe=await approved_recipe(self._tools, duty.task, model))
         found = dict(zip(chosen, (await self._tools.trainer.run(job)).losses, strict=False))
         known.update(found)
         return found

@@ -39,6 +39,7 @@ def aggregate_job(
     triangle: bytes,
     labels: tuple[int, ...],
     files: AggregationFiles,
+    manifest: bytes = b"",
 ) -> AggregateJob:
     """The job that makes the outputs of clients, which are in the order of keys, with these similarities and labels."""
     by_samples = specification.weighting is Weighting.SAMPLES
@@ -52,6 +53,7 @@ def aggregate_job(
         base_paths=files.bases,
         classes=tuple(client.classes for client in clients),
         triangle=triangle if shares_by_steps(specification) else None,
+        manifest=manifest,
     )
 
 

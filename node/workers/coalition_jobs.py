@@ -13,6 +13,8 @@ from bflnode.consensus.types import BlobId, Hash
 from bflnode.fl.architectures import Architecture
 from bflnode.fl.momentum import share_of_last_round
 from bflnode.fl.prototypes import SampleLimits, parse_samples
+from bflnode.fl.recipes.validation import validation_arrays
+from bflnode.fl.task_model import TaskModel
 from bflnode.node.keys.sealing import open_sealed
 
 from .worker_protocol import CoalitionsJob, LookAhead, ValuedClient
@@ -31,6 +33,18 @@ def open_samples(sealed: bytes, key: Hash, model: Architecture) -> bytes:
     try:
         opened = open_sealed(sealed, key)
         parse_samples(opened, SampleLimits(model.input_shape, model.classes))
+    except ValueError as error:
+        raise UnusableError(str(error)) from error
+    return opened
+
+
+def open_validation(sealed: bytes, key: Hash, model: TaskModel) -> bytes:
+    """Like `open_samples`, for every kind of model: a recipe's validation set holds named arrays."""
+    if model.manifest.recipe is None:
+        return open_samples(sealed, key, model.network)
+    try:
+        opened = open_sealed(sealed, key)
+        validation_arrays(opened)
     except ValueError as error:
         raise UnusableError(str(error)) from error
     return opened

@@ -10,6 +10,7 @@ node                         worker
 ```
 
 Models, shards and probes are files and are named by absolute path. Output files appear whole or not at all.
+A job's `architecture_id` and `manifest` (the file's content) define its `TaskModel`.
 Here are the messages alone; `worker` runs jobs, `trainer` is the node's side.
 """
 
@@ -17,11 +18,15 @@ from dataclasses import dataclass, field
 from enum import StrEnum
 
 from bflnode.fl.evaluation import Evaluation
+from bflnode.fl.recipes.installation import Installation
 
 from .process_messages import ProcessMessages
 
 MAX_PREDICTIONS = 4096
 """Samples one PredictJob may ask for, so that the answer fits in a message."""
+
+MetricPairs = tuple[tuple[str, float], ...]
+"""Named metrics in a message, which cannot hold a dict."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,6 +72,15 @@ class Noise:
 
 
 @dataclass(frozen=True, slots=True)
+class RecipeRun:
+    """The approved recipe that does a job, the learning round that it is told, and its time limit."""
+
+    installation: Installation
+    round: int = 1
+    timeout_s: float = 3600.0
+
+
+@dataclass(frozen=True, slots=True)
 class TrainJob:
     """Train a received model on the node's own shard.
 
@@ -94,13 +108,16 @@ class TrainJob:
     memory: Memory | None = None
     share: float = 1.0
     noise: Noise | None = None
+    manifest: bytes = field(default=b"", repr=False)
+    recipe: RecipeRun | None = None
 
 
 @dataclass(frozen=True, slots=True)
 class TrainResult:
     """Accuracies in [0, 1] on the shard's local test data: before (RECEIVED) and after (POST) training.
 
-    With the prior, before training with the memory, and after it at the job's `share`.
+    With the prior, before training with the memory, and after it at the job's `share`. A recipe reports named metrics
+    instead: its accuracies and loss are NaN unless they are among them, and `samples` is 0.
     """
 
     received_accuracy: float
@@ -110,6 +127,8 @@ class TrainResult:
     seconds: float
     received: Evaluation | None = None
     post: Evaluation | None = None
+    received_metrics: MetricPairs = ()
+    post_metrics: MetricPairs = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -147,6 +166,7 @@ class AggregateJob:
     base_paths: tuple[str, ...] = ()
     classes: tuple[bytes, ...] = ()
     triangle: bytes | None = None
+    manifest: bytes = field(default=b"", repr=False)
 
 
 def has_common_model(job: AggregateJob) -> bool:
@@ -194,6 +214,7 @@ class UpdateMatrixJob:
     architecture_id: str
     model_paths: tuple[str, ...]
     base_paths: tuple[str, ...]
+    manifest: bytes = field(default=b"", repr=False)
 
 
 @dataclass(frozen=True, slots=True)
@@ -258,16 +279,19 @@ class EvaluateJob:
     prior_path: str = ""
     memory: Memory | None = None
     is_fitted: bool = False
+    manifest: bytes = field(default=b"", repr=False)
+    recipe: RecipeRun | None = None
 
 
 @dataclass(frozen=True, slots=True)
 class EvaluateResult:
-    """Accuracy in [0, 1], mean cross-entropy in nats; and all that was measured."""
+    """Accuracy in [0, 1], mean cross-entropy in nats; and all that was measured. For recipes see `TrainResult`."""
 
     accuracy: float
     loss: float
     samples: int
     evaluation: Evaluation | None = None
+    metrics: MetricPairs = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -341,6 +365,8 @@ class CoalitionsJob:
     data_path: str
     coalitions: tuple[bytes, ...]
     time_s: float
+    manifest: bytes = field(default=b"", repr=False)
+    recipe: RecipeRun | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -451,5 +477,5 @@ WORKER_MESSAGES: ProcessMessages[WorkerMessage] = ProcessMessages(
     *(Noise, UnsettledJob, UnsettledResult, OwnProbeJob, EvaluateJob, PredictJob),
     *(InitialModelJob, TrainResult, AggregateResult, MatrixResult, OwnProbeResult, EvaluateResult, PredictResult),
     *(InitialModelResult, WarmUpJob, WarmUpResult, Hello, RunJob, Progress, JobDone, JobRefused),
-    *(ValuedClient, CoalitionsJob, CoalitionsResult, Evaluation),
+    *(ValuedClient, CoalitionsJob, CoalitionsResult, Evaluation, RecipeRun, Installation),
 )

@@ -1,0 +1,223 @@
+"""Learners train and evaluate a task's model in the worker: a built-in network directly, a recipe in its own process.
+
+Encoder tasks use the built-in learner, because their datasets hold embeddings. Aggregation needs no learner.
+"""
+
+import math
+from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager, contextmanager
+from dataclasses import dataclass
+from pathlib import Path
+from time import monotonic
+from typing import Literal, Protocol, cast
+
+from bflnode.consensus.economy.contribution import MAX_LOSS
+from bflnode.fl.coalitions import Coalitions, coalition_loss
+from bflnode.fl.evaluation import MICRONATS
+from bflnode.fl.manifest import RecipeSpec
+from bflnode.fl.metrics import Metrics, metrics_of
+from bflnode.fl.momentum import looked_ahead
+from bflnode.fl.recipes.learner import RecipeConfig, recipe_learner
+from bflnode.fl.recipes.validation import unpack_validation
+from bflnode.fl.samples import load_shard
+from bflnode.fl.task_model import TaskModel, task_model
+from bflnode.fl.weights import Tensors, parse, serialize
+
+from .job_files import combined_model, mapped_models, read_prior, read_samples, write_result
+from .worker_protocol import CoalitionsJob, EvaluateJob, EvaluateResult, LookAhead, RecipeRun, TrainJob, TrainResult
+
+DEVICES = ("auto", "cpu", "cuda")
+
+_ZIP_MAGIC = b"PK\x03\x04"
+
+Report = Callable[[float, str], None]
+"""Called with a fraction in [0, 1] and a few words; what it raises ends the job."""
+
+CoalitionLoss = Callable[[Coalitions, int], int]
+"""The validation loss, in millionths, of the coalition with the given bit mask."""
+
+
+class Learner(Protocol):
+    """Runs the model of a task. Methods raise `ValueError` or `OSError` for bad input."""
+
+    def train(self, job: TrainJob, report: Report, threads: int) -> TrainResult:
+        """Train for one learning round, and write the model."""
+
+    def evaluate(self, job: EvaluateJob) -> EvaluateResult:
+        """Evaluate a model on test data."""
+
+    def starting_point(self, base_path: str, ahead: LookAhead | None) -> Tensors:
+        """The tensors from which `train` starts."""
+
+    def validation(self, path: Path) -> AbstractContextManager[CoalitionLoss]:
+        """Load an unsealed validation set, to compute losses on it."""
+
+
+def learner_for(job: TrainJob | EvaluateJob | CoalitionsJob) -> Learner:
+    """The learner for a job's model.
+
+    Raises:
+        ValueError: the model is unknown, or needs a recipe that the job does not name.
+    """
+    model = task_model(job.architecture_id, job.manifest)
+    if model.manifest.recipe is None:
+        return BuiltInLearner(model)
+    if job.recipe is None:
+        raise ValueError(f"{model.label} is not approved here: see `bflnode recipe add --help`")
+    return ExternalLearner(model, model.manifest.recipe, job.recipe)
+
+
+@dataclass(frozen=True, slots=True)
+class BuiltInLearner:
+    """Runs a built-in network with torch."""
+
+    model: TaskModel
+
+    def train(self, job: TrainJob, report: Report, threads: int) -> TrainResult:
+        """Train with Adam, or with DP-SGD if the job has noise."""
+        from bflnode.fl.private_training import Privacy, train_privately
+        from bflnode.fl.training import TrainingConfig, train
+
+        if job.device not in DEVICES:
+            raise ValueError(f"{job.device!r} is not a valid device: use one of {', '.join(DEVICES)}")
+        config = TrainingConfig(
+            learning_rate=job.learning_rate,
+            batch_size=job.batch_size,
+            epochs=job.epochs,
+            seed=job.seed,
+            device=cast(Literal["auto", "cpu", "cuda"], job.device),
+            threads=threads,
+        )
+
+        def report_epoch(epoch: int, epochs: int, loss: float) -> None:
+            report(epoch / epochs, f"epoch {epoch} of {epochs}, loss {loss:.4f}")
+
+        chosen, shard = self.model, load_shard(Path(job.shard_path))
+        predicts_with_start = job.ahead is None and job.memory is None
+        with (
+            combined_model(job.base_path, job.ahead, chosen) as start,
+            combined_model(job.base_path, job.memory, chosen) as before,
+        ):
+            if job.noise is not None:
+                privacy = Privacy(job.noise.size, job.noise.secret, job.noise.count)
+                trained = train_privately(chosen.network, bytes(start), shard, config, privacy, report_epoch)
+            else:
+                trained = train(
+                    chosen.network,
+                    bytes(start),
+                    shard,
+                    config,
+                    report_epoch,
+                    before=None if predicts_with_start else bytes(before),
+                    has_prior=job.has_prior,
+                    share=job.share,
+                )
+        write_result(Path(job.output_path), trained.model)
+        return TrainResult(
+            received_accuracy=trained.received_accuracy,
+            post_accuracy=trained.post_accuracy,
+            loss=trained.losses[-1],
+            samples=trained.samples,
+            seconds=trained.seconds,
+            received=trained.received,
+            post=trained.post,
+            received_metrics=tuple(metrics_of(trained.received).items()),
+            post_metrics=tuple(metrics_of(trained.post).items()),
+        )
+
+    def evaluate(self, job: EvaluateJob) -> EvaluateResult:
+        """Evaluate on a dataset's test split, or on a sample file."""
+        from bflnode.fl.training import evaluate
+
+        path = Path(job.data_path)
+        with path.open("rb") as file:
+            is_shard = file.read(len(_ZIP_MAGIC)) == _ZIP_MAGIC
+        data = load_shard(path).test if is_shard else read_samples(path, self.model)
+        with combined_model(job.model_path, job.memory, self.model) as weights:
+            found = evaluate(self.model.network, weights, data, read_prior(job.prior_path), is_fitted=job.is_fitted)
+        return EvaluateResult(found.accuracy, found.loss, found.samples, found, tuple(metrics_of(found).items()))
+
+    def starting_point(self, base_path: str, ahead: LookAhead | None) -> Tensors:
+        """The base model with momentum, clipped to values that can be trained."""
+        from bflnode.fl.training import trainable
+
+        with combined_model(base_path, ahead, self.model) as weights:
+            return parse(trainable(self.model.network, bytes(weights)), self.model.table)
+
+    @contextmanager
+    def validation(self, path: Path) -> Iterator[CoalitionLoss]:
+        """Bounded cross-entropy on a sample file."""
+        data = read_samples(path, self.model)
+        yield lambda coalitions, members: coalition_loss(self.model.network, coalitions, members, data)
+
+
+@dataclass(frozen=True, slots=True)
+class ExternalLearner:
+    """Runs an approved recipe, whose process outlives the job."""
+
+    model: TaskModel
+    recipe: RecipeSpec
+    run: RecipeRun
+
+    def train(self, job: TrainJob, report: Report, threads: int) -> TrainResult:
+        """Evaluate the received model, train, and evaluate the result."""
+        if job.noise is not None:
+            raise ValueError("a recipe cannot train with differential privacy")
+        learner, data, started_s = recipe_learner(self.run.installation, self.recipe), Path(job.shard_path), monotonic()
+        config = RecipeConfig(
+            round=self.run.round,
+            epochs=job.epochs,
+            batch_size=job.batch_size,
+            learning_rate=job.learning_rate,
+            seed=job.seed,
+            device=job.device,
+            threads=threads,
+            timeout_s=self.run.timeout_s,
+        )
+        received = learner.evaluate(self.starting_point(job.base_path, None), data, config)
+        report(0.1, f"training with {self.model.label}")
+        tensors, training = learner.train(self.starting_point(job.base_path, job.ahead), data, config)
+        report(0.9, "evaluating")
+        post = learner.evaluate(tensors, data, config)
+        write_result(Path(job.output_path), serialize(tensors))
+        return TrainResult(
+            received_accuracy=received.get("accuracy", math.nan),
+            post_accuracy=post.get("accuracy", math.nan),
+            loss=training.get("loss", math.nan),
+            samples=0,
+            seconds=monotonic() - started_s,
+            received_metrics=tuple(received.items()),
+            post_metrics=tuple(post.items()),
+        )
+
+    def evaluate(self, job: EvaluateJob) -> EvaluateResult:
+        """Evaluate on the data that the job names."""
+        found = self._metrics(self.starting_point(job.model_path, None), Path(job.data_path))
+        return EvaluateResult(found.get("accuracy", math.nan), found["loss"], 0, metrics=tuple(found.items()))
+
+    def starting_point(self, base_path: str, ahead: LookAhead | None) -> Tensors:
+        """The base model with momentum."""
+        with mapped_models([base_path] if ahead is None else [base_path, ahead.path], self.model) as mapped:
+            base, *before = (parse(weights, self.model.table) for weights in mapped)
+        return base if ahead is None else looked_ahead(base, before[0], ahead.share, self.model.roles.statistics)
+
+    @contextmanager
+    def validation(self, path: Path) -> Iterator[CoalitionLoss]:
+        """The recipe's own loss on the requester's arrays."""
+
+        def loss_of(coalitions: Coalitions, members: int) -> int:
+            loss = self._metrics(coalitions.model(members), data)["loss"]
+            if loss < 0:
+                raise ValueError(f"{self.model.label} must report a loss of at least 0 for contribution evaluation")
+            return round(min(loss * MICRONATS, MAX_LOSS))
+
+        data = unpack_validation(path.read_bytes(), Path(self.run.installation.state))
+        try:
+            yield loss_of
+        finally:
+            data.unlink(missing_ok=True)
+
+    def _metrics(self, tensors: Tensors, data: Path) -> Metrics:
+        """Evaluate reproducibly: other nodes must find the same loss."""
+        config = RecipeConfig(round=self.run.round, seed=0, device="cpu", threads=1, timeout_s=self.run.timeout_s)
+        return recipe_learner(self.run.installation, self.recipe).evaluate(tensors, data, config)

@@ -68,6 +68,7 @@ class Predictions:
                 "probability": probabilities[label],
                 "probabilities": probabilities,
                 "reasons": self._reasons(place),
+                "notes": self._notes(place),
             }
 
     def write(self, path: Path) -> None:
@@ -81,7 +82,22 @@ class Predictions:
                 file.write(json.dumps(list(self.records()), indent=2, ensure_ascii=False))
         else:
             with atomic_text(path, "utf-8-sig") as file:  # spreadsheets need the mark
-                csv.writer(file).writerows(self._cells())
+                csv.writer(file).writerows(self._cells_with_notes())
+
+    def _notes(self, index: int) -> list[str]:
+        """Reasons to distrust a row's prediction, such as a discarded value."""
+        rows = self.samples.rows
+        if rows is None:
+            return []
+        about_row = rows.table.structure.row_notes.get(index)
+        return [*([about_row] if about_row else []), *rows.notes.get(index, ())]
+
+    def _cells_with_notes(self) -> Iterator[list[object]]:
+        """Append a column of notes if there are any, so that the other columns keep their positions."""
+        notes = ["; ".join(self._notes(index)) for index in range(len(self))]
+        if not any(notes):
+            return self._cells()
+        return ([*row, _inert(note)] for row, note in zip(self._cells(), ["notes", *notes], strict=True))
 
     def _cells(self) -> Iterator[list[object]]:
         names = [column.name for column in self.kept]

@@ -19,15 +19,21 @@ SPACES = " "
 HEAD_SIZE = 2**16
 """Characters from which the separator is told."""
 
+MIN_REGULARITY = 0.25
+"""A character that splits a smaller share of the rows, and not the first one, may be punctuation in a single column."""
+
+_WORD = re.compile(r'"((?:[^"\\]|\\.|"")*+)"(?!\S)|(\S+)')
+_QUOTED_NAMES = re.compile(r'"[^"\n]*"(?: "[^"\n]*")+\r?\n')
 _STATED = re.compile(r"sep=(.)\r?\n?")
 
 
-def rows_of(text: TextIO, separator: str | None) -> Iterator[list[str]]:
+def rows_of(text: TextIO, separator: str | None, *, keep_spaces: bool = False) -> Iterator[list[str]]:
     """All rows, empty ones too, so that the number of a row is what a spreadsheet shows.
 
     Args:
         text: opened with `newline=""`.
         separator: given by a person.
+        keep_spaces: whether spaces after a separator belong to the cell.
 
     Raises:
         UnreadableTable: a quote isn't closed.
@@ -41,13 +47,13 @@ def rows_of(text: TextIO, separator: str | None) -> Iterator[list[str]]:
         yield []
     separator = separator or (stated[1] if stated else separator_of(head))
     if separator == SPACES:
-        yield from map(str.split, text)
+        yield from map(_words, text)
         return
     if len(separator) != 1:
         raise UnreadableTable(f"{separator!r} cannot separate cells: name one character")
     row = 1 + bool(stated)
     try:
-        for cells in _parsed(text, separator, strict=True):
+        for cells in _parsed(text, separator, strict=True, keep_spaces=keep_spaces):
             row += 1
             yield cells
     except csv.Error as error:
@@ -62,7 +68,11 @@ def separator_of(head: str) -> str:
         widths = Counter(len(cells) for cells in _parsed(io.StringIO(whole, newline=""), separator) if any(cells))
         return max((count for width, count in widths.items() if width > 1), default=0) / max(1, widths.total())
 
+    if _QUOTED_NAMES.match(whole):  # the default of R's write.table
+        return SPACES
     best = max(SEPARATORS, key=regularity)
+    if 0 < regularity(best) < MIN_REGULARITY and not regularity(",") and _is_occasional(best, whole):
+        return ","
     return SPACES if not regularity(best) and _has_columns_of_words(whole) else best
 
 
@@ -75,10 +85,25 @@ def has_rival(head: str, separator: str, width: int) -> bool:
     return False
 
 
-def _parsed(lines: Iterable[str], separator: str, *, strict: bool = False) -> Iterator[list[str]]:
+def _parsed(
+    lines: Iterable[str], separator: str, *, strict: bool = False, keep_spaces: bool = False
+) -> Iterator[list[str]]:
     # The csv module only has a process-wide limit, and its default is too low for documents.
     csv.field_size_limit(max(csv.field_size_limit(), MAX_LINE_BYTES))
-    return csv.reader(lines, delimiter=separator, skipinitialspace=separator != "\t", strict=strict)
+    return csv.reader(lines, delimiter=separator, skipinitialspace=separator != "\t" and not keep_spaces, strict=strict)
+
+
+def _is_occasional(separator: str, text: str) -> bool:
+    """Whether the lines with this character are scattered, unlike those of a table below a long preamble."""
+    lines = [separator in line for line in text.splitlines() if line]
+    return not lines[0] and (sum(lines) == 1 or not all(lines[lines.index(True) :][:2]))
+
+
+def _words(line: str) -> list[str]:
+    """Split at white space outside quotes."""
+    if '"' not in line:
+        return line.split()
+    return [bare or re.sub(r'["\\]"', '"', quoted) for quoted, bare in _WORD.findall(line)]
 
 
 def _has_columns_of_words(text: str) -> bool:

@@ -1,6 +1,5 @@
 """Recognise tables by their paths: single files, compressed files and folders of parts."""
 
-import os
 import re
 import zipfile
 from collections.abc import Iterator
@@ -18,7 +17,7 @@ TABLE_SUFFIXES = (
 )
 COMPRESSION_SUFFIXES = frozenset({".gz", ".bz2", ".xz", ".zip"})
 
-_DOCUMENTATION = re.compile(r"(?:readme|licen[cs]e).*|.*\.(?:md|pdf|names|toml)", re.IGNORECASE)
+_DOCUMENTATION = re.compile(r"(?:readme|licen[cs]e)(?:\.txt)?|[^=]*\.(?:md|pdf|names|toml)", re.IGNORECASE)
 _TEXT_PART = re.compile(r"part[-_.]?[0-9]|data_[0-9]")
 """How Spark, Arrow and DuckDB name parts. Other text files in one folder are usually different tables."""
 
@@ -66,10 +65,9 @@ def archive_files(archive: zipfile.ZipFile) -> list[str]:
 
 def folder_files(folder: Path) -> Iterator[Path]:
     """Yield the data files below a folder in natural order, without markers such as `_SUCCESS`."""
-    for name in sorted(os.listdir(folder), key=lambda name: re.sub("[0-9]+", lambda n: n[0].zfill(20), name) + name):
-        if "=" not in name and (name.startswith("_") or _is_ignored(name)):
+    for path in sorted(folder.iterdir(), key=_natural_key):
+        if _is_ignored(path.name) or (path.name.startswith("_") and "=" not in path.name):
             continue
-        path = folder / name
         if path.is_dir() and not path.is_symlink():
             yield from folder_files(path)
         else:
@@ -86,6 +84,10 @@ def partition_values(folder: Path, part: Path) -> dict[str, str]:
     """Return the columns that Hive partitioning stores in a part's path, as in `year=2024/part-0.parquet`."""
     pairs = (name.split("=", 1) for name in part.relative_to(folder).parts[:-1] if "=" in name)
     return {unquote(key): "" if value == _HIVE_NULL else unquote(value) for key, value in pairs}
+
+
+def _natural_key(path: Path) -> tuple[str, str]:
+    return re.sub("[0-9]+", lambda digits: digits[0].zfill(20), path.name), path.name
 
 
 def _is_ignored(name: str) -> bool:

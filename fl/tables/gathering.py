@@ -24,6 +24,8 @@ MOST_EXACT = 1e15
 _SIGNS = ("", "NA", "NaN", "?", "NULL")
 """Frequent spellings of a missing number; `cells` has them all."""
 
+_BLANK = re.compile(r";\s+;")
+
 _PADDED = re.compile(r";-?0[0-9]")
 _POWER = re.compile(r"[eE][0-9]")
 """Postcodes, and wards such as 1E5: numbers to a parser, but maybe not to people."""
@@ -93,6 +95,9 @@ class GatheredColumn:
         for sign in _SIGNS:
             while f";{sign};" in text:
                 text = text.replace(f";{sign};", ";nan;")
+        # NumPy would read a cell of spaces as -1.
+        if (" ;" in text or "\t;" in text) and _BLANK.search(text):
+            return False
         if _PADDED.search(text) or (("e" in text or "E" in text) and _POWER.search(text)):
             return False
         try:

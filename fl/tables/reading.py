@@ -4,11 +4,9 @@ Here belongs the order of the steps: encoding, separator, layout, columns, what 
 did, and asks what only the file's owner knows.
 """
 
-import io
-import re
-from collections import Counter
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import replace
+from itertools import islice
 from pathlib import Path
 
 import numpy as np
@@ -17,33 +15,35 @@ from bflnode.fl.file_tree import Progress, silent
 from bflnode.fl.samples import DatasetError
 
 from .cells import Cell
-from .decoding import encoding_of
-from .dialect import has_rival, rows_of, separator_of
+from .delimited import DelimitedText
+from .formats import PARQUET_SUFFIXES, folder_files, is_part, partition_values
 from .gaps import ask_about_days, column_of_numbers
 from .gathering import GatheredColumn, gathered
 from .kinds import Cells, Habits, column_of, date_order, decimal_marks
-from .layout import Layout, laid_out
-from .parquet import START as PARQUET_START
-from .parquet import parquet_columns
+from .layout import Layout, UniqueNames, laid_out
+from .limits import MAX_PARTS, check_size
+from .parquet import parquet_columns, read_parquet_parts
 from .raw import PackedCells
-from .table import Column, Doubt, Reading, Remarks, Table, UnreadableTable, Vote, setting_for
-from .workbook import STARTS as WORKBOOK_STARTS
-from .workbook import rows_of_workbook
+from .signatures import HEAD_BYTES, detect_format
+from .source import open_source
+from .statistics_files import statistics_columns
+from .table import Column, Reading, Remarks, Table, UnreadableTable, setting_for
+from .workbook import read_workbook
 
 Rows = Callable[[], Iterable[Sequence[Cell]]]
 """Gives all rows from the first one on, each time it is called."""
 
-_JSON_START = re.compile(r'\s*(?:\[\s*)?\{\s*"')
+_LAYOUT_SETTINGS = ("separator", "header", "names", "sheet")
 
 NOTHING_SAID = Reading()
 """All is found out from the file."""
 
 
 def read_table(path: Path, reading: Reading = NOTHING_SAID, progress: Progress = silent) -> Table:
-    """Read a table from a CSV or other text file, a workbook or a Parquet file.
+    """Read a table from delimited text, a workbook, or a Parquet, SPSS, Stata or SAS file.
 
     Args:
-        path: of the file.
+        path: the file, which may be compressed, or a folder of parts.
         reading: what a person said about it.
         progress: of long reading.
 
@@ -52,26 +52,22 @@ def read_table(path: Path, reading: Reading = NOTHING_SAID, progress: Progress =
     """
     remarks = Remarks()
     try:
-        with path.open("rb") as file:
-            start = file.read(4)
-        if start == PARQUET_START:
-            _note_unused(reading, ("encoding", "separator", "header", "names", "sheet"), remarks)
-            columns = parquet_columns(path, reading, remarks, progress)
-        elif start in WORKBOOK_STARTS:
-            _note_unused(reading, ("encoding", "separator"), remarks)
-            with path.open("rb") as file:
-                rows = rows_of_workbook(file, reading.sheet, remarks)
-            columns = _columns(lambda: rows, reading, remarks, likely_decimal=".", is_plain=False)
-        else:
-            _note_unused(reading, ("sheet",), remarks)
-            columns = _text_columns(path, reading, remarks, progress)
+        columns = (_folder_columns if path.is_dir() else _file_columns)(path, reading, remarks, progress)
+        columns = tuple(_finished(column, reading.missing_in(column.name), remarks) for column in columns)
+    except MemoryError:
+        raise DatasetError(
+            f"{path} does not fit in memory: export fewer rows or columns, or free some memory"
+        ) from None
     except OSError as error:
         raise DatasetError(f"{path} cannot be read ({error.strerror}): check the path") from error
     except UnreadableTable as error:
         raise DatasetError(f"{path} {error}") from error
-    columns = tuple(_finished(column, reading.missing_in(column.name), remarks) for column in columns)
+    if not columns:
+        raise DatasetError(f"{path} has no columns: is this the right file?")
     first = columns[0].numbers if columns[0].numbers is not None else columns[0].texts
     assert first is not None, "a column has numbers or texts"
+    if not len(first):
+        raise DatasetError(f"{path} has a header but no records: is this the right file?")
     table = Table(path, columns, len(first), tuple(remarks.notes), tuple(remarks.doubts), remarks.structure)
     for name in (*reading.missing, *reading.decimal_in, *reading.suffix):
         table.column(name)
@@ -82,35 +78,63 @@ def _note_unused(reading: Reading, settings: Sequence[str], remarks: Remarks) ->
     remarks.notes.extend(f"`{name}` has no effect on this file format." for name in settings if getattr(reading, name))
 
 
-def _text_columns(path: Path, reading: Reading, remarks: Remarks, progress: Progress) -> tuple[Column, ...]:
-    size_bytes = path.stat().st_size
-    with path.open("rb") as file:
-        encoding = encoding_of(file, reading.encoding, remarks, has_header=not reading.names)
-    with path.open(encoding=encoding, newline="") as text:
-        beginning = text.read(2**16)
-    if _JSON_START.match(beginning):
-        raise UnreadableTable("is JSON, not a table: save it as .csv or .xlsx")
-    separator = reading.separator or separator_of(beginning)
-    # With a header, another separator would not give the schema's column names.
-    if reading.names and not reading.separator and has_rival(beginning, separator, len(reading.names)):
-        remarks.structure.votes.append(Vote("separator", separator, 0))
-
-    def rows() -> Iterator[list[str]]:
-        with path.open("rb") as file, io.TextIOWrapper(file, encoding, newline="") as text:
-            for number, row in enumerate(rows_of(text, separator)):
-                if number % 1000 == 0:
-                    progress(file.tell(), size_bytes)
-                yield row
-        progress(size_bytes, size_bytes)
-
-    return _columns(rows, reading, remarks, likely_decimal="," if separator == ";" else ".", is_plain=True)
+def _file_columns(path: Path, reading: Reading, remarks: Remarks, progress: Progress) -> tuple[Column, ...]:
+    source = open_source(path)
+    with source.open() as file:
+        kind = detect_format(file.read(HEAD_BYTES))
+    if kind == "text":
+        return _text_columns(DelimitedText([(source, {})], reading, remarks, progress), reading, remarks)
+    if kind == "parquet":
+        _note_unused(reading, ("encoding", *_LAYOUT_SETTINGS), remarks)
+        with source.on_disk() as plain:
+            return parquet_columns(plain, reading, remarks, progress)
+    if kind == "workbook":
+        _note_unused(reading, ("encoding", "separator"), remarks)
+        with source.on_disk() as plain:
+            rows = read_workbook(plain, reading, remarks)
+        return _columns(lambda: rows, reading, remarks)
+    _note_unused(reading, ("encoding", *_LAYOUT_SETTINGS) if kind == "por" else _LAYOUT_SETTINGS, remarks)
+    return statistics_columns(source, kind, reading, remarks, progress)
 
 
-def _columns(
-    rows: Rows, reading: Reading, remarks: Remarks, *, likely_decimal: str, is_plain: bool
-) -> tuple[Column, ...]:
-    layout, records = laid_out(rows(), reading, remarks)
-    columns, numbers = gathered(records, range(layout.width), is_plain=is_plain)
+def _folder_columns(folder: Path, reading: Reading, remarks: Remarks, progress: Progress) -> tuple[Column, ...]:
+    if (folder / "_delta_log").exists() or (folder / ".hoodie").exists():
+        raise UnreadableTable("is a Delta Lake or Hudi table, whose files include deleted rows: export it as Parquet")
+    paths = list(islice(folder_files(folder), MAX_PARTS + 1))
+    are_parquet = {path.suffix.lower() in PARQUET_SUFFIXES for path in paths}
+    if len(are_parquet) != 1 or not all(map(is_part, paths)):
+        raise UnreadableTable(
+            "is a folder, but not one of only Parquet files or part-N.csv files: name the table's file"
+        )
+    if len(paths) > MAX_PARTS:
+        raise UnreadableTable(f"has more than {MAX_PARTS:,} parts, the limit: export it in fewer files")
+    remarks.notes.append(f"Read {len(paths)} files as parts of one table.")
+    parts = [(path, partition_values(folder, path)) for path in paths]
+    if are_parquet.pop():
+        _note_unused(reading, ("encoding", *_LAYOUT_SETTINGS), remarks)
+        return read_parquet_parts(parts, reading, remarks, progress)
+    sources, expanded, stored = [], 0, 0
+    for path, values in parts:
+        try:
+            source = open_source(path)
+        except UnreadableTable as error:
+            raise UnreadableTable(f"has a part {path.name!r} that {error}") from error
+        expanded, stored = expanded + source.size_bytes, stored + path.stat().st_size
+        check_size(expanded, stored)
+        sources.append((source, values))
+    return _text_columns(DelimitedText(sources, reading, remarks, progress), reading, remarks)
+
+
+def _text_columns(text: DelimitedText, reading: Reading, remarks: Remarks) -> tuple[Column, ...]:
+    _note_unused(reading, ("sheet",), remarks)
+    return _columns(text.rows, reading, remarks, text)
+
+
+def _columns(rows: Rows, reading: Reading, remarks: Remarks, text: DelimitedText | None = None) -> tuple[Column, ...]:
+    likely_decimal = "," if text is not None and text.separator == ";" else "."
+    may_have_row_names = text is not None and text.may_have_row_names
+    layout, records = laid_out(rows(), reading, remarks, may_have_row_names=may_have_row_names)
+    columns, numbers = gathered(records, range(layout.width), is_plain=text is not None)
     if not len(numbers):
         raise UnreadableTable("has a header but no records: is this the right file?")
     habits = _habits(columns, reading, likely_decimal)
@@ -123,7 +147,7 @@ def _columns(
         or setting_for(layout.names[place], reading.decimal_in) is not None
     ]
     if again:
-        _, records = laid_out(rows(), reading, Remarks())
+        _, records = laid_out(rows(), reading, Remarks(), may_have_row_names=may_have_row_names)
         for place, column in zip(again, gathered(records, again, is_plain=False)[0], strict=True):
             columns[place] = column
         habits = _habits(columns, reading, likely_decimal)
@@ -160,19 +184,12 @@ def _habits(columns: Sequence[GatheredColumn], reading: Reading, likely_decimal:
 
 def _names(layout: Layout, columns: Sequence[GatheredColumn], remarks: Remarks) -> dict[int, str]:
     """A name of its own for each column that has a name or a cell."""
-    names: dict[int, str] = {}
-    seen = Counter[str]()
-    for place, column in enumerate(columns):
-        name = layout.names[place]
-        if not name and _is_empty(column):
-            continue
-        name = name or f"column {place + 1}"
-        seen[name] += 1
-        names[place] = name if seen[name] == 1 else f"{name} ({seen[name]})"
-        if seen[name] > 1:
-            question = f"Two columns are called {name!r}. Which is meant? The second was renamed to {names[place]!r}."
-            remarks.doubts.append(Doubt(name, question, "Give each column a unique name in the file."))
-    return names
+    names = UniqueNames(remarks)
+    return {
+        place: names.add(name, place)
+        for place, name in enumerate(layout.names)
+        if name or not _is_empty(columns[place])
+    }
 
 
 def _is_empty(column: GatheredColumn) -> bool:

@@ -35,18 +35,20 @@ SUMMARIES = frozenset(
 _SUMMARY_WORDS = TOTALS | {"mean", "durchschnitt", "mittelwert", "somme", "suma"}
 """First cells that are unlikely to start a record, unlike "Max" or "average"."""
 
+_EMPTY_NOTE = "the row is empty"
+
 Row = tuple[int, Sequence[Cell]]
 """The number that a spreadsheet shows, and the cells."""
 
 
 def filled_cells(row: Sequence[Cell]) -> int:
     """How many cells have something."""
-    return sum(cell != "" for cell in row)
+    return len(row) - row.count("")
 
 
 def end_of(row: Sequence[Cell]) -> int:
     """Number of cells up to the last one that has something."""
-    return max((place for place, cell in enumerate(row, 1) if cell != ""), default=0)
+    return next((place for place in range(len(row), 0, -1) if row[place - 1] != ""), 0)
 
 
 def shown(cells: Iterable[Cell]) -> str:
@@ -116,11 +118,47 @@ def records_among(
         remarks.structure.skipped += foot
         for index in range(size):
             remarks.structure.summaries.pop(records + len(tail) + index, None)
-        remarks.notes.append(f"Left out row {foot[-1][0]} below the table: {shown(foot[-1][1])}")
+        span = f"row {foot[0][0]}" if size == 1 else f"rows {foot[-1][0]} to {foot[0][0]}"
+        remarks.notes.append(f"Left out {span} below the table: {shown(foot[-1][1])}")
     if tail:
-        short = [number for number in short if number <= tail[-1][0] and number not in sums]
+        short = sorted(number for number in set(short) - set(sums) if number <= tail[-1][0])
         _say_short(short, records + len(tail), remarks)
     yield from tail
+
+
+def every_row(rows: Iterable[Row], header: Sequence[Cell], width: int, remarks: Remarks) -> Iterator[Row]:
+    """Yield all rows for prediction, with a note on those that may not be records.
+
+    Repeated headers and blank lines are not rows. In a single column, though, a blank line before the last row is a
+    missing value.
+    """
+    header, index, blank, repeated = list(header), 0, 0, 0
+    notes = remarks.structure.row_notes
+    for number, row in rows:
+        if not row or (len(row) == 1 < width and not str(row[0]).strip()):
+            blank += width == 1
+            continue
+        for earlier in range(number - blank, number):
+            notes[index] = _EMPTY_NOTE
+            index += 1
+            yield earlier, [""]
+        blank = 0
+        cells = row if len(row) == width else _fitted(number, row, width)
+        if width > 1 and list(cells) == header:
+            repeated += 1
+            continue
+        if cells.count("") == width:
+            notes[index] = _EMPTY_NOTE
+        elif width > 1 and summary_word(cells):
+            notes[index] = "the row may be a total"
+        elif width > 2 and cells.count("") == width - 1:
+            notes[index] = "the row has only one filled cell"
+        elif len(row) < width:
+            notes[index] = "the row has fewer cells than the header"
+        index += 1
+        yield number, cells
+    if repeated:
+        remarks.notes.append(f"Left out {repeated} repeated header rows.")
 
 
 def _fitted(number: int, cells: Sequence[Cell], width: int) -> Sequence[Cell]:
@@ -144,7 +182,7 @@ def _foot_size(tail: Sequence[Row], usual_cells: int, remarks: Remarks) -> int:
         if any(row[place] == first for _, row in list(tail)[:-1]):
             return 0
         question = f"Row {number}, the last one, begins with {first!r}. Is it a total? It was left out."
-        remarks.doubts.append(Doubt(None, question, "Delete the row in the file, or move it up if it is a record."))
+        remarks.doubts.append(Doubt(None, question, "keep_all_rows = true  # if it is a record; else delete the row"))
         return 1
     if filled_cells(cells) == 1 and usual_cells > 2 and not is_number(first):
         return 1

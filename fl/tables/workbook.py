@@ -1,59 +1,113 @@
 """Workbooks: .xlsx, .xlsm, .xlsb, .xls and .ods."""
 
-import datetime
+import shutil
+import tempfile
+import zipfile
+from collections.abc import Mapping
+from contextlib import closing
+from pathlib import Path
 from typing import Any, BinaryIO
 
 from .cells import Cell
-from .table import Remarks, UnreadableTable, Vote
+from .limits import check_shape, check_size
+from .native.process import ParserFailure, run_parser
+from .native.sheet_scan import PERCENT
+from .raw import FormattedNumber, cell_text
+from .table import Reading, Remarks, UnreadableTable, Vote
 
 STARTS = (b"PK\x03\x04", b"\xd0\xcf\x11\xe0")
 """First bytes of such files."""
 
+MEMORY_PER_BYTE = 50
+"""The parser's memory limit per uncompressed byte: a cell of 6 bytes in an .xls file takes about 150."""
+
 
 def rows_of_workbook(file: BinaryIO, sheet: str | None, remarks: Remarks) -> list[list[Cell]]:
-    """All rows of a sheet, each as wide as the widest one.
+    """Like `read_workbook`, for an open file and with percentages as the stored fractions."""
+    with tempfile.NamedTemporaryFile(prefix="bflnode-table-") as copy:
+        shutil.copyfileobj(file, copy)
+        copy.flush()
+        return read_workbook(Path(copy.name), Reading(sheet=sheet, stored_units=True), remarks)
 
-    Args:
-        file: at its start.
-        sheet: by name; without it, the one with most rows that have several cells.
-        remarks: get which sheet was taken.
+
+def read_workbook(path: Path, reading: Reading, remarks: Remarks) -> list[list[Cell]]:
+    """Return all rows of `reading.sheet`, or of the sheet with the most rows that have several cells.
 
     Raises:
-        UnreadableTable: it is no workbook, needs a password, or has no such sheet.
+        UnreadableTable: it is not a workbook, needs a password, exceeds a limit or has no such sheet.
     """
-    # Loaded here: most nodes read no workbook.
-    from python_calamine import CalamineError, CalamineWorkbook
-
     try:
-        book = CalamineWorkbook.from_filelike(file)
-        if sheet is not None and sheet not in book.sheet_names:
-            raise UnreadableTable(f"has no sheet {sheet!r}: it has {', '.join(map(repr, book.sheet_names))}")
-        names = [sheet] if sheet is not None else book.sheet_names
-        sheets = {name: book.get_sheet_by_name(name) for name in names}
-        rows = {
-            name: [[_cell(cell) for cell in row] for row in found.to_python(skip_empty_area=False)]
-            for name, found in sheets.items()
-        }
-    except CalamineError as error:
-        why = "a workbook without a password, or as CSV"
-        raise UnreadableTable(f"cannot be read as a workbook ({error}): save it as {why}") from error
-    if not rows:
-        raise UnreadableTable("has no sheet with cells: is this the right file?")
-    sizes = {name: sum(sum(cell != "" for cell in row) > 1 for row in rows[name]) for name in rows}
-    name = max(sizes, key=sizes.__getitem__)
-    if rivals := [size for other, size in sizes.items() if other != name and size]:
-        remarks.structure.votes.append(Vote("sheet", name, sizes[name] - max(rivals)))
-    others = [other for other in rows if other != name and any(any(cell != "" for cell in row) for row in rows[other])]
+        with closing(
+            run_parser("sheets", MEMORY_PER_BYTE * _expanded_size(path), str(path), reading.sheet)
+        ) as messages:
+            names = next(messages)
+            if reading.sheet is not None and reading.sheet not in names:
+                raise UnreadableTable(f"has no sheet {reading.sheet!r}: it has {', '.join(map(repr, names))}")
+            if not names:
+                raise UnreadableTable("has no sheet with cells: is this the right file?")
+            sheet = next(messages)
+            _check_extent(sheet, reading)
+            if sheet["is_malformed"] and not reading.stored_units:
+                raise ParserFailure("malformed XML hides which cells are percentages")
+            rows = [[_cell(cell, reading) for cell in row] for batch in messages for row in batch]
+    except (ParserFailure, zipfile.BadZipFile, NotImplementedError, UnicodeError) as error:
+        next_step = "copy the table to a new workbook without a password, or save it as CSV"
+        raise UnreadableTable(f"cannot be read as a workbook ({error}): {next_step}") from error
+    _note_choice(sheet["name"], dict(sheet["sizes"]), remarks)
+    if not sheet["has_formats"] and any(isinstance(cell, float) and 0 < cell < 1 for row in rows for cell in row):
+        remarks.notes.append("Number formats cannot be read from this workbook: a cell shown as 40% counts as 0.4.")
+    for row, column, form in sheet["formats"]:
+        if row < len(rows) and column < len(rows[row]) and isinstance(number := rows[row][column], int | float):
+            rows[row][column] = _formatted(number, form, reading)
+    for (top, left), (bottom, _) in sheet["merged"]:
+        # A value that stands for several rows belongs to each of them. An empty range may lie outside the data.
+        if top < len(rows) and left < len(rows[top]):
+            for cells in rows[top + 1 : bottom + 1]:
+                cells[left] = rows[top][left]
+    return rows
+
+
+def _expanded_size(path: Path) -> int:
+    size = path.stat().st_size
+    with path.open("rb") as file:
+        if file.read(4) != STARTS[0]:
+            return size
+        with zipfile.ZipFile(file) as archive:
+            expanded = sum(member.file_size for member in archive.infolist())
+    check_size(expanded, size)
+    return expanded
+
+
+def _check_extent(sheet: Mapping[str, Any], reading: Reading) -> None:
+    height, width = sheet["shape"]
+    if sheet["is_sparse"]:
+        raise UnreadableTable(
+            f"has a mostly empty sheet {sheet['name']!r} that extends to row {height} and column {width}: delete "
+            "stray cells outside the table (Ctrl+End goes to the last one), or save it as CSV"
+        )
+    check_shape(height, width, reading.max_columns)
+
+
+def _note_choice(name: str, sizes: Mapping[str, int], remarks: Remarks) -> None:
+    others = {other: size for other, size in sizes.items() if other != name}
+    if any(others.values()):
+        remarks.structure.votes.append(Vote("sheet", name, sizes[name] - max(others.values())))
     if others:
         remarks.notes.append(f"Read the sheet {name!r}, not {', '.join(map(repr, others))}.")
-    for (top, left), (bottom, _) in sheets[name].merged_cell_ranges or ():
-        # A value that stands for several rows belongs to each of them.
-        for row in rows[name][top + 1 : bottom + 1]:
-            row[left] = rows[name][top][left]
-    return rows[name]
 
 
-def _cell(value: Any) -> Cell:
-    if isinstance(value, bool | datetime.time | datetime.timedelta):
-        return str(value)
-    return value.strip() if isinstance(value, str) else value
+def _cell(value: Cell, reading: Reading) -> Cell:
+    if isinstance(value, str):
+        return value if reading.for_prediction and not value.isspace() else value.strip()
+    return str(value) if isinstance(value, bool) else value
+
+
+def _formatted(number: float, form: int, reading: Reading) -> FormattedNumber:
+    if form == PERCENT:
+        percent = f"{number * 100:.15g}"  # a spreadsheet's precision; 0.07 * 100 is not exactly 7
+        cell = FormattedNumber(number if reading.stored_units else percent)
+        cell.text = f"{percent}%"
+    else:
+        cell = FormattedNumber(number)
+        cell.text = cell_text(number).zfill(form) if cell.is_integer() else cell_text(number)
+    return cell

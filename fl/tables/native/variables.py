@@ -1,0 +1,42 @@
+"""Load the variables of an SPSS, Stata or SAS file with pyreadstat."""
+
+import math
+from collections.abc import Iterator
+from typing import Any
+
+from .process import serve
+
+
+def parse(path: str, kind: str, encoding: str | None, catalogue: str | None) -> Iterator[Any]:
+    """Yield the declared shape, then each variable with its cells, value labels and user-defined missing values."""
+    import pyreadstat
+
+    read = getattr(pyreadstat, f"read_{kind}")
+    options: dict[str, Any] = {"output_format": "dict"} | ({"encoding": encoding} if encoding else {})
+    _, metadata = read(path, metadataonly=True, **options)
+    yield metadata.number_rows or 0, metadata.number_columns or 0
+    formats = pyreadstat.read_sas7bcat(catalogue, **options)[1].value_labels if catalogue else {}
+    if kind in ("sav", "dta", "sas7bdat"):
+        options["user_missing"] = True
+    data, metadata = read(path, **options)
+    for name in list(data):
+        cells = [
+            "" if cell is None or (isinstance(cell, float) and math.isnan(cell)) else cell for cell in data.pop(name)
+        ]
+        sas_format = (metadata.variable_to_label.get(name) or "").rstrip("0123456789.")
+        labels = metadata.variable_value_labels.get(name) or formats.get(sas_format, {})
+        missing = list(metadata.missing_user_values.get(name, ()))
+        for span in metadata.missing_ranges.get(name, ()):
+            missing += [cell for cell in dict.fromkeys(cells) if _is_within(cell, span["lo"], span["hi"])]
+        yield {"name": name or "", "cells": cells, "labels": list(labels.items()), "missing": missing}
+
+
+def _is_within(cell: Any, low: Any, high: Any) -> bool:
+    try:
+        return cell != "" and bool(low <= cell <= high)
+    except TypeError:
+        return False
+
+
+if __name__ == "__main__":
+    serve(parse)

@@ -1,0 +1,72 @@
+"""Manifests need edition 4, and a task that is evaluated by a recipe needs a computing centre that has it."""
+
+from dataclasses import replace
+
+from bflnode.consensus.duties import AcceptTask, duties
+from bflnode.consensus.rejection import Reason
+from bflnode.consensus.task import TaskStatus
+from bflnode.consensus.transaction import TaskPublish
+from bflnode.consensus.types import BlobId
+from bflnode.fl.manifest import recipe_architecture
+from tests.consensus.economy.contract_harness import (
+    ORDER,
+    REQUESTER,
+    TERMS,
+    VALUED_TERMS,
+    accept,
+    network,
+    publish,
+    valuation_of,
+    value_answers,
+)
+from tests.consensus.setups import DEADLINES
+
+MANIFEST, RECIPE = BlobId(bytes(range(32))), recipe_architecture("a" * 64)
+
+
+def proposed(centres=(), architecture=RECIPE):
+    harness = network()
+    named = tuple(harness.keys[actor].account for actor in centres)
+    publish(harness, replace(VALUED_TERMS, manifest=MANIFEST, centres=named), architecture=architecture, rounds=1)
+    return harness
+
+
+def test_an_earlier_edition_refuses_a_manifest():
+    harness = network(edition=3)
+    body = TaskPublish(ORDER, replace(TERMS, manifest=MANIFEST))
+    assert harness.refusal(harness.sign(REQUESTER, body, nonce=harness.nonce(REQUESTER)))[1] is Reason.UNSUPPORTED
+
+
+def test_a_recipe_task_opens_once_a_named_centre_has_accepted():
+    harness = proposed([3])
+    accept(harness, 0, 1, 2)
+    assert harness.task.status is TaskStatus.PROPOSED
+    owed = [duties(harness.genesis, harness.tree, key.account, has_credential=False) for key in harness.keys[:4]]
+    assert [any(isinstance(duty, AcceptTask) for duty in own) for own in owed] == [False, False, False, True]
+    accept(harness, 3)
+    assert harness.task.status is TaskStatus.REGISTRATION
+
+
+def test_without_its_centre_it_is_refunded():
+    harness = proposed([3])
+    accept(harness, 0, 1, 2)
+    while harness.task.status is TaskStatus.PROPOSED:
+        harness.wait(DEADLINES.registration_ms)
+    assert (harness.task.status, harness.task.escrow) == (TaskStatus.CANCELLED, 0)
+
+
+def test_other_models_do_not_wait_for_a_centre():
+    harness = proposed([3], ORDER.architecture)
+    accept(harness, 0, 1, 2)
+    assert harness.task.status is TaskStatus.REGISTRATION
+
+
+def test_centres_with_the_recipe_act_first():
+    harness = proposed([3, 1])
+    harness.registers = False
+    accept(harness, 0, 1, 2)
+    harness.block(*(harness.register(actor, task=harness.task_id) for actor in (0, 1, 2)))
+    harness.play_round()
+    harness.block(*value_answers(harness))
+    centres = valuation_of(harness).centres
+    assert (centres[0], centres[-1]) == (harness.keys[1].account, harness.keys[3].account)

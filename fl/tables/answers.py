@@ -23,6 +23,7 @@ from bflnode.fl.samples import DatasetError, printable
 from bflnode.fl.text_file import TextFileError, atomic_text, decode, parse_toml_text, read_text
 
 from .columns import text_of
+from .formats import table_name
 from .table import Reading
 
 SUFFIX = ".toml"
@@ -84,7 +85,7 @@ NOTHING_ANSWERED = Answers()
 
 def answers_beside(data: Path) -> Path:
     """Where the answers about a data file are."""
-    return data.with_suffix(SUFFIX)
+    return data.parent / f"{table_name(data)}{SUFFIX}"
 
 
 def add_answers(path: Path, lines: Iterable[str]) -> Answers:

@@ -3,6 +3,7 @@
 import datetime
 import re
 import unicodedata
+from collections.abc import Iterable
 
 from .numerals import numeral
 
@@ -70,3 +71,14 @@ def is_word(cell: Cell) -> bool:
         return False
     text = plain(cell)
     return any(map(str.isalpha, text)) and numeral(text) is None and text.casefold() != "na"
+
+
+def negative_signs(cells: Iterable[Cell]) -> frozenset[str]:
+    """Return the dashes that mean "negative" rather than "missing", because the column also has + or ++."""
+    has_plus = any(isinstance(cell, str) and cell.strip() in ("+", "++", "+++", "(+)") for cell in cells)
+    return frozenset(("-", "--", "–") if has_plus else ())
+
+
+def name_words(name: str) -> list[str]:
+    """Split a column name into lower-case words, at punctuation, digits and camel case."""
+    return re.findall(r"[^\W\d_]+", re.sub(r"(?<=[a-z])(?=[A-Z])", " ", name).casefold())

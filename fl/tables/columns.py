@@ -12,11 +12,19 @@ from typing import Any
 
 from bflnode.fl.samples import MAX_CLASS_NAME, DatasetError, printable
 
+from .derived import operands
+
 MAX_NAME = 200
 """Characters of a column's name, a unit or a level."""
 
 DATE = "date"
 """The unit of days since 1970-01-01."""
+
+ASINH = "asinh"
+"""The transform for heavy tails: nearly linear within one scale of the centre, and logarithmic beyond."""
+
+_MAX_EXPONENT = 700
+"""The hyperbolic sine overflows a little above this."""
 
 MAX_WHOLE = 2**53
 """Up to here a float holds every whole number."""
@@ -42,6 +50,8 @@ class NumberColumn:
         scale: a usual distance from the centre; more than 0.
         missing: numbers that stand for a gap, such as 0 for a cholesterol that nobody measured.
         has_indicator: whether "is missing" is an input of its own.
+        transform: `ASINH` to apply that function between standardising and clipping; empty for none.
+        source: an expression (see `derived`) that computes the column if a table has none of this name.
     """
 
     name: str
@@ -52,10 +62,18 @@ class NumberColumn:
     scale: float = 1.0
     missing: tuple[float, ...] = ()
     has_indicator: bool = False
+    transform: str = ""
+    source: str = ""
 
     def __post_init__(self) -> None:
         check_name(self.name)
         check_name(self.unit or DATE)
+        if self.transform not in ("", ASINH):
+            raise SchemaError(f'has the transform {printable(self.transform)!r}: write "{ASINH}", or remove it')
+        if self.source:
+            check_name(self.source)
+            if not operands(self.source):
+                raise SchemaError(f'has the source {self.source!r}: write "COLUMN[1]" or "years(COLUMN, COLUMN)"')
         numbers = [self.centre, self.scale, *self.missing, *(end for end in (self.low, self.high) if end is not None)]
         if not all(map(math.isfinite, numbers)):
             raise SchemaError("has a number that isn't finite: correct it")
@@ -76,14 +94,21 @@ class NumberColumn:
         """The least and the largest number that can be."""
         return -math.inf if self.low is None else self.low, math.inf if self.high is None else self.high
 
+    def clipping_range(self, clip: float) -> tuple[float, float]:
+        """Return the values, in the column's unit, at which the encoding reaches -clip and clip."""
+        reach = self.scale * (math.sinh(min(clip, _MAX_EXPONENT)) if self.transform else clip)
+        return self.centre - reach, self.centre + reach
+
     def to_document(self) -> Document:
         """Its entry, without the name."""
         return _without_defaults(
+            source=self.source or None,
             unit=self.unit,
             low=self.low,
             high=self.high,
             centre=self.centre,
             scale=self.scale,
+            transform=self.transform or None,
             missing=self.missing,
             indicator=self.has_indicator,
         )
@@ -175,9 +200,7 @@ def read_column(name: str, entry: object) -> SchemaColumn:
     """
     if not isinstance(entry, Mapping):
         raise SchemaError('needs an entry such as { unit = "mg/dl", centre = 240, scale = 50 } or { levels = [1, 2] }')
-    _refuse_unknown(
-        entry, ("levels", *_COMMON) if "levels" in entry else ("unit", "low", "high", "centre", "scale", *_COMMON)
-    )
+    _refuse_unknown(entry, ("levels", *_COMMON) if "levels" in entry else (*_NUMERIC, *_COMMON))
     has_indicator = entry.get("indicator", False)
     if not isinstance(has_indicator, bool):
         raise SchemaError(f"has the indicator {has_indicator!r}: write true or false")
@@ -185,12 +208,11 @@ def read_column(name: str, entry: object) -> SchemaColumn:
     if "levels" in entry:
         levels, codes = (tuple(map(text_of, values)) for values in (_list(entry, "levels"), missing))
         return CategoryColumn(name=name, levels=levels, missing=codes, has_indicator=has_indicator)
-    unit = entry.get("unit", "")
-    if not isinstance(unit, str):
-        raise SchemaError(f"has the unit {unit!r}: write it in quotes")
     return NumberColumn(
         name=name,
-        unit=unit,
+        unit=_text(entry, "unit"),
+        transform=_text(entry, "transform"),
+        source=_text(entry, "source"),
         low=_number(entry, "low"),
         high=_number(entry, "high"),
         centre=_number(entry, "centre") or 0.0,
@@ -254,6 +276,7 @@ def refuse_twins(names: Iterable[str], what: str) -> None:
         seen.add(comparable(name))
 
 
+_NUMERIC = ("unit", "low", "high", "centre", "scale", "transform", "source")
 _COMMON = ("missing", "indicator")
 
 
@@ -265,6 +288,13 @@ def _refuse_unknown(entry: Mapping[str, object], known: tuple[str, ...]) -> None
     unknown = [key for key in entry if key not in known]
     if unknown:
         raise SchemaError(f"has an unknown entry {printable(str(unknown[0]))!r}: valid entries are {', '.join(known)}")
+
+
+def _text(entry: Mapping[str, object], key: str) -> str:
+    text = entry.get(key, "")
+    if not isinstance(text, str):
+        raise SchemaError(f"has the {key} {printable(repr(text))}: write it in quotes")
+    return text
 
 
 def _number(entry: Mapping[str, object], key: str) -> float | None:

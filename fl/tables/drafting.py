@@ -13,18 +13,25 @@ from itertools import pairwise
 import numpy as np
 from numpy.typing import NDArray
 
-from bflnode.fl.samples import DatasetError, printable
+from bflnode.fl.architectures import MAX_ROW
+from bflnode.fl.samples import MAX_CLASS_NAME, DatasetError, printable
 
-from .columns import CategoryColumn, NumberColumn, SchemaColumn, TargetClass, text_of
-from .persons import MAX_CATEGORY_VALUES, is_personal, likely_persons
-from .schema import Schema
-from .schema_text import schema_text
-from .spread import centre_and_spread, stray_zeros
+from . import semantics
+from .answers import NOTHING_ANSWERED
+from .cells import match_key
+from .columns import ASINH, MAX_NAME, CategoryColumn, NumberColumn, SchemaColumn, TargetClass, comparable, text_of
+from .findings import are_many
+from .gaps import codes_among
+from .leakage import leakage_warning
+from .persons import MAX_CATEGORY_VALUES, MIN_PERSONS, count_persons, is_personal, likely_persons
+from .schema import LATEST_VERSION, Schema
+from .schema_text import schema_text, toml_key, toml_value
+from .spread import STRAY_SPREADS, centre_and_spread, is_zero_isolated, stray_zeros
 from .table import Column, Table
-from .translation import OTHER, distinct
-from .units import CONVERSIONS
+from .translation import OTHER, distinct, translated, translated_labels
+from .units import stated_unit
 
-MIN_ROWS = 5
+MIN_ROWS = MIN_PERSONS
 """Persons who must have a value before the schema names it: the usual minimum cell size in published statistics."""
 
 MAX_CODES = 5
@@ -40,7 +47,13 @@ GAP_SHARE = 0.05
 """From this share of gaps on, "is missing" becomes an input."""
 
 LIMIT_SCALES = 10
-"""How far from the centre numbers are believed."""
+"""A generous distance from the centre for programs that set `low` and `high`; drafts set neither."""
+
+TAIL_SCALES, TAIL_SHARE = 4, 0.005
+"""A column is heavy-tailed with this proportion of values beyond so many scales; a normal one has 0.00006."""
+
+MAGNITUDES = (1e-30, 1e30)
+"""The smallest scale and the largest value of a drafted column: exported models compute in float32."""
 
 MAX_VISITS = 20
 """Many values that look like names or record numbers are taken for persons up to this median number of rows each."""
@@ -60,10 +73,9 @@ _TITLE = f"""\
 # - Each class lists its target values: ill = [1, 2, 3], or no = ["no", "nein"], or high = {{ at_least = 7 }}.
 # - Numeric levels were read as categorical codes. For a numeric column, write centre and scale instead.
 # - Add units where numbers have one, such as unit = "mg/dl": other sites are then warned if theirs differ.
+# - Extreme values are clipped. Add low and high only for impossible values, which then count as missing.
 
 """
-
-_IDENTIFIER = re.compile(r"(.*(^|[^a-z]))?(id|nr|no|number|nummer|index|row|ssn|mrn)([^a-z].*)?", re.IGNORECASE)
 
 
 @dataclass(frozen=True, slots=True)
@@ -79,6 +91,11 @@ class Draft:
     schema: Schema
     remarks: Mapping[str, str] = field(default_factory=dict)
     left_out: Mapping[str, str] = field(default_factory=dict)
+
+    def decisions(self) -> list[str]:
+        """List the excluded columns and the remarks, one line each."""
+        excluded = [f"left out: {printable(name)} {why}" for name, why in self.left_out.items()]
+        return [*excluded, *(f"{name}: {remark}" for name, remark in self.remarks.items())]
 
     def to_text(self) -> str:
         """The file that people edit."""
@@ -111,24 +128,71 @@ def drafted(table: Table, target: str, cuts: Sequence[float] = (), names: Sequen
             found = ", ".join(one.name for one in classes)
             raise DatasetError(f"{wanted.name} has {len(classes)} classes, not {len(names)}: give names for {found}")
         classes = tuple(replace(one, name=name) for one, name in zip(classes, names, strict=True))
-    columns = []
-    for own in table.columns:
-        if own is wanted:
-            continue
-        column = drafted_column(own, remarks, persons)
-        if own.name == table.unit or (not isinstance(column, str) and is_personal(own)):
-            column = "identifies a person"
-        if isinstance(column, str):
-            left_out[own.name] = column
-        else:
-            columns.append(column)
+    columns, values = _inputs(table, wanted, persons, remarks, left_out)
     if not columns:
-        raise DatasetError(f"{table.path} has no column besides {wanted.name!r} to predict it from")
-    return Draft(Schema(target=wanted.name, classes=classes, columns=tuple(columns)), remarks, left_out)
+        reasons = "".join(f"; {printable(name)} {why}" for name, why in list(left_out.items())[:3])
+        raise DatasetError(f"{table.path} has no column besides {wanted.name!r} to predict it from{reasons}")
+    schema = Schema(target=wanted.name, classes=classes, columns=tuple(columns), version=LATEST_VERSION)
+    table = replace(table, parsed=values)
+    labels, _ = translated_labels(table, schema, NOTHING_ANSWERED)
+    for column in columns:
+        if warning := leakage_warning(translated(table, column, NOTHING_ANSWERED), labels, wanted.name):
+            _remark(remarks, column.name, warning)
+    return Draft(schema, {name: text for name, text in remarks.items() if name not in left_out}, left_out)
+
+
+def _inputs(
+    table: Table, target: Column, persons: NDArray[np.uint64], remarks: dict[str, str], left_out: dict[str, str]
+) -> tuple[list[SchemaColumn], dict[str, Column]]:
+    """Draft the input columns, and return their values by name; fills in `remarks` and `left_out`."""
+    columns, values = list[SchemaColumn](), dict[str, Column]()
+    taken, features = {comparable(target.name)}, 0
+    questioned = {doubt.column for doubt in table.doubts}
+    for own in table.columns:
+        if own is target:
+            continue
+        if own.name == table.unit or is_personal(own):
+            left_out[own.name] = "identifies a person"
+            continue
+        derived = {name: one for name, one in semantics.derived_columns(table, own) if not table.has(name)}
+        # The reader asks about censored values and missing value codes unless the column mapping settles them.
+        is_open = own.raw is None or own.name in questioned
+        plain = semantics.with_limits(own, table.structure.likely_decimal) if is_open else own
+        for name, found in (derived or {own.name: plain}).items():
+            column: SchemaColumn | str
+            if not _is_name(name) or not _is_name(found.name):
+                column = f"needs a name of at most {MAX_NAME} printable characters: rename it"
+            elif comparable(name) in taken:
+                column = "has the name of another column, apart from letter case: rename it"
+            elif derived:
+                column = _number(replace(found, name=name), remarks, persons, source=found.name)
+            else:
+                column = drafted_column(found, remarks, persons, guess_codes=is_open)
+            if not isinstance(column, str) and features + len(column.features) > MAX_ROW:
+                column = f"would exceed the limit of {MAX_ROW} features"
+            if isinstance(column, str):
+                left_out[name] = column
+                continue
+            columns.append(column)
+            taken.add(comparable(name))
+            values[name], features = found, features + len(column.features)
+    return columns, values
+
+
+def _is_name(text: str) -> bool:
+    return 0 < len(text) <= MAX_NAME and text.isprintable()
+
+
+def _remark(remarks: dict[str, str], name: str, text: str) -> None:
+    remarks[name] = f"{remarks[name]}; {text}" if name in remarks else text
 
 
 def drafted_column(
-    own: Column, remarks: dict[str, str] | None = None, persons: NDArray[np.uint64] | None = None
+    own: Column,
+    remarks: dict[str, str] | None = None,
+    persons: NDArray[np.uint64] | None = None,
+    *,
+    guess_codes: bool = True,
 ) -> SchemaColumn | str:
     """The schema's column, or why there is none.
 
@@ -136,38 +200,46 @@ def drafted_column(
         own: a site's.
         remarks: get what was guessed, by column.
         persons: (rows,) keys that are equal within a person; None counts each row as a person.
+        guess_codes: whether outliers such as 999 are drafted as missing value codes.
     """
     remarks = {} if remarks is None else remarks
-    texts, places = distinct(own)
-    if not len(texts):
+    texts, places = _merged_values(own)
+    if not texts:
         return "is empty here"
-    if len(texts) == 1:
-        return "is constant at this site"
+    if semantics.is_birth_date(own):
+        source = toml_value(f"years({own.name}, 2025-01-01)")
+        return f"has birth dates; for the age at a date, add age = {{ source = {source}, centre = 50, scale = 20 }}"
     if own.is_date:
         return "has dates, which tend to identify the site rather than describe the record"
-    gaps = int((places < 0).sum())
-    has_indicator = gaps >= max(MIN_ROWS, GAP_SHARE * len(places))
-    if own.numbers is None or (len(texts) <= MAX_CODES and not np.any(own.numbers % 1 > 0)):
-        counts = _count_persons(places, persons)
-        category = _category(own, texts, counts, has_indicator=has_indicator)
-        if not isinstance(category, str) and _look_personal(texts, counts):
-            return "looks like names or record numbers"
-        return category
-    if persons is not None and len(np.unique(persons[places >= 0])) < MIN_ROWS:
-        return f"has values for fewer than {MIN_ROWS} persons"
-    numbers = own.numbers[~np.isnan(own.numbers)]
-    if len(texts) == len(numbers) and _IDENTIFIER.fullmatch(own.name) and not np.any(numbers % 1 > 0):
+    if len(texts) == 1 and not _needs_indicator(places < 0):
+        return "is constant at this site"
+    if semantics.is_record_identifier(own):
         return "looks like a record identifier"
-    return _number(own.name, numbers, remarks, has_indicator=has_indicator)
+    is_code = len(texts) > MAX_CODES and semantics.is_code(own)
+    if own.numbers is not None and not is_code:
+        has_few_integers = len(texts) <= MAX_CODES and not np.any(own.numbers % 1 > 0)
+        if not has_few_integers or semantics.is_quantity(own.name):
+            return _number(own, remarks, persons, guess_codes=guess_codes)
+    has_indicator = len(texts) > 1 and _needs_indicator(places < 0)
+    category = _category(own, texts, count_persons(places, persons), has_indicator=has_indicator, is_code=is_code)
+    if is_code and not isinstance(category, str):
+        _remark(remarks, own.name, "read as codes because of its name; for a quantity, write centre and scale")
+    return category
 
 
-def _count_persons(places: NDArray[np.int64], persons: NDArray[np.uint64] | None) -> NDArray[np.int64]:
-    """For each distinct value, the number of persons who have it."""
-    present = places[places >= 0]
-    if persons is not None:
-        indices = np.unique(persons[places >= 0], return_inverse=True)[1]
-        present = np.unique(present * len(places) + indices) // len(places)
-    return np.bincount(present)
+def _merged_values(own: Column) -> tuple[list[str], NDArray[np.int64]]:
+    """As `distinct`, but with one value for all spellings that a schema cannot tell apart."""
+    texts, places = distinct(own)
+    if own.numbers is not None:
+        return texts, places
+    first: dict[str, int] = {}
+    indices = [first.setdefault(match_key(text), index) for index, text in enumerate(texts)]
+    kept, merged = np.unique(np.array(indices, np.int64), return_inverse=True)
+    return [texts[index] for index in kept], np.append(merged, -1)[places]
+
+
+def _needs_indicator(is_missing: NDArray[np.bool_]) -> bool:
+    return bool(is_missing.sum() >= max(MIN_ROWS, GAP_SHARE * len(is_missing)))
 
 
 def _look_personal(texts: list[str], counts: NDArray[np.int64]) -> bool:
@@ -176,51 +248,82 @@ def _look_personal(texts: list[str], counts: NDArray[np.int64]) -> bool:
     return sum(_NAME_OR_NUMBER.fullmatch(text) is not None for text in texts) >= 0.9 * len(texts)
 
 
-def _category(own: Column, texts: list[str], counts: NDArray[np.int64], *, has_indicator: bool) -> CategoryColumn | str:
-    frequent = sorted((place for place in range(len(texts)) if counts[place] >= MIN_ROWS), key=lambda x: -counts[x])
-    kept = frequent[:MAX_LEVELS]
-    if not kept or counts[kept].sum() < counts.sum() / 2:
+def _category(
+    own: Column, texts: list[str], counts: NDArray[np.int64], *, has_indicator: bool, is_code: bool
+) -> CategoryColumn | str:
+    frequent = [place for place, text in enumerate(texts) if counts[place] >= MIN_ROWS and _is_name(text)]
+    kept = sorted(frequent, key=lambda place: -counts[place])[:MAX_LEVELS]
+    if len(texts) > MAX_LEVELS and semantics.is_number_with_words(own.name, texts):
+        return f"mixes numbers with text: list the texts as missing.{toml_key(own.name)} in the column mapping file"
+    if counts[frequent].sum() < counts.sum() / 2:
+        if len(texts) > MAX_LEVELS and semantics.is_free_text(texts):
+            return "looks like free text, which needs a task with a text encoder"
         return f"has mostly values that fewer than {MIN_ROWS} persons share"
+    if _look_personal(texts, counts):
+        return "looks like names or record numbers"
+    if counts[kept].sum() < counts.sum() / 2:
+        return f"has too many categories for {MAX_LEVELS} levels to cover half of the rows: group them"
     # In an order that tells nothing of how frequent they are: numbers come sorted, texts are sorted here.
     levels = [
         texts[place] for place in (sorted(kept) if own.numbers is not None else sorted(kept, key=texts.__getitem__))
     ]
-    if len(kept) < len(texts) and OTHER not in levels:
+    if (is_code or len(kept) < len(texts)) and OTHER not in map(comparable, levels):
         levels.append(OTHER)
-    if len(levels) == 1:
+    if len(levels) == 1 < len(texts):
         return "is constant at this site"
     return CategoryColumn(name=own.name, levels=tuple(levels), has_indicator=has_indicator)
 
 
-def _number(name: str, numbers: NDArray[np.float64], remarks: dict[str, str], *, has_indicator: bool) -> NumberColumn:
-    zeros = stray_zeros(numbers)
-    if zeros:
-        numbers = numbers[numbers != 0]
-        has_indicator = has_indicator or zeros >= MIN_ROWS
-        remarks[name] = "0 is an outlier and is treated as a missing value; remove `missing` if it is a real value"
-    centre, spread = centre_and_spread(numbers)
-    scale = _round_number(spread)
-    far = LIMIT_SCALES * max(spread, float(np.quantile(numbers, 0.95) - centre) / 1.645)
+def _number(
+    own: Column,
+    remarks: dict[str, str],
+    persons: NDArray[np.uint64] | None,
+    *,
+    source: str = "",
+    guess_codes: bool = True,
+) -> NumberColumn | str:
+    assert own.numbers is not None, "the column is numeric"
+    is_known = np.isfinite(own.numbers)
+    if persons is not None and len(np.unique(persons[is_known])) < MIN_ROWS:
+        return f"has values for fewer than {MIN_ROWS} persons"
+    codes = [code for code, rows in codes_among(own) if guess_codes and rows >= MIN_ROWS]
+    numbers = own.numbers[is_known & ~np.isin(own.numbers, codes)].clip(-MAGNITUDES[1], MAGNITUDES[1])
+    if _is_zero_a_code(numbers):
+        codes, numbers = [0.0, *codes], numbers[numbers != 0]
+    if source:
+        _remark(remarks, own.name, f"computed as {source}")
+    for code in codes:
+        text = "is an outlier and is treated as a missing value; remove it from `missing` if it is a real value"
+        _remark(remarks, own.name, f"{text_of(code)} {text}")
+    centre, scale = _standardisation(numbers)
+    distances = np.abs(numbers - centre) / scale
     return NumberColumn(
-        name=name,
-        unit=_unit_in(name),
-        low=0.0 if numbers.min() >= 0 else _tidy(math.floor((centre - far) / scale) * scale),
-        high=_tidy(math.ceil((centre + far) / scale) * scale),
-        centre=_tidy(round(centre / scale * 2) * scale / 2),
+        name=own.name,
+        unit=stated_unit(own),
+        centre=centre,
         scale=scale,
-        missing=(0.0,) if zeros else (),
-        has_indicator=has_indicator,
+        transform=ASINH if np.mean(distances > TAIL_SCALES) >= TAIL_SHARE else "",
+        missing=tuple(codes),
+        has_indicator=_needs_indicator(~is_known) or int(is_known.sum()) - len(numbers) >= MIN_ROWS,
+        source=source,
     )
 
 
-def _unit_in(name: str) -> str:
-    """The unit that a column's name ends with: "weight (kg)", "body_mass_g"."""
-    bracket = re.search(r"[(\[]([^()\[\]]+)[)\]]\s*$", name)
-    last = bracket[1].strip() if bracket else re.split(r"[_\s]", name)[-1]
-    return last if bracket or (last != name and last in _UNITS) else ""
+def _is_zero_a_code(numbers: NDArray[np.float64]) -> bool:
+    """Whether 0 seems to mean "not measured". In a column that is mostly 0, it is the normal amount."""
+    zeros, (centre, scale) = int((numbers == 0).sum()), _standardisation(numbers)
+    if not 0 < zeros < len(numbers) / 2:
+        return False
+    if centre > STRAY_SPREADS * scale and are_many(zeros, len(numbers)):
+        return True
+    return bool(stray_zeros(numbers)) and is_zero_isolated(numbers, centre)
 
 
-_UNITS = {conversion.source for conversion in CONVERSIONS}
+def _standardisation(numbers: NDArray[np.float64]) -> tuple[float, float]:
+    """Return a rounded centre and scale."""
+    centre, spread = centre_and_spread(numbers)
+    scale = _round_number(max(spread or abs(centre) or 1.0, abs(centre) * 1e-7, MAGNITUDES[0]))
+    return _tidy(round(centre / scale * 2) * scale / 2), scale
 
 
 def _round_number(number: float) -> float:
@@ -238,8 +341,8 @@ def _classes(
     table: Table, target: Column, remarks: dict[str, str], persons: NDArray[np.uint64]
 ) -> tuple[TargetClass, ...]:
     """A class for each value that several persons have."""
-    texts, places = distinct(target)
-    counts = _count_persons(places, persons)
+    texts, places = _merged_values(target)
+    counts = count_persons(places, persons)
     names = [text for text, count in zip(texts, counts, strict=True) if count >= MIN_ROWS]
     if target.numbers is not None and len(texts) > MAX_CLASSES:
         raise DatasetError(
@@ -251,8 +354,17 @@ def _classes(
             f"{table.path}: {target.name} has {len(names)} values with {MIN_ROWS} or more persons each, but only 2 to "
             f"{MAX_CLASSES} can be classes: name another --target, or draft from a site that has all classes"
         )
+    if counts[counts >= MIN_ROWS].sum() < counts.sum() / 2:
+        raise DatasetError(
+            f"{table.path}: most values of {target.name} are too rare to be classes: group them, or change --target"
+        )
+    if unusable := [name for name in names if len(name) > MAX_CLASS_NAME or not name.isprintable()]:
+        raise DatasetError(
+            f"{table.path}: {target.name} has the value {printable(unusable[0])!r}: shorten class names to "
+            f"{MAX_CLASS_NAME} printable characters"
+        )
     if len(names) < len(texts):
-        remarks[names[-1]] = "rarer values aren't named here: add them to a class, or their rows are left out"
+        remarks[names[-1]] = "the target also has rarer values: add them to a class, or their rows are left out"
     ordered = names if target.numbers is not None else sorted(names)
     return tuple(TargetClass(name=name, values=(name,)) for name in ordered)
 

@@ -7,6 +7,7 @@ from bflnode.fl.samples import LabelledData
 
 from .answers import NOTHING_ANSWERED, Answers
 from .columns import CategoryColumn, NumberColumn
+from .parsing import ensure_parsed
 from .schema import Schema
 from .table import Table
 from .translation import NOTHING, Translated, translated, translated_labels
@@ -22,6 +23,7 @@ def encoded(table: Table, schema: Schema, answers: Answers = NOTHING_ANSWERED) -
     Raises:
         DatasetError: a column of the schema isn't there, and no answer says so.
     """
+    table = ensure_parsed(table, schema, answers)
     labels, _ = translated_labels(table, schema, answers)
     is_labelled = labels != NOTHING
     units = None if table.units is None else table.units[is_labelled]
@@ -36,6 +38,7 @@ def encoded_inputs(table: Table, schema: Schema, answers: Answers = NOTHING_ANSW
     Raises:
         DatasetError: a column of the schema isn't there, and no answer says so.
     """
+    table = ensure_parsed(table, schema, answers)
     inputs = np.zeros((table.rows, 1, 1, schema.features), dtype=np.float32)
     for column, part in zip(schema.columns, schema.parts, strict=True):
         _fill(inputs[:, 0, 0, part], translated(table, column, answers), schema.clip)
@@ -48,7 +51,9 @@ def _fill(inputs: NDArray[np.float32], found: Translated, clip: float) -> None:
     is_gap = np.isnan(values)
     match column:
         case NumberColumn():
-            scaled = np.clip((values - column.centre) / column.scale, -clip, clip)
+            with np.errstate(over="ignore"):
+                standardised = (values - column.centre) / column.scale
+            scaled = np.clip(np.arcsinh(standardised) if column.transform else standardised, -clip, clip)
             inputs[:, 0] = np.where(is_gap, 0.0, scaled)
         case CategoryColumn(levels=levels) if len(levels) == 2:
             inputs[:, 0] = np.where(is_gap, 0.0, 2 * values - 1)

@@ -23,6 +23,9 @@ SPREADSHEET_DAYS = (5_000, 60_000)
 MAX_LISTED = 20
 """Values that a line of answers lists; a column with more is better corrected in its file."""
 
+CODE_QUESTION = "a missing value code?"
+"""Ends every question that a schema and a column mapping can answer."""
+
 _DATE_NAME = re.compile(r"dat(?:e|um|a)\b|fecha|_at$|date$|datum$", re.IGNORECASE)
 _BARE_KEY = re.compile(r"[A-Za-z0-9_-]+")
 
@@ -53,7 +56,7 @@ def ask_about_gaps(
     parts += [f"{code:g} occurs {count} times, far from all other values" for code, count in codes]
     if parts:
         line = missing_line(name, [*strays, *(f"{code:g}" for code, _ in codes)])
-        question = f"{name}: {'; '.join(parts)}. Is that a missing value code?"
+        question = f"{name}: {'; '.join(parts)}. Is that {CODE_QUESTION}"
         remarks.doubts.append(Doubt(name, question, f"{line}  # remove any real values from this list"))
 
 

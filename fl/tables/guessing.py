@@ -1,7 +1,7 @@
 """What a site's person probably means: which column, which unit, which value. All of it is shown before it counts."""
 
 import math
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 from difflib import SequenceMatcher
 
@@ -12,7 +12,7 @@ from .columns import DATE, NumberColumn, SchemaColumn, comparable
 from .spread import centre_and_spread
 from .table import Column, name_key
 from .translation import OTHER, distinct, number_in
-from .units import CONVERSIONS, Conversion
+from .units import CONVERSIONS, Conversion, is_known_unit, quantity_of, split_unit, unit_key
 
 UNLIKE = 3.0
 """From this distance on (`distance`), numbers are in another unit, or of another thing."""
@@ -32,6 +32,15 @@ FEW = 10
 MIN_STEM = 3
 """Letters that tell a name by its beginning: `chol` is cholesterol."""
 
+MAX_NAME_PAIRS = 10_000
+"""Pairs of unmatched columns whose spelling is compared; beyond this only equivalent names match, in linear time."""
+
+MAX_VALUE_PAIRS = 400
+"""Pairs of unmatched columns whose values are compared; among more, similar values are a coincidence."""
+
+SAMPLE_ROWS = 1000
+"""Evenly spaced rows that represent a column in that comparison."""
+
 _OPPOSITES = tuple(
     tuple(frozenset(side.split()) for side in sides)
     for sides in (
@@ -48,17 +57,12 @@ _OPPOSITES = tuple(
 """Pairs of words, with what else they are called."""
 
 
-_SAME_NAMES = (
-    frozenset({"sex", "gender", "geschlecht", "sexe", "sexo", "sesso", "geslacht", "kön", "køn", "płeć", "пол"}),
-    frozenset({"age", "alter", "âge", "edad", "età", "idade", "leeftijd", "ålder", "alder", "wiek", "возраст"}),
-)
-"""What columns of people are called in other languages."""
-
-
 def distance(numbers: NDArray[np.float64], column: NumberColumn) -> float:
     """How unlike the schema's some numbers are: in scales from its centre, and in how far they spread."""
     centre, spread = centre_and_spread(numbers)
-    stretch = math.log(spread / column.scale) if spread and len(numbers) >= FEW else 0.0
+    # If most values are equal, the spread comes from a few others and varies widely between samples.
+    has_spread = spread and len(numbers) >= FEW and np.mean(numbers == centre) < 0.5
+    stretch = math.log(spread) - math.log(column.scale) if has_spread else 0.0
     return abs(centre - column.centre) / column.scale + abs(stretch)
 
 
@@ -66,13 +70,33 @@ def conversion(numbers: NDArray[np.float64], column: NumberColumn) -> Conversion
     """What takes numbers to the schema's unit; None where they are like it as they are, or like nothing known."""
     if not len(numbers) or distance(numbers, column) < UNLIKE:
         return None
-    known = [
-        one
-        for one in CONVERSIONS
-        if (comparable(one.target) == comparable(column.unit) if column.unit else are_alike(one.what, column.name))
-    ]
-    found = min(known, key=lambda one: distance(one.apply(numbers), column), default=None)
-    return found if found is not None and distance(found.apply(numbers), column) <= LIKE else None
+    known = _conversions_to(column)
+    named = [one for one in known if one.what == quantity_of(column.name)]
+    # A few extreme values fit some power of ten by chance.
+    for candidates in (named, known if len(numbers) >= FEW or not named else []):
+        found = min(candidates, key=lambda one: distance(one.apply(numbers), column), default=None)
+        if found is not None and distance(found.apply(numbers), column) <= LIKE:
+            return found
+    return None
+
+
+def stated_conversion(numbers: NDArray[np.float64], column: NumberColumn, unit: str) -> Conversion | None:
+    """Return the conversion from the unit that a table states to the schema's unit, if one is known."""
+    if unit and column.unit:
+        known = [one for one in _conversions_to(column) if unit_key(one.source) == unit_key(unit)]
+    elif unit == "%" and distance(numbers / 100, column) < UNLIKE <= distance(numbers, column):
+        known = [one for one in CONVERSIONS if one.target == "1"]
+    else:
+        return None
+    return min(known, key=lambda one: distance(one.apply(numbers), column), default=None)
+
+
+def _conversions_to(column: NumberColumn) -> list[Conversion]:
+    quantity, unit = quantity_of(column.name), unit_key(column.unit)
+    if not unit:
+        return [one for one in CONVERSIONS if are_alike(one.what, quantity or column.name)]
+    known = [one for one in CONVERSIONS if unit_key(one.target) == unit]
+    return [one for one in known if not one.is_molar or quantity in ("", one.what)]
 
 
 def columns(wanted: Sequence[SchemaColumn], unused: Sequence[Column]) -> Mapping[str, Column]:
@@ -85,11 +109,46 @@ def columns(wanted: Sequence[SchemaColumn], unused: Sequence[Column]) -> Mapping
     Returns:
         By name in the schema; none where several are possible.
     """
-    alike = {one.name: [own for own in unused if are_alike(own.name, one.name)] for one in wanted}
-    found = _unambiguous(alike)
-    rest = [own for own in unused if all(own is not taken for taken in found.values())]
-    possible = {one.name: [own for own in rest if _could_be(own, one)] for one in wanted if one.name not in found}
-    return {**found, **_unambiguous(possible)}
+    by_meaning = defaultdict[str, list[Column]](list)
+    for own in unused:
+        by_meaning[name_meaning(own.name)].append(own)
+    found = _unambiguous({one.name: by_meaning[name_meaning(one.name)] for one in wanted})
+    wanted, unused = _unmatched(wanted, unused, found)
+    if len(wanted) * len(unused) <= MAX_NAME_PAIRS:
+        found |= _unambiguous({one.name: [own for own in unused if are_alike(own.name, one.name)] for one in wanted})
+        wanted, unused = _unmatched(wanted, unused, found)
+    if len(wanted) * len(unused) <= MAX_VALUE_PAIRS:
+        found |= _unambiguous({one.name: [own for own in unused if _could_be(_sample(own), one)] for one in wanted})
+    return found
+
+
+def name_meaning(name: str) -> str:
+    """Return a key that is equal for names that differ only in a known unit, abbreviation or translation."""
+    rest, unit = split_unit(name)
+    if unit and not is_known_unit(unit):
+        return name_key(name)
+    return quantity_of(name) or name_key(rest)
+
+
+def _unmatched(
+    wanted: Sequence[SchemaColumn], unused: Sequence[Column], found: Mapping[str, Column]
+) -> tuple[list[SchemaColumn], list[Column]]:
+    taken = {own.name for own in found.values()}
+    return [one for one in wanted if one.name not in found], [own for own in unused if own.name not in taken]
+
+
+def _sample(own: Column) -> Column:
+    cells = own.texts if own.numbers is None else own.numbers
+    assert cells is not None, "a column has numbers or texts"
+    return own.take(np.arange(0, len(cells), max(1, len(cells) // SAMPLE_ROWS)))
+
+
+def are_safe_values(meant: Mapping[str, str]) -> bool:
+    """Whether a result of `values` is unambiguous.
+
+    A single character needs its opposite beside it: 1 may belong to a 1/2 coding, and M may be "mujer".
+    """
+    return bool(meant) and (all(len(value) > 1 for value in meant) or len(meant) == len(set(meant.values())) == 2)
 
 
 def values(strange: Iterable[str], levels: Iterable[str]) -> Mapping[str, str]:
@@ -111,7 +170,7 @@ def are_synonyms(one: str, other: str) -> bool:
 def are_alike(one: str, other: str) -> bool:
     """Whether two names mean the same, begin alike, as chol and cholesterol do, or differ in few letters."""
     first, second = sorted((name_key(one), name_key(other)), key=len)
-    if any({first, second} <= names for names in _SAME_NAMES):
+    if quantity_of(one) and quantity_of(one) == quantity_of(other):
         return True
     if len(first) >= MIN_STEM and second.startswith(first):
         return True

@@ -6,6 +6,7 @@ otherwise is asked.
 
 import datetime
 import math
+import re
 from collections import Counter
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field, replace
@@ -14,10 +15,11 @@ from itertools import islice
 import numpy as np
 from numpy.typing import NDArray
 
-from .cells import Cell, as_text, is_missing, is_missing_word, plain
+from .cells import Cell, as_text, is_missing, is_missing_word, negative_signs, plain
 from .dates import Written, day_first_of, days_since_epoch, written_date
-from .gaps import ask_about_gaps, codes_among, missing_line
+from .gaps import CODE_QUESTION, ask_about_gaps, codes_among, missing_line
 from .numerals import UNSURE, Numeral, is_limit, numeral
+from .persons import MIN_PERSONS
 from .raw import IndexedCells
 from .table import Column, Doubt, Kind, Reading, Remarks, setting_for
 
@@ -32,6 +34,12 @@ MANY = 10_000
 
 MAX_SIGN = 10
 """Characters that no spelling of a missing value has."""
+
+MAX_GRADES = 5
+"""Up to so many integers beside a recurring text, as in 0, 1, 2, 3+, are categories."""
+
+_LETTER_CODE = re.compile(r"[A-Z][0-9]{2,4}(?:\.[0-9]{1,2})?")
+"""Such as ICD-9's V57 and E880.9, which stand among numeric codes."""
 
 SAMPLE = 1000
 """Distinct cells that show what a file's other cells mean."""
@@ -142,7 +150,7 @@ class _Judge:
         others = [place for place in self.texts if place not in found and place not in self.signs]
         # "none" can be nought, unless Python wrote it.
         close = [place for place in others if is_limit(self.texts[place]) or self.texts[place] in ("none", "NONE")]
-        strays = [place for place in others if place not in close and not is_missing_word(self.texts[place])]
+        strays = sorted(place for place in set(others) - set(close) if not is_missing_word(self.texts[place]))
         good, bad = self._count(found), self._count(strays)
         if not good or bad > MAX_STRAY * (good + bad) or (self.cells.missing == () and (close or strays)):
             if good > bad and self.cells.missing is None:
@@ -186,6 +194,9 @@ class _Judge:
         strays = self._strays({*own, *written}, "numbers")
         if strays is None:
             return None
+        if self._are_levels(strays, [*own.values(), *(found.value(".") for found in written.values() if strays)]):
+            self._note(f"{self._example(strays)} looks like a code: the column is read as text.")
+            return None
         if unit and units[""]:
             question = f"Some numbers have the unit {unit!r} and others none. Are all in that unit?"
             self._ask(question, "Use one unit and format for the whole column.")
@@ -196,6 +207,13 @@ class _Judge:
         suspects = codes_among(column) if self.cells.missing is None else []
         ask_about_gaps(column.name, self.remarks, *self._said_of(strays, "numbers"), suspects)
         return column
+
+    def _are_levels(self, strays: Sequence[int], numbers: Sequence[float]) -> bool:
+        """Whether the texts among a column's numbers show that all its values are categories."""
+        if self._count(strays) < MIN_PERSONS:
+            return False
+        are_grades = len(set(numbers)) <= MAX_GRADES and all(number.is_integer() for number in numbers)
+        return are_grades or all(_LETTER_CODE.fullmatch(self.texts[place]) for place in strays)
 
     def _decimal_mark(self, written: dict[int, Numeral]) -> str:
         """What unsure marks are."""
@@ -248,7 +266,9 @@ class _Judge:
             self._ask(question, f"{missing_line(self.cells.name, ())}  # if so; else write years with four digits")
 
     def _categories(self) -> Column:
-        gone = self.listed if self.cells.missing == () else self.signs
+        negative = negative_signs(self.texts.values())
+        signs = {place for place in self.signs if self.texts[place] not in negative}
+        gone = self.listed if self.cells.missing == () else signs | self.listed
         if self.cells.missing is None:
             gone = gone | self._missing_words()
         kept = {place: as_text(value) for place, value in enumerate(self.cells.values) if place not in gone}
@@ -277,7 +297,7 @@ class _Judge:
         missing = {place for place in words if self.texts[place] == "NA" and not are_codes}
         if unsure := [place for place in words if place not in missing]:
             text = self.texts[unsure[0]]
-            question = f"Is {self._example(unsure)} a missing value code? It is read as a real value."
+            question = f"Is {self._example(unsure)} {CODE_QUESTION} It is read as a real value."
             self._ask(question, f"{missing_line(self.cells.name, [text])}  # or [] if it is a value")
         return missing
 

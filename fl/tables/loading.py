@@ -1,7 +1,7 @@
 """A site's file as data to learn from, or to predict from: read, held against the schema, encoded."""
 
 import logging
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 
@@ -14,8 +14,11 @@ from bflnode.fl.text_file import TextFileError, read_text
 
 from .answers import MAX_BYTES, Answers, answers_beside, parse_answers
 from .checking import Checked, Finding, checked
-from .drafting import DRAFT_WARNING, drafted
+from .derived import can_derive
+from .drafting import DRAFT_WARNING, Draft, drafted
 from .encoding import encoded, encoded_inputs
+from .limits import MAX_DRAFT_COLUMNS
+from .losses import row_notes
 from .parsing import parse_table
 from .persons import BLANK, hash_identifiers, repetition_warning
 from .questions import log_questions, open_questions
@@ -135,14 +138,19 @@ def load_rows(path: Path, schema: Schema, answers: bytes = b"", progress: Progre
     """
     place = answers_beside(path)
     own, earlier = parse_answers(_answers(place, is_needed=False), place), parse_answers(answers, place)
-    table = read_table(path, own.after(earlier).reading, progress)
+    reading = replace(own.after(earlier).reading, for_prediction=True, stored_units=schema.version == 1)
+    table = read_table(path, reading, progress)
     # Columns that are called otherwise here than in the earlier table are looked for again.
-    here = {name: column for name, column in earlier.column.items() if not column or table.has(column)}
+    here = {
+        name: column
+        for name, column in earlier.column.items()
+        if not column or table.has(column) or can_derive(table, column)
+    }
     site = own.after(replace(earlier, column=here))
     site = replace(site, column={**site.column, schema.target: ""})
     # Predictions stay at the site, so guesses that depend on one row need no answer.
     table, _ = parse_table(table, schema, replace(site, leave_out={}))
-    findings = checked(table, schema, site).findings
+    findings = (*checked(table, schema, site).findings, *check_column_rules(table, schema, own))
     faults = tuple(finding for finding in findings if finding.is_serious)
     if faults:
         raise MisfitError(
@@ -151,8 +159,10 @@ def load_rows(path: Path, schema: Schema, answers: bytes = b"", progress: Progre
             faults,
         )
     columns = tuple(translated(table, column, site) for column in schema.columns)
-    remarks = open_questions(table, findings)
-    return Rows(table, columns, encoded_inputs(table, schema, site), remarks)
+    remarks = (*table.notes, *open_questions(table, findings))
+    return Rows(
+        table, columns, encoded_inputs(table, schema, site), remarks, row_notes(table, columns, site, schema.clip)
+    )
 
 
 def read_site(path: Path, options: TableOptions = UNKNOWN, progress: Progress = silent) -> SiteTable:
@@ -164,6 +174,37 @@ def read_site(path: Path, options: TableOptions = UNKNOWN, progress: Progress = 
     return _select_rows(_read_whole(path, options, progress), options.schema)
 
 
+def draft_site(
+    path: Path,
+    options: TableOptions,
+    cuts: Sequence[float] = (),
+    names: Sequence[str] = (),
+    progress: Progress = silent,
+) -> tuple[SiteTable, Draft]:
+    """Draft a schema for `options.target`, and parse the table by it; `cuts` and `names` are as in `drafted`.
+
+    Raises:
+        DatasetError: the file cannot be read, or has no usable target or input.
+    """
+    return _draft(_read_whole(path, options, progress), options.target, cuts, names)
+
+
+def _draft(
+    site: SiteTable, target: str, cuts: Sequence[float] = (), names: Sequence[str] = ()
+) -> tuple[SiteTable, Draft]:
+    try:
+        draft = drafted(without_left_out(site.table, site.answers), target, cuts, names)
+    except DatasetError as error:
+        # A table that was misread as a whole lacks the column for that reason.
+        doubts = [f"{doubt.question} {doubt.remedy}" for doubt in site.table.doubts if doubt.column is None]
+        raise DatasetError(". ".join([str(error), *doubts])) from error
+    own = replace(site.answers, column={}, factor={}, offset={}, value={})
+    if own != site.answers:
+        text = "%s: the mapping keys column, factor, offset and value have no effect on a drafted schema"
+        _log.warning(text, site.table.path)
+    return _select_rows(replace(site, answers=own), draft.schema), draft
+
+
 def _read_whole(path: Path, options: TableOptions, progress: Progress) -> SiteTable:
     """Read the answers and all rows, with the hashes of the privacy unit."""
     place = options.answers or answers_beside(path)
@@ -171,7 +212,11 @@ def _read_whole(path: Path, options: TableOptions, progress: Progress) -> SiteTa
     answers = parse_answers(text, place)
     if options.schema is not None and options.target:
         answers = replace(answers, column={**answers.column, options.schema.target: options.target})
-    whole = read_table(path, answers.reading, progress)
+    if options.schema is None:
+        reading = replace(answers.reading, max_columns=MAX_DRAFT_COLUMNS)
+    else:
+        reading = replace(answers.reading, stored_units=options.schema.version == 1)
+    whole = read_table(path, reading, progress)
     if unit := options.unit or answers.unit:
         try:
             column = whole.column(unit)
@@ -224,13 +269,12 @@ def load_table(path: Path, options: TableOptions, progress: Progress = silent) -
         raise DatasetError(f"{path}: give the network's --schema, or without one the column to predict as --target")
     site, schema = _read_whole(path, options, progress), options.schema
     if schema is None:
-        schema = drafted(without_left_out(site.table, site.answers), options.target).schema
-        _log.warning("%s: %s", path, DRAFT_WARNING)
-        own = replace(site.answers, column={}, factor={}, offset={}, value={})
-        if own != site.answers:
-            _log.warning("%s: the mapping keys column, factor, offset and value have no effect without --schema", path)
-        site = replace(site, answers=own)
-    site = _select_rows(site, schema)
+        site, draft = _draft(site, options.target)
+        schema = draft.schema
+        for line in (*draft.decisions(), DRAFT_WARNING):
+            _log.warning("%s: %s", path, line)
+    else:
+        site = _select_rows(site, schema)
     findings = site.check(schema).findings
     serious = [finding for finding in findings if finding.is_serious]
     if serious:

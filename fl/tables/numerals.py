@@ -81,8 +81,13 @@ def numeral(text: str) -> Numeral | None:
 
 def is_limit(text: str) -> bool:
     """Whether a text says that a number is more or less than something: <5, 60+."""
+    return bool(limit_of(text))
+
+
+def limit_of(text: str) -> str:
+    """Return the number in a censored value, as it is written; an empty string for any other text."""
     found = _LIMIT.fullmatch(text)
-    return found is not None and numeral(found[1] or found[2]) is not None
+    return (found[1] or found[2]) if found is not None and numeral(found[1] or found[2]) is not None else ""
 
 
 def _decimal_mark(digits: str) -> str | None:

@@ -11,21 +11,25 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 
 import numpy as np
+from numpy.typing import NDArray
 
 from bflnode.fl.samples import DatasetError
 
 from .answers import Answers
 from .cell_parser import CellParser, Notation, Value, possible_notations
-from .checking import Finding
-from .columns import SchemaColumn, TargetClass, text_of
+from .cells import plain
+from .columns import DATE, NumberColumn, SchemaColumn, TargetClass, text_of
+from .derived import can_derive, derive
+from .findings import Finding
 from .notation import NotationInference
+from .numerals import limit_of
 from .persons import unit_keys
-from .raw import NumericCells, PackedCells
+from .raw import IndexedCells, NumericCells, PackedCells
 from .records import shown, summary_word
 from .schema import Schema
 from .schema_text import toml_key, toml_value
 from .table import Column, Kind, Table
-from .translation import NOTHING, left_out_rows, number_in, own_column, translated_labels
+from .translation import NOTHING, left_out_rows, matching_cells, number_in, own_column, translated_labels
 
 
 def parse_table(table: Table, schema: Schema, answers: Answers) -> tuple[Table, tuple[Finding, ...]]:
@@ -37,8 +41,11 @@ def parse_table(table: Table, schema: Schema, answers: Answers) -> tuple[Table, 
     entries: dict[str, SchemaColumn | tuple[TargetClass, ...]] = {column.name: column for column in schema.columns}
     entries[schema.target] = schema.classes
     inference = NotationInference(table, answers.reading)
-    parsed, parsers, questions = dict[str, Column](), dict[str, CellParser](), list[Finding]()
+    parsed, questions = _derive_columns(table, schema, answers, inference)
+    parsers, derived = dict[str, CellParser](), {column.name: column for column in parsed.values()}
     for name, entry in entries.items():
+        if name in parsed:
+            continue
         try:
             own = own_column(table, name, answers)
         except DatasetError:
@@ -47,17 +54,58 @@ def parse_table(table: Table, schema: Schema, answers: Answers) -> tuple[Table, 
             continue
         renamed, missing = answers.value.get(name, {}), answers.reading.missing_in(own.name)
         parser = parsers[name] = CellParser(entry, renamed, missing)
+        if schema.version > 1 and parser.is_number and not parser.is_date:
+            own = _with_limits(own, parser, missing or ())
         if parser.is_number and not (parser.is_date or renamed or missing) and _is_parsed(own, inference):
             parsed[name] = own
         else:
             parsed[name], found = _parse_column(own, parser, inference)
             questions += [replace(finding, column=name) for finding in found]
-    table = replace(table, parsed=parsed)
+    table = replace(table, columns=(*table.columns, *derived.values()), parsed=parsed)
     questions += _close_votes(table, answers)
     if schema.target in parsed:
         questions += _doubtful_rows(table, schema, answers, parsers)
     # Several date columns can ask for the same line, which TOML allows only once.
     return table, tuple({finding.answers: finding for finding in questions}.values())
+
+
+def ensure_parsed(table: Table, schema: Schema, answers: Answers) -> Table:
+    """Parse a table that comes straight from the reader, whose own values follow schema version 1."""
+    return table if table.parsed or schema.version == 1 else parse_table(table, schema, answers)[0]
+
+
+def _derive_columns(
+    table: Table, schema: Schema, answers: Answers, inference: NotationInference
+) -> tuple[dict[str, Column], list[Finding]]:
+    """Evaluate the expressions in the column mapping, and the sources of columns that the table lacks."""
+    derived, questions = dict[str, Column](), list[Finding]()
+
+    def days(own: Column) -> NDArray[np.float64]:
+        if own.raw is not None:
+            parser = CellParser(NumberColumn(name=DATE, unit=DATE), {}, answers.reading.missing_in(own.name))
+            own, found = _parse_column(own, parser, inference)
+            questions.extend(found)
+        cells, codes = own.cells()
+        return np.array([number_in(str(cell)) for cell in cells])[codes]
+
+    for column in schema.columns:
+        if isinstance(column, NumberColumn) and not table.has(answers.column.get(column.name, column.name)):
+            expression = answers.column.get(column.name, column.source)
+            if can_derive(table, expression):
+                derived[column.name] = derive(table, expression, days, answers.reading)
+    return derived, questions
+
+
+def _with_limits(own: Column, parser: CellParser, missing: Sequence[str]) -> Column:
+    """Replace each censored cell by its limit, unless the column mapping names the cell."""
+    if not isinstance(own.raw, IndexedCells):
+        return own
+    cells = list(own.raw.values)
+    for place, cell in enumerate(cells):
+        limit = limit_of(plain(cell)) if isinstance(cell, str) else ""
+        if limit and parser.known(cell) is None and not matching_cells([cell], missing)[0]:
+            cells[place] = limit
+    return replace(own, raw=IndexedCells(cells, own.raw.codes))
 
 
 def _is_parsed(own: Column, inference: NotationInference) -> bool:

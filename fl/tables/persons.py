@@ -14,6 +14,9 @@ from .table import Column, Table
 BLANK = 0
 """The hash of a missing identifier."""
 
+MIN_PERSONS = 5
+"""Persons who must share a value before a draft names it: the usual minimum cell size in published statistics."""
+
 MAX_CATEGORY_VALUES = 10
 """A column that is only called "student" or "subject" is a category if it has no more distinct values than this."""
 
@@ -63,6 +66,15 @@ def unit_keys(units: NDArray[np.uint64] | None, rows: int) -> NDArray[np.uint64]
     """Return one key per row that is equal within a person; a row without an identifier is its own person."""
     own = np.arange(1, rows + 1, dtype=np.uint64)
     return own if units is None else np.where(units == BLANK, own, units)
+
+
+def count_persons(places: NDArray[np.int64], persons: NDArray[np.uint64] | None) -> NDArray[np.int64]:
+    """Count the persons who have each distinct value, given each row's value index (negative if missing)."""
+    present = places[places >= 0]
+    if persons is not None:
+        indices = np.unique(persons[places >= 0], return_inverse=True)[1]
+        present = np.unique(present * len(places) + indices) // len(places)
+    return np.bincount(present)
 
 
 def is_identifier(column: Column) -> bool:

@@ -3,15 +3,33 @@
 import logging
 from collections.abc import Iterable
 
-from .checking import Finding
-from .table import Table
+from .derived import operands
+from .findings import Finding
+from .gaps import CODE_QUESTION
+from .table import Doubt, Table, name_key
 
 _log = logging.getLogger(__name__)
 
 
+def open_doubts(table: Table) -> tuple[Doubt, ...]:
+    """Return the reader's questions that still matter.
+
+    Once a table is parsed by a schema, unused columns do not matter, and `checking` reports missing value codes with
+    knowledge of the schema and the column mapping.
+    """
+    if not table.parsed:
+        return table.doubts
+    used = {name_key(name) for column in table.parsed.values() for name in (column.name, *operands(column.name))}
+    return tuple(
+        doubt
+        for doubt in table.doubts
+        if doubt.column is None or (name_key(doubt.column) in used and CODE_QUESTION not in doubt.question)
+    )
+
+
 def open_questions(table: Table, findings: Iterable[Finding] = ()) -> tuple[str, ...]:
     """Return the reader's questions and the findings, one line each, with the mapping entries that resolve them."""
-    doubts = [f"{doubt.question} {doubt.remedy}" for doubt in table.doubts]
+    doubts = [f"{doubt.question} {doubt.remedy}" for doubt in open_doubts(table)]
     return (*doubts, *(" ".join([one.column, one.text, "; ".join(one.answers)]).strip() for one in findings))
 
 

@@ -4,8 +4,8 @@ from collections.abc import Iterator
 
 from .answers import Answers
 from .cells import as_text
-from .checking import SHOWN_VALUES, Finding
 from .columns import NumberColumn, comparable
+from .findings import SHOWN_VALUES, Finding
 from .guessing import are_synonyms
 from .schema import Schema
 from .schema_text import toml_key, toml_value

@@ -33,6 +33,9 @@ MAX_BYTES = 2**22
 STANDARD_CLIP = 5.0
 """Scales from the centre, beyond which a number counts no further: one typing error mustn't rule a model."""
 
+LATEST_VERSION = 2
+"""Of the rules for reading cells. Version 1 is not written, and nodes that only know it refuse the key `version`."""
+
 _Entry = TypeVar("_Entry")
 
 
@@ -45,14 +48,18 @@ class Schema:
         classes: two or more, in the order of labels.
         columns: what is predicted from, in the order of inputs.
         clip: scales from the centre, beyond which a number counts no further.
+        version: the rules for reading cells. From 2 on, a censored value such as >60 is its limit instead of a missing
+            value, a workbook's 40% is 40, and a duration is in days.
     """
 
     target: str
     classes: tuple[TargetClass, ...]
     columns: tuple[SchemaColumn, ...]
     clip: float = STANDARD_CLIP
+    version: int = 1
 
     def __post_init__(self) -> None:
+        _check_version(self.version)
         check_name(self.target)
         if len(self.classes) < 2:
             raise SchemaError("schema.classes: name two or more, each with its target values")
@@ -94,6 +101,7 @@ class Schema:
     def to_document(self) -> Document:
         """What stands under `schema` in a TOML file."""
         return {
+            **({"version": self.version} if self.version > 1 else {}),
             "target": self.target,
             "clip": plain_number(self.clip),
             "classes": {one.name: one.to_document() for one in self.classes},
@@ -107,7 +115,7 @@ class Schema:
         Raises:
             SchemaError: names the entry that is wrong.
         """
-        known = ("target", "clip", "classes", "columns")
+        known = ("target", "clip", "classes", "columns", "version")
         if not isinstance(document, Mapping) or any(key not in known for key in document):
             raise SchemaError(f"schema: the only valid keys are {', '.join(known)}")
         target, clip = document.get("target"), document.get("clip", STANDARD_CLIP)
@@ -116,6 +124,7 @@ class Schema:
         if isinstance(clip, bool) or not isinstance(clip, int | float):
             raise SchemaError(f"schema.clip: give a number, such as {text_of(STANDARD_CLIP)}")
         return Schema(
+            version=_check_version(document.get("version", 1)),
             target=target,
             classes=_entries(document, "classes", read_class),
             columns=_entries(document, "columns", read_column),
@@ -150,6 +159,12 @@ class Schema:
             except (ValueError, TypeError, AttributeError, RecursionError):
                 pass
         raise SchemaError("the data is not a valid schema: get the file again")
+
+
+def _check_version(version: object) -> int:
+    if isinstance(version, bool) or not isinstance(version, int) or not 1 <= version <= LATEST_VERSION:
+        raise SchemaError(f"schema.version: this node reads 1 to {LATEST_VERSION}: correct it, or upgrade bflnode")
+    return version
 
 
 def _entries(document: Mapping[str, object], key: str, read: Callable[[str, object], _Entry]) -> tuple[_Entry, ...]:

@@ -27,7 +27,10 @@ def schema_text(schema: Schema, remarks: Mapping[str, str] | None = None) -> str
         remarks: by column or class, what stands behind its line as a comment.
     """
     document, remarks = schema.to_document(), remarks or {}
-    lines = ["[schema]", *(f"{key} = {toml_value(document[key])}" for key in ("target", "clip"))]
+    lines = [
+        "[schema]",
+        *(f"{key} = {toml_value(document[key])}" for key in ("version", "target", "clip") if key in document),
+    ]
     for key in ("classes", "columns"):
         lines += ["", f"[schema.{key}]"]
         for name, entry in document[key].items():

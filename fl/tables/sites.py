@@ -3,6 +3,7 @@
 Sites of a real network never see each other's rows; one of them drafts, and the others check.
 """
 
+import logging
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 
@@ -10,12 +11,19 @@ import numpy as np
 
 from bflnode.fl.samples import DatasetError
 
-from .columns import NumberColumn, SchemaColumn
-from .drafting import drafted, drafted_column
+from . import guessing
+from .cells import is_number
+from .coding import shifted_codes
+from .columns import NumberColumn, SchemaColumn, comparable
+from .drafting import MAX_CODES, drafted, drafted_column
 from .persons import likely_persons
 from .schema import Schema
+from .semantics import is_record_identifier, with_limits
+from .spread import STRAY_SPREADS
 from .table import Column, Kind, Table
 from .translation import distinct
+
+_log = logging.getLogger(__name__)
 
 
 def common_schema(tables: Sequence[Table], target: str, cuts: Sequence[float] = ()) -> Schema:
@@ -28,12 +36,32 @@ def common_schema(tables: Sequence[Table], target: str, cuts: Sequence[float] = 
         DatasetError: there is no such target, or it can't be cut into classes.
     """
     largest = max(tables, key=lambda table: table.rows)
-    found = ([_own(table, column.name) for table in tables] for column in largest.columns)
-    columns = tuple(_stacked(own) for own in found if any(len(distinct(column)[0]) > 1 for column in own))
+    wanted, columns, left_out = largest.column(target), list[Column](), dict[str, str]()
+    for column in largest.columns:
+        own = [_own(table, column.name) for table in tables]
+        if column is not wanted and all(len(np.unique(distinct(one)[1])) == 1 for one in own):
+            left_out[column.name] = "is constant at each site"
+        elif column is not wanted and is_record_identifier(column):
+            left_out[column.name] = "looks like a record identifier"
+        else:
+            # Pooling two codings would make both valid. Left out here, the second is reported when its site is checked.
+            reference = distinct(column)[0]
+            columns.append(
+                _stacked(
+                    column.name,
+                    [
+                        _blank(one.name, table.rows) if _is_recoded(one, reference) else one
+                        for one, table in zip(own, tables, strict=True)
+                    ],
+                )
+            )
     # Equal identifiers at different sites are different persons.
     indices = [np.unique(likely_persons(table), return_inverse=True)[1] for table in tables]
     units = np.concatenate([own * len(tables) + site for site, own in enumerate(indices, 1)]).astype(np.uint64)
-    schema = drafted(replace(largest, columns=columns, rows=len(units), units=units), target, cuts).schema
+    draft = drafted(replace(largest, columns=tuple(columns), rows=len(units), units=units), target, cuts)
+    for line in replace(draft, left_out={**left_out, **draft.left_out}).decisions():
+        _log.warning("drafted schema: %s", line)
+    schema = draft.schema
     usual = (
         _with_usual_numbers(column, largest, [_own(table, column.name) for table in tables])
         for column in schema.columns
@@ -58,14 +86,32 @@ def parted(table: Table, column: str) -> Mapping[str, Table]:
 def _own(table: Table, name: str) -> Column:
     """A site's column, or one of gaps."""
     try:
-        return table.column(name)
+        return with_limits(table.column(name), table.structure.likely_decimal)
     except DatasetError:
-        return Column(name, Kind.NUMBER, np.full(table.rows, np.nan))
+        return _blank(name, table.rows)
 
 
-def _stacked(columns: Sequence[Column]) -> Column:
+def _blank(name: str, rows: int) -> Column:
+    return Column(name, Kind.NUMBER, np.full(rows, np.nan))
+
+
+def _is_recoded(column: Column, reference: Sequence[str]) -> bool:
+    """Whether a site seems to use other codes for the reference's values: 1/2 for 0/1, or Y/N for yes/no."""
+    if len(reference) > MAX_CODES:
+        return False
+    values, known = distinct(column)[0], set(map(comparable, reference))
+    unknown = [value for value in values if comparable(value) not in known]
+    if len(values) == len(reference) and shifted_codes(values, reference):
+        return True
+    is_numeric = [all(map(is_number, texts)) for texts in (values, reference)]
+    return len(unknown) == len(values) and (
+        bool(guessing.values(unknown, reference)) or (len(values) == len(reference) and is_numeric[0] != is_numeric[1])
+    )
+
+
+def _stacked(name: str, columns: Sequence[Column]) -> Column:
     """One column with the rows of all: numbers where all sites that have values have numbers, else texts."""
-    name, found = columns[0].name, [distinct(column) for column in columns]
+    found = [distinct(column) for column in columns]
     filled = [column for column, (texts, _) in zip(columns, found, strict=True) if texts]
     if all(column.numbers is not None for column in filled):
         numbers = [
@@ -78,9 +124,15 @@ def _stacked(columns: Sequence[Column]) -> Column:
 
 
 def _with_usual_numbers(column: SchemaColumn, largest: Table, others: Sequence[Column]) -> SchemaColumn:
-    usual = drafted_column(largest.column(column.name))
+    usual = drafted_column(_own(largest, column.name))
     if not isinstance(column, NumberColumn) or not isinstance(usual, NumberColumn):
         return column
     drafts = [column, *map(drafted_column, others)]
-    missing = next((draft.missing for draft in drafts if isinstance(draft, NumberColumn) and draft.missing), ())
-    return replace(usual, missing=missing, has_indicator=column.has_indicator or bool(missing))
+    codes = {code for draft in drafts if isinstance(draft, NumberColumn) for code in draft.missing}
+    if usual.centre < usual.scale:
+        codes.discard(0.0)
+    elif usual.centre > STRAY_SPREADS * usual.scale and any(distinct(own)[0] == ["0"] for own in others):
+        codes.add(0.0)
+    for code in sorted(codes - set(column.missing)):
+        _log.warning("drafted schema: %s: %g is an outlier and is treated as a missing value", column.name, code)
+    return replace(usual, missing=tuple(sorted(codes)), has_indicator=column.has_indicator or bool(codes))

@@ -34,3 +34,8 @@ def stray_zeros(numbers: NDArray[np.float64]) -> int:
         return 0
     centre, spread = centre_and_spread(others)
     return zeros if 0 < STRAY_SPREADS * spread < centre else 0
+
+
+def is_zero_isolated(numbers: NDArray[np.float64], centre: float) -> bool:
+    """Whether no other value comes near 0, which is then not the end of a real tail."""
+    return bool((numbers[numbers != 0] > centre / STRAY_SPREADS).all())

@@ -41,6 +41,7 @@ class Translated:
         values: (rows,) float64: numbers in the schema's unit, or places among its levels; NaN for gaps.
         outside: numbers that can't be by the schema; they became gaps.
         strange: values without a meaning in the schema, and how many rows have each; they became gaps, or `OTHER`.
+        outside_rows: the row index of each number in `outside`.
     """
 
     column: SchemaColumn
@@ -48,6 +49,7 @@ class Translated:
     values: NDArray[np.float64]
     outside: NDArray[np.float64] = field(default_factory=lambda: np.empty(0))
     strange: Mapping[str, int] = field(default_factory=dict)
+    outside_rows: NDArray[np.intp] = field(default_factory=lambda: np.empty(0, np.intp))
 
 
 def own_column(table: Table, name: str, answers: Answers) -> Column | None:
@@ -115,7 +117,9 @@ def translated(table: Table, column: SchemaColumn, answers: Answers) -> Translat
     numbers = numbers * answers.factor.get(column.name, 1.0) + answers.offset.get(column.name, 0.0)
     low, high = column.limits
     is_outside = (numbers < low) | (numbers > high)
-    return Translated(column, own, np.where(is_outside, np.nan, numbers), numbers[is_outside], strange)
+    return Translated(
+        column, own, np.where(is_outside, np.nan, numbers), numbers[is_outside], strange, np.flatnonzero(is_outside)
+    )
 
 
 def translated_labels(table: Table, schema: Schema, answers: Answers) -> tuple[Labels, Mapping[str, int]]:
@@ -129,7 +133,7 @@ def translated_labels(table: Table, schema: Schema, answers: Answers) -> tuple[L
         raise DatasetError(
             f"{table.path}: training needs the target {schema.target!r}: name its column in the column mapping file"
         )
-    return _places(own, _class_finder(schema.classes), answers.value.get(schema.target, {}))
+    return _places(own, class_finder(schema.classes), answers.value.get(schema.target, {}))
 
 
 def distinct(column: Column) -> tuple[list[str], NDArray[np.int64]]:
@@ -198,8 +202,8 @@ def _level_finder(column: CategoryColumn) -> _Finder:
     return lambda value: found.get(comparable(value), other)
 
 
-def _class_finder(classes: tuple[TargetClass, ...]) -> _Finder:
-    """By the values that mean a class, then by ranges, then by the classes' own names."""
+def class_finder(classes: tuple[TargetClass, ...]) -> _Finder:
+    """Return a look-up of a target value's label: by listed values, then by ranges, then by class names."""
     values = {comparable(value): label for label, one in enumerate(classes) for value in one.values}
     ranges = [(*one.range, label) for label, one in enumerate(classes) if not one.values]
     names = {comparable(one.name): label for label, one in enumerate(classes)}

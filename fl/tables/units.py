@@ -3,10 +3,17 @@
 Factors of laboratory values are those of the molar masses (mg/dl and mmol/l, µmol/l).
 """
 
+import re
+from collections import Counter
 from dataclasses import dataclass
 
 import numpy as np
 from numpy.typing import NDArray
+
+from .cells import plain
+from .numerals import numeral
+from .raw import FormattedNumber, IndexedCells, cell_text
+from .table import Column, name_key
 
 
 @dataclass(frozen=True, slots=True)
@@ -26,6 +33,11 @@ class Conversion:
     target: str
     factor: float
     offset: float = 0.0
+
+    @property
+    def is_molar(self) -> bool:
+        """Whether the factor depends on the substance."""
+        return "mol" in self.source + self.target
 
     def apply(self, numbers: NDArray[np.float64]) -> NDArray[np.float64]:
         """The same in the other unit."""
@@ -73,3 +85,66 @@ _ONE_WAY = (
 
 CONVERSIONS = (*_ONE_WAY, *(one.reversed() for one in _ONE_WAY))
 """All, in both directions."""
+
+_UNITS = {conversion.source for conversion in CONVERSIONS} - {"1"}
+
+_BRACKET = re.compile(r"[(\[]([^()\[\],=]{1,20})[)\]]\s*$")
+
+_QUANTITIES = {
+    name_key(name): quantity
+    for quantity, names in {
+        "age": "alter âge edad età idade leeftijd ålder alder wiek возраст",
+        "sex": "gender geschlecht sexe sexo sesso geslacht kön køn płeć пол",
+        "cholesterol": "chol cholesterin cholestérol colesterol totchol totalcholesterol",
+        "triglycerides": "trig triglyceride triglyzeride",
+        "glucose": "glu gluc glukose glucosa",
+        "urea": "harnstoff",
+        "urea nitrogen": "bun",
+        "calcium": "ca kalzium calcio",
+        "creatinine": "crea creat kreatinin créatinine creatinina serumcreatinine",
+        "bilirubin": "bili bilirubine bilirrubina",
+        "uric acid": "urate harnsäure",
+        "iron": "eisen",
+        "vitamin D": "vitd",
+        "haemoglobin": "hb hgb hemoglobin hämoglobin",
+        "HbA1c": "a1c",
+        "temperature": "temp temperatur température temperatura",
+        "mass": "weight gewicht poids peso",
+    }.items()
+    for name in (quantity, *names.split())
+}
+"""Abbreviations and translations of common column names."""
+
+
+def quantity_of(name: str) -> str:
+    """Return the standard name of a well-known column, such as "calcium" for "Ca (mg/dl)"; else an empty string."""
+    return _QUANTITIES.get(name_key(split_unit(name)[0]), "")
+
+
+def split_unit(name: str) -> tuple[str, str]:
+    """Split a column name such as "weight (kg)" or "body_mass_g" into the rest and the unit, which may be empty."""
+    bracket = _BRACKET.search(name)
+    if bracket and not bracket[1].strip().isdigit():
+        return name[: bracket.start()], bracket[1].strip()
+    last = re.split(r"[_\s]", name)[-1]
+    return (name.removesuffix(last), last) if last != name and last in _UNITS else (name, "")
+
+
+def stated_unit(column: Column) -> str:
+    """Return the unit that stands beside most of a column's numbers, or else in its name; it may be empty."""
+    units = Counter[str]()
+    if isinstance(column.raw, IndexedCells):
+        for cell, rows in zip(column.raw.values, np.bincount(column.raw.codes).tolist(), strict=False):
+            if isinstance(cell, str | FormattedNumber) and (found := numeral(plain(cell_text(cell)))):
+                units[found.unit if found.unit.isprintable() else ""] += rows
+    return max(units, key=units.__getitem__, default="") or split_unit(column.name)[1]
+
+
+def is_known_unit(unit: str) -> bool:
+    """Whether some conversion starts from the unit."""
+    return unit_key(unit) in map(unit_key, _UNITS)
+
+
+def unit_key(unit: str) -> str:
+    """Normalise a unit for comparison: µmol/L and umol/l are equal."""
+    return name_key(unit).replace("μ", "u")

@@ -1,7 +1,7 @@
 """The verbs about tables: `data schema` drafts what all sites share, `data check` holds a site's table against it."""
 
 import sys
-from dataclasses import replace
+from dataclasses import asdict, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -140,30 +140,26 @@ def data_schema(
 ) -> None:
     """Draft a network's shared schema from your table.
 
-    The schema defines the columns, their units, ranges and categorical levels, and the classes. The draft is outside
+    The schema defines the columns, their units, scaling and categorical levels, and the classes. The draft is outside
     the differential privacy guarantee: it has rounded statistics, and values that at least five persons have, without
     noise. Review and correct it, then give all sites that file.
     """
     from bflnode.fl.samples import DatasetError
-    from bflnode.fl.tables.drafting import DRAFT_WARNING, drafted
-    from bflnode.fl.tables.loading import TableOptions, read_site
+    from bflnode.fl.tables.drafting import DRAFT_WARNING
+    from bflnode.fl.tables.loading import TableOptions, draft_site
 
     output: Path | None = given["output"]
     if output is not None:
         require_free(output, given["force"])
+    names = () if classes is None else tuple(name.strip() for name in classes.split(","))
+    options = TableOptions(target=target, answers=given["answers"], unit=given["unit"])
     try:
         with reading_bar() as progress:
-            site = read_site(file, TableOptions(answers=given["answers"], unit=given["unit"]), progress)
+            site, draft = draft_site(file, options, cuts, names, progress)
+        findings = site.check(draft.schema).findings
     except DatasetError as error:
         raise CommandError(str(error)) from error
     table = site.table
-    try:
-        names = () if classes is None else tuple(name.strip() for name in classes.split(","))
-        draft = drafted(table, target, cuts, names)
-    except DatasetError as error:
-        # A table that was misread as a whole lacks the column for that reason.
-        doubts = [f"{doubt.question} {doubt.remedy}" for doubt in table.doubts if doubt.column is None]
-        raise CommandError(". ".join([str(error), *doubts])) from error
     if output is not None:
         try:
             output.write_text(draft.to_text(), encoding="utf-8")
@@ -174,6 +170,8 @@ def data_schema(
         "schema": draft.schema.to_document(),
         "features": draft.schema.features,
         "left_out": dict(draft.left_out),
+        "remarks": dict(draft.remarks),
+        "findings": [asdict(finding) for finding in findings],
         "unit": table.unit,
         "warnings": [*(f"{one.column} {one.text}".strip() for one in site.findings), DRAFT_WARNING],
         **_remarks(table),
@@ -183,8 +181,9 @@ def data_schema(
 
 def _render_draft(answer: dict[str, Any], draft: "Draft") -> None:
     _render_remarks(answer)
-    for warning in answer["warnings"]:
-        click.echo(f"Warning: {printable(warning)}.", err=True)
+    show_findings(answer["findings"], is_error=True)
+    for line in (*draft.decisions(), f"Warning: {answer['warnings'][-1]}."):
+        click.echo(printable(line), err=True)
     if answer["path"] is None:
         click.echo(draft.to_text(), nl=False)
         return
@@ -207,7 +206,11 @@ def _render_draft(answer: dict[str, Any], draft: "Draft") -> None:
     type=FILE,
     help="File that contains the schema; default: genesis.json, schema.toml or network.toml in the current folder.",
 )
-@click.option("--accept", is_flag=True, help="Accept all suggestions and save them in the column mapping file.")
+@click.option(
+    "--accept",
+    is_flag=True,
+    help="Save the safe suggestions in the column mapping file; guesses still need your review.",
+)
 @answers_option
 @unit_option
 @json_option
@@ -233,8 +236,15 @@ def data_check(
                 site = read_site(file, TableOptions(schema=schema, answers=answers, unit=unit), progress)
             found = site.check(schema)
             suggested = [finding for finding in found.findings if finding.answers and finding.answers not in asked]
-            asked |= {finding.answers for finding in suggested}
-            lines = [line for one in suggested if accept or (not as_json and _is_right(one)) for line in one.answers]
+            if accept:
+                suggested = [finding for finding in suggested if finding.is_safe]
+            lines, rejected = list[str](), set[str]()
+            for one in suggested:
+                asked.add(one.answers)
+                if accept or (not as_json and one.column not in rejected and _is_right(one)):
+                    lines += one.answers
+                elif one.answers[0].startswith("column."):
+                    rejected.add(one.column)  # Further suggestions are about the wrong column.
             if not lines:
                 break
             add_answers(kept, lines)
@@ -246,15 +256,7 @@ def data_check(
         "rows": dict(found.rows),
         "unlabelled": found.unlabelled,
         "left_out": site.left_out,
-        "findings": [
-            {
-                "column": finding.column,
-                "text": finding.text,
-                "answers": list(finding.answers),
-                "is_serious": finding.is_serious,
-            }
-            for finding in found.findings
-        ],
+        "findings": [asdict(finding) for finding in found.findings],
         "unit": site.table.unit,
         "answers_file": str(kept),
         "accepted": accepted,
@@ -299,7 +301,11 @@ def _is_right(finding: "Finding") -> bool:
 
 def _remarks(table: "Table") -> dict[str, Any]:
     """What reading the file did, and what it left open."""
-    questions = [{"column": doubt.column, "question": doubt.question, "remedy": doubt.remedy} for doubt in table.doubts]
+    from bflnode.fl.tables.questions import open_doubts
+
+    questions = [
+        {"column": doubt.column, "question": doubt.question, "remedy": doubt.remedy} for doubt in open_doubts(table)
+    ]
     return {"notes": list(table.notes), "questions": questions}
 
 
@@ -334,6 +340,6 @@ def _render_check(answer: dict[str, Any]) -> None:
     if answer["fits"]:
         click.echo("The table fits the schema.")
     else:
-        is_suggested = any(finding["is_serious"] and finding["answers"] for finding in answer["findings"])
-        remedy = f"add mappings to {answer['answers_file']}{', or give --accept' if is_suggested else ''}"
+        is_suggested = any(finding["is_serious"] and finding["is_safe"] for finding in answer["findings"])
+        remedy = f"add the correct mappings to {answer['answers_file']}{', or give --accept' if is_suggested else ''}"
         click.echo(f"Resolve the findings marked with ! first: {remedy}.")

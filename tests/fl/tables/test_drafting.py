@@ -33,11 +33,12 @@ TABLE = table_of(
 def test_a_draft_has_round_numbers_and_frequent_levels() -> None:
     draft = drafted(TABLE, "ILL")
     assert draft.schema == Schema(
+        version=2,
         target="ill",
         classes=tuple(TargetClass(name=name, values=(name,)) for name in "012"),
         columns=(
-            NumberColumn(name="weight_kg", unit="kg", low=0, high=150, centre=60, scale=10),
-            NumberColumn(name="chol", low=0, high=800, centre=250, scale=50, missing=(0,), has_indicator=True),
+            NumberColumn(name="weight_kg", unit="kg", centre=60, scale=10),
+            NumberColumn(name="chol", centre=250, scale=50, missing=(0,), has_indicator=True),
             CategoryColumn(name="pain", levels=("1", "2", "3", "4")),
             CategoryColumn(name="ward", levels=("A", "B", "other")),
             CategoryColumn(name="sugar", levels=("0", "1"), has_indicator=True),
@@ -50,13 +51,11 @@ def test_a_draft_has_round_numbers_and_frequent_levels() -> None:
 
 @given(st.lists(st.floats(-1e6, 1e6), min_size=6, max_size=40, unique=True))
 def test_numbers_in_a_draft_are_round(numbers: list[float]) -> None:
-    """The scale is one of 1, 2, 5, 10 and so on, the centre a multiple of its half, the limits of the whole."""
+    """The scale is one of 1, 2, 5, 10 and so on, the centre a multiple of its half."""
     (column,) = drafted(table_of(x=[*numbers, *numbers], y=["a", "b"] * len(numbers)), "y").schema.columns
     assert isinstance(column, NumberColumn)
     assert f"{column.scale:e}"[0] in "125"
-    for number in (2 * column.centre, column.low, column.high):
-        assert number is not None
-        assert number / column.scale == pytest.approx(round(number / column.scale))
+    assert 2 * column.centre / column.scale == pytest.approx(round(2 * column.centre / column.scale))
 
 
 def test_rare_values_are_not_written() -> None:

@@ -30,7 +30,10 @@ def test_unusable_unit_is_refused(tmp_path: Path, unit: str, message: str) -> No
 
 
 def test_repeated_identifier_is_warned_about_until_declared(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
-    rows, options = [["x", "PatientID", "y"], *[["1", "7", "0"]] * 2], TableOptions(schema=schema_of(x=NUMBER))
+    rows, options = (
+        [["x", "PatientID", "y"], ["1", "7", "0"], ["1", "7", "1"]],
+        TableOptions(schema=schema_of(x=NUMBER)),
+    )
     assert load_table(write(tmp_path / "a.csv", rows, 'unit = "patient_id"'), options).unit == "PatientID"
     assert not caplog.text
     assert load_table(write(tmp_path / "a.csv", rows), options).data.units is None

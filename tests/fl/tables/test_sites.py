@@ -19,8 +19,8 @@ def test_a_schema_has_the_levels_classes_and_gaps_of_all_sites() -> None:
 
     assert schema.class_names == ("0", "1")
     assert schema.columns == (
-        NumberColumn(name="age", low=0, high=200, centre=50, scale=20),
-        NumberColumn(name="chol", low=0, high=480, centre=230, scale=20, missing=(0,), has_indicator=True),
+        NumberColumn(name="age", centre=50, scale=20),
+        NumberColumn(name="chol", centre=230, scale=20, missing=(0,), has_indicator=True),
         CategoryColumn(name="pain", levels=("1", "2", "3")),
     )
     assert all(checked(table, schema).fits for table in (NORTH, SOUTH))
@@ -30,15 +30,13 @@ def test_a_site_that_never_measured_something_has_gaps() -> None:
     east = table_of(age=range(30), chol=[0] * 30, pain=[1, 2, 3] * 10, ill=[1] * 30)
     schema = common_schema([NORTH, east], "ill")
 
-    assert schema.columns[1] == NumberColumn(
-        name="chol", low=0, high=480, centre=230, scale=20, missing=(0,), has_indicator=True
-    )
+    assert schema.columns[1] == NumberColumn(name="chol", centre=230, scale=20, missing=(0,), has_indicator=True)
     assert checked(east, schema).fits
 
 
 def test_usual_numbers_are_the_largest_sites_so_that_another_unit_is_noticed() -> None:
     south = table_of(
-        chol=[level / 38.67 for level in LEVELS[:30]], pain=[1, 2, 3] * 10, ill=[1] * 30, age=range(30, 60)
+        chol=[level / 38.67 for level in LEVELS[:30]], pain=[1, 2, 3] * 10, ill=[0, 1] * 15, age=range(30, 60)
     )
     (finding,) = checked(south, common_schema([south, NORTH], "ill")).findings
 

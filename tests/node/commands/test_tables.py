@@ -44,7 +44,7 @@ def schema(tmp_path: Path) -> Path:
 def test_a_draft_is_printed_or_written(tmp_path: Path) -> None:
     site = write_site(tmp_path / "north.csv")
     printed = run("data", "schema", site, "--target", "ill").stdout
-    assert "age = { low = 0, " in printed
+    assert "age = { centre = " in printed
     file = tmp_path / "schema.toml"
     answer = read("data", "schema", site, "--target", "ill", "-o", file)
     assert file.read_text() == printed

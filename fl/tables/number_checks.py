@@ -1,0 +1,140 @@
+"""Check a site's numeric column against the schema: unreadable cells, missing value codes, units and range."""
+
+from collections import Counter
+from collections.abc import Iterator
+
+import numpy as np
+from numpy.typing import NDArray
+
+from . import guessing
+from .answers import Answers
+from .columns import DATE, NumberColumn, text_of
+from .findings import Finding, are_many, counts_text, mapping_line, rows_text
+from .gaps import CODE_QUESTION, codes_among, missing_line
+from .losses import censored_cells, unread_counts
+from .persons import MIN_PERSONS
+from .schema import Schema
+from .spread import STRAY_SPREADS, is_zero_isolated
+from .table import Table
+from .translation import Translated
+from .units import quantity_of, stated_unit, unit_key
+
+PLAUSIBLE_CODES = (-99, 999)
+"""A suspected missing value code strictly between these, such as -1 or 99, could be a measurement."""
+
+MIN_UNIT_RATIO = 1.5
+"""Medians that differ by a smaller factor indicate another population rather than another unit."""
+
+CLEAR_UNIT_RATIO = 5.0
+"""If median and spread both differ by this factor, the unit is suspect even though no value is clipped."""
+
+
+def check_numbers(table: Table, found: Translated, schema: Schema, answers: Answers) -> Iterator[Finding]:
+    """Check a numeric column that the table has."""
+    column, own, name = found.column, found.own, found.column.name
+    assert isinstance(column, NumberColumn)
+    assert own is not None
+    if own.is_date != (column.unit == DATE):
+        text = "has dates here and numbers in the schema" if own.is_date else "has dates in the schema and none here"
+        line = mapping_line("column", name, f"years({own.name}, …)" if own.is_date else "…")
+        yield Finding(name, f"{text}. Name another column, or compute it: {line}", is_serious=True)
+        return
+    numbers = np.concatenate([found.values[~np.isnan(found.values)], found.outside])
+    yield from _check_texts(table, found, answers, len(numbers))
+    mapped, zeros = answers.value.get(name, {}), int((numbers == 0).sum())
+    if zeros and column.centre > STRAY_SPREADS * column.scale and "0" not in mapped:
+        text = f"is 0 in {rows_text(zeros)}, far from the typical value {text_of(column.centre)}. "
+        lines, is_safe = (mapping_line("value", name, "", "0"),), is_zero_isolated(numbers, column.centre)
+        yield Finding(name, f"{text}Is 0 a missing value code?", lines, are_many(zeros, len(numbers)), is_safe)
+        numbers = numbers[numbers != 0]
+    is_open = own.numbers is not None and not own.is_date and answers.reading.missing_in(own.name) is None
+    suspects = codes_among(own) if is_open else []
+    codes = {code: count for code, count in suspects if code not in column.missing and text_of(code) not in mapped}
+    if codes:
+        counts = {text_of(code): count for code, count in codes.items()}
+        text = f"has {counts_text(counts)}, far from all other values. Is that {CODE_QUESTION}"
+        is_frequent = max(codes.values()) >= MIN_PERSONS
+        is_serious = is_frequent if schema.version > 1 else are_many(sum(codes.values()), len(numbers))
+        is_safe = not any(PLAUSIBLE_CODES[0] < code < PLAUSIBLE_CODES[1] for code in codes)
+        yield Finding(name, text, (missing_line(own.name, counts),), is_serious, is_safe)
+    converted = np.array(list(codes)) * answers.factor.get(name, 1.0) + answers.offset.get(name, 0.0)
+    numbers = numbers[~np.isin(numbers, converted)]
+    if not len(numbers):
+        return
+    if name not in answers.factor and name not in answers.offset:
+        yield from _check_unit(column, numbers, stated_unit(table.column(own.name)), schema.clip)
+    elif (finding := _check_conversion(column, numbers, answers)) is not None:
+        yield finding
+        return
+    low, high = column.clipping_range(schema.clip)
+    if outside := int((~np.isin(found.outside, converted)).sum()):
+        limits = " to ".join(map(text_of, column.limits))
+        text = f"has {outside} of {len(numbers)} numbers outside {limits}: they count as missing"
+        yield Finding(name, text, is_serious=are_many(outside, len(numbers)))
+    elif are_many(clipped := int(((numbers < low) | (numbers > high)).sum()), len(numbers)):
+        text = f"has {clipped} of {len(numbers)} numbers that are clipped to the range {low:g} to {high:g}"
+        yield Finding(name, f"{text}: to tell them apart, the schema needs a larger scale")
+
+
+def _check_texts(table: Table, found: Translated, answers: Answers, numbers: int) -> Iterator[Finding]:
+    assert found.own is not None
+    name = found.column.name
+    if texts := {**found.strange, **unread_counts(table, found.own, answers)}:
+        line = mapping_line("value", name, "…", next(iter(texts)))
+        text = f"has {counts_text(texts)}, which are not numbers: they count as missing. "
+        text += f'Write {line} with a number, or with "" to confirm this'
+        yield Finding(name, text, is_serious=are_many(sum(found.strange.values()), numbers))
+    elif not numbers:
+        yield Finding(name, "is empty here, and counts as missing in all rows")
+    if censored := Counter(censored_cells(table, found, answers).values()):
+        line = mapping_line("value", name, "…", next(iter(censored)))
+        text = f"has {counts_text(censored)}: a censored value counts as its limit. For another number, write {line}"
+        yield Finding(name, text)
+
+
+def _check_unit(column: NumberColumn, numbers: NDArray[np.float64], stated: str, clip: float) -> Iterator[Finding]:
+    name, median = column.name, float(np.median(numbers))
+    text = f"is about {_rounded(median)} here, but the schema expects about {_expected(column)}"
+    declared = guessing.stated_conversion(numbers, column, stated)
+    keep = f"If the unit is the schema's, write {mapping_line('factor', name, 1)}"
+    if unit := declared or guessing.conversion(numbers, column):
+        lines = [mapping_line("factor", name, float(f"{unit.factor:.6g}"))]
+        lines += [mapping_line("offset", name, float(f"{unit.offset:.6g}"))] * bool(unit.offset)
+        is_known = unit.what == quantity_of(name) or (declared is not None and not unit.is_molar)
+        is_confirmed = len(numbers) >= guessing.FEW and guessing.distance(unit.apply(numbers), column) <= guessing.LIKE
+        is_safe = is_known and is_confirmed and unit_key(stated) in ("", unit_key(unit.source))
+        question = "Is it a proportion?" if unit.source == "1" else f"Is it in {unit.source}?"
+        yield Finding(name, f"{text}. {question}" + f" {keep}" * (not is_safe), tuple(lines), True, is_safe)
+    elif guessing.distance(numbers, column) >= guessing.UNLIKE:
+        factor = column.centre / median if median else 0.0
+        ratio = max(factor, 1 / factor) if factor > 0 else 0.0
+        is_far = ratio >= MIN_UNIT_RATIO and abs(median - column.centre) > clip * column.scale
+        is_rescaled = ratio >= CLEAR_UNIT_RATIO and guessing.distance(numbers * factor, column) <= guessing.LIKE
+        estimate = f" (the typical values suggest about {factor:.2g})" if ratio >= MIN_UNIT_RATIO else ""
+        text += f". If it is in another unit, write {mapping_line('factor', name, 1)[:-1]}…{estimate}. {keep}"
+        yield Finding(name, text, is_serious=len(numbers) >= guessing.FEW and (is_far or is_rescaled))
+    elif stated and column.unit and unit_key(stated) != unit_key(column.unit):
+        yield Finding(name, f"is in {stated} here, but in {column.unit} in the schema: add a factor. {keep}")
+
+
+def _check_conversion(column: NumberColumn, numbers: NDArray[np.float64], answers: Answers) -> Finding | None:
+    """Report a mapped conversion if the numbers fit only without it: it is wrong, or was meant for another file."""
+    name = column.name
+    factor, offset = answers.factor.get(name, 1.0), answers.offset.get(name, 0.0)
+    written = (numbers - offset) / factor
+    if not guessing.distance(written, column) < guessing.UNLIKE <= guessing.distance(numbers, column):
+        return None
+    lines = [mapping_line("factor", name, 1)] * (factor != 1) + [mapping_line("offset", name, 0)] * (offset != 0)
+    text = (
+        f"is about {_rounded(float(np.median(written)))} here, and the schema expects about {_expected(column)}: it "
+        f"fits without the unit conversion in the column mapping file. If that is right, write {' and '.join(lines)}"
+    )
+    return Finding(name, text, is_serious=True)
+
+
+def _expected(column: NumberColumn) -> str:
+    return f"{text_of(column.centre)} {column.unit}".rstrip()
+
+
+def _rounded(number: float) -> str:
+    return text_of(float(f"{number:.3g}"))

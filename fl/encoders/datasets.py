@@ -8,14 +8,16 @@ import warnings
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
-from pathlib import Path
+from pathlib import Path, PurePosixPath
 
 import numpy as np
 from numpy.typing import NDArray
 
 from bflnode.fl.datasets import LoadOptions, load, split_off_tests
-from bflnode.fl.file_tree import Progress, files_of, silent
-from bflnode.fl.image_file import decode
+from bflnode.fl.file_tree import Progress, list_files, read_files, silent
+from bflnode.fl.image_file import decode_image
+from bflnode.fl.image_listing import list_unlabelled
+from bflnode.fl.image_reader import ImageReader
 from bflnode.fl.manifest import Preprocessing
 from bflnode.fl.samples import DatasetError, LabelledData, Shard, content_digest, input_digests, naming
 
@@ -81,6 +83,23 @@ def encode_shard(shard: Shard, preprocessing: Preprocessing, progress: Progress 
     return _pixel_records(_encoder(preprocessing, "image"), shard, preprocessing, progress).encode()
 
 
+def encode_image_files(
+    path: Path, preprocessing: Preprocessing, progress: Progress = silent
+) -> tuple[list[str], Embeddings]:
+    """The sorted names and the embeddings of an image, a folder or an archive, for prediction. Nothing is cached."""
+    encoder, names = _encoder(preprocessing, "image"), list[PurePosixPath]()
+    reader = ImageReader(list_unlabelled(path), None, preprocessing.intensity)
+
+    def images() -> Iterator[NDArray[np.uint8]]:
+        for image in reader.images(progress):
+            assert image.pixels is not None, "no image is skipped"
+            names.append(image.path)
+            yield image.pixels
+
+    embeddings = encoder.encode_images(images())
+    return reader.unlabelled(dict(zip(names, embeddings, strict=True)))
+
+
 def _encoder(preprocessing: Preprocessing, modality: str) -> Encoder:
     assert preprocessing.encoder is not None, "callers read other data with datasets.load"
     encoder = load_encoder(preprocessing.encoder)
@@ -134,10 +153,10 @@ def _embed_files(encoder: Encoder, path: Path, options: LoadOptions, digests: Se
     wanted, rows = set(digests), dict[int, int]()
 
     def images() -> Iterator[NDArray[np.uint8]]:
-        for file in files_of(path, silent):
+        for file in read_files(path, set(list_files(path)[0]), silent):
             if (digest := content_digest(file.content)) in wanted and digest not in rows:
                 rows[digest] = len(rows)
-                yield decode(file.content, None)
+                yield decode_image(file.content, None, options.preprocessing.intensity).pixels
         if len(rows) < len(wanted):
             raise DatasetError(f"{path} changed while it was encoded: run the command again, which resumes")
 

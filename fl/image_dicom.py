@@ -135,7 +135,7 @@ def _displayed(
         intensity = None
     if stored.ndim == 3:  # pydicom has converted YBR to RGB
         return to_uint8(stored, (0, 2**bits - 1))
-    values = apply_modality_lut(stored, _functional_group(dataset, "PixelValueTransformationSequence"))
+    values = _rescaled(_functional_group(dataset, "PixelValueTransformationSequence"), stored)
     is_ct = dataset.get("Modality") == "CT" and bits > 8
     if intensity is not None:
         levels = scale_greys(values, intensity, remarks)
@@ -148,6 +148,16 @@ def _displayed(
     else:
         levels = scale_greys(stored, _stored_range(stored, bits, remarks), remarks)
     return np.invert(levels) if photometric == "MONOCHROME1" else levels
+
+
+def _rescaled(source: Dataset, stored: NDArray[Any]) -> NDArray[Any]:
+    """Apply the modality transform. Unlike pydicom's, this takes empty elements and needs half the memory."""
+    if source.get("ModalityLUTSequence"):
+        return apply_modality_lut(stored, source)
+    values = stored.astype(np.float32)
+    values *= float(source.get("RescaleSlope") or 1)
+    values += float(source.get("RescaleIntercept") or 0)
+    return values
 
 
 def _functional_group(dataset: Dataset, name: str) -> Dataset:

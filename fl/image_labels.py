@@ -66,10 +66,6 @@ class LabelOptions:
 NO_LABELS = LabelOptions()
 
 
-class UnrelatedTable(DatasetError):
-    """A table that names none of the images."""
-
-
 def place_by_table(
     table: Table, names: Sequence[PurePosixPath], options: LabelOptions, notes: list[str]
 ) -> tuple[dict[PurePosixPath, Placement], str]:
@@ -86,7 +82,7 @@ def place_by_table(
     keys = _texts(key)
     rows_of = _match(table.path, keys, names, is_per_patient=key is patient)
     if not rows_of:
-        raise UnrelatedTable(
+        raise DatasetError(
             f"{table.path}: column {key.name!r} names none of the images, such as {examples(names[:1])}: "
             "name the column with the file names with --image-column"
         )

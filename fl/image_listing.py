@@ -13,7 +13,7 @@ from .class_names import number_of, unknown
 from .file_tree import list_files, read_files
 from .image_file import IMAGE_SUFFIXES, UnreadableImage, decode_image
 from .image_formats import REMEDIES, full_suffix
-from .image_labels import NO_LABELS, LabelOptions, UnrelatedTable, place_by_table
+from .image_labels import NO_LABELS, LabelOptions, place_by_table
 from .image_layout import SPLITS, Placement, infer_layout, part_in_path
 from .image_report import describe_left_out, examples
 from .samples import DatasetError
@@ -130,7 +130,7 @@ def _from_table(listing: ImageListing, names: Sequence[PurePosixPath], options: 
     )
     has_task_folders = bool(folders) and not unknown(folders, listing.class_names)
     tables = [name for name in listing.others if full_suffix(name) in TABLE_SUFFIXES]
-    chosen = [name for name in tables if name.name.lower().startswith("labels.")]
+    chosen = [name for name in tables if _is_called_labels(name)]
     if is_asked or not folders:
         chosen = chosen or tables
     if options.table is None and (len(chosen) != 1 or (has_task_folders and not is_asked)):
@@ -141,11 +141,12 @@ def _from_table(listing: ImageListing, names: Sequence[PurePosixPath], options: 
     try:
         table = _read_labels(options.table) if options.table else _read_member(listing.path, chosen[0])
         placed, unit = place_by_table(table, names, options, notes)
-    except UnrelatedTable:
+    except DatasetError as error:
         if is_asked or len(folders) < 2:
             raise
+        listing.notes.append(f"the labels table is not used: {error}")
         return {}
-    if not is_asked and not unit and _only_numbers_folders(placed, folder_of):
+    if not is_asked and _are_class_folders(placed, folder_of):
         return {}
     if not unit and layout.has_patients:
         notes.append("the table has no patient column, so each image is its own privacy unit: name one with --unit")
@@ -154,11 +155,12 @@ def _from_table(listing: ImageListing, names: Sequence[PurePosixPath], options: 
     return placed if any(one.part for one in placed.values()) else _split_by_folders(listing.path, placed)
 
 
+def _is_called_labels(name: PurePosixPath) -> bool:
+    return name.name.lower().startswith("labels.")
+
+
 def _read_labels(path: Path) -> Table:
-    try:
-        return read_table(path, Reading(header=1, keep_all_rows=True))
-    except DatasetError as error:
-        raise UnrelatedTable(str(error)) from error
+    return read_table(path, Reading(header=1, keep_all_rows=True))
 
 
 def _read_member(path: Path, name: PurePosixPath) -> Table:
@@ -172,12 +174,14 @@ def _read_member(path: Path, name: PurePosixPath) -> Table:
         copy.write_bytes(file.content)
         try:
             return replace(_read_labels(copy), path=path / name)
-        except UnrelatedTable as error:
-            raise UnrelatedTable(str(error).replace(str(copy), str(path / name))) from error
+        except DatasetError as error:
+            raise DatasetError(str(error).replace(str(copy), str(path / name))) from error
 
 
-def _only_numbers_folders(placed: _Placed, folder_of: Mapping[PurePosixPath, str]) -> bool:
-    """Whether a table merely gives each named class folder a number, so that the folders have the better names."""
+def _are_class_folders(placed: _Placed, folder_of: Mapping[PurePosixPath, str]) -> bool:
+    """Whether the folders are named after a table's classes, or the table merely gives each folder a number."""
+    if folder_of and not unknown(set(folder_of.values()), sorted({one.class_name for one in placed.values()})):
+        return True
     pairs = {(folder_of.get(name, "0"), one.class_name) for name, one in placed.items()}
     is_one_to_one = 1 < len(pairs) == len(dict(pairs)) == len({label for _, label in pairs})
     return is_one_to_one and all(label.isdecimal() and not folder.isdecimal() for folder, label in pairs)
@@ -200,7 +204,9 @@ def _from_folders(listing: ImageListing, names: Sequence[PurePosixPath]) -> _Pla
     layout = infer_layout(names, listing.class_names)
     placed = {name: one for name in names if (one := layout.place(name))}
     tables = [name for name in listing.others if full_suffix(name) in TABLE_SUFFIXES]
-    hint = f"if {examples(tables) or 'a table'} has the labels, give it with --labels, or save it as labels.csv"
+    hint = f"if {examples(tables) or 'a table'} has the labels or patients, give it with --labels"
+    has_labels = any(map(_is_called_labels, tables))
+    hint += "" if has_labels else ", or save it as labels.csv"
     astray = set(names) - placed.keys()
     for file in read_files(listing.path, astray):
         try:
@@ -216,7 +222,7 @@ def _from_folders(listing: ImageListing, names: Sequence[PurePosixPath]) -> _Pla
         )
     folders = {one.class_name for one in placed.values()}
     are_splits = len(folders) > 1 and all(folder.lower() in SPLITS for folder in folders)
-    if (tables or are_splits) and unknown(folders, listing.class_names):
+    if has_labels or ((tables or are_splits) and unknown(folders, listing.class_names)):
         listing.notes.append(f"the classes are the folders' names ({examples(sorted(folders))}): {hint}")
     if listing.has_own_classes:
         # A class with only unsupported files must not vanish unnoticed: the reader refuses an empty class.

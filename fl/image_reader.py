@@ -194,7 +194,8 @@ class ImageReader:
             )
 
     def _left_out(self) -> str:
-        return describe_left_out(self._listing.others, self._copies, self._unread)
+        readable = len(self._digests.keys() - self._unread.keys())
+        return describe_left_out(self._listing.others, self._copies, self._unread, readable)
 
     def _warn(self, images: int, more: Iterable[str] = ()) -> None:
         if left_out := self._left_out():

@@ -11,6 +11,9 @@ from .samples import printable
 MAX_EXAMPLES = 3
 """Files named for one cause."""
 
+MAX_LISTED = 30
+"""Up to so many unreadable images are all named, if most images are readable."""
+
 MAX_CAUSES = 10
 """Causes, or kinds of file, in one message."""
 
@@ -43,7 +46,10 @@ def _joined(shown: Sequence[str], count: int, separator: str) -> str:
 
 
 def describe_left_out(
-    others: Sequence[PurePosixPath], copies: Mapping[PurePosixPath, PurePosixPath], unread: Mapping[PurePosixPath, str]
+    others: Sequence[PurePosixPath],
+    copies: Mapping[PurePosixPath, PurePosixPath],
+    unread: Mapping[PurePosixPath, str],
+    images: int = 0,
 ) -> str:
     """Files that are not images, copies with their originals, and unreadable images by cause; empty without any."""
     counts = Counter(full_suffix(name) or f"called {name.name}" for name in others)
@@ -60,8 +66,9 @@ def describe_left_out(
     by_cause: dict[str, list[PurePosixPath]] = {}
     for name, cause in sorted(unread.items()):
         by_cause.setdefault(cause, []).append(name)
+    limit = MAX_LISTED if len(unread) <= min(MAX_LISTED, images) else MAX_EXAMPLES
     causes = [
-        f"{'each of ' if len(names) > 1 else ''}{examples(names)} {cause}"
+        f"{'each of ' if len(names) > 1 else ''}{examples(names, limit)} {cause}"
         for cause, names in sorted(by_cause.items(), key=lambda item: -len(item[1]))
     ]
     if causes:

@@ -395,9 +395,7 @@ def test_copy_that_a_mac_made_gives_the_same_data(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(("highest", "expected"), [(4095, [0, 127, 255]), (65535, [0, 127, 255])])
-def test_deep_greys_of_12_and_of_16_bits_need_no_setting(
-    tmp_path: Path, highest: int, expected: list[int]
-) -> None:
+def test_deep_greys_of_12_and_of_16_bits_need_no_setting(tmp_path: Path, highest: int, expected: list[int]) -> None:
     for name, part in (("dark", 0.0), ("dim", 0.5), ("light", 1.0)):
         (tmp_path / name).mkdir()
         Image.fromarray(np.full((2, 2), int(highest * part), np.uint16)).save(tmp_path / name / "0.png")

@@ -1,7 +1,8 @@
 """The genesis file of a founded network: the genesis, and beside it who founded it.
 
     {…the genesis…, "founding": {"members": [signed members], "network_keys": [the key, sealed for each of them],
-                                 "schema": of tables, whose hash the genesis has}}
+                                 "schema": of tables, whose hash the genesis has,
+                                 "manifest": text of the task's manifest, likewise}}
 
 Members are in the order of their accounts. The chain doesn't know this part: nodes find their first peers in it,
 founders what they have signed, and newcomers how to read their tables.
@@ -15,6 +16,7 @@ from pathlib import Path
 from typing import Any
 
 from bflnode.consensus.blob import manifest_of
+from bflnode.consensus.economy.terms import manifest_id
 from bflnode.consensus.genesis import Genesis
 from bflnode.consensus.hashing import tagged_hash
 from bflnode.consensus.keys import AccountKey
@@ -37,12 +39,14 @@ class FoundingFile:
         members: its founders.
         network_keys: the network's key, sealed for each of them; empty for an open network.
         schema: of the tables that the network learns from; None where it learns from something else.
+        manifest: the founding task's manifest; empty if it has none.
     """
 
     genesis: Genesis
     members: tuple[SignedMember, ...]
     network_keys: tuple[bytes, ...]
     schema: Schema | None = None
+    manifest: bytes = b""
 
     @property
     def admitting(self) -> str:
@@ -93,6 +97,8 @@ def founding_text(founded: Founded, network_key: bytes | None) -> str:
     founding: dict[str, Any] = {"members": members, "network_keys": keys}
     if founded.schema:
         founding["schema"] = json.loads(founded.schema)
+    if founded.manifest:
+        founding["manifest"] = founded.manifest.decode("ascii")
     return json.dumps({**record_to_json(founded.genesis), FOUNDING: founding}, indent=2) + "\n"
 
 
@@ -123,7 +129,10 @@ def _parsed(genesis: Genesis, content: Any) -> FoundingFile:
         or beacon_of(members) != genesis.beacon
     ):
         raise ValueError("these members didn't found this network")
-    return FoundingFile(genesis, members, keys, _schema(genesis, content.get("schema")))
+    manifest = content.get("manifest", "").encode("ascii")
+    if manifest and manifest_of([manifest]).id != manifest_id(genesis.tasks[0].terms if genesis.tasks else None):
+        raise ValueError("the manifest is not the network's")
+    return FoundingFile(genesis, members, keys, _schema(genesis, content.get("schema")), manifest)
 
 
 def _schema(genesis: Genesis, document: object) -> Schema | None:

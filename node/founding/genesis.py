@@ -11,7 +11,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 
 from bflnode.consensus.block import Validator
-from bflnode.consensus.edition import LATEST_EDITION
+from bflnode.consensus.edition import LATEST_EDITION, rules_of
 from bflnode.consensus.genesis import (
     MAX_SUPPLY,
     Genesis,
@@ -26,6 +26,7 @@ from bflnode.consensus.types import TOKEN, AccountId, Hash
 from bflnode.node.config.home import HomeError
 from bflnode.node.formatting import duration, listed
 from bflnode.node.p2p.hosts import is_loopback
+from bflnode.node.tasks.builder import manifest_setting
 
 from .member import Member, SignedMember
 from .network_file import Agreement, first_task
@@ -52,6 +53,7 @@ class Founded:
         initial_model: what learning starts from, which the genesis names by its hash.
         schema: bytes of that of the tables, which it names too; empty without tables.
         probe_set: the serialised probe set; empty if the task has none.
+        manifest: the task's manifest; empty if it has none.
     """
 
     genesis: Genesis
@@ -59,6 +61,7 @@ class Founded:
     initial_model: bytes
     schema: bytes
     probe_set: bytes = b""
+    manifest: bytes = b""
 
 
 def found(agreement: Agreement, given: Iterable[SignedMember], edition: int = LATEST_EDITION) -> Founded:
@@ -96,6 +99,8 @@ def _founded(agreement: Agreement, members: tuple[SignedMember, ...], beacon: Ha
     accounts = [signed.member.account for signed in members]
     participants = sum(signed.member.rows > 0 for signed in members)
     task = first_task(network, agreement.folder, max(1, participants), seed=int.from_bytes(beacon[:7], "big"))
+    if task.manifest and not rules_of(edition).has_manifests:
+        raise FoundingError(f"edition {edition} does not support {manifest_setting(network)}: use the latest edition")
     specification = task.body.specification
     escrow = specification.rounds * specification.reward
     parameters = default_parameters()
@@ -123,7 +128,7 @@ def _founded(agreement: Agreement, members: tuple[SignedMember, ...], beacon: Ha
             "lower the reward in the network file"
         )
     schema = b"" if network.columns is None else network.columns.to_bytes()
-    return Founded(genesis, members, task.files[0], schema, task.files[1] if network.probe else b"")
+    return Founded(genesis, members, task.files[0], schema, task.files[1] if network.probe else b"", task.manifest)
 
 
 def _check(agreement: Agreement, members: Sequence[Member]) -> None:
@@ -132,6 +137,7 @@ def _check(agreement: Agreement, members: Sequence[Member]) -> None:
     if others:
         files = "network file or initial model" if agreement.network.initial else "network file"
         files += " or probe set" if agreement.network.probe else ""
+        files += " or encoder" if agreement.network.encoder else ""
         raise FoundingError(
             f"{listed(others)} agreed to another {files} than this one: send all founders the same files, and "
             "have those run `bflnode init --network` again"

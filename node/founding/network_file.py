@@ -7,13 +7,16 @@ What belongs here: the file, its hash, what it has learnt first, and a draft of 
 """
 
 import json
+import os
+import re
 from collections import Counter
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Annotated, Any, Self
 
+import tomli_w
 from pydantic import AfterValidator, Field, model_validator
 
 from bflnode.consensus.hashing import tagged_hash
@@ -21,34 +24,41 @@ from bflnode.consensus.types import MAX_CLIENTS, TOKEN, Hash
 from bflnode.fl import architectures
 from bflnode.fl.architectures import UnknownArchitecture
 from bflnode.fl.class_names import in_ascii, unknown
+from bflnode.fl.encoders.catalogue import built_in
+from bflnode.fl.encoders.store import store_folder
 from bflnode.fl.prototypes import SampleLimits, parse_samples
 from bflnode.fl.samples import LabelledData, Shard, numbered_classes
 from bflnode.fl.tables.schema import MAX_BYTES
 from bflnode.fl.tables.schema_text import read_schema
 from bflnode.fl.text_file import read_text
 from bflnode.fl.weights import InvalidWeights
-from bflnode.node.config.home import expanded
+from bflnode.node.config.home import Home, expanded
 from bflnode.node.config.toml_file import parse_table, parse_toml, read_bytes, shown
 from bflnode.node.data.datasets import MAX_SAMPLE_FILES_BYTES
-from bflnode.node.tasks.builder import needs_probe_set
+from bflnode.node.tasks.builder import RECIPE_PHASE_MS, OrderError, fit_on_chain, needs_probe_set
 from bflnode.node.tasks.publish import (
     Draft,
     Samples,
     check_publishable,
+    draft_recipe,
     draft_with_samples,
     read_samples,
     warn_of_unused,
 )
+from bflnode.node.tasks.recipe_task import described_model, described_start
 from bflnode.node.tasks.task_file import (
     DEFAULTS,
     FOR_TABLES,
+    MILLI,
     PRIVATE_TRAINING,
     STANDARD_TASK,
     Reward,
     Rounds,
     TaskSettings,
     Text,
+    parse_settings,
 )
+from bflnode.storage.blob_store import BlobStore
 
 MAX_NAME = 40
 """Characters of an organisation's name: it is a file's name as well."""
@@ -137,7 +147,12 @@ class NetworkFile(TaskSettings):
                 'pay = "shapley" needs a requester who keeps the validation set secret, and the founding task has '
                 "none: leave out pay and validation, and publish such a task once the network runs"
             )
-        if self.probe and not (needs_probe_set(self) and "/" in self.architecture):
+        if self.probe and self.encoder:
+            raise ValueError(
+                "founders cannot agree on a probe set of embeddings, which differ slightly between machines: leave "
+                "out probe, so that updates are compared"
+            )
+        if self.probe and not self.recipe and not (needs_probe_set(self) and "/" in self.architecture):
             raise ValueError(
                 'probe needs similarity = "prototypes" and a full architecture id other than linear, such as '
                 "mlp/1x8x8/10: change these, or leave out probe"
@@ -188,12 +203,31 @@ def read_agreement(path: Path) -> Agreement:
         said["initial"] = initial_model
     if network.probe:
         said["probe"] = task.body.specification.probe_set.hex()
+    said |= {key: task.body.terms.manifest.hex() for key in ("encoder", "recipe") if getattr(network, key)}
     warn_of_unused(network)
     return Agreement(network, path.parent, initial_model, task, tagged_hash("network-file", _canonical(said)))
 
 
+def kept_copy(path: Path, agreement: Agreement, home: Home) -> bytes:
+    """The network file for a home, which no longer depends on the files and folders beside the original."""
+    content, manifest = path.read_bytes(), agreement.task.model.manifest
+    files = dict(zip(("initial", "probe"), agreement.task.files, strict=False))
+    places = {}
+    if manifest.recipe is not None:
+        places["recipe"], files["initial"] = manifest.recipe.digest, described_model(manifest.recipe, files["initial"])
+    if (encoder := manifest.preprocessing.encoder) is not None:
+        places["encoder"] = (
+            encoder.name if built_in(encoder.digest) else str(store_folder().absolute() / encoder.digest)
+        )
+    for key, file in files.items():
+        if getattr(agreement.network, key):
+            blobs = BlobStore(home.blobs)
+            places[key] = os.path.relpath(blobs.path(blobs.put(file)), home.network_file.parent)
+    return tomli_w.dumps(parse_table(content, path, "network") | places).encode() if places else content
+
+
 def first_task(network: NetworkFile, folder: Path, participants: int = 1, seed: int = 1) -> Draft:
-    """The founding task.
+    """The founding task. Somebody else may have written the settings, so nothing is run or downloaded.
 
     Args:
         network: the founders' settings.
@@ -208,6 +242,14 @@ def first_task(network: NetworkFile, folder: Path, participants: int = 1, seed: 
     defaults = {"participants": expected, "seed": seed}
     settings = network.model_copy(update={key: defaults[key] for key in defaults.keys() - network.model_fields_set})
     check_publishable(settings)
+    if settings.recipe:
+        start = described_start(settings, folder)
+        if start is None:
+            raise OrderError(
+                "founding does not run a recipe, so initial must name a model file of exactly this recipe: its author "
+                "writes one with `bflnode found --draft --recipe FOLDER`"
+            )
+        return draft_recipe(settings, *start)
     return draft_with_samples(settings, folder, Samples(_probe_set(network, folder), None))
 
 
@@ -226,16 +268,23 @@ def fitting_model(shards: Sequence[Shard]) -> tuple[str, tuple[str, ...]]:
     """A model that takes the data of several sites: the classes of all together, and the shape that most have.
 
     Returns:
-        The model's id, and the classes' names as the chain takes them, each once however the sites spell it.
+        The model's id, and the classes' names: in ASCII if the chain can hold them, otherwise as the sites have them.
     """
-    names: list[str] = []
-    # "Vögel" is found as "Vogel", but not the other way round; and who has both "A" and "a" tells them apart for all.
-    for own in sorted((shard.train.class_names for shard in shards), key=lambda own: (not _is_ascii(own), -len(own))):
-        names += map(in_ascii, unknown(own, tuple(names)))
-    classes = tuple(sorted(names, key=lambda name: (len(name), name) if name.isdecimal() else (0, name)))
+    classes = common_classes(shards, in_ascii)
+    if not fit_on_chain(classes):
+        classes = common_classes(shards)
     shape, _ = Counter(shard.input_shape for shard in shards).most_common(1)[0]
     kind = "mlp" if min(shape[1:]) < SMALLEST_PICTURE else "cnn"
     return f"{kind}/{'x'.join(map(str, shape))}/{len(classes)}", classes
+
+
+def common_classes(shards: Sequence[Shard], spell: Callable[[str], str] = str) -> tuple[str, ...]:
+    """The classes of all sites together, each once however the sites write it, and converted by `spell`."""
+    names: list[str] = []
+    # "Vögel" is found as "Vogel", but not the other way round; and who has both "A" and "a" tells them apart for all.
+    for own in sorted((shard.train.class_names for shard in shards), key=lambda own: (not _is_ascii(own), -len(own))):
+        names += map(spell, unknown(own, tuple(names)))
+    return tuple(sorted(names, key=lambda name: (len(name), name) if name.isdecimal() else (0, name)))
 
 
 def _is_ascii(names: Iterable[str]) -> bool:
@@ -253,6 +302,18 @@ def draft_text(architecture: str, classes: tuple[str, ...], founders: Sequence[s
     learnt = LEARNT.format(architecture=json.dumps(architecture), classes=json.dumps(classes, ensure_ascii=False))
     settings = {"rounds": STANDARD_TASK.rounds, "epsilon": DEFAULTS.epsilon, **DEFAULTS.training.model_dump()}
     return DRAFT.format(learnt=learnt, **_named(founders), **settings)
+
+
+def draft_for_model(model: Mapping[str, Any], founders: Sequence[str] = SOME_FOUNDERS) -> str:
+    """A draft network file for the settings of an encoder or a recipe."""
+    settings = parse_settings({"name": DEFAULTS.name, "reward": DEFAULTS.reward, **model})
+    values = {"rounds": settings.rounds, "epsilon": settings.epsilon, **settings.training.model_dump()}
+    comment, template = "The pretrained encoder, and the classes of all sites together in label order.", DRAFT
+    if settings.recipe:
+        comment = "The recipe's hash and initial model. Every founder needs that file and the recipe's folder."
+        template = re.sub(r"(?m)^# (epsilon|initial) = .*\n", "", template)
+        template = re.sub(r"(?m)^# training = .*", f"# training = {RECIPE_PHASE_MS // MILLI}", template)
+    return template.format(learnt=f"# {comment}\n{tomli_w.dumps(model)}", **_named(founders), **values)
 
 
 def draft_for_tables(path: Path, founders: Sequence[str] = SOME_FOUNDERS) -> str:

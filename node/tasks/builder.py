@@ -62,6 +62,9 @@ models keeps more of it. With one cluster, a hospital with unusual patients is p
 MANY_PRIVATE_CLASSES = 20
 """Above this, a private task warns: DP-SGD adds the same noise to each class's weights, however few its samples."""
 
+RECIPE_PHASE_MS = 2_400_000
+"""Default deadline for running a recipe. With the other phases, a round stays within the hour that nodes accept."""
+
 Spelling = Callable[[str, str], str]
 """Writes a setting, with a value unless that is empty, as the user of an entry point would type it."""
 
@@ -93,15 +96,21 @@ def check_settings(settings: TaskSettings, spell: Spelling = toml_spelling) -> N
     Raises:
         OrderError: names the first conflict.
     """
-    for conflicts in (_recipe_conflicts, _input_conflicts, _aggregation_conflicts, _task_conflicts):
-        for conflict in conflicts(settings, spell):
-            raise OrderError(conflict)
+    check_model_settings(settings, spell)
+    for conflict in (*_aggregation_conflicts(settings, spell), *_task_conflicts(settings, spell)):
+        raise OrderError(conflict)
     if settings.model_kind == "linear" and uses_prototypes(settings):
         _log.warning(
             "linear models have no feature extractor, so their prototypes are equal and all clients form one cluster: "
             "compare updates, or use %s",
             spell("architecture", "mlp"),
         )
+
+
+def check_model_settings(settings: TaskSettings, spell: Spelling = toml_spelling) -> None:
+    """The part of `check_settings` about encoders and recipes, which does not depend on data or participants."""
+    for conflict in (*_recipe_conflicts(settings, spell), *_input_conflicts(settings, spell)):
+        raise OrderError(conflict)
 
 
 def _recipe_conflicts(settings: TaskSettings, spell: Spelling) -> Iterator[str]:
@@ -133,11 +142,11 @@ def _input_conflicts(settings: TaskSettings, spell: Spelling) -> Iterator[str]:
             yield f"{spell(key, '')} cannot be used with a schema, which defines the inputs itself: leave one out"
     for key in ("text", "target"):
         if getattr(settings, key) and not settings.encoder:
-            yield f"{spell(key, '')} names a column for a text encoder: add {spell('encoder', 'minilm')}, or leave it out"
+            yield f"{spell(key, '')} is a column for a text encoder: add {spell('encoder', 'minilm')}, or leave it out"
     if settings.text and settings.text == settings.target:
         yield f"{spell('text', '')} and {spell('target', '')} name the same column: change one of them"
     if settings.encoder and settings.model_kind not in DENSE:
-        yield f"an encoder's classifier head is {' or '.join(DENSE)}: change {spell('architecture', '')}, or leave it out"
+        yield f"an encoder's head is {' or '.join(DENSE)}: change {spell('architecture', '')}, or leave it out"
 
 
 def _aggregation_conflicts(settings: TaskSettings, spell: Spelling) -> Iterator[str]:
@@ -210,9 +219,9 @@ def fit_on_chain(names: tuple[str, ...]) -> bool:
 
 
 def manifest_setting(settings: TaskSettings) -> str:
-    """The key of a setting that needs a manifest, and so edition 4; empty if there is none."""
+    """The setting that needs a manifest, and so edition 4; empty if there is none."""
     key = next((key for key in ("recipe", "encoder", "intensity") if getattr(settings, key)), "")
-    return key or ("" if fit_on_chain(settings.classes) else "classes")
+    return key or ("" if fit_on_chain(settings.classes) else "long, non-ASCII or over 100 class names")
 
 
 def noise_warning(epsilon: float, classes: int) -> str:
@@ -257,6 +266,8 @@ def build_specification(
     settings: TaskSettings, inputs: TaskInputs, deadlines: Deadlines = STANDARD_TASK.deadlines
 ) -> TaskSpecification:
     """The specification of a task; `deadlines` apply where the settings give no times."""
+    if settings.recipe:
+        deadlines = replace(deadlines, commit_ms=max(deadlines.commit_ms, RECIPE_PHASE_MS))
     times = settings.times.model_dump(exclude_unset=True)
     phases = {"registration": "registration_ms", "training": "commit_ms"}
     return replace(
@@ -299,6 +310,9 @@ def build_terms(
     )
     if settings.pay != "shapley":
         return terms
+    if settings.recipe:
+        phase_ms = max(RECIPE_PHASE_MS, MILLI * settings.times.training)
+        terms = replace(terms, value_ms=phase_ms, judge_ms=phase_ms)
     return replace(
         terms,
         pay=Pay.SHAPLEY,

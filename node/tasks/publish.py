@@ -13,8 +13,6 @@ from typing import Any
 
 from bflnode.consensus.blob import manifest_of
 from bflnode.consensus.economy.terms import (
-    MAX_CLASS_NAME,
-    MAX_NAMED_CLASSES,
     approval_time_ms,
 )
 from bflnode.consensus.edition import Rules
@@ -23,15 +21,18 @@ from bflnode.consensus.types import BlobId, Hash
 from bflnode.fl.architectures import NAMES, Architecture, UnknownArchitecture, architecture
 from bflnode.fl.class_names import in_ascii
 from bflnode.fl.datasets import KINDS, LoadOptions
+from bflnode.fl.encoders.catalogue import built_in
 from bflnode.fl.file_tree import Progress, silent
-from bflnode.fl.model_file import ModelFileError, read_model
+from bflnode.fl.manifest import EncoderSpec, ManifestError, RecipeSpec, TaskManifest
+from bflnode.fl.model_file import ModelDescription, ModelFileError, read_model
 from bflnode.fl.partition import subset
 from bflnode.fl.pretrained import adopted
 from bflnode.fl.prototypes import serialize_samples
-from bflnode.fl.samples import DatasetError, LabelledData, joined, numbered_classes
+from bflnode.fl.samples import DatasetError, LabelledData, Shard, joined, numbered_classes
+from bflnode.fl.task_model import RecipeModel, TaskModel, manifest_bytes, task_model
 from bflnode.fl.weights import MAX_HEADER_SIZE, InvalidWeights, parse
 from bflnode.node.config.home import expanded
-from bflnode.node.data.datasets import MAX_SAMPLE_FILES_BYTES, read_data
+from bflnode.node.data.datasets import MAX_SAMPLE_FILES_BYTES, kind_and_place
 from bflnode.node.formatting import duration
 from bflnode.node.keys.sealing import seal
 
@@ -44,9 +45,12 @@ from .builder import (
     build_terms,
     check_settings,
     check_task,
+    fit_on_chain,
     needs_probe_set,
     unused_settings,
 )
+from .inputs import classifier_manifest, load_options, open_dataset, preprocessing_of
+from .recipe_task import RECIPE_HASH, recipe_start, recipe_validation
 from .task_file import TaskSettings
 
 _log = logging.getLogger(__name__)
@@ -69,11 +73,18 @@ class Draft:
         body: what is sent.
         files: what its validators fetch from the requester.
         key: opens the validation set; None without one.
+        manifest: the content of the manifest, which is also the last of the files; empty if the task has none.
     """
 
     body: TaskPublish
     files: tuple[bytes, ...]
     key: Hash | None
+    manifest: bytes = b""
+
+    @property
+    def model(self) -> TaskModel:
+        """The task's model."""
+        return task_model(self.body.specification.architecture, self.manifest)
 
 
 @dataclass(frozen=True, slots=True)
@@ -89,15 +100,34 @@ class Samples:
         return self.probe or self.validation
 
 
-def draft(order: TaskSettings, folder: Path, progress: Progress = silent) -> Draft:
-    """Build a task and its files without writing anything; paths in the settings are relative to `folder`.
+def draft(
+    order: TaskSettings,
+    folder: Path,
+    progress: Progress = silent,
+    *,
+    has_manifests: bool = False,
+    python: str = "",
+    recipe_data: Path | None = None,
+) -> Draft:
+    """Build a task and its files without publishing anything. This runs the task's recipe, if it has one.
+
+    Args:
+        order: the task's settings.
+        folder: the base of their relative paths.
+        progress: of reading samples.
+        has_manifests: whether the chain accepts manifests, which keep the samples' class names if the terms cannot.
+        python: the recipe's interpreter.
+        recipe_data: a dataset, for a recipe that needs one to build its model.
 
     Raises:
         OrderError: the settings conflict, or the samples or the initial model cannot be used.
     """
     check_publishable(order)
     warn_of_unused(order)
-    return draft_with_samples(order, folder, read_samples(order, folder, progress))
+    if order.recipe:
+        validation = recipe_validation(order, folder)
+        return draft_recipe(order, *recipe_start(order, folder, python, recipe_data), validation)
+    return draft_with_samples(order, folder, read_samples(order, folder, progress), has_manifests=has_manifests)
 
 
 def check_publishable(settings: TaskSettings) -> None:
@@ -124,25 +154,40 @@ def warn_of_unused(settings: TaskSettings) -> None:
         _log.warning("%s", message)
 
 
-def draft_with_samples(order: TaskSettings, folder: Path, samples: Samples) -> Draft:
-    """Like `draft`, for checked settings whose samples have been read."""
+def draft_with_samples(order: TaskSettings, folder: Path, samples: Samples, *, has_manifests: bool = False) -> Draft:
+    """Like `draft`, for the checked settings of a classifier whose samples have been read."""
+    preprocessing, manifest = preprocessing_of(order, folder), b""
     try:
-        names = _class_names(order, samples)
-        model = _architecture(order, samples, names)
+        names = _class_names(order, samples, has_manifests)
+        network = _architecture(order, samples, names, preprocessing.encoder)
+        if preprocessing or not fit_on_chain(names):
+            manifest = classifier_manifest(names or numbered_classes(network.classes), preprocessing)
+        model = task_model(network.id, manifest)
         for data in filter(None, (samples.probe, samples.validation)):
-            _require_fit(data, model)
-        initial = initial_weights(order, folder, model)
+            _require_fit(data, network)
+        initial = initial_weights(order, folder, network)
     except (DatasetError, UnknownArchitecture) as error:
         raise OrderError(str(error)) from error
-    key = None if samples.validation is None else Hash(secrets.token_bytes(32))
     probe = b"" if samples.probe is None or not needs_probe_set(order) else _serialized(samples.probe)
-    validation = b"" if samples.validation is None or key is None else seal(_serialized(samples.validation), key)
-    schema = b"" if order.columns is None else order.columns.to_bytes()
-    inputs = TaskInputs(model.id, model.classes, model.size_bytes, *map(_blob_id, (initial, probe, validation)))
+    validation = b"" if samples.validation is None else _serialized(samples.validation)
+    return _assemble(order.model_copy(update={"classes": names}), model, initial, probe, validation)
+
+
+def draft_recipe(order: TaskSettings, recipe: RecipeSpec, initial: bytes, validation: bytes = b"") -> Draft:
+    """Like `draft`, for the checked settings of a recipe that has been described."""
+    return _assemble(order, RecipeModel(recipe, recipe.table), initial, b"", validation)
+
+
+def _assemble(order: TaskSettings, model: TaskModel, initial: bytes, probe: bytes, validation: bytes) -> Draft:
+    key = Hash(secrets.token_bytes(32)) if validation else None
+    sealed = b"" if key is None else seal(validation, key)
+    schema, manifest = b"" if order.columns is None else order.columns.to_bytes(), manifest_bytes(model)
+    inputs = TaskInputs(model.id, model.classes, model.size_bytes, *map(_blob_id, (initial, probe, sealed)))
     specification = build_specification(order, inputs)
-    terms = replace(build_terms(order, key, _blob_id(schema)), class_names=names)
+    terms = build_terms(order, key, _blob_id(schema), _blob_id(manifest))
     check_task(specification, terms)
-    return Draft(TaskPublish(specification, terms), tuple(filter(None, (initial, probe, validation, schema))), key)
+    files = tuple(filter(None, (initial, probe, sealed, schema, manifest)))
+    return Draft(TaskPublish(specification, terms), files, key, manifest)
 
 
 def waiting_text(body: TaskPublish, rules: Rules) -> str:
@@ -160,6 +205,11 @@ def waiting_text(body: TaskPublish, rules: Rules) -> str:
 def with_absolute_paths(table: Mapping[str, Any], folder: Path) -> dict[str, Any]:
     """Settings whose paths no longer depend on the folder of their file."""
     resolved = dict(table)
+    encoder, recipe = table.get("encoder"), table.get("recipe")
+    if encoder and isinstance(encoder, str) and not built_in(encoder) and (folder / expanded(encoder)).is_dir():
+        resolved["encoder"] = str(folder.absolute() / expanded(encoder))
+    if recipe and isinstance(recipe, str) and not RECIPE_HASH.fullmatch(recipe):
+        resolved["recipe"] = str(folder.absolute() / expanded(recipe))
     for key in ("initial", "probe", "validation"):
         if (source := table.get(key)) and isinstance(source, str):
             kind, separator, path = source.partition(":")
@@ -200,18 +250,19 @@ def fixed_input_shape(name: str) -> tuple[int, int, int] | None:
 
 
 def _read_samples(order: TaskSettings, folder: Path, progress: Progress = silent) -> Samples:
+    if not (order.probe or order.validation):
+        return Samples(None, None)
     shape = architecture(order.architecture).input_shape if "/" in order.architecture else None
-    options = LoadOptions(
-        class_names=order.classes or None, input_shape=shape, progress=progress, is_for_new_model=True
-    )
+    options = replace(load_options(order, folder), input_shape=shape, progress=progress)
 
     def read(source: str, most: int, options: LoadOptions = options) -> LabelledData | None:
         if not source:
             return None
-        shard = read_data(source, options, folder)
+        shard, encode = open_dataset(*kind_and_place(source, folder), options)
         whole = joined(shard.train, shard.test)
         fitting = MAX_SAMPLE_FILES_BYTES // 2 // (whole.inputs[0].nbytes + whole.labels.itemsize)
-        return subset(whole, min(most, fitting, len(whole)), order.seed)
+        chosen = subset(whole, min(most, len(whole), most if order.encoder else fitting), order.seed)
+        return encode(Shard(chosen, subset(chosen, 1, order.seed))).train  # a shard needs a test sample
 
     probe = read(order.probe, MOST_PROBE_SAMPLES)
     if probe is not None:  # the same shape and labels in both
@@ -221,8 +272,8 @@ def _read_samples(order: TaskSettings, folder: Path, progress: Progress = silent
     return Samples(probe, read(order.validation, MOST_VALIDATION_SAMPLES, options))
 
 
-def _class_names(order: TaskSettings, samples: Samples) -> tuple[str, ...]:
-    """Names for the chain: those in the order, else of the schema or own data unless these are mere numbers."""
+def _class_names(order: TaskSettings, samples: Samples, has_manifests: bool) -> tuple[str, ...]:
+    """The task's class names: those in the order, else of the schema or own data unless these are mere numbers."""
     if order.columns is not None:
         found = order.columns.class_names
         if order.classes not in ((), found):
@@ -230,12 +281,17 @@ def _class_names(order: TaskSettings, samples: Samples) -> tuple[str, ...]:
     elif order.classes:
         return order.classes
     else:
-        found = () if samples.any is None else tuple(map(in_ascii, samples.any.class_names))
-    is_short = len(found) <= MAX_NAMED_CLASSES and all(name.isascii() and len(name) <= MAX_CLASS_NAME for name in found)
-    return found if is_short and found != numbered_classes(len(found)) else ()
+        own = () if samples.any is None else samples.any.class_names
+        found = tuple(map(in_ascii, own))
+        has_manifest = order.encoder or order.intensity or (has_manifests and not fit_on_chain(found))
+        if has_manifest and own != numbered_classes(len(own)):
+            return own
+    return found if fit_on_chain(found) and found != numbered_classes(len(found)) else ()
 
 
-def _architecture(order: TaskSettings, samples: Samples, names: tuple[str, ...]) -> Architecture:
+def _architecture(
+    order: TaskSettings, samples: Samples, names: tuple[str, ...], encoder: EncoderSpec | None
+) -> Architecture:
     """The model: as it is named, or with shape and classes of the own data."""
     if order.columns is not None:
         kind, _, rest = order.architecture.partition("/")
@@ -246,6 +302,10 @@ def _architecture(order: TaskSettings, samples: Samples, names: tuple[str, ...])
             )
         return architecture(f"{kind}/{shape}")
     if "/" not in order.architecture:
+        if samples.any is None and encoder is not None:
+            if not names:
+                raise OrderError('a task with an encoder needs its class names: list all in classes = ["…", "…"]')
+            return architecture(f"{order.architecture}/1x1x{encoder.dimension}/{len(names)}")
         if samples.any is None:
             raise OrderError(
                 f"architecture {order.architecture!r} has no input shape: give a full id such as "
@@ -272,8 +332,20 @@ def _require_fit(data: LabelledData, model: Architecture) -> None:
 def initial_weights(settings: TaskSettings, folder: Path, model: Architecture) -> bytes:
     """The pretrained weights that the settings name, or else random ones; raises as `read_start`."""
     if settings.initial:
-        return read_start(folder / expanded(settings.initial), model)
+        path = folder / expanded(settings.initial)
+        weights, description = _read_start(path, model)
+        if description is not None:
+            _require_same_encoder(path, description, preprocessing_of(settings, folder).encoder)
+        return weights
     return model.initial_weights(settings.seed)
+
+
+def _require_same_encoder(path: Path, description: ModelDescription, wanted: EncoderSpec | None) -> None:
+    """Different encoders have embeddings of equal size, so a head's shape does not show where it belongs."""
+    with suppress(ManifestError, UnicodeError):  # no manifest
+        used = TaskManifest.from_bytes(description.manifest.encode()).preprocessing.encoder
+        if used is not None and (wanted is None or wanted.digest != used.digest):
+            raise OrderError(f"{path} was trained on embeddings of {used.name}: use that encoder, or leave out initial")
 
 
 def read_start(path: Path, model: Architecture) -> bytes:
@@ -282,6 +354,10 @@ def read_start(path: Path, model: Architecture) -> bytes:
     Raises:
         OrderError: the file can't be read, or has no weights for this architecture.
     """
+    return _read_start(path, model)[0]
+
+
+def _read_start(path: Path, model: Architecture) -> tuple[bytes, ModelDescription | None]:
     most = LARGEST_START * model.size_bytes + MAX_HEADER_SIZE
     try:
         with path.open("rb") as file:
@@ -296,17 +372,17 @@ def read_start(path: Path, model: Architecture) -> bytes:
     if len(content) > most:
         size = f"more than {most} bytes, the architecture's weights have {model.size_bytes}"
         raise OrderError(f"{path} is not a model of {model.id} ({size}): {remedy}")
-    weights = content
+    weights, description = content, None
     with suppress(ModelFileError):  # `parse` says what is wrong
-        weights, _ = read_model(content)
+        weights, description = read_model(content)
     try:
         parse(weights, model.table)
     except InvalidWeights as error:
         published = adopted(content, model)
         if published is None:
             raise OrderError(f"{path} is not a model of {model.id} ({error}): {remedy}") from error
-        return published
-    return weights
+        return published, None
+    return weights, description
 
 
 def _serialized(data: LabelledData) -> bytes:

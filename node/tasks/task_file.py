@@ -157,7 +157,10 @@ class Split(Section):
 def _schema(value: object) -> Schema:
     if not isinstance(value, Schema | Mapping):
         raise ValueError("give a table, as `bflnode data schema` writes it")
-    return value if isinstance(value, Schema) else Schema.from_document(value)
+    try:
+        return value if isinstance(value, Schema) else Schema.from_document(value)
+    except ValueError as error:
+        raise ValueError(str(error).removeprefix("schema: ")) from error  # the caller names the setting
 
 
 FOR_TABLES: Mapping[str, object] = {"architecture": "linear", "rounds": 15, "epsilon": 2.0}
@@ -175,7 +178,10 @@ PRIVATE_TEXT: Mapping[str, object] = {**PRIVATE_TRAINING, "learning_rate": 4.0}
 ENCODER_TRAINING: Mapping[str, object] = {"learning_rate": 0.01}
 """Training defaults for a classifier head on embeddings of length 8."""
 
-FOR_RECIPES: Mapping[str, object] = {"architecture": "", "rule": "paa"}
+FOR_ENCODERS: Mapping[str, object] = {"architecture": "linear", "rounds": 10}
+"""Defaults with an encoder."""
+
+FOR_RECIPES: Mapping[str, object] = {"architecture": "", "rule": "paa", "rounds": 10}
 """Defaults with a recipe: PAA with one cluster is FedAvg."""
 
 
@@ -271,8 +277,11 @@ class TaskSettings(Section):
         said = {**FOR_TABLES, **values} if "schema" in values else dict(values)
         if said.get("recipe"):
             said = {**FOR_RECIPES, **said}
-        elif said.get("encoder") and said.get("architecture", "") == "":
-            said["architecture"] = "linear"
+        elif said.get("encoder"):
+            said = {
+                **FOR_ENCODERS,
+                **{key: value for key, value in said.items() if (key, value) != ("architecture", "")},
+            }
         training, defaults = said.get("training", {}), _training_defaults(said)
         if defaults and isinstance(training, Mapping):
             said["training"] = {**defaults, **training}

@@ -1,0 +1,80 @@
+"""How a task's settings turn raw images or text into model inputs, and the manifest that records it.
+
+Nothing here downloads an encoder: the settings may come from somebody else's file.
+"""
+
+from collections.abc import Callable
+from contextlib import suppress
+from pathlib import Path
+
+from bflnode.fl.datasets import LoadOptions, load
+from bflnode.fl.encoders import EncoderError, resolve_encoder
+from bflnode.fl.encoders.datasets import read_records
+from bflnode.fl.manifest import ManifestError, Preprocessing, TaskManifest
+from bflnode.fl.samples import DatasetError, Shard, is_saved_shard
+from bflnode.fl.tables.loading import TableOptions
+from bflnode.node.data.datasets import summary
+
+from .builder import OrderError, Spelling, toml_spelling
+from .task_file import TaskSettings
+
+
+def preprocessing_of(settings: TaskSettings, folder: Path, spell: Spelling = toml_spelling) -> Preprocessing:
+    """The task's encoder and intensity range; an encoder's folder is relative to `folder`.
+
+    Raises:
+        OrderError: the encoder is unknown, or other settings do not suit its modality.
+    """
+    if not settings.encoder:
+        return Preprocessing(intensity=settings.intensity)
+    try:
+        encoder = resolve_encoder(settings.encoder, folder)
+    except EncoderError as error:
+        raise OrderError(str(error)) from error
+    columns = f"{spell('text', '')} and {spell('target', '')}"
+    if encoder.modality == "image" and (settings.text or settings.target):
+        raise OrderError(f"{encoder.name} encodes images: leave out {columns}, or use {spell('encoder', 'minilm')}")
+    if encoder.modality == "text" and settings.intensity:
+        raise OrderError(f"{encoder.name} encodes text: leave out intensity, which is for images")
+    if encoder.modality == "text" and not (settings.text and settings.target):
+        raise OrderError(f"{encoder.name} encodes text from a table: name its text and label columns in {columns}")
+    return Preprocessing(encoder=encoder, intensity=settings.intensity)
+
+
+def load_options(settings: TaskSettings, folder: Path, spell: Spelling = toml_spelling) -> LoadOptions:
+    """The options for reading a dataset for a new task; raises as `preprocessing_of`."""
+    return LoadOptions(
+        class_names=settings.classes or None,
+        preprocessing=preprocessing_of(settings, folder, spell),
+        text=settings.text,
+        table=TableOptions(target=settings.target),
+        is_for_new_model=True,
+    )
+
+
+def open_dataset(kind: str, path: Path | None, options: LoadOptions) -> tuple[Shard, Callable[[Shard], Shard]]:
+    """Read a dataset, but leave the slow encoding to the caller, who may need only a subset or the classes.
+
+    Returns:
+        The labelled records, and a function that turns them, or a subset of them, into model inputs.
+    """
+    if options.preprocessing.encoder is None or (kind == "npz" and path is not None and _is_encoded(path)):
+        return load(kind, path, options), lambda subset: subset
+    records = read_records(kind, path, options)
+    return records.shard, records.encode
+
+
+def classifier_manifest(class_names: tuple[str, ...], preprocessing: Preprocessing) -> bytes:
+    """The manifest of a built-in classifier; raises `OrderError`."""
+    try:
+        content = TaskManifest(class_names=class_names, preprocessing=preprocessing).to_bytes()
+        TaskManifest.from_bytes(content)  # validators also check its size
+    except ManifestError as error:
+        raise OrderError(f"{error}: rename the classes") from error
+    return content
+
+
+def _is_encoded(path: Path) -> bool:
+    with suppress(DatasetError):  # a user's own arrays
+        return is_saved_shard(path) and summary(path).preprocessing.encoder is not None
+    return False

@@ -1,0 +1,129 @@
+"""The files of a recipe task: its description, its initial model and its validation set.
+
+Only the recipe's code knows its tensors. A model file that carries the recipe's manifest stands in for the code, so
+founders can agree on a task, with identical initial weights, without running anything.
+"""
+
+import logging
+import re
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+from bflnode.consensus.blob import manifest_of
+from bflnode.fl.manifest import ManifestError, RecipeSpec, TaskManifest
+from bflnode.fl.model_file import ModelDescription, ModelFileError, described_header, header_size, read_model
+from bflnode.fl.recipes import RecipeError, describe_recipe
+from bflnode.fl.recipes.folder import recipe_digest
+from bflnode.fl.recipes.validation import pack_validation
+from bflnode.fl.weights import MAX_FILE_SIZE, InvalidWeights, parse
+from bflnode.node.config.home import expanded
+from bflnode.node.data.datasets import MAX_SAMPLE_FILES_BYTES
+
+from .builder import OrderError
+from .task_file import TaskSettings
+
+_log = logging.getLogger(__name__)
+
+RECIPE_HASH = re.compile(r"[0-9a-f]{64}")
+
+SEAL_BYTES = 1024
+"""More than sealing adds to a validation set."""
+
+
+@contextmanager
+def recipe_errors(prefix: str = "") -> Iterator[None]:
+    """Log a failed recipe's traceback for the user who ran it, and raise `OrderError`."""
+    try:
+        yield
+    except RecipeError as error:
+        for line in error.output.splitlines():
+            _log.warning("  | %s", line)
+        raise OrderError(f"{prefix}{error}") from error
+
+
+def described_start(settings: TaskSettings, folder: Path) -> tuple[RecipeSpec, bytes] | None:
+    """The description and weights in `initial`, if that file describes the task's recipe. Runs no code.
+
+    Raises:
+        OrderError: the file or the recipe's folder cannot be read.
+    """
+    if not settings.initial:
+        return None
+    path, digest = folder / expanded(settings.initial), settings.recipe
+    if not RECIPE_HASH.fullmatch(digest):
+        with recipe_errors():
+            digest = recipe_digest(folder / expanded(settings.recipe))
+    weights, spec = _read_initial(path)
+    return None if spec is None or spec.digest != digest else (spec, _checked(weights, spec, path))
+
+
+def recipe_start(
+    settings: TaskSettings, folder: Path, python: str | Path | None = None, data: Path | None = None
+) -> tuple[RecipeSpec, bytes]:
+    """The recipe's description and initial weights. Runs the recipe, unless `initial` describes it.
+
+    Args:
+        settings: the task's.
+        folder: the base of their relative paths.
+        python: the recipe's interpreter; by default the one that runs bflnode.
+        data: a dataset, for a Flower client that reads one before it returns its parameters.
+
+    Raises:
+        OrderError: the recipe fails, or `initial` does not have its tensors.
+    """
+    if described := described_start(settings, folder):
+        return described
+    if RECIPE_HASH.fullmatch(settings.recipe):
+        raise OrderError("recipe is a hash, and initial is not a model of that recipe: name the recipe's folder")
+    code = folder / expanded(settings.recipe)
+    with recipe_errors():
+        _log.warning("running the recipe %s (%s) to build its model", code, recipe_digest(code)[:12])
+        spec, weights = describe_recipe(code, python or None, settings.seed, data)
+    if not settings.initial:
+        return spec, weights
+    path = folder / expanded(settings.initial)
+    return spec, _checked(_read_initial(path)[0], spec, path)
+
+
+def described_model(spec: RecipeSpec, weights: bytes) -> bytes:
+    """The model file that `described_start` reads."""
+    manifest, size = TaskManifest(recipe=spec).to_bytes().decode(), header_size(weights)
+    description = ModelDescription(manifest_of([weights]).id.hex(), spec.architecture_id, (), manifest=manifest)
+    return described_header(weights[:size], description) + weights[size:]
+
+
+def recipe_validation(settings: TaskSettings, folder: Path) -> bytes:
+    """The unsealed validation set; empty if the settings name none. Raises `OrderError`."""
+    if not settings.validation:
+        return b""
+    path = folder / expanded(settings.validation.removeprefix("npz:"))
+    with recipe_errors():
+        content = pack_validation(path)
+    if len(content) + SEAL_BYTES > MAX_SAMPLE_FILES_BYTES:
+        raise OrderError(f"validators accept {MAX_SAMPLE_FILES_BYTES >> 20} MiB of samples: put fewer in {path}")
+    return content
+
+
+def _read_initial(path: Path) -> tuple[bytes, RecipeSpec | None]:
+    try:
+        with path.open("rb") as file:
+            weights, description = read_model(file.read(min(path.stat().st_size, MAX_FILE_SIZE)))
+        manifest = description.manifest.encode() if description else b""
+        return weights, TaskManifest.from_bytes(manifest).recipe if manifest else None
+    except OSError as error:
+        remedy = "put the file there, or name another one in `initial`"
+        raise OrderError(f"cannot read the initial model {path}: {error.strerror}: {remedy}") from error
+    except ModelFileError as error:
+        raise OrderError(f"{path} {error}") from error
+    except (ManifestError, UnicodeError) as error:
+        raise OrderError(f"{path}: {error}: get the file again") from error
+
+
+def _checked(weights: bytes, spec: RecipeSpec, path: Path) -> bytes:
+    try:
+        parse(weights, spec.table)
+    except InvalidWeights as error:
+        remedy = "use a safetensors file with exactly the tensors that the recipe exchanges"
+        raise OrderError(f"{path} is not a model of recipe {spec.name} ({error}): {remedy}") from error
+    return weights

@@ -115,6 +115,7 @@ class LoadOptions:
         is_for_new_model: images without an `input_shape` may be of several sizes, and are scaled then.
         preprocessing: the task's encoder and intensity range.
         text: the column that a text encoder reads from a table.
+        labels: a table with the class of each image; `table` names its target and unit columns.
     """
 
     seed: int = 0
@@ -127,6 +128,7 @@ class LoadOptions:
     is_for_new_model: bool = False
     preprocessing: Preprocessing = NO_PREPROCESSING
     text: str = ""
+    labels: Path | None = None
 
 
 DEFAULT_OPTIONS = LoadOptions()
@@ -154,9 +156,12 @@ def load(kind: str, path: Path | None = None, options: LoadOptions = DEFAULT_OPT
             raise DatasetError(f"data of kind {kind} needs a path: give the file or folder")
     elif kind != "digits" and not path.exists() and not options.download:
         raise DatasetError(f"{path} does not exist: check the path of the {kind} data")
+    encoder = options.preprocessing.encoder
+    if options.text and (encoder is None or encoder.modality != "text") and kind == "table":
+        raise DatasetError("--text needs a text encoder: choose a task that has one, or give --encoder")
     if kind == "npz" and read_npz(path, (PREPROCESSING_KEY,)):
         shard = _load_preprocessed(path, options)
-    elif options.preprocessing.encoder is not None:
+    elif encoder is not None:
         from .encoders.datasets import load_encoded
 
         shard = load_encoded(kind, path, options)

@@ -32,7 +32,8 @@ approval_option = click.option(
 def task_pending(home: "Home", as_json: bool) -> None:
     """List the tasks that wait for your approval.
 
-    Shows each task's requester, dataset, privacy cost and net pay.
+    Shows each task's requester, dataset, privacy cost, net pay and model. For a task with an encoder or a recipe,
+    also shows the command that prepares this node for it.
     """
     with reading(home) as reader:
         status = reader.status()
@@ -148,10 +149,17 @@ def offer_text(home: "Home", offer: "chain_types.PendingTask") -> str:
 
     requester = with_names(short(offer["requester"]), Names(home.names_file).accounts())
     text = (
-        f"task {short(offer['task'])} {offer['name']!r} from {requester}: dataset {offer['dataset']}, "
+        f"task {short(offer['task'])} {offer['name']!r} from {requester}: "
+        f"dataset {offer['dataset'] or '(none)'}, "
         f"{cost_text(offer)}, net pay about {tokens_text(offer['net_pay'])}"
     )
-    return f"{text}. Not allowed: {offer['obstacle']}" if offer["obstacle"] else text
+    if "model_label" in offer:
+        text += f", model {offer['model_label']}"
+    return (
+        f"{text}. {'Not allowed' if offer['dataset'] else 'Not ready'}: {offer['obstacle']}"
+        if offer["obstacle"]
+        else text
+    )
 
 
 def approval_json(home: "Home") -> dict[str, Any]:

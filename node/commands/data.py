@@ -1,32 +1,35 @@
 """The verbs about this node's own data: `data add`, `list`, `remove`. Data never leave the home."""
 
 import re
-from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import click
 
+from bflnode.node.config.dataset_names import FIRST as FIRST
+from bflnode.node.config.dataset_names import NAME_PATTERN
+
 from .approval import open_gate
-from .data_policy import POLICY_OPTIONS, changed_policy, inherited_policy, policy_facts, policy_options
+from .data_policy import (
+    POLICY_OPTIONS,
+    changed_policy,
+    inherited_policy,
+    policy_facts,
+    policy_options,
+    recipe_hint,
+    unprotected_hint,
+)
+from .data_source import class_list, parse_source, read_dataset, source_options, task_inputs
 from .options import CommandError, examples, local_options, reading, require_options_after_verb
-from .output import emit, facts, reading_bar, size_text, table
-from .tables import known_table, table_of_task, table_options, unit_option
+from .output import emit, facts, printable, size_text, table
 
 if TYPE_CHECKING:
-    from bflnode.fl.architectures import Architecture
-    from bflnode.fl.datasets import LoadOptions
-    from bflnode.fl.tables.loading import TableOptions
+    from bflnode.fl.samples import Shard
     from bflnode.node.api import learning_types
     from bflnode.node.config.home import Home
     from bflnode.node.data.datasets import DataSets, Summary
     from bflnode.node.privacy.context import Context
     from bflnode.node.privacy.store import DatasetStore
-
-FIRST = "shard"
-"""What the first data set is called, which `init` made."""
-
-_NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,59}")
 
 
 @click.group(
@@ -76,12 +79,30 @@ def _list_data(home: "Home", as_json: bool) -> None:
         try:
             rows.append({**row, **_summary_json(summary(path)), "fault": None})
         except DatasetError as error:
-            rows.append({**row, "input_shape": None, "class_names": [], "train": 0, "test": 0, "fault": str(error)})
+            unknown = dict.fromkeys(("input_shape", "encoder", "intensity", "folder"))
+            rows.append({**row, **unknown, "class_names": [], "train": 0, "test": 0, "fault": str(error)})
     emit(rows, as_json, _render_list)
 
 
 def _budget_of(row: dict[str, Any]) -> str:
     return str(row["policy"]["budget"]) if row["policy"] else ""
+
+
+def _content_cells(row: dict[str, Any]) -> tuple[object, ...]:
+    if row["folder"]:
+        return ("folder", "-", "-", "-", "-")
+    shape = "x".join(map(str, row["input_shape"] or ())) or "unreadable"
+    return (shape, len(row["class_names"]), row["train"], row["test"], size_text(row["size_bytes"]))
+
+
+def _preparation_facts(row: dict[str, Any]) -> list[tuple[str, str]]:
+    encoder, intensity = row["encoder"], row["intensity"]
+    texts = {
+        "folder": row["folder"] and f"{row['folder']}, read only by recipes",
+        "encoder": encoder and f"{encoder['name']} ({encoder['digest'][:12]})",
+        "intensity": intensity and f"{intensity[0]:g} to {intensity[1]:g}",
+    }
+    return [(name, text) for name, text in texts.items() if text]
 
 
 def _render_list(rows: list[dict[str, Any]]) -> None:
@@ -92,11 +113,7 @@ def _render_list(rows: list[dict[str, Any]]) -> None:
         [
             (
                 row["name"],
-                "x".join(map(str, row["input_shape"] or ())) or "unreadable",
-                len(row["class_names"]),
-                row["train"],
-                row["test"],
-                size_text(row["size_bytes"]),
+                *_content_cells(row),
                 row["policy"] and row["policy"]["requires_privacy"],
                 _budget_of(row) or "shared",
             )
@@ -104,6 +121,9 @@ def _render_list(rows: list[dict[str, Any]]) -> None:
         ],
         empty="this node has no data: add some with `bflnode data add`",
     )
+    for row in rows:
+        if preparation := _preparation_facts(row):
+            click.echo(printable(f"{row['name']}: {', '.join(' '.join(fact) for fact in preparation)}"))
     for name, budget in {_budget_of(row): row["privacy"] for row in rows if row["privacy"]}.items():
         click.echo(f"Privacy budget ({name or 'shared'}): {budget_text(budget)}.")
 
@@ -112,6 +132,9 @@ def _render_list(rows: list[dict[str, Any]]) -> None:
     "add",
     epilog=examples(
         "bflnode data add photos ~/photos --task pets",
+        "bflnode data add scans ~/scans --labels labels.csv --target finding --unit patient_id",
+        "bflnode data add tickets tickets.csv --task intents --text message --target intent",
+        "bflnode data add volumes folder:/srv/volumes",
         "bflnode data add letters letters.npz",
         "bflnode data add shard patients.csv --force",
         "bflnode data add patients table:patients.csv --schema schema.toml",
@@ -130,10 +153,17 @@ def _render_list(rows: list[dict[str, Any]]) -> None:
     "--task",
     default="",
     metavar="TASK",
-    help="Take the classes, image size and table schema from this task (number, name or id prefix).",
+    help="Take the classes, image size, intensity range, encoder and table schema from this task "
+    "(number, name or id prefix).",
 )
-@table_options
-@unit_option
+@click.option(
+    "--encoder",
+    default="",
+    metavar="NAME",
+    help="Store the embeddings of this pretrained encoder (see `bflnode encoder list`), for a task that is not "
+    "published yet.",
+)
+@source_options
 @policy_options
 @click.option("--force", is_flag=True, help="Replace an existing dataset of the same name.")
 @local_options
@@ -144,20 +174,23 @@ def data_add(
 
     The source is an .npz file with arrays x and y, a folder or archive with one image folder per class, a table, or a
     dataset kind such as digits or mnist:FOLDER. With automatic approval, a running node then registers for the tasks
-    that the dataset fits.
+    that the dataset fits. folder:PATH registers a folder in any format for recipes: bflnode neither reads nor copies it.
     """
     from bflnode.fl.samples import DatasetError
     from bflnode.node.config.settings import load_configuration
-    from bflnode.node.data.datasets import TABLE, kind_and_place, read_data, summary
-    from bflnode.node.data.label_mapping import in_network_classes
+    from bflnode.node.data.datasets import IMAGES, TABLE, kind_and_place, summary
+    from bflnode.node.data.ingest import own_folder
     from bflnode.node.privacy.gate import Gate
     from bflnode.node.privacy.report import policy_json
 
-    if not _NAME.fullmatch(name):
+    if not re.fullmatch(NAME_PATTERN, name):
         fault = f"{name!r} is not a valid dataset name: use letters, digits, dots and dashes"
         raise click.BadParameter(fault, param_hint="NAME")
     if classes is not None and task:
         raise click.UsageError("give --classes or --task, not both.")
+    encoder = table.pop("encoder", "")
+    if encoder and task:
+        raise click.UsageError("give --encoder or --task, not both: a task names its encoder.")
     target = _file_of(home.require(), name)
     if target.exists() and not force:
         raise CommandError(f"dataset {name} already exists: choose another name, or give --force")
@@ -165,21 +198,30 @@ def data_add(
     policy = changed_policy(home, name, **given)
     store, context = _open_store(home)
     try:
-        is_table = kind_and_place(source)[0] == TABLE
-        unit, answers = _stored_table(target) if is_table else ("", b"")
-        table["unit"] = table.get("unit") or unit or (policy.unit if is_table else "")
-        known = known_table(is_table, home.network_file, **table)
-        with reading_bar() as progress:
-            options, model, is_private = _options(home, classes, task, known)
-            shard = read_data(source, replace(options, progress=progress))
-        if model is not None:
-            shard = in_network_classes(shard, [(model, options.class_names or ())], [home.test_set])
-        if is_private and context.limit and policy.privacy == "default" and not shard.schema:
-            policy = policy.model_copy(update={"privacy": "required"})
-        if not target.exists():
-            policy = inherited_policy(Gate(store), context, shard, policy, has_requesters=bool(given.get("requesters")))
-        store.add(name, shard, policy, is_private=policy.privacy == "required")
-        _warn_of_lost_rules(answers, shard.answers, target)
+        place, replaced = kind_and_place(source), _replaced(target)
+        if place[0] in (TABLE, IMAGES):
+            table["unit"] = table.get("unit") or (replaced and replaced.unit) or policy.unit
+        wanted = parse_source(place, classes, home.network_file, **table)
+        inputs, is_private = task_inputs(home, task) if task else (None, False)
+        folder = None if encoder else own_folder(wanted, [inputs] if inputs else [])
+        # A table's default protection would end with its schema, so the dataset that replaces it gets it explicitly.
+        is_protected = bool(context.limit and (is_private or (replaced and replaced.schema)))
+        required = (
+            policy.model_copy(update={"privacy": "required"})
+            if is_protected and policy.privacy == "default"
+            else policy
+        )
+        if folder is not None:
+            store.add_folder(name, folder, required)
+        else:
+            shard = read_dataset(home, wanted, inputs, encoder, replaced)
+            if not shard.schema and (is_private or shard.preprocessing):
+                policy = required
+            if not target.exists():
+                has_requesters = bool(given.get("requesters"))
+                policy = inherited_policy(Gate(store), context, shard, policy, has_requesters=has_requesters)
+            store.add(name, shard, policy, is_private=policy.privacy == "required")
+            _warn_of_lost_rules(replaced.answers if replaced and place[0] == TABLE else b"", shard.answers, target)
         found = _summary_json(summary(target))
     except DatasetError as error:
         raise CommandError(str(error)) from error
@@ -205,15 +247,14 @@ def _open_store(home: "Home") -> "tuple[DatasetStore, Context]":
     return DatasetStore.of(home), genesis_context(home, home.load_genesis())
 
 
-def _stored_table(path: Path) -> tuple[str, bytes]:
-    """The privacy unit and the answers of a dataset that is being replaced: reading it again must not weaken them."""
+def _replaced(path: Path) -> "Shard | None":
+    """The dataset that is being replaced: reading it again must keep its privacy unit and its preprocessing."""
     from bflnode.fl.samples import DatasetError, load_shard
 
     try:
-        shard = load_shard(path)
+        return load_shard(path)
     except DatasetError:
-        return "", b""
-    return shard.unit, shard.answers
+        return None
 
 
 def _warn_of_lost_rules(before: bytes, now: bytes, path: Path) -> None:
@@ -228,36 +269,19 @@ def _warn_of_lost_rules(before: bytes, now: bytes, path: Path) -> None:
         )
 
 
-def _options(
-    home: "Home", classes: str | None, task: str, table: "TableOptions"
-) -> "tuple[LoadOptions, Architecture | None, bool]":
-    """How to read the data for a task, the task's model, and whether the task is private."""
-    from bflnode.fl.architectures import architecture
-    from bflnode.fl.datasets import LoadOptions
-
-    if not task:
-        names = None if classes is None else tuple(name.strip() for name in classes.split(","))
-        return LoadOptions(class_names=names, table=table), None, False
-    with reading(home) as reader:
-        found = reader.task(reference=task)
-    terms = found["terms"] or {}
-    names = tuple(terms.get("class_names", ()))
-    model = architecture(found["architecture"])
-    table = table_of_task(home, bytes.fromhex(terms.get("schema", "")), table)
-    options = LoadOptions(class_names=names or None, input_shape=model.input_shape, table=table)
-    return options, model, bool(terms.get("epsilon_milli"))
-
-
 def _render_added(answer: dict[str, Any], home: "Home") -> None:
-    facts(
-        [
-            ("dataset", answer["name"]),
+    rows = [("dataset", answer["name"]), *_preparation_facts(answer)]
+    if not answer["folder"]:
+        rows += [
             ("shape", "x".join(map(str, answer["input_shape"]))),
-            ("classes", ", ".join(answer["class_names"])),
+            ("classes", class_list(answer["class_names"])),
             ("samples", f"{answer['train']} for training, {answer['test']} for testing"),
-            *policy_facts(home, answer["policy"]),
         ]
-    )
+    facts([*rows, *policy_facts(home, answer["policy"])])
+    if answer["folder"]:
+        click.echo(recipe_hint(answer["policy"]))
+    elif answer["encoder"] and (hint := unprotected_hint(answer["policy"])):
+        click.echo(hint)
     if not answer["is_enabled"]:
         click.echo("This node does not train: set training.enabled to true in its config.toml, and restart it.")
 
@@ -355,9 +379,13 @@ def _name_of(home: "Home", path: Path) -> str:
 
 
 def _summary_json(found: "Summary") -> dict[str, Any]:
+    encoder, intensity = found.preprocessing.encoder, found.preprocessing.intensity
     return {
-        "input_shape": list(found.input_shape),
+        "input_shape": None if found.folder else list(found.input_shape),
         "class_names": list(found.class_names),
         "train": sum(found.histogram),
         "test": found.tests,
+        "encoder": encoder and {"name": encoder.name, "digest": encoder.digest},
+        "intensity": intensity and list(intensity),
+        "folder": found.folder and str(found.folder),
     }

@@ -5,6 +5,8 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from bflnode.node.config.dataset_names import FIRST
+
 from .approval import open_gate, refusals, require_dataset
 from .options import CommandError, Function, examples, local_options, reading
 from .output import emit, facts, short
@@ -111,7 +113,7 @@ def _account(home: "Home", text: str) -> str:
         "bflnode data policy march --disjoint",
     ),
 )
-@click.argument("name", default="shard")
+@click.argument("name", default=FIRST)
 @policy_options
 @local_options
 def data_policy(name: str, home: "Home", as_json: bool, **given: Any) -> None:
@@ -133,6 +135,26 @@ def data_policy(name: str, home: "Home", as_json: bool, **given: Any) -> None:
     answer = policy_json(gate, context, name)
     answer["privacy"] = budget_json(gate, context, answer["budget"])
     emit(answer, as_json, lambda _: facts([("dataset", name), *policy_facts(home, answer)]))
+
+
+def unprotected_hint(policy: dict[str, Any]) -> str:
+    """The privacy default of an encoded dataset, unless the dataset is protected or its owner has chosen."""
+    if policy["requires_privacy"] or not policy["is_default"]:
+        return ""
+    return (
+        "Embeddings, also of text from a table, have the privacy default of images: tasks may train without noise. "
+        f"For sensitive data run `bflnode data policy {policy['name']} --privacy required`."
+    )
+
+
+def recipe_hint(policy: dict[str, Any]) -> str:
+    """The next step for a folder dataset."""
+    if policy["requires_privacy"]:
+        return (
+            "Recipes cannot give differential privacy, so no task can use this dataset until you run "
+            f"`bflnode data policy {policy['name']} --privacy optional`."
+        )
+    return f"Approve a recipe for this dataset with `bflnode recipe add FOLDER --data {policy['name']}`."
 
 
 def policy_facts(home: "Home", policy: dict[str, Any]) -> list[tuple[str, object]]:

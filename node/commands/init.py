@@ -6,12 +6,14 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from .approval import approval_facts, approval_json, approval_option
+from .data_policy import recipe_hint, unprotected_hint
+from .data_source import SOURCE_OPTIONS, class_list, parse_source, source_options
 from .options import CommandError, OwnPath, examples, home_option, json_option
 from .output import emit, facts, reading_bar, short
-from .tables import known_table, table_options, unit_option
 
 if TYPE_CHECKING:
     from bflnode.node.config.home import Home
+    from bflnode.node.privacy.context import Context
 
 FILE = OwnPath()
 
@@ -20,6 +22,7 @@ FILE = OwnPath()
     epilog=examples(
         "bflnode init --home mine --genesis genesis.json --shard own.npz --peer /ip4/192.0.2.7/tcp/26656/p2p/12D3KooW…",
         "bflnode init --home mine --genesis genesis.json --data imagefolder:photos --classes cat,dog,other",
+        "bflnode init --home mine --genesis genesis.json --data tickets.csv --text message --target intent",
         "bflnode init --home mine --genesis genesis.json --admission-key admission.key --data digits",
         "bflnode init --home mine --network network.toml --name north --data imagefolder:photos --address 192.0.2.7",
     )
@@ -50,15 +53,15 @@ FILE = OwnPath()
 @click.option(
     "--data",
     metavar="PATH|KIND[:PATH]",
-    help="Local dataset: a table, a folder of images, or a dataset kind such as mnist:FOLDER.",
+    help="Local dataset: a table, a folder of images, folder:PATH for a recipe, or a dataset kind such as "
+    "mnist:FOLDER.",
 )
 @click.option(
     "--classes",
     metavar="NAME,NAME",
     help="All class names of the task, in the task's order; needed if your data lacks some classes.",
 )
-@table_options
-@unit_option
+@source_options
 @approval_option
 @click.option("--test-set", type=FILE, help="Global test set as an .npz file, for `model eval --on global`.")
 @click.option(
@@ -98,9 +101,10 @@ def init(home: "Home", as_json: bool, data: str | None, classes: str | None, **g
     dataset must fit a task of the chain. Keys are generated locally and never leave the home.
     """
     from bflnode.fl.samples import DatasetError
-    from bflnode.node.data.datasets import TABLE, kind_and_place
+    from bflnode.node.data.datasets import kind_and_place
     from bflnode.node.founding.initialisation import NewHome, initialise
     from bflnode.node.privacy.guarantee import founding_privacy_text
+    from bflnode.node.privacy.setup import genesis_context
     from bflnode.storage import failpoints
 
     failpoints.arm()
@@ -110,18 +114,13 @@ def init(home: "Home", as_json: bool, data: str | None, classes: str | None, **g
         raise click.UsageError("give --admission or --admission-key, not both.")
     if (given["genesis"] is None) == (given["network"] is None):
         raise click.UsageError("give --genesis to join a network, or --network to found one with others.")
-    names = None if classes is None else tuple(name.strip() for name in classes.split(","))
     try:
         kind_and_path = None if data is None else kind_and_place(data)
     except DatasetError as error:
         raise CommandError(f"--data: {error}") from error
-    about = {name: given.pop(name) for name in ("schema", "target", "answers", "unit") if name in given}
-    is_table = kind_and_path is not None and kind_and_path[0] == TABLE
-    own: dict[str, Any] = {
-        "data": kind_and_path,
-        "class_names": names,
-        "table": known_table(is_table, given["network"] or given["genesis"], **about),
-    }
+    about = {name: given.pop(name) for name in SOURCE_OPTIONS if name in given}
+    source = parse_source(kind_and_path, classes, given["network"] or given["genesis"], **about)
+    own = {name: getattr(source, name) for name in ("data", "class_names", "table", "text", "labels")}
     if given["network"] is not None:
         _introduce(home, own, as_json, given)
         return
@@ -141,6 +140,7 @@ def init(home: "Home", as_json: bool, data: str | None, classes: str | None, **g
         "admits": done.admits,
         "privacy": founding_privacy_text(done.home.load_genesis()),
         **approval_json(done.home),
+        **_dataset_json(done.home, genesis_context(done.home, done.home.load_genesis())),
     }
     emit(answer, as_json, partial(_render, is_new=given["account_key"] is None))
 
@@ -152,6 +152,7 @@ def _introduce(home: "Home", data: dict[str, Any], as_json: bool, given: dict[st
     from bflnode.node.data.ingest import Source
     from bflnode.node.founding.introducing import NewFounder, introduce
     from bflnode.node.p2p.hosts import is_loopback
+    from bflnode.node.privacy.setup import founding_context
 
     superfluous = next((name for name in _FOR_JOINING if given.pop(name)), None)
     if superfluous is not None:
@@ -177,8 +178,37 @@ def _introduce(home: "Home", data: dict[str, Any], as_json: bool, given: dict[st
         "member_file": str(done.file),
         "is_local": is_loopback(member.host),
         "others": [name for name in network.founders if name != member.name],
+        **_dataset_json(done.home, founding_context(done.agreement.task.body)),
     }
     emit(answer, as_json, _render_founder)
+
+
+def _dataset_json(home: "Home", context: "Context") -> dict[str, Any]:
+    """The encoder, folder and policy of the new home's dataset."""
+    from bflnode.node.data.datasets import summary
+    from bflnode.node.privacy.gate import Gate
+    from bflnode.node.privacy.report import policy_json
+    from bflnode.node.privacy.store import FIRST, DatasetStore
+
+    if not home.shard.is_file():
+        return dict.fromkeys(("encoder", "folder", "policy"))
+    found = summary(home.shard)
+    encoder = found.preprocessing.encoder
+    return {
+        "encoder": encoder and {"name": encoder.name, "digest": encoder.digest},
+        "folder": found.folder and str(found.folder),
+        "policy": policy_json(Gate(DatasetStore(home)), context, FIRST),
+    }
+
+
+def _dataset_facts(answer: dict[str, Any], data: str) -> list[tuple[str, str]]:
+    policy = answer["policy"]
+    if answer["folder"]:
+        return [("data", f"folder {answer['folder']}, read only by recipes"), ("recipe", recipe_hint(policy))]
+    if answer["encoder"]:
+        rule = "differential privacy is required" if policy["requires_privacy"] else "tasks may train without noise"
+        return [("data", data), ("encoder", answer["encoder"]["name"]), ("policy", unprotected_hint(policy) or rule)]
+    return [("data", data)]
 
 
 _FOR_JOINING = ("admission", "admission_key", "test_set", "blobs", "peers", "bootstrap", "network_key")
@@ -193,7 +223,8 @@ def _render_founder(answer: dict[str, Any]) -> None:
     address = answer["address"] or "none: this node makes outbound connections only"
     if answer["is_local"]:
         address += " (this machine only: give --address for others)"
-    rows = [("home", answer["home"]), ("account", answer["account"]), ("address", address), ("data", data)]
+    rows = [("home", answer["home"]), ("account", answer["account"]), ("address", address)]
+    rows += _dataset_facts(answer, data)
     if answer["class_names"]:
         rows.append(("classes", _classes(answer)))
     if answer["initial_model"]:
@@ -215,7 +246,7 @@ def _classes(answer: dict[str, Any]) -> str:
     for label, (name, own) in enumerate(zip(answer["class_names"], answer["own_names"], strict=True)):
         remark = "" if own == name else f" (your {own})" if own else " (you have none)"
         texts.append((name if name == str(label) else f"{label} {name}") + remark)
-    return ", ".join(texts)
+    return class_list(texts)
 
 
 def _render(answer: dict[str, Any], is_new: bool) -> None:
@@ -223,7 +254,8 @@ def _render(answer: dict[str, Any], is_new: bool) -> None:
     data = "none yet: the node follows the chain, and trains once it has a dataset (`bflnode data add`)"
     if samples is not None:
         data = f"{samples['train']} samples for training, {samples['test']} for testing, for task {answer['task']}"
-    rows = [("home", answer["home"]), ("account", answer["account"]), ("chain", answer["chain_id"]), ("data", data)]
+    rows = [("home", answer["home"]), ("account", answer["account"]), ("chain", answer["chain_id"])]
+    rows += _dataset_facts(answer, data)
     if answer["class_names"]:
         rows.append(("classes", _classes(answer)))
     if answer["privacy"]:

@@ -27,12 +27,16 @@ from bflnode.fl.folder_dataset import stored_folder
 from bflnode.fl.manifest import NO_PREPROCESSING, ManifestError, Preprocessing, TaskManifest, is_recipe
 from bflnode.fl.samples import DatasetError, Shard, load_shard
 from bflnode.fl.splitting import unit_count
+from bflnode.fl.tables.formats import is_table
 from bflnode.node.config.home import expanded
 
 SUFFIX = ".npz"
 
 TABLE = "table"
 """The kind of data that takes a schema."""
+
+IMAGES = "imagefolder"
+"""The kind of data that is a folder or archive of images."""
 
 FOLDER = "folder"
 """The kind of data that only a recipe reads."""
@@ -200,7 +204,7 @@ def kind_of(path: Path) -> str:
     if path.suffix.lower() == SUFFIX:
         return "npz"
     is_archive = not ARCHIVES.isdisjoint(suffix.lower() for suffix in path.suffixes)
-    return "imagefolder" if is_archive or path.is_dir() else TABLE
+    return IMAGES if (is_archive or path.is_dir()) and not is_table(path) else TABLE
 
 
 def kind_and_place(source: str, folder: Path = Path()) -> tuple[str, Path | None]:

@@ -4,22 +4,26 @@ What belongs here: from what `init` is given to a shard that fits. How classes a
 business.
 """
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
 
-from bflnode.consensus.economy.terms import NO_BLOB, Terms
+from bflnode.consensus.blob import manifest_of
+from bflnode.consensus.economy.terms import NO_BLOB, Terms, manifest_id
 from bflnode.consensus.genesis import Genesis
 from bflnode.consensus.specification import TaskSpecification
 from bflnode.consensus.types import BlobId
 from bflnode.fl import datasets
-from bflnode.fl.architectures import Architecture, UnknownArchitecture, architecture
+from bflnode.fl.architectures import Architecture, UnknownArchitecture
 from bflnode.fl.file_tree import Progress
-from bflnode.fl.samples import EXPLICIT_SPLIT, DatasetError, Shard, is_saved_shard
+from bflnode.fl.folder_dataset import FolderDataset, folder_dataset
+from bflnode.fl.manifest import NO_PREPROCESSING, Preprocessing, is_recipe
+from bflnode.fl.samples import EXPLICIT_SPLIT, DatasetError, Shard, is_saved_shard, numbered_classes
 from bflnode.fl.tables.loading import UNKNOWN, TableOptions
+from bflnode.fl.task_model import task_model
 from bflnode.node.config.home import HomeError
 
-from .datasets import OTHER_SCHEMA, schema_blob
+from .datasets import FOLDER, IMAGES, OTHER_SCHEMA, TABLE, summary_of
 from .label_mapping import in_network_classes, own_names
 
 FOR_LATER_TASKS = "; for a task that was published later, add the data to the new home with `bflnode data add`"
@@ -32,15 +36,19 @@ class Learnt:
 
     Attributes:
         task: its name.
-        model: what it learns.
+        model: what it learns; None for a recipe, which takes any data.
         class_names: in the order of labels; empty where the task names none.
         schema: by which tables have to be encoded; `NO_BLOB` where samples are none.
+        manifest: the id of its manifest, or `NO_BLOB`.
+        preprocessing: its encoder and intensity range; None if they are in a manifest that is not here.
     """
 
     task: str
-    model: Architecture
+    model: Architecture | None
     class_names: tuple[str, ...]
     schema: BlobId = NO_BLOB
+    manifest: BlobId = NO_BLOB
+    preprocessing: Preprocessing | None = NO_PREPROCESSING
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -53,6 +61,8 @@ class Source:
         class_names: all classes of the task in its order, where the own data has only some of them.
         table: what is known about data that is a table.
         read: `data` as it was read before; if it fits, it isn't read again.
+        text: the column that a text encoder reads from a table.
+        labels: a table with the class of each image.
     """
 
     shard: Path | None = None
@@ -60,36 +70,96 @@ class Source:
     class_names: tuple[str, ...] | None = None
     table: TableOptions = UNKNOWN
     read: Shard | None = None
+    text: str = ""
+    labels: Path | None = None
 
 
-def tasks_of(genesis: Genesis) -> tuple[Learnt, ...]:
-    """What the tasks of a genesis learn.
+def tasks_of(genesis: Genesis, manifests: Iterable[bytes] = ()) -> tuple[Learnt, ...]:
+    """What the tasks of a genesis learn, given those of their manifests that are at hand.
 
     Raises:
         HomeError: this version doesn't know a task's model.
     """
-    return tuple(learnt_by(entry.specification, entry.terms) for entry in genesis.tasks)
+    known = {manifest_of([content]).id: content for content in manifests if content}
+    return tuple(
+        learnt_by(entry.specification, entry.terms, known.get(manifest_id(entry.terms), b"")) for entry in genesis.tasks
+    )
 
 
-def learnt_by(specification: TaskSpecification, terms: Terms | None) -> Learnt:
-    """What a task learns.
+def learnt_by(specification: TaskSpecification, terms: Terms | None, manifest: bytes = b"") -> Learnt:
+    """What a task learns; `manifest` is the content of its manifest, if that is at hand.
 
     Raises:
         HomeError: this version doesn't know its model.
     """
+    if is_recipe(specification.architecture):
+        return Learnt(specification.name, None, ())
     try:
-        model = architecture(specification.architecture)
+        model = task_model(specification.architecture, manifest)
     except UnknownArchitecture as error:
         raise HomeError(f"task {specification.name}: {error}; a newer version of bflnode may support it") from error
     if terms is None:
-        return Learnt(specification.name, model, ())
-    return Learnt(specification.name, model, terms.class_names, terms.schema)
+        return Learnt(specification.name, model.network, ())
+    names, blob = model.manifest.class_names or terms.class_names, manifest_id(terms)
+    preprocessing = model.manifest.preprocessing if manifest or blob == NO_BLOB else None
+    return Learnt(specification.name, model.network, names, terms.schema, blob, preprocessing)
+
+
+def own_folder(source: Source, tasks: Sequence[Learnt]) -> FolderDataset | None:
+    """The source as a folder dataset, if it is `folder:PATH`, or a folder and all tasks are recipes.
+
+    Raises:
+        HomeError: there is no such folder, or there are tasks and none is a recipe.
+    """
+    kind, path = source.data or ("", None)
+    recipes = [task for task in tasks if task.model is None]
+    is_for_recipes = bool(tasks) and len(recipes) == len(tasks)
+    if path is None or not (kind == FOLDER or (is_for_recipes and kind in (IMAGES, TABLE) and path.is_dir())):
+        return None
+    if tasks and not recipes:
+        raise HomeError(f"only a recipe can read folder:{path}, and task {tasks[0].task} has none: give the path alone")
+    if source.class_names or source.text or source.labels or source.table.target or source.table.unit:
+        raise HomeError(f"the recipe reads {path} by itself: leave out the options for classes, columns and labels")
+    try:
+        return folder_dataset(path)
+    except DatasetError as error:
+        raise HomeError(str(error)) from error
+
+
+def load_options(source: Source, task: Learnt | None) -> datasets.LoadOptions:
+    """How to read a source, for a task if there is one.
+
+    Raises:
+        HomeError: the task's manifest is missing, or its recipe would get a table that bflnode cannot encode.
+    """
+    options = datasets.LoadOptions(
+        class_names=source.class_names, table=source.table, text=source.text, labels=source.labels
+    )
+    if task is None:
+        return options
+    if task.model is None:
+        if source.data is not None and source.data[0] == TABLE and not (source.table.schema or source.table.target):
+            raise HomeError(f"task {task.task} has a recipe: put {source.data[1]} in a folder, and give folder:PATH")
+        return options
+    if task.preprocessing is None:
+        raise HomeError(
+            f"the manifest of task {task.task}, which says how to prepare data, is not here: give --blobs, or leave "
+            "out --data, start the node, and run `bflnode data add shard SOURCE --task TASK`"
+        )
+    return replace(
+        options,
+        class_names=source.class_names or (None if task.manifest == NO_BLOB else task.class_names),
+        input_shape=None if task.preprocessing.encoder else task.model.input_shape,
+        preprocessing=task.preprocessing,
+    )
 
 
 def read_own_data(
     source: Source, tasks: Sequence[Learnt], tests: Sequence[Path], hint: str, progress: Progress
 ) -> tuple[Shard | None, str | None, tuple[str, ...]]:
     """Read the own data, if any is given, find the task that it fits, and what it calls the task's classes.
+
+    A folder for a recipe is not read, so there is no shard: see `own_folder`.
 
     Args:
         source: where it is.
@@ -101,20 +171,20 @@ def read_own_data(
     Raises:
         HomeError: it can't be read, or fits no task.
     """
+    if tasks and own_folder(source, tasks) is not None:
+        return None, next(task.task for task in tasks if task.model is None), ()
     if source.shard is not None:
         shard, place = read_shard(source.shard), str(source.shard)
     elif source.data is not None:
         kind, path = source.data
-        options = datasets.LoadOptions(
-            class_names=source.class_names,
-            input_shape=_shape_for(tasks, source.class_names),
-            table=source.table,
+        options = replace(
+            load_options(source, _task_for(tasks, source.class_names)),
             progress=progress,
             is_for_new_model=True,  # where no task has as many classes, that is what is wrong, and not the sizes
         )
         place = f"{kind}:{path or ''}"
         try:
-            if source.read is not None and source.read.input_shape == options.input_shape:
+            if source.read is not None and _is_prepared(source.read, options):
                 shard = source.read
             else:
                 shard = datasets.load(kind, path, options)
@@ -122,7 +192,7 @@ def read_own_data(
             raise HomeError(str(error)) from error
     else:
         return None, None, ()
-    classes = [(task.model, task.class_names) for task in tasks]
+    classes = [(task.model, task.class_names) for task in tasks if task.model is not None]
     try:
         matched = in_network_classes(shard, classes, tests, is_ordered=source.class_names is not None)
     except DatasetError as error:
@@ -145,26 +215,45 @@ def fitting_task(shard: Shard, tasks: Sequence[Learnt], place: str, hint: str = 
     Raises:
         HomeError: there is none.
     """
-    own_schema = schema_blob(shard.schema)
+    found, taken, reasons = summary_of(shard), [], []
     for task in tasks:
-        if (task.model.input_shape, task.model.classes) == (shard.input_shape, shard.classes):
-            if task.schema not in (NO_BLOB, own_schema):
+        if task.model is None:
+            return task.task
+        taken.append(f"{task.task} takes {_described(task.model.input_shape, task.model.classes)}")
+        if misfit := found.manifest_misfit(task.manifest):
+            reasons.append(misfit)
+        elif not found.shape_misfit(task.model) and shard.classes == task.model.classes:
+            if task.schema not in (NO_BLOB, found.schema):
                 raise HomeError(f"{place} {OTHER_SCHEMA}")
             return task.task
-    taken = [f"{task.task} takes {_described(task.model.input_shape, task.model.classes)}" for task in tasks]
-    found = _described(shard.input_shape, shard.classes)
+    if reasons:
+        raise HomeError(f"{place} {reasons[0]}")
+    remedy = "where your data has only some of the task's classes, name all of them with --classes"
+    if found.class_names == numbered_classes(shard.classes) and not found.histogram[0]:
+        remedy = f"no sample has the label 0, and labels must start at 0; {remedy}"
     raise HomeError(
-        f"{place} has {found}, which fits no task of this chain: {', '.join(taken) or 'it has none'}; where your data "
-        f"has only some of the task's classes, name all of them with --classes{hint}"
+        f"{place} has {_described(shard.input_shape, shard.classes)}, which fits no task of this chain: "
+        f"{', '.join(taken) or 'it has none'}; {remedy}{hint}"
     )
 
 
-def _shape_for(tasks: Sequence[Learnt], class_names: tuple[str, ...] | None) -> tuple[int, int, int] | None:
-    """What images are converted to: the input of the first task with as many classes as are named."""
+def _task_for(tasks: Sequence[Learnt], class_names: tuple[str, ...] | None) -> Learnt | None:
+    """The task for which data is read: the first with as many classes as are named.
+
+    Raises:
+        HomeError: there is none, and a task's manifest names the classes.
+    """
     for task in tasks:
-        if class_names is None or task.model.classes == len(class_names):
-            return task.model.input_shape
+        if class_names is None or task.model is None or task.model.classes == len(class_names):
+            return task
+    if any(task.manifest != NO_BLOB for task in tasks):
+        raise HomeError("--classes must name all of the task's classes: leave it out to match your classes by name")
     return None
+
+
+def _is_prepared(shard: Shard, options: datasets.LoadOptions) -> bool:
+    has_shape = options.preprocessing.encoder is not None or shard.input_shape == options.input_shape
+    return has_shape and shard.preprocessing == options.preprocessing
 
 
 def _described(shape: tuple[int, int, int], classes: int) -> str:

@@ -52,8 +52,15 @@ def in_network_classes(
         return shard
     own = shard.train.class_names
     lookups = [(names, cache(partial(number_of, class_names=names))) for names in candidates]
+    # R and MATLAB number classes from 1, which reads as an empty class 0 before the task's classes.
+    is_one_too_many = own == numbered_classes(len(own)) and all(len(names) == len(own) - 1 for names in candidates)
+
+    def is_named(present: Sequence[int]) -> bool:
+        return any(all(lookup(own[label]) is not None for label in present) for _, lookup in lookups)
 
     def first_match(present: Sequence[int]) -> _Match | None:
+        if is_one_too_many and (present[0], present[-1]) == (1, len(own) - 1) and not is_named(present):
+            return {label: label - 1 for label in present}, candidates[0]
         matches = (_matched(own, present, names, lookup, is_ordered=is_ordered) for names, lookup in lookups)
         return next((match for match in matches if match is not None), None)
 

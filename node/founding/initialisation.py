@@ -6,24 +6,36 @@ Everything that is given is checked before anything is written. Homes of a whole
 import re
 import shutil
 from collections.abc import Iterator
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
 import tomli_w
 
+from bflnode.consensus.blob import manifest_of
 from bflnode.consensus.economy.terms import NO_BLOB as NO_BLOB  # as released, importable from here
-from bflnode.consensus.economy.terms import task_files
+from bflnode.consensus.economy.terms import manifest_id, task_files
 from bflnode.consensus.edition import rules_of
 from bflnode.consensus.genesis import Genesis
 from bflnode.consensus.keys import AccountKey, account_text
 from bflnode.consensus.ledger import genesis_state
 from bflnode.consensus.types import AccountId
 from bflnode.fl.file_tree import Progress, silent
+from bflnode.fl.manifest import MAX_MANIFEST_BYTES
 from bflnode.fl.samples import Shard
 from bflnode.fl.tables.loading import UNKNOWN, TableOptions
 from bflnode.node.config.home import Home, HomeError, make_home, read_account_key, read_genesis, write_seed
-from bflnode.node.data.ingest import FOR_LATER_TASKS, Source, fitting_task, read_own_data, read_shard, tasks_of
+from bflnode.node.data.ingest import (
+    FOR_LATER_TASKS,
+    Learnt,
+    Source,
+    fitting_task,
+    own_folder,
+    read_own_data,
+    read_shard,
+    tasks_of,
+)
 from bflnode.node.keys.remote_signer import RemoteKey
 from bflnode.node.p2p.hosts import NOBODY, host_to_listen_on
 from bflnode.node.p2p.network_key import read_network_key
@@ -70,6 +82,8 @@ class NewHome:
         port: for peers.
         rpc_port: for RPC.
         approval: "manual" or "automatic", for tasks that are published later.
+        text: the column that a text encoder reads from a table.
+        labels: a table with the class of each image.
     """
 
     root: Path
@@ -93,6 +107,8 @@ class NewHome:
     port: int | None = None
     rpc_port: int | None = None
     approval: str | None = None
+    text: str = ""
+    labels: Path | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -140,7 +156,12 @@ def initialise(wanted: NewHome, progress: Progress = silent) -> Initialised:
     key = None if wanted.account_key is None else read_account_key(wanted.account_key)
     network_key = _founders_network_key(wanted, founding, key)
     _check_admission(wanted, genesis, key)
-    shard, task, names = _own_data(wanted, genesis, founding, progress)
+    manifests = tuple(_manifests(wanted, genesis, founding))
+    tasks, source = tasks_of(genesis, manifests), _source(wanted, founding)
+    folder = own_folder(source, tasks)
+    if folder is not None:
+        DatasetStore(Home(wanted.root)).check_folder(folder)
+    shard, task, names = _own_data(wanted, genesis, source, tasks, progress)
     blobs = () if wanted.blobs is None else tuple(_needed_blobs(genesis, wanted.blobs))
 
     home = (
@@ -150,7 +171,9 @@ def initialise(wanted: NewHome, progress: Progress = silent) -> Initialised:
     )
     own = home.load_account_key()
     try:
-        _write(wanted, home, own, genesis, blobs)
+        _write(wanted, home, own, genesis, blobs, manifests)
+        if folder is not None:
+            DatasetStore(home).add_folder(FIRST, folder)
         if shard is not None:
             is_private = any(one.specification.name == task and epsilon_asked(one.terms) for one in genesis.tasks)
             shard = DatasetStore(home).add(FIRST, shard, is_private=is_private)
@@ -204,15 +227,38 @@ def _check_admission(wanted: NewHome, genesis: Genesis, key: AccountKey | None) 
         sign_credential(wanted.admission_key, genesis, genesis.admission_key)
 
 
-def _own_data(
-    wanted: NewHome, genesis: Genesis, founding: FoundingFile | None, progress: Progress
-) -> tuple[Shard | None, str | None, tuple[str, ...]]:
-    """Read the own data, as `read_own_data` does, and check the test set."""
-    tasks, hint = tasks_of(genesis), FOR_LATER_TASKS if rules_of(genesis.edition).has_contracts else ""
+def _manifests(wanted: NewHome, genesis: Genesis, founding: FoundingFile | None) -> Iterator[bytes]:
+    """The tasks' manifests: from the genesis file, `--blobs`, or the testnet or home in which the genesis lies."""
+    if founding is not None and founding.manifest:
+        yield founding.manifest
+    folders = (wanted.blobs, wanted.genesis.parent / "blobs", Home(wanted.genesis.parent.parent).blobs)
+    for blob in (manifest_id(task.terms) for task in genesis.tasks):
+        for folder in filter(None, folders):
+            with suppress(OSError), (folder / blob.hex()[:2] / blob.hex()).open("rb") as file:
+                content = file.read(MAX_MANIFEST_BYTES)
+                if content and manifest_of([content]).id == blob:
+                    yield content
+
+
+def _source(wanted: NewHome, founding: FoundingFile | None) -> Source:
     table = wanted.table
     if founding is not None and founding.schema is not None:
         table = replace(table, schema=founding.schema)
-    source = Source(shard=wanted.shard, data=wanted.data, class_names=wanted.class_names, table=table)
+    return Source(
+        shard=wanted.shard,
+        data=wanted.data,
+        class_names=wanted.class_names,
+        table=table,
+        text=wanted.text,
+        labels=wanted.labels,
+    )
+
+
+def _own_data(
+    wanted: NewHome, genesis: Genesis, source: Source, tasks: tuple[Learnt, ...], progress: Progress
+) -> tuple[Shard | None, str | None, tuple[str, ...]]:
+    """Read the own data, as `read_own_data` does, and check the test set."""
+    hint = FOR_LATER_TASKS if rules_of(genesis.edition).has_contracts else ""
     beside_genesis = wanted.genesis.parent / "test.npz"  # in the folder of a testnet
     in_its_home = wanted.genesis.parent.parent / "data" / "test.npz"
     tests = [beside_genesis, in_its_home]
@@ -234,7 +280,14 @@ def _founders_network_key(wanted: NewHome, founding: FoundingFile | None, key: A
         ) from error
 
 
-def _write(wanted: NewHome, home: Home, key: AccountKey, genesis: Genesis, blobs: tuple[Path, ...]) -> None:
+def _write(
+    wanted: NewHome,
+    home: Home,
+    key: AccountKey,
+    genesis: Genesis,
+    blobs: tuple[Path, ...],
+    manifests: tuple[bytes, ...],
+) -> None:
     """Put what was given into a home."""
     if wanted.admission is not None:
         write_credential(home, key.account, check_credential(wanted.admission, genesis, key.account))
@@ -246,6 +299,8 @@ def _write(wanted: NewHome, home: Home, key: AccountKey, genesis: Genesis, blobs
     store = BlobStore(home.blobs)
     for path in blobs:
         store.put_file(path)
+    for content in manifests:
+        store.put(content)
     if wanted.network_key is not None:
         write_seed(home.network_key_file, bytes.fromhex(read_network_key(wanted.network_key)))
 

@@ -6,7 +6,6 @@ keys.
 What belongs here: `init --network`.
 """
 
-import os
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
@@ -15,12 +14,12 @@ import tomli_w
 
 from bflnode.consensus.types import Hash
 from bflnode.fl.file_tree import Progress, silent
+from bflnode.fl.folder_dataset import FolderDataset
 from bflnode.fl.samples import Shard, numbered_classes
 from bflnode.node.config.home import Home, HomeError, make_home, read_secret_key
 from bflnode.node.config.settings import PeerToPeer
-from bflnode.node.config.toml_file import parse_table
-from bflnode.node.data.datasets import shown
-from bflnode.node.data.ingest import Learnt, Source, fitting_task, learnt_by, read_own_data, read_shard
+from bflnode.node.data.datasets import TABLE, shown
+from bflnode.node.data.ingest import Learnt, Source, fitting_task, learnt_by, own_folder, read_own_data, read_shard
 from bflnode.node.data.label_mapping import own_names
 from bflnode.node.formatting import listed
 from bflnode.node.p2p.hosts import NOBODY, host_to_listen_on, is_wildcard
@@ -29,11 +28,10 @@ from bflnode.node.privacy.setup import member_rows, set_approval
 from bflnode.node.privacy.store import FIRST, DatasetStore
 from bflnode.node.state.privacy_ledger import Approval
 from bflnode.node.tasks.publish import Draft
-from bflnode.storage.blob_store import BlobStore
 from bflnode.storage.durable import sync_tree, write_durably
 
 from .member import SUFFIX, Member, SignedMember, read_members
-from .network_file import Agreement, NetworkFile, read_agreement
+from .network_file import Agreement, NetworkFile, kept_copy, read_agreement
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -106,10 +104,15 @@ def introduce(wanted: NewFounder, now_ms: int, progress: Progress = silent) -> I
     listening, address = _addresses(wanted)
     key = None if wanted.account_key is None else read_secret_key(wanted.account_key)
     shard, names = founders_data(network, learnt, wanted.source, progress)
-    if wanted.source.class_names is None:
+    if wanted.source.class_names is None and learnt.model is not None:
         _check_classes(wanted.network, learnt, shard)
-    earlier = Home(wanted.root).shard
-    if shard is None and earlier.is_file():
+    store, folder = DatasetStore(Home(wanted.root)), own_folder(wanted.source, [learnt])
+    if shard is None and folder is None and learnt.model is None and FIRST in store.folders():
+        folder = FolderDataset(store.folders()[FIRST])
+    earlier = store.path(FIRST)
+    if folder is not None:
+        store.check_folder(folder)
+    elif shard is None and earlier.is_file():
         shard = read_shard(earlier)
         fitting_task(shard, [learnt], str(earlier))
         names = own_names(shard, shard)
@@ -119,6 +122,8 @@ def introduce(wanted: NewFounder, now_ms: int, progress: Progress = silent) -> I
     own = home.load_account_key()
     if shard is not None:
         shard = DatasetStore(home).add(FIRST, shard, is_private=agreement.task.body.terms.epsilon_milli > 0)
+    elif folder is not None:
+        DatasetStore(home).add_folder(FIRST, folder)
     member = Member(
         agreed=agreement.hash,
         name=wanted.name,
@@ -126,7 +131,7 @@ def introduce(wanted: NewFounder, now_ms: int, progress: Progress = silent) -> I
         peer_key=Hash(public_key(home.load_peer_seed())),
         host=address,
         port=listening["port"] if address else 0,
-        rows=0 if shard is None else member_rows(home, agreement.task.body),
+        rows=0 if shard is None and folder is None else member_rows(home, agreement.task.body),
         time_ms=now_ms,
     )
     file = member_file(home, wanted.name)
@@ -138,7 +143,7 @@ def introduce(wanted: NewFounder, now_ms: int, progress: Progress = silent) -> I
         write_durably(home.configuration_file, tomli_w.dumps(settings).encode())
         if wanted.approval is not None:
             set_approval(home, Approval(wanted.approval))
-        write_durably(home.network_file, _kept(wanted.network, agreement, home))
+        write_durably(home.network_file, kept_copy(wanted.network, agreement, home))
         write_durably(file, SignedMember.sign(member, own).to_text().encode())
         sync_tree(home.root)
     except OSError as error:
@@ -148,7 +153,7 @@ def introduce(wanted: NewFounder, now_ms: int, progress: Progress = silent) -> I
 
 def learnt_first(task: Draft) -> Learnt:
     """What founders' data have to fit."""
-    return learnt_by(task.body.specification, task.body.terms)
+    return learnt_by(task.body.specification, task.body.terms, task.manifest)
 
 
 def founders_data(
@@ -161,20 +166,11 @@ def founders_data(
     """
     if network.columns is not None:
         source = replace(source, table=replace(source.table, schema=network.columns))
+    if network.encoder and source.data is not None and source.data[0] == TABLE:
+        table = replace(source.table, target=source.table.target or network.target)
+        source = replace(source, table=table, text=source.text or network.text)
     shard, _, names = read_own_data(source, [learnt], (), "", progress)
     return shard, names
-
-
-def _kept(path: Path, agreement: Agreement, home: Home) -> bytes:
-    """The network's file for a home, which has copies of the initial model and the probe set."""
-    content = path.read_bytes()
-    files = zip(("initial", "probe"), agreement.task.files, strict=False)
-    named = {key: file for key, file in files if getattr(agreement.network, key)}
-    if not named:
-        return content
-    blobs, folder = BlobStore(home.blobs), home.network_file.parent
-    places = {key: os.path.relpath(blobs.path(blobs.put(file)), folder) for key, file in named.items()}
-    return tomli_w.dumps(parse_table(content, path, "network") | places).encode()
 
 
 def member_file(home: Home, name: str) -> Path:

@@ -84,10 +84,10 @@ def join(joining: Joining) -> None:
         HomeError: the home can't be written.
         StorageError: the disk is at fault.
     """
-    home = joining.home
+    home, founded = joining.home, joining.founded
     try:
         blobs = BlobStore(home.blobs)
-        for file in filter(None, (joining.founded.initial_model, joining.founded.schema, joining.founded.probe_set)):
+        for file in filter(None, (founded.initial_model, founded.schema, founded.probe_set, founded.manifest)):
             blobs.put(file)
         p2p: dict[str, Any] = {"persistent_peers": list(joining.file.peers_of(joining.own.account))}
         if joining.network_key is not None:

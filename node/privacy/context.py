@@ -25,6 +25,7 @@ from bflnode.consensus.tables import (
 )
 from bflnode.consensus.task import LearningRound, Participant, SettledRound, Task, TaskSpecification, TaskStatus
 from bflnode.consensus.types import AccountId, AtMost, Hash, Unsigned
+from bflnode.fl.manifest import is_recipe
 from bflnode.fl.privacy import TaskCost, task_cost
 from bflnode.node.api import chain_types
 from bflnode.node.config.settings import Configuration
@@ -65,6 +66,11 @@ class TaskView(Record):
     def is_private(self) -> bool:
         """Whether the task trains with differential privacy."""
         return epsilon_asked(self.terms) > 0
+
+    @property
+    def has_recipe(self) -> bool:
+        """Whether the task trains with code that the owner has to install."""
+        return is_recipe(self.specification.architecture)
 
     @property
     def takes_part(self) -> bool:

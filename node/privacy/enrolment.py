@@ -8,6 +8,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import replace
 
+from bflnode.consensus.economy.terms import NO_BLOB, manifest_id
 from bflnode.consensus.transaction import TaskRegister
 from bflnode.consensus.types import Hash
 from bflnode.fl.samples import DatasetError
@@ -18,7 +19,8 @@ from .budget import balance, last_registration, models_cost, unrecorded_count_co
 from .context import Context, TaskView
 from .gate import Gate
 from .guarantee import has_fixed_delta
-from .policy import PolicyError
+from .policy import PolicyError, load_policies
+from .preparation import missing_dataset_text
 from .recovery import recover
 from .store import FIRST
 
@@ -41,6 +43,8 @@ def usable_datasets(gate: Gate, context: Context, task: TaskView) -> list[str]:
     """The datasets that fit a task and whose policy and budget allow it; raises with the reasons if there is none."""
     found = candidates(gate, context, task)
     usable = [name for name, reason in found.items() if not reason]
+    if not found and manifest_id(task.terms) != NO_BLOB:
+        raise DatasetError(missing_dataset_text(gate.store.home, task))
     if not usable:
         gate.store.sets.fitting(task.specification, task.terms)  # explains why nothing fits
         raise PolicyError("; ".join(dict.fromkeys(found.values())))
@@ -157,7 +161,10 @@ def _recover_name(gate: Gate, task: TaskView, old_salt: Callable[[], Hash]) -> s
     store, commitment = gate.store, task.participant.data_commitment
     if recognised := store.recognise(task.id, commitment):
         return recognised[0]
-    if task.is_founding and store.has_only_had_first:
+    # Without the data key the commitment says nothing. The owner gave the first dataset for the founding task, so it
+    # serves unless the policies or the ledger show that there was a choice.
+    names = {*load_policies(store.home), *(entry.dataset for entry in gate.ledger.entries())}
+    if task.is_founding and store.has_only_had_first and names <= {"", FIRST}:
         return FIRST
     salt = old_salt()
     return next((name for name in store.names() if data_commitment(store.path(name), salt) == commitment), "")

@@ -3,13 +3,14 @@
 from contextlib import suppress
 from math import floor
 
-from bflnode.consensus.economy.terms import WHOLE, Pay
+from bflnode.consensus.economy.terms import NO_BLOB, WHOLE, Pay, manifest_id
 from bflnode.consensus.keys import account_text
 from bflnode.consensus.rewards import bfln_payout
 from bflnode.fl.architectures import UnknownArchitecture
 from bflnode.fl.privacy import delta_for, epsilon_at, right_picks
 from bflnode.node.api import chain_types
 from bflnode.node.config.home import HomeError
+from bflnode.node.state.privacy_ledger import Entry, Event
 
 from .budget import balance
 from .context import Context, TaskView
@@ -17,6 +18,7 @@ from .enrolment import approval_entry, candidates
 from .gate import Gate
 from .guarantee import epsilon_asked
 from .policy import load_policies
+from .preparation import manifest_model, missing_dataset_text
 
 
 def privacy_status(gate: Gate, context: Context) -> chain_types.PrivacyStatus:
@@ -55,22 +57,35 @@ def budget_json(gate: Gate, context: Context, budget: str) -> chain_types.Privac
 
 
 def pending_tasks(gate: Gate, context: Context) -> list[chain_types.PendingTask]:
-    """Open tasks that one of the datasets fits, and that wait for the owner's decision."""
-    if context.is_automatic or not context.is_client:
+    """Open tasks that wait for the owner: for a decision, a recipe's approval, or a dataset made for their manifest."""
+    if not context.is_client:
         return []
     pending = []
     for task in context.tasks:
-        if task.is_open and task.participant is None and gate.ledger.decision(task.key) is None:
-            with suppress(UnknownArchitecture):
-                if found := candidates(gate, context, task):
-                    name = min(found, key=lambda name: bool(found[name]))
-                    pending.append(offer(gate, context, task, name, found[name]))
+        decision, has_manifest = gate.ledger.decision(task.key), manifest_id(task.terms) != NO_BLOB
+        needs_decision = decision is None and not context.is_automatic
+        may_wait = needs_decision or (has_manifest and decision is not Event.REJECTED)
+        if not (may_wait and task.is_open and task.participant is None):
+            continue
+        with suppress(UnknownArchitecture):
+            found = candidates(gate, context, task)
+            if found and (needs_decision or (task.has_recipe and all(found.values()))):
+                folders = gate.store.folders() if task.has_recipe else {}
+                name = min(found, key=lambda name: (bool(found[name]), name not in folders))
+                pending.append(offer(gate, context, task, name, found[name]))
+            elif has_manifest and not found:
+                pending.append(offer(gate, context, task, "", missing_dataset_text(gate.store.home, task)))
     return pending
 
 
 def offer(gate: Gate, context: Context, task: TaskView, name: str, obstacle: str = "") -> chain_types.PendingTask:
-    """The privacy cost and the pay of taking part in a task with a dataset."""
-    entry = approval_entry(gate, context, task, name)
+    """The privacy cost and the pay of taking part in a task with a dataset; without a name, with a new one."""
+    if name:
+        entry = approval_entry(gate, context, task, name)
+    else:
+        whole = task.cost(0).models + task.cost(0).count if task.is_private else 0.0
+        entry = Entry(event=Event.APPROVED, task=task.key, reserved=whole)
+    model = manifest_model(gate.store.home, task)
     after = balance(gate.store, context, entry.budget, entry)
     return {
         "task": task.key,
@@ -83,6 +98,7 @@ def offer(gate: Gate, context: Context, task: TaskView, name: str, obstacle: str
         "limit": context.limit or None,
         "net_pay": net_pay(task),
         "obstacle": obstacle,
+        "model_label": task.specification.architecture if model is None else model.label,
     }
 
 

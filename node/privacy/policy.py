@@ -10,13 +10,11 @@ import tomli_w
 from pydantic import AfterValidator, ConfigDict, Field
 
 from bflnode.consensus.keys import account_text, parse_account
+from bflnode.node.config.dataset_names import NAME_PATTERN
 from bflnode.node.config.home import KEY_MODE, Home, HomeError
 from bflnode.node.config.toml_file import Table, parse_toml, read_bytes
 from bflnode.storage.durable import write_durably
 from bflnode.storage.errors import disk_errors
-
-NAME_PATTERN = r"[A-Za-z0-9][A-Za-z0-9._-]{0,59}"
-"""Names of datasets and of budgets, which both become file names."""
 
 
 class PolicyError(HomeError):

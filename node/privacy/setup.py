@@ -10,27 +10,36 @@ from bflnode.consensus.ledger import genesis_state
 from bflnode.consensus.transaction import TaskPublish
 from bflnode.fl.datasets import TEST_SHARE
 from bflnode.node.config.home import Home
-from bflnode.node.config.settings import change_settings, load_configuration
+from bflnode.node.config.settings import Training, change_settings, load_configuration
 from bflnode.node.data.datasets import summary
 from bflnode.node.state.privacy_ledger import Approval, Entry, Event
 from bflnode.storage.errors import disk_errors
 
 from .context import NO_TASK, Context, ContextReader, TaskView
-from .enrolment import approve, candidates
+from .enrolment import approval_entry, approve, candidates
 from .gate import Gate
+from .guarantee import limit_agreed
 from .store import FIRST, DatasetStore
 
 _log = logging.getLogger(__name__)
 
 
+def founding_context(founding: TaskPublish) -> Context:
+    """The gate's context before there is a genesis, with the limit that joining is going to set."""
+    terms = terms_in_force(founding.terms, rules_of(LATEST_EDITION))
+    task, limit = TaskView(NO_TASK, founding.specification, terms, is_founding=True), limit_agreed(terms)
+    return Context(tasks=(task,), limit=Training().epsilon if limit is None else limit)
+
+
 def member_rows(home: Home, founding: TaskPublish) -> int:
     """The dataset size for a founder's member file: for a private task, an estimate from the noisy count."""
-    gate, terms = Gate(DatasetStore(home)), terms_in_force(founding.terms, rules_of(LATEST_EDITION))
-    task = TaskView(NO_TASK, founding.specification, terms, is_founding=True)
+    gate, [task] = Gate(DatasetStore(home)), founding_context(founding).tasks
     if task.is_private:
         return round(gate.release_count(Context(), task, FIRST) / (1 - TEST_SHARE))
     entry = gate.store.describe(Event.COUNT, FIRST)
-    rows = entry.rows + summary(home.shard).tests
+    rows = max(
+        1, entry.rows + summary(home.shard).tests
+    )  # the size of a folder dataset is unknown, and 0 means no data
     gate.release(Context(), task, replace(entry, cost=None, count=rows))
     return rows
 
@@ -49,7 +58,11 @@ def approve_founding_tasks(home: Home, genesis: Genesis) -> None:
     gate, context = Gate(DatasetStore.of(home)), genesis_context(home, genesis)
     for task in context.tasks:
         obstacle = candidates(gate, context, task).get(FIRST)
-        if obstacle:
+        if obstacle and task.has_recipe and gate.ledger.decision(task.key) is None:
+            # `recipe add` comes later. This entry reserves nothing, and the registration still has to pass the gate.
+            with gate.ledger.locked():
+                gate.ledger.append(replace(approval_entry(gate, context, task, FIRST), reserved=0.0))
+        elif obstacle:
             _log.warning("task %r is not approved: %s", task.specification.name, obstacle)
         elif obstacle is not None and gate.ledger.decision(task.key) is None:
             approve(gate, context, task, FIRST)

@@ -2,6 +2,7 @@
 
 import hashlib
 import secrets
+from contextlib import suppress
 from dataclasses import replace
 from functools import lru_cache
 from pathlib import Path
@@ -13,6 +14,7 @@ from bflnode.fl.folder_dataset import FolderDataset, save_folder_dataset, stored
 from bflnode.fl.overlap import fingerprints, merged, shared_records
 from bflnode.fl.samples import DatasetError, Shard, load_shard, save_shard
 from bflnode.fl.splitting import is_split_by, split_by_key
+from bflnode.node.config.dataset_names import FIRST as FIRST
 from bflnode.node.config.home import KEY_MODE, Home, read_seed, write_seed
 from bflnode.node.config.settings import load_configuration, shard_path
 from bflnode.node.data.datasets import MAX_REMEMBERED, SUFFIX, DataSets, summary
@@ -22,9 +24,6 @@ from bflnode.storage.durable import atomic_file, write_durably
 from bflnode.storage.errors import disk_errors
 
 from .policy import Policy, PolicyError, load_policies, save_policy
-
-FIRST = "shard"
-"""The name of the dataset that `init` stores."""
 
 TAG_BYTES = 16
 """Length of the part of a data commitment from which a restored home recognises the dataset's name and budget."""
@@ -53,6 +52,15 @@ class DatasetStore:
     def path(self, name: str) -> Path:
         """The file of a dataset, which may be missing."""
         return self._first if name == FIRST else self._folder / f"{name}{SUFFIX}"
+
+    def folders(self) -> dict[str, Path]:
+        """The folder datasets by name; a damaged file is skipped."""
+        found = {}
+        for name in self.names():
+            with suppress(DatasetError):
+                if folder := stored_folder(self.path(name)):
+                    found[name] = folder
+        return found
 
     def policy(self, name: str) -> Policy:
         """The policy of a dataset."""
@@ -91,11 +99,15 @@ class DatasetStore:
             self._replace(name, shard)
         return shard
 
-    def add_folder(self, name: str, dataset: FolderDataset, policy: Policy | None = None) -> None:
-        """Register a folder for recipes, in place of any dataset of that name."""
+    def check_folder(self, dataset: FolderDataset) -> None:
+        """Refuse a folder through which a recipe would get other datasets, past their policies, or the keys."""
         for own in (self._first, self._folder, self._copies, self.home.data_key_file):
             if own.resolve().is_relative_to(dataset.path):
                 raise PolicyError(f"{dataset.path} contains this node's datasets or keys: give a folder with only data")
+
+    def add_folder(self, name: str, dataset: FolderDataset, policy: Policy | None = None) -> None:
+        """Register a folder for recipes, in place of any dataset of that name."""
+        self.check_folder(dataset)
         self._ensure_key()
         with self.ledger.locked():
             self._set_policy(name, policy or self.policy(name), None)

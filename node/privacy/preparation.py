@@ -1,0 +1,37 @@
+"""The model of a task that waits for its data owner, and the commands that prepare a dataset for it."""
+
+import shlex
+
+from bflnode.consensus.economy.terms import NO_BLOB, manifest_id
+from bflnode.fl.architectures import UnknownArchitecture
+from bflnode.fl.manifest import MAX_MANIFEST_BYTES
+from bflnode.fl.task_model import TaskModel
+from bflnode.node.config.home import Home
+from bflnode.node.data.task_models import model_of
+from bflnode.storage.blob_store import BlobStore
+from bflnode.storage.errors import StorageError
+
+from .context import TaskView
+
+
+def manifest_model(home: Home, task: TaskView) -> TaskModel | None:
+    """The model of a task with a manifest; None for other tasks, and if the manifest is missing or invalid."""
+    blob = manifest_id(task.terms)
+    if blob == NO_BLOB:
+        return None
+    try:
+        blobs = BlobStore(home.blobs, is_shared=True)
+        return model_of(task.specification, task.terms, blobs.get) if blobs.size(blob) <= MAX_MANIFEST_BYTES else None
+    except (StorageError, UnknownArchitecture):
+        return None
+
+
+def missing_dataset_text(home: Home, task: TaskView) -> str:
+    """How to add a dataset for a task with a manifest."""
+    if task.has_recipe:
+        return "no dataset is prepared for it: run `bflnode data add NAME folder:PATH`, then `bflnode recipe add`"
+    model = manifest_model(home, task)
+    encoder = None if model is None else model.manifest.preprocessing.encoder
+    fetch = "" if encoder is None else f"`bflnode encoder fetch {shlex.quote(encoder.name)}`, then "
+    source = "TABLE --text COLUMN --target COLUMN" if encoder and encoder.modality == "text" else "SOURCE"
+    return f"no dataset is prepared for it: run {fetch}`bflnode data add NAME {source} --task {task.key[:12]}`"

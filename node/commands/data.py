@@ -174,7 +174,7 @@ def data_add(
 
     The source is an .npz file with arrays x and y, a folder or archive with one image folder per class, a table, or a
     dataset kind such as digits or mnist:FOLDER. With automatic approval, a running node then registers for the tasks
-    that the dataset fits. folder:PATH registers a folder in any format for recipes: bflnode neither reads nor copies it.
+    that the dataset fits. folder:PATH registers a folder in any format for recipes: it is neither read nor copied.
     """
     from bflnode.fl.samples import DatasetError
     from bflnode.node.config.settings import load_configuration

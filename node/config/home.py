@@ -21,6 +21,7 @@ HOME/data/evidence/            proofs of double signatures that this node found 
 HOME/data/signer.wal           what this node has signed
 HOME/data/shard.npz            the node's own data, where it is not elsewhere
 HOME/data/sets/                further data of the node (see `data.datasets`)
+HOME/data/recipes/             approved recipes, with their state and logs (see `data.recipes`)
 HOME/data/seals/               keys of this requester's validation sets (see `requester`)
 HOME/data/test.npz             the global test set, where there is one
 HOME/data/scratch/             files in the making

@@ -24,12 +24,14 @@ from typing import Any, TypeVar
 from bflnode.node.api.client import TIMEOUT_S, RpcClient
 from bflnode.node.config.home import Home
 from bflnode.node.config.settings import load_configuration
+from bflnode.node.privacy.store import DatasetStore
 from bflnode.node.queries.reader import LiveReader, Reader, RunningNode, find_running, open_reader
 from bflnode.node.runtime.disk_use import disk_use, files_below
 from bflnode.node.runtime.task_dump import task_dump_text
 from bflnode.node.state.journal import Journal
 from bflnode.storage.home_lock import find_holder
 
+from .data_faults import data_faults
 from .secrets_removal import ENVIRONMENT_PREFIX, Secrets, without_secrets
 
 MAX_LOG_BYTES = 2 * 1024 * 1024
@@ -116,7 +118,8 @@ def write_dump(home: Home, target: Path) -> Dumped:
     parts.add("machine.json", lambda: _machine(home))
     parts.add("settings.json", lambda: without_secrets(load_configuration(home).model_dump(mode="json")))
     parts.add("genesis.json", home.genesis_file.read_bytes)
-    parts.add("files.txt", lambda: _files_text(home.root))
+    parts.add("files.txt", lambda: _files_text(home))
+    parts.add("data-faults.json", lambda: [asdict(fault) for fault in data_faults(home)])
     parts.add("disk.json", lambda: disk_use(home))
     parts.add("journal.json", lambda: [asdict(entry) for entry in Journal(home.rounds).entries()])
     for log in _logs(home):
@@ -186,11 +189,15 @@ def _machine(home: Home) -> dict[str, Any]:
     }
 
 
-def _files_text(root: Path) -> str:
+def _files_text(home: Home) -> str:
+    """The home's files, without those of recipes and folder datasets, whose names may identify people."""
+    root = home.root.resolve()
+    hidden = (root / "data" / "recipes", *DatasetStore(home).folders().values())
+    files = (file for file in files_below(root) if not any(file[0].is_relative_to(folder) for folder in hidden))
     lines = [
         f"{status.st_mode:o} {status.st_size:>12} {datetime.fromtimestamp(status.st_mtime, UTC):%Y-%m-%dT%H:%M:%S} "
         f"{path.relative_to(root)}"
-        for _, (path, status) in zip(range(MAX_FILES_LISTED), files_below(root), strict=False)
+        for _, (path, status) in zip(range(MAX_FILES_LISTED), files, strict=False)
     ]
     return "\n".join([*lines, ""])
 

@@ -53,6 +53,8 @@ from bflnode.node.p2p.network_key import load_network_key
 from bflnode.node.p2p.peer_identity import peer_id_text
 from bflnode.node.runtime.health import NEARLY_FULL_BYTES, Cause
 
+from .data_faults import data_faults
+
 CONNECT_TIMEOUT_S = 5.0
 """For TCP: a host that is there answers in a fraction of a second; a firewall that drops packets never does."""
 
@@ -254,6 +256,7 @@ def _machine_checks(patient: Patient) -> list[Check]:
         _files_check(patient.configuration),
         _disk_check(patient.home),
         private_data_check(patient.home, patient.configuration),
+        *(_warning(fault.kind, THIS_NODE, fault.text, fault.advice) for fault in data_faults(patient.home)),
         *(_signer_checks(patient.home) if patient.running is None else ()),
     ]
 

@@ -13,6 +13,7 @@ from bflnode.consensus.transaction import TaskRegister
 from bflnode.consensus.types import Hash
 from bflnode.fl.samples import DatasetError
 from bflnode.node.data.datasets import data_commitment, summary, uniform_histogram
+from bflnode.node.data.recipes import RecipeStore
 from bflnode.node.state.privacy_ledger import Approval, Entry, Event
 
 from .budget import balance, last_registration, models_cost, unrecorded_count_cost
@@ -92,13 +93,16 @@ def reject(gate: Gate, task: TaskView, reason: str) -> None:
 def register(gate: Gate, context: Context, task: TaskView, name: str, approval: Approval) -> TaskRegister:
     """Bind a task to a dataset, reserve its cost, and release the registration.
 
-    A private task gets the noisy count, spread evenly over the classes. Other tasks get the class histogram.
+    A private task gets the noisy count, spread evenly over the classes. A recipe task has one class. Other tasks get
+    the class histogram.
     """
     gate.check(context, task, replace(approval_entry(gate, context, task, name), approval=approval))
     classes = task.specification.classes
     if task.is_private:
         count = _registered_count(gate, task, name) or gate.release_count(context, task, name)
         histogram = uniform_histogram(count, classes)
+    elif task.has_recipe:
+        histogram = (RecipeStore(gate.store.home).samples(task.specification.architecture, name),)
     else:
         histogram = summary(gate.store.path(name)).histogram
         histogram += (0,) * (classes - len(histogram))

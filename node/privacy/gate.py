@@ -19,11 +19,12 @@ from bflnode.fl.privacy import noisy_count
 from bflnode.fl.samples import DatasetError
 from bflnode.node.config.home import HomeError
 from bflnode.node.data.datasets import summary
+from bflnode.node.data.recipes import RecipeStore
 from bflnode.node.state.privacy_ledger import RELEASES, Approval, Entry, Event
 from bflnode.node.workers.worker_protocol import Noise
 
 from .budget import TOLERANCE, balance, last_registration, models_cost
-from .context import Context, TaskView
+from .context import NO_TASK, Context, TaskView
 from .guarantee import is_of_table
 from .policy import PolicyError
 from .recovery import recover
@@ -195,9 +196,14 @@ class Gate:
         return entry is not None
 
     def allows_metrics(self, context: Context, key: str) -> bool:
-        """Whether others may read the local metrics of a task. They have no noise, so no budget can pay for them."""
+        """Whether others may read the local metrics of a task. They have no noise, so no budget can pay for them.
+
+        A recipe can report anything as a metric, so its metrics stay with the owner.
+        """
         try:
             entries, task = self.ledger.entries(key), context.task(key)
+            if task is not None and task.has_recipe:
+                return False
             names = {entry.dataset for entry in entries} - {""} or self.store.names()
             is_private = task.is_private if task else any(entry.cost for entry in entries)
             return not is_private and not any(self.requires_privacy(context, name) for name in names)
@@ -211,6 +217,8 @@ class Gate:
             raise PolicyError("the owner has rejected it; `bflnode task approve` reverses that")
         if policy.requesters and not task.is_founding and account_text(task.requester) not in policy.requesters:
             raise PolicyError(f"its requester may not use dataset {name}: see `bflnode data policy {name}`")
+        if task.has_recipe:
+            self._check_recipe(context, task, entry)
         if policy.unit and entry.version and not entry.unit and task.is_private:
             raise PolicyError(f"dataset {name} has lost its privacy unit: add it again with --unit {policy.unit}")
         has_noise = entry.cost is not None and (entry.cost > 0 or task.is_private)
@@ -220,6 +228,28 @@ class Gate:
                 f"dataset {name} requires differential privacy, and the task {fault}: ask for a task with an "
                 f"epsilon, or give up the guarantee with `bflnode data policy {name} --privacy optional`"
             )
+
+    def _check_recipe(self, context: Context, task: TaskView, entry: Entry) -> None:
+        """The node adds no noise to a recipe's output, so the owner's approval of the code is the only protection."""
+        name = entry.dataset
+        if self.requires_privacy(context, name):
+            raise PolicyError(
+                f"dataset {name} requires differential privacy, which a recipe cannot give: use another dataset, or "
+                f"give up the guarantee with `bflnode data policy {name} --privacy optional`"
+            )
+        if task.is_private:
+            raise PolicyError("it claims an epsilon, which a recipe cannot guarantee: ask for a task without one")
+        if entry.event is Event.PROBE:
+            raise PolicyError("a recipe task cannot publish raw samples: ask for a task that compares updates")
+        if task.specification.classes != 1:
+            raise PolicyError("a recipe task must have one class: ask its requester to publish it again")
+        if task.id == NO_TASK and entry.event is Event.COUNT:
+            return  # the founder's member file, which precedes `recipe add`
+        requester = None if task.is_founding else task.requester
+        try:
+            RecipeStore(self.store.home).installation(task.specification.architecture, task.id, requester, name)
+        except DatasetError as error:
+            raise PolicyError(str(error)) from error
 
     def _check_task_budget(self, task: TaskView, entry: Entry) -> None:
         """A model comes from the registered dataset, and stays within the task's own epsilon."""

@@ -7,7 +7,6 @@ checks against the checksum of the published original.
 """
 
 import gzip
-import warnings
 import zlib
 from collections.abc import Callable, Mapping
 from contextlib import suppress
@@ -21,9 +20,11 @@ import numpy as np
 from numpy.typing import NDArray
 
 from .class_names import deciding_label, number_of
-from .file_tree import Progress, silent
-from .image_file import FAINT, IMAGE_SUFFIXES, UnreadableImage, decode
-from .image_folder import load_image_folder
+from .file_tree import Progress, is_image_file, silent
+from .image_folder import load_image_folder, load_images
+from .image_formats import refuse_unsupported
+from .image_intensity import Intensity, to_uint8
+from .image_labels import NO_LABELS, LabelOptions
 from .manifest import NO_PREPROCESSING, Preprocessing
 from .samples import (
     EXPLICIT_SPLIT,
@@ -115,7 +116,7 @@ class LoadOptions:
         is_for_new_model: images without an `input_shape` may be of several sizes, and are scaled then.
         preprocessing: the task's encoder and intensity range.
         text: the column that a text encoder reads from a table.
-        labels: a table with the class of each image; `table` names its target and unit columns.
+        labels: the labels table of images, and its columns.
     """
 
     seed: int = 0
@@ -128,7 +129,7 @@ class LoadOptions:
     is_for_new_model: bool = False
     preprocessing: Preprocessing = NO_PREPROCESSING
     text: str = ""
-    labels: Path | None = None
+    labels: LabelOptions = NO_LABELS
 
 
 DEFAULT_OPTIONS = LoadOptions()
@@ -235,7 +236,7 @@ def load_npz(path: Path, options: LoadOptions = DEFAULT_OPTIONS) -> Shard:
             if highest >= MAX_CLASSES:
                 raise DatasetError(f"labels go up to {highest}: number the classes from 0 without gaps")
             class_names = numbered_classes(1 + highest)
-        inputs = {key: _as_inputs(key, arrays[key]) for key, _ in pairs}
+        inputs = {key: _as_inputs(key, _scaled(key, arrays[key], options.preprocessing.intensity)) for key, _ in pairs}
         inputs |= scaled_together({key: array for key, array in inputs.items() if array.dtype != np.uint8})
         parts = [LabelledData(inputs[key], values, class_names) for (key, _), values in zip(pairs, labels, strict=True)]
         if len(parts) == 1:
@@ -266,26 +267,20 @@ def _with_split_and_units(shard: Shard, path: Path) -> Shard:
     return replace(shard, split=EXPLICIT_SPLIT)
 
 
-def read_inputs(path: Path, input_shape: tuple[int, int, int]) -> Inputs:
+def read_inputs(path: Path, input_shape: tuple[int, int, int], *, intensity: Intensity | None = None) -> Inputs:
     """Samples without labels: the array `inputs` of an .npz, or one image, which is converted to the shape.
 
     Raises:
         DatasetError: the file isn't that.
     """
-    if path.suffix.lower() in IMAGE_SUFFIXES:
-        try:
-            with warnings.catch_warnings(action="ignore"):
-                pixels = decode(path.read_bytes(), input_shape)
-                if pixels.max() < FAINT:
-                    pixels = decode(path.read_bytes(), input_shape, grey_bits=12)
-            return pixels[np.newaxis]
-        except UnreadableImage as error:
-            raise DatasetError(f"{path} {error}") from error
+    if is_image_file(path):
+        return load_images(path, input_shape, intensity=intensity)[1]
+    refuse_unsupported(path)
     shape = ", ".join(map(str, input_shape))
     arrays = read_npz(path, (PREDICTION_INPUTS,))
     if PREDICTION_INPUTS not in arrays:
         raise DatasetError(f"{path} has no array {PREDICTION_INPUTS!r}: numpy.savez(path, {PREDICTION_INPUTS}=samples)")
-    inputs = arrays[PREDICTION_INPUTS]
+    inputs = _scaled(f"{path}: {PREDICTION_INPUTS}", arrays[PREDICTION_INPUTS], intensity)
     if inputs.ndim != 4 or inputs.dtype.kind not in "fiu":
         raise DatasetError(
             f"{path}: inputs are {inputs.dtype} of shape {inputs.shape}, give numbers of shape (samples, {shape})"
@@ -372,11 +367,13 @@ def _load_images(path: Path, options: LoadOptions) -> Shard:
         class_names=options.class_names,
         progress=options.progress,
         is_for_new_model=options.is_for_new_model,
+        intensity=options.preprocessing.intensity,
+        labels=options.labels,
     )
     with naming(path):
         if images.test is not None:
-            return Shard(images.train, images.test, split=EXPLICIT_SPLIT)
-        return split_off_tests(images.train, options.seed, options.test_share)
+            return Shard(images.train, images.test, unit=images.unit, split=EXPLICIT_SPLIT)
+        return replace(split_off_tests(images.train, options.seed, options.test_share), unit=images.unit)
 
 
 def _load_table(path: Path, options: LoadOptions) -> Shard:
@@ -436,6 +433,15 @@ def _read_bounded(file: IO[bytes] | gzip.GzipFile) -> bytes:
     while len(content) <= MAX_IDX_SIZE and (piece := file.read(IDX_PIECE_SIZE)):
         content += piece
     return bytes(content)
+
+
+def _scaled(name: str, array: NDArray[Any], intensity: Intensity | None) -> NDArray[Any]:
+    """Apply the task's intensity range, if it has one, to numbers of more than 8 bits."""
+    if intensity is None or array.dtype == np.uint8 or array.dtype.kind not in "fiu":
+        return array
+    if not np.isfinite(array).all():
+        raise DatasetError(f"{name} has a NaN or an infinity: clean the data first")
+    return to_uint8(array, intensity)
 
 
 def _as_inputs(key: str, array: NDArray[Any]) -> NDArray[Any]:

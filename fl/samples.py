@@ -57,6 +57,11 @@ FOLDER_KEY = "recipe_folder"
 
 _UNUSUAL_RANGE = "%s goes up to %g: divide it by its highest possible value, models expect 0 to 1"
 
+_MIXED_RANGES = (
+    "%s: no sample is divided by 255, because sample %d is outside 0 to 255: give uint8 or floats from 0 to 1, or use "
+    "a task that sets `intensity`"
+)
+
 _log = logging.getLogger(__name__)
 
 
@@ -218,6 +223,12 @@ def floats_of(name: str, array: NDArray[Any]) -> NDArray[np.float32]:
     """
     with np.errstate(over="ignore"):
         floats = np.ascontiguousarray(array, dtype=np.float32)
+    if floats.size and floats.ndim == 4:
+        lows, highs = floats.min(axis=(1, 2, 3)), floats.max(axis=(1, 2, 3))
+        is_outside = (lows < 0) | (highs > 255)
+        if is_outside.any() and (highs[~is_outside] > MAX_UNSCALED).any():
+            _log.warning(_MIXED_RANGES, name, is_outside.argmax())
+            return floats
     if not floats.size or not floats.min() >= 0:
         return floats
     highest = floats.max()

@@ -172,6 +172,6 @@ def policy_facts(home: "Home", policy: dict[str, Any]) -> list[tuple[str, object
     return [
         ("policy", rule + (" (default)" if policy["is_default"] and policy["requires_privacy"] is not None else "")),
         ("requesters", requesters or "any member"),
-        ("privacy unit", f"one person, by column {policy['unit']}" if policy["unit"] else "one row"),
+        ("privacy unit", f"one person, by {policy['unit']}" if policy["unit"] else "one row"),
         ("budget", f"{budget}: {budget_text(policy['privacy'])}" if "privacy" in policy else budget),
     ]

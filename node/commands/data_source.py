@@ -16,7 +16,7 @@ if TYPE_CHECKING:
     from bflnode.node.config.home import Home
     from bflnode.node.data.ingest import Learnt, Source
 
-SOURCE_OPTIONS = ("schema", "target", "answers", "unit", "text", "labels")
+SOURCE_OPTIONS = ("schema", "target", "answers", "unit", "text", "labels", "image_column")
 
 MAX_LISTED_CLASSES = 20
 """Class names that a command prints; a task may have 1,000, and --json has them all."""
@@ -37,7 +37,10 @@ def source_options(function: Function) -> Function:
     labels = click.option(
         "--labels", type=OwnPath(), help="For images: a table with each image's file name and class (see --target)."
     )
-    return table_options(unit(text(labels(function))))
+    image_column = click.option(
+        "--image-column", default="", metavar="COLUMN", help="For images: the labels table's column of file names."
+    )
+    return table_options(unit(text(labels(image_column(function)))))
 
 
 def parse_source(data: tuple[str, Path | None] | None, classes: str | None, near: Path, **given: Any) -> "Source":
@@ -49,19 +52,21 @@ def parse_source(data: tuple[str, Path | None] | None, classes: str | None, near
         near: the network file or genesis, with which a schema may come.
         **given: the options.
     """
+    from bflnode.fl.image_labels import NO_LABELS, LabelOptions
     from bflnode.fl.tables.loading import TableOptions
     from bflnode.node.data.datasets import IMAGES, TABLE
     from bflnode.node.data.ingest import Source
 
-    kind, text, labels = data and data[0], given.pop("text", ""), given.pop("labels", None)
+    kind, text = data and data[0], given.pop("text", "")
+    labels = LabelOptions(table=given.pop("labels", None), image_column=given.pop("image_column", ""))
     if text and (kind != TABLE or given.get("schema")):
         raise click.UsageError("--text names a column of a table, and takes no --schema: give your data as table:FILE.")
-    if labels is not None and kind != IMAGES:
-        raise click.UsageError("--labels applies only to images: give your data as imagefolder:FOLDER.")
-    if text or (kind == IMAGES and not given.get("schema")):
-        table = TableOptions(**given)
-    else:
-        table = known_table(kind == TABLE, near, **given)
+    if kind == IMAGES:
+        labels = replace(labels, target=given["target"], unit=given.get("unit", ""))
+        given |= {"target": "", "unit": ""}
+    elif labels != NO_LABELS:
+        raise click.UsageError("--labels and --image-column apply only to images: give them as imagefolder:FOLDER.")
+    table = TableOptions(**given) if text else known_table(kind == TABLE, near, **given)
     names = None if classes is None else tuple(name.strip() for name in classes.split(","))
     return Source(data=data, class_names=names, table=table, text=text, labels=labels)
 

@@ -23,7 +23,9 @@ from bflnode.consensus.transaction import TaskRegister
 from bflnode.consensus.types import BlobId, ChainId, Hash
 from bflnode.fl.architectures import Architecture, architecture
 from bflnode.fl.datasets import KINDS, LoadOptions, load
+from bflnode.fl.file_tree import is_image_file
 from bflnode.fl.folder_dataset import stored_folder
+from bflnode.fl.image_formats import refuse_unsupported
 from bflnode.fl.manifest import NO_PREPROCESSING, ManifestError, Preprocessing, TaskManifest, is_recipe
 from bflnode.fl.samples import DatasetError, Shard, load_shard
 from bflnode.fl.splitting import unit_count
@@ -225,6 +227,10 @@ def kind_and_place(source: str, folder: Path = Path()) -> tuple[str, Path | None
     path = folder / expanded(source)
     if not path.exists():
         raise DatasetError(f"{path} does not exist, and {kind!r} is not a dataset kind: use one of {', '.join(KINDS)}")
+    if path.is_file() and kind_of(path) == TABLE and not is_table(path):
+        refuse_unsupported(path)
+        if is_image_file(path):
+            raise DatasetError(f"{path} is a single image: give a folder of images, with class folders or --labels")
     return kind_of(path), path
 
 

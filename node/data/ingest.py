@@ -17,6 +17,7 @@ from bflnode.fl import datasets
 from bflnode.fl.architectures import Architecture, UnknownArchitecture
 from bflnode.fl.file_tree import Progress
 from bflnode.fl.folder_dataset import FolderDataset, folder_dataset
+from bflnode.fl.image_labels import NO_LABELS, LabelOptions
 from bflnode.fl.manifest import NO_PREPROCESSING, Preprocessing, is_recipe
 from bflnode.fl.samples import EXPLICIT_SPLIT, DatasetError, Shard, is_saved_shard, numbered_classes
 from bflnode.fl.tables.loading import UNKNOWN, TableOptions
@@ -62,7 +63,7 @@ class Source:
         table: what is known about data that is a table.
         read: `data` as it was read before; if it fits, it isn't read again.
         text: the column that a text encoder reads from a table.
-        labels: a table with the class of each image.
+        labels: the labels table of images, and its columns.
     """
 
     shard: Path | None = None
@@ -71,7 +72,7 @@ class Source:
     table: TableOptions = UNKNOWN
     read: Shard | None = None
     text: str = ""
-    labels: Path | None = None
+    labels: LabelOptions = NO_LABELS
 
 
 def tasks_of(genesis: Genesis, manifests: Iterable[bytes] = ()) -> tuple[Learnt, ...]:
@@ -118,7 +119,7 @@ def own_folder(source: Source, tasks: Sequence[Learnt]) -> FolderDataset | None:
         return None
     if tasks and not recipes:
         raise HomeError(f"only a recipe can read folder:{path}, and task {tasks[0].task} has none: give the path alone")
-    if source.class_names or source.text or source.labels or source.table.target or source.table.unit:
+    if source.class_names or source.text or source.labels != NO_LABELS or source.table.target or source.table.unit:
         raise HomeError(f"the recipe reads {path} by itself: leave out the options for classes, columns and labels")
     try:
         return folder_dataset(path)

@@ -22,6 +22,7 @@ from bflnode.consensus.keys import AccountKey, account_text
 from bflnode.consensus.ledger import genesis_state
 from bflnode.consensus.types import AccountId
 from bflnode.fl.file_tree import Progress, silent
+from bflnode.fl.image_labels import NO_LABELS, LabelOptions
 from bflnode.fl.manifest import MAX_MANIFEST_BYTES
 from bflnode.fl.samples import Shard
 from bflnode.fl.tables.loading import UNKNOWN, TableOptions
@@ -83,7 +84,7 @@ class NewHome:
         rpc_port: for RPC.
         approval: "manual" or "automatic", for tasks that are published later.
         text: the column that a text encoder reads from a table.
-        labels: a table with the class of each image.
+        labels: the labels table of images, and its columns.
     """
 
     root: Path
@@ -108,7 +109,7 @@ class NewHome:
     rpc_port: int | None = None
     approval: str | None = None
     text: str = ""
-    labels: Path | None = None
+    labels: LabelOptions = NO_LABELS
 
 
 @dataclass(frozen=True, slots=True)

@@ -38,8 +38,8 @@ BLOB_WRITERS = {
     "through the gate": "context._release",
     "received from peers": "bundles._store exchange._fetch_whole state_sync._keep",
     "aggregates of revealed models": "context._keep validator._combine",
-    "task files that a person publishes": "homes._make_genesis initialisation._write introducing._kept joining.join "
-    "tasks._keep_files",
+    "task files that a person publishes": "homes._make_genesis initialisation._write joining.join "
+    "network_file.kept_copy tasks._keep_files",
     "other objects with such a method": "peers._welcome pool.__init__ message_filter._receive_late message_filter.end "
     "streams.push synchroniser._ask_in_turn worker._watch",
 }

@@ -1,0 +1,125 @@
+"""A recipe gets a dataset only while the owner's approval and the dataset's policy allow it."""
+
+import tarfile
+from dataclasses import replace
+
+import pytest
+
+from bflnode.consensus.economy.terms import NO_BLOB
+from bflnode.fl.manifest import TaskManifest
+from bflnode.fl.samples import DatasetError
+from bflnode.node.data.datasets import recipe_input
+from bflnode.node.data.recipes import RecipeStore
+from bflnode.node.diagnosis.data_faults import data_faults
+from bflnode.node.diagnosis.debug_dump import write_dump
+from bflnode.node.privacy.overview import pending_tasks
+from bflnode.node.privacy.policy import PolicyError
+from bflnode.storage.blob_store import BlobStore
+from tests.fl.recipes.tiny import tiny_recipe, tiny_spec
+from tests.node.command_line import complaint, run
+
+from .sites import Site, patients
+
+
+class RecipeSite(Site):
+    """A hospital with a table, the folder dataset `scans`, and task 1 with a recipe."""
+
+    def __init__(self, folder):
+        super().__init__(folder)
+        self.scans, self.code, self.recipes = (
+            self.home.root / "scans",
+            tiny_recipe(folder / "tiny"),
+            RecipeStore(self.home),
+        )
+        self.scans.mkdir()
+        self.command("data", "add", "scans", f"folder:{self.scans}")
+        self.spec = tiny_spec(self.code)
+        manifest = BlobStore(self.home.blobs).put(TaskManifest(recipe=self.spec).to_bytes())
+        self.publish(epsilon_milli=0, has_fixed_delta=False, schema=NO_BLOB, class_names=(), manifest=manifest)
+        self.change(
+            1, specification=replace(self.task(1).specification, architecture=self.spec.architecture_id, classes=1)
+        )
+
+    def allow(self, name="scans", requesters=()):
+        self.recipes.add(self.code, [name], requesters, samples=42)
+
+
+@pytest.fixture
+def site(tmp_path):
+    return RecipeSite(tmp_path)
+
+
+def test_a_recipe_needs_approval_for_the_dataset_and_the_requester_until_its_model_is_released(site):
+    for approve in (lambda: None, lambda: site.allow("shard"), lambda: site.allow(requesters=[b"x" * 32])):
+        approve()
+        with pytest.raises(PolicyError, match="bflnode recipe add FOLDER --data scans"):
+            site.register(1, "scans")
+    site.allow(requesters=[site.task(1).requester])
+    body = site.register(1, "scans")
+    assert (body.samples, body.histogram) == (42, (42,))
+    assert recipe_input(site.train(1, 1).path) == site.scans
+    assert not site.gate.allows_metrics(site.context, site.task(1).key)
+
+    plan = site.gate.plan_model(site.context, site.task(1), 2)
+    site.recipes.remove(site.spec.architecture_id)
+    with pytest.raises(PolicyError, match="is not approved"):
+        site.gate.release(site.context, site.task(1), plan.entry)
+
+
+@pytest.mark.parametrize(
+    ("name", "epsilon_milli", "reason"),
+    [
+        ("shard", 0, "requires differential"),
+        ("shard", 2000, "requires differential"),
+        ("scans", 2000, "claims an epsilon"),
+    ],
+)
+def test_recipes_and_differential_privacy_exclude_each_other(site, name, epsilon_milli, reason):
+    site.allow(name)
+    site.change(1, terms=replace(site.task(1).terms, epsilon_milli=epsilon_milli))
+    before = site.gate.ledger.entries()
+    with pytest.raises(PolicyError, match=reason):
+        site.register(1, name)
+    assert site.gate.ledger.entries() == before
+
+
+def test_a_task_is_pending_until_its_recipe_is_approved(site):
+    [pending] = pending_tasks(site.gate, site.context)
+    assert (pending["dataset"], pending["model_label"]) == ("scans", f"recipe tiny ({site.spec.digest[:12]})")
+    assert "bflnode recipe add FOLDER --data scans" in pending["obstacle"]
+    site.allow()
+    assert pending_tasks(site.gate, site.context) == []
+
+
+def test_a_folder_fits_only_recipes_and_works_with_the_other_data_commands(site):
+    with pytest.raises(DatasetError, match="only a recipe can read"):
+        site.register(0, "scans")
+    site.command("data", "policy", "scans", "--disjoint")
+    site.command("data", "add", "march", patients(site.folder, "march"))
+    assert [row["folder"] for row in site.command("data", "list")] == [None, None, str(site.scans)]
+    assert f"scans: folder {site.scans}" in run("data", "--home", site.home.root).stdout
+    site.command("data", "remove", "scans")
+    assert site.scans.is_dir()
+
+
+def test_a_folder_does_not_bypass_a_tables_policy(site):
+    for path, reason in ((site.home.root / "data", "contains this node's datasets"), (site.home.shard, "not a folder")):
+        assert reason in complaint(run("data", "add", "all", f"folder:{path}", "--home", site.home.root), 1)
+    assert site.command("data", "add", "shard", f"folder:{site.scans}", "--force")["policy"]["requires_privacy"]
+
+
+def test_doctor_finds_a_missing_folder_and_a_changed_recipe(site):
+    site.allow()
+    assert data_faults(site.home) == []
+    site.scans.rmdir()
+    (site.recipes.place(site.spec.architecture_id) / "code" / "extra.py").write_text("x = 1")
+    assert [fault.kind for fault in data_faults(site.home)] == ["dataset", "recipe"]
+
+
+def test_a_debug_dump_names_no_file_of_a_recipe_or_its_folder(site):
+    site.allow()
+    for folder in (site.scans, site.recipes.place(site.spec.architecture_id)):
+        (folder / "Jane-Doe.log").write_text("Jane-Doe")
+    with tarfile.open(write_dump(site.home, site.folder / "dump.tar.gz").file) as archive:
+        content = b"".join(archive.extractfile(part).read() for part in archive)
+    assert (b"data/sets/scans.npz" in content, b"Jane-Doe" in content) == (True, False)

@@ -106,3 +106,16 @@ def test_a_task_without_names_takes_data_as_they_are(tmp_path: Path) -> None:
     data = some_data(("x", "y"), [0, 1])
     tasks = [(architecture("mlp/1x4x4/3"), TREES), (architecture("mlp/1x4x4/2"), ())]
     assert in_network_classes(data, tasks, []) is data
+
+
+@pytest.mark.parametrize(
+    ("network", "expected"), [(TREES, [0, 1, 2]), (("0", "1", "2"), [0, 1, 2]), (("3", "2", "1"), [2, 1, 0])]
+)
+def test_labels_may_start_at_1(tmp_path: Path, network: tuple[str, ...], expected: list[int]) -> None:
+    assert joined(tmp_path, some_data(numbered_classes(4), [1, 2, 3]), network) == (expected, network)
+
+
+def test_one_record_does_not_decide_that_labels_start_at_1(tmp_path: Path) -> None:
+    train, test = (some_data(numbered_classes(4), labels).train for labels in ([1, 2, 3], [1, 2]))
+    with pytest.raises(DatasetError, match="the only record of class 3"):
+        joined(tmp_path, Shard(train, test), TREES)

@@ -327,3 +327,13 @@ def test_a_separate_budget_declared_before_a_restored_chain_has_caught_up_is_not
     site.command("data", "policy", "shard", "--disjoint")
     with pytest.raises(PolicyError, match="was used under the home's privacy budget"):
         site.register(site.publish())
+
+
+def test_a_founding_task_does_not_fall_back_to_the_first_dataset_if_there_was_another(site):
+    site.command("data", "add", "consented", patients(site.folder, "north", 50), "--privacy", "required")
+    site.register(0, "consented")
+    shutil.rmtree(site.home.root / "data")
+    site.home.data_key_file.unlink()
+    site.command("data", "add", "shard", patients(site.folder, "north"))
+    with pytest.raises(PolicyError, match="no record of the dataset"):
+        site.train(0, 1)

@@ -8,6 +8,7 @@ from dataclasses import replace
 import numpy as np
 import pytest
 from PIL import Image
+from safetensors.numpy import load_file
 
 from bflnode.fl.manifest import Preprocessing, TaskManifest
 from bflnode.fl.samples import load_shard
@@ -18,6 +19,8 @@ from bflnode.node.privacy.gate import Gate
 from bflnode.node.privacy.overview import pending_tasks
 from bflnode.node.privacy.setup import genesis_context
 from bflnode.node.privacy.store import DatasetStore
+from bflnode.node.workers.worker_jobs import run_job
+from bflnode.node.workers.worker_protocol import TrainJob
 from bflnode.storage.blob_store import BlobStore
 from tests.fl.encoders.tiny import install_tiny
 from tests.node.command_line import complaint, read, run
@@ -70,6 +73,21 @@ def test_a_private_task_learns_neither_a_sites_classes_nor_its_count(tmp_path, m
         published.append((member.agreed, member.rows, body.to_bytes(), set(BlobStore(site.home.blobs).list())))
         assert not site.gate.allows_metrics(site.context, site.task(0).key)
     assert published[0] == published[1]
+
+
+def test_the_published_head_does_not_single_out_the_classes_that_a_site_has(tmp_path):
+    site = TextSite(tmp_path, epsilon=0.5, count=20)
+    site.register(0)
+    plan, task = site.train(0, 1), site.task(0).specification
+    base, model = BlobStore(site.home.blobs).path(task.initial_model), tmp_path / "model"
+    noise = replace(plan.noise, secret=bytes(32))
+    run_job(
+        TrainJob(task.architecture, str(base), str(plan.path), str(model), epochs=task.epochs, noise=noise),
+        lambda *_: None,
+        1,
+    )
+    change = np.linalg.norm(load_file(model)["decision.weight"] - load_file(base)["decision.weight"], axis=1)
+    assert change[[7, 900]].max() < 2 * np.median(change)
 
 
 def test_a_withdrawal_keeps_encoder_classes_and_split(tmp_path):

@@ -16,6 +16,7 @@ from bflnode.node.commands.data_policy import data_policy
 from bflnode.node.commands.data_report import data_report
 from bflnode.node.commands.debug import debug
 from bflnode.node.commands.doctor import doctor
+from bflnode.node.commands.encoder import encoder
 from bflnode.node.commands.experiment import experiment
 from bflnode.node.commands.forgery import evidence_extract
 from bflnode.node.commands.founding import found, join
@@ -28,6 +29,7 @@ from bflnode.node.commands.page import page
 from bflnode.node.commands.peers import peers
 from bflnode.node.commands.predictions import model_predict
 from bflnode.node.commands.proof import proof
+from bflnode.node.commands.recipe import recipe
 from bflnode.node.commands.reputation import reputation
 from bflnode.node.commands.rewards import reward
 from bflnode.node.commands.signer import signer
@@ -68,7 +70,9 @@ def bflnode() -> None:
 
 bflnode.add_section("Getting started", testnet, init, found, join, completion)
 bflnode.add_section("Node", start, stop, status, health, page, peers, doctor, debug)
-bflnode.add_section("Training", data, task, model, learning_round, learning_rounds, clusters, journal, experiment)
+bflnode.add_section(
+    "Training", data, encoder, recipe, task, model, learning_round, learning_rounds, clusters, journal, experiment
+)
 bflnode.add_section("Chain", chain, block, tx, queue, validator, evidence, proof, snapshot)
 bflnode.add_section("Accounts", account, transfer, reward, reputation, keys, signer)
 

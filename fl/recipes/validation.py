@@ -24,6 +24,9 @@ MAX_ARRAYS = 64
 MAX_HEADER_BYTES = 64 * 2**10
 """Bounds the JSON that is parsed for a stranger."""
 
+_UNPUBLISHED = frozenset({"class_names", "units_test", "digests_test"})
+"""Arrays of a stored dataset that are not samples. The last two identify people and files."""
+
 _TEST = "_test"
 _NAME = re.compile(rf"\w{{1,64}}{_TEST}", re.ASCII)
 
@@ -32,7 +35,7 @@ def pack_validation(path: Path) -> bytes:
     """Pack the arrays `*_test` of an .npz, or all its arrays if it has no split; raises `RecipeError`."""
     try:
         with zipfile.ZipFile(path) as archive:
-            names = {name.removesuffix(".npy") for name in archive.namelist()} - {"class_names", "units_test"}
+            names = {name.removesuffix(".npy") for name in archive.namelist()} - _UNPUBLISHED
         tests = {name for name in names if name.endswith(_TEST)}
         return pack_arrays(read_npz(path, tests or {name for name in names if not name.endswith("_train")}))
     except (OSError, zipfile.BadZipFile) as error:

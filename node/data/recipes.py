@@ -78,7 +78,7 @@ class RecipeStore:
         self,
         folder: Path,
         datasets: Iterable[str] = (),
-        requesters: Iterable[AccountId] = (),
+        requesters: Iterable[AccountId] | None = None,
         python: str | Path | None = None,
         validates: bool = False,
         *,
@@ -86,7 +86,10 @@ class RecipeStore:
         samples: int | None = None,
         expected: str = "",
     ) -> Approval:
-        """Copy a recipe into the home and approve it, replacing an earlier approval of the same files.
+        """Copy a recipe into the home and approve it.
+
+        An earlier approval of the same files keeps its uses, and the settings that are not given. So adding a dataset
+        never drops a sandbox or a restriction to some requesters.
 
         Args:
             folder: the recipe.
@@ -111,15 +114,18 @@ class RecipeStore:
                 digest = recipe_digest(folder, code)
                 if not digest.startswith(expected):
                     raise RecipeError(f"{folder} has the hash {digest}, not {expected}: get the task's exact files")
+                earlier = self._earlier(digest)
+                python, node_config = python or earlier.python, {**earlier.node_config, **(node_config or {})}
+                accounts = earlier.requesters if requesters is None else map(account_text, requesters)
                 counts = dict.fromkeys(inputs, samples) if samples else self._count(code, python, node_config, inputs)
                 approval = Approval(
                     name=recipe_name(folder),
                     digest=digest,
                     python=python,
-                    datasets=dict(counts),
-                    requesters=tuple(sorted({account_text(account) for account in requesters})),
-                    validates=validates,
-                    node_config=dict(node_config or {}),
+                    datasets={**earlier.datasets, **counts},
+                    requesters=tuple(sorted(set(accounts))),
+                    validates=validates or earlier.validates,
+                    node_config=node_config,
                 )
                 self._install(code, approval)
         return approval
@@ -154,9 +160,8 @@ class RecipeStore:
             use = "contribution evaluation" if dataset is None else f"dataset {dataset}"
             raise _not_approved(architecture_id, option, f" for {use}")
         if requester is not None and approval.requesters and account_text(requester) not in approval.requesters:
-            raise _not_approved(
-                architecture_id, f"{option} --requester {account_text(requester)}", " for the requester"
-            )
+            accounts = ",".join((*approval.requesters, account_text(requester)))
+            raise _not_approved(architecture_id, f"{option} --requesters {accounts}", " for the requester")
         place, run = self.place(architecture_id), task_id.hex()[:32] + (f"-{dataset}" if dataset else ".validation")
         return Installation(
             str(place / "code"),
@@ -199,6 +204,11 @@ class RecipeStore:
             raise DatasetError(f"there is no dataset {name!r}: register it with `bflnode data add`, and give its name")
         return path
 
+    def _earlier(self, digest: str) -> Approval:
+        if (self.place(recipe_architecture(digest)) / _APPROVAL).exists():
+            return self._approval(recipe_architecture(digest))
+        return Approval(name="", digest=digest, python="", datasets={}, requesters=(), validates=False, node_config={})
+
     def _count(
         self, code: Path, python: str, node_config: NodeConfig | None, inputs: Mapping[str, Path]
     ) -> dict[str, int | None]:
@@ -227,7 +237,7 @@ class RecipeStore:
         except FileNotFoundError:
             raise _not_approved(architecture_id, option, "") from None
         except (OSError, ValidationError) as error:
-            raise DatasetError(f"{path} is damaged: delete it, or repeat `bflnode recipe add`") from error
+            raise DatasetError(f"{path} is damaged: delete it, then repeat `bflnode recipe add`") from error
 
 
 def _not_approved(architecture_id: str, option: str, use: str) -> DatasetError:

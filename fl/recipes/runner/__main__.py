@@ -1,6 +1,7 @@
 """Serves bflnode's requests on the socket that arrives as standard input. The recipe is in the folder `recipe`."""
 
 import faulthandler
+import importlib
 import os
 import signal
 import socket
@@ -65,9 +66,12 @@ def _answer(request: dict[str, Any], tensors: Arrays) -> tuple[dict[str, Any], A
 def _adapter() -> Adapter:
     seed_all(0)
     if Path("recipe.py").is_file():
-        return NativeRecipe()
-    from .flower import FlowerRecipe
-
+        return NativeRecipe(importlib.import_module("recipe"))
+    try:
+        from .flower import FlowerRecipe
+    except ImportError as error:
+        detail = f"A Flower app needs flwr 1.42, which {sys.executable} lacks: give its environment with --python."
+        raise Failure(Fault.IMPORT, f"{error}\n{detail}") from error
     return FlowerRecipe()
 
 

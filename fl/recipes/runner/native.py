@@ -1,6 +1,5 @@
 """Runs a recipe.py: builds its model once, and moves tensors into and out of it."""
 
-import importlib
 import sys
 from collections.abc import Mapping
 from contextlib import nullcontext
@@ -18,8 +17,8 @@ _FUNCTIONS = ("build_model", "load_data", "train", "evaluate")
 class NativeRecipe:
     """A recipe whose model is a `torch.nn.Module`, a dict of arrays, or anything with its own weight functions."""
 
-    def __init__(self) -> None:
-        self._code = importlib.import_module("recipe")
+    def __init__(self, code: Any) -> None:
+        self._code = code
         self._model: Any = None
         self._names: list[str] = []
         missing = [name for name in _FUNCTIONS if not callable(getattr(self._code, name, None))]
@@ -35,8 +34,7 @@ class NativeRecipe:
 
     def count(self, data: Path, config: Config) -> int:
         """The length of the training split, or of a DataLoader's dataset."""
-        seed_all(config.seed)
-        samples = self._code.load_data(data, "train")
+        samples = self._samples(data, "train", config)
         if hasattr(samples, "batch_sampler"):
             samples = samples.dataset
         parts = list(samples.values()) if isinstance(samples, Mapping) else samples
@@ -47,14 +45,14 @@ class NativeRecipe:
     def train(self, tensors: Arrays, data: Path, config: Config) -> tuple[Arrays, dict[str, float]]:
         """Call the recipe's `train`."""
         self._load(tensors, config, is_training=True)
-        metrics = self._code.train(self._model, self._code.load_data(data, "train"), config)
+        metrics = self._code.train(self._model, self._samples(data, "train", config), config)
         return exchanged(self._weights()), _numbers(metrics)
 
     def evaluate(self, tensors: Arrays, data: Path, config: Config) -> dict[str, float]:
         """Call the recipe's `evaluate`, without gradients."""
         self._load(tensors, config, is_training=False)
         with sys.modules["torch"].no_grad() if self._is_module else nullcontext():
-            return _numbers(self._code.evaluate(self._model, self._code.load_data(data, "test"), config))
+            return _numbers(self._code.evaluate(self._model, self._samples(data, "test", config), config))
 
     @property
     def _is_module(self) -> bool:
@@ -99,7 +97,12 @@ class NativeRecipe:
             self._model.update(weights)
         else:
             raise Failure(Fault.INTERFACE, "get_weights uses its own names: define set_weights(model, weights) too.")
+
+    def _samples(self, data: Path, split: str, config: Config) -> Any:
+        seed_all(0)  # a random train/test split must be the same in every call
+        samples = self._code.load_data(data, split)
         seed_all(config.seed)
+        return samples
 
 
 def _exchanged_names(module: Any) -> list[str]:

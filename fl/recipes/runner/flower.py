@@ -1,0 +1,162 @@
+"""Runs an unchanged Flower client by calling its ClientApp directly. Uses internals of flwr 1.42."""
+
+import json
+import os
+import re
+from pathlib import Path
+from typing import Any
+
+from flwr.app import Array, ArrayRecord, ConfigRecord, Context, Message, RecordDict
+from flwr.common.serde import recorddict_from_proto, recorddict_to_proto
+from flwr.proto.recorddict_pb2 import RecordDict as StoredRecords
+from flwr.supercore.task_identity import TaskIdentity
+
+from .adapter import Config, exchanged, seed_all
+from .channel import Arrays, Failure, Fault, require_like
+from .flower_app import app_settings, component, script_app
+from .flower_server import NODES, Instruction, Plan, server_plan
+
+_STATISTICS = ("running_mean", "running_var", "num_batches_tracked")
+_COUNT = re.compile(r"num[-_](examples|samples)")
+_STANDARD_METRIC = re.compile(r"(?:(?:train|eval|val|test)[-_])?(loss|acc|accuracy)")
+
+
+class FlowerRecipe:
+    """A Flower app, or a script with a client."""
+
+    def __init__(self) -> None:
+        TaskIdentity.task_id = TaskIdentity.run_id = TaskIdentity.node_id = 1
+        references, self._run_config = app_settings()
+        self._client, self._server = (
+            component(references[role]) if role in references else None for role in ("clientapp", "serverapp")
+        )
+        self._scripts: dict[str, Any] = {}
+        self._plan = Plan()
+        self._initial: Arrays = {}
+
+    def describe(self, data: Path | None, config: Config) -> tuple[Arrays, list[str]]:
+        """The ServerApp's initial weights, or else the client's."""
+        seed_all(config.seed)
+        context = Context(1, 1, {}, RecordDict(), dict(self._run_config))
+        self._plan = server_plan(self._server, context) if self._server else Plan()
+        if not self._plan.initial:
+            if self._app(data, config)._call is None:
+                raise Failure(Fault.INTERFACE, "No initial weights: name the serverapp in pyproject.toml.")
+            request = RecordDict({"getparametersins.config": ConfigRecord()})
+            self._plan.initial = _model(self._send("get_parameters", request, data, config))
+        self._initial = _arrays(self._plan.initial)
+        return exchanged(self._initial), [name for name in self._initial if name.endswith(_STATISTICS)]
+
+    def count(self, data: Path, config: Config) -> int:
+        """The number of examples that the client reports after training once."""
+        reply = self._instruct("train", self.describe(data, config)[0], data, config)
+        for name, value in _numbers(reply).items():
+            if _COUNT.fullmatch(name):
+                return int(value)
+        raise Failure(Fault.SAMPLES, "The client reports no num-examples: give `bflnode recipe add --samples`.")
+
+    def train(self, tensors: Arrays, data: Path, config: Config) -> tuple[Arrays, dict[str, float]]:
+        """Send the round's training message."""
+        reply = self._instruct("train", tensors, data, config)
+        return exchanged(_arrays(_model(reply))), _metrics(reply)
+
+    def evaluate(self, tensors: Arrays, data: Path, config: Config) -> dict[str, float]:
+        """Send the round's evaluation message."""
+        return _metrics(self._instruct("evaluate", tensors, data, config))
+
+    def _app(self, data: Path | None, config: Config) -> Any:
+        if self._client is not None:
+            return self._client
+        node_config = _node_config(data, config)
+        key = json.dumps(node_config)
+        if key not in self._scripts:  # a script binds its client to one dataset
+            self._scripts[key] = script_app(node_config)
+        return self._scripts[key]
+
+    def _instruct(self, action: str, tensors: Arrays, data: Path, config: Config) -> Any:
+        if not self._initial:
+            self.describe(data, config)
+        require_like(exchanged(self._initial), tensors, Fault.MODEL)
+        # The app's own order and types: a NumPyClient takes its arrays by position.
+        arrays = ArrayRecord({name: Array(tensors[name].astype(like.dtype)) for name, like in self._initial.items()})
+        instruction = self._plan.instruction(action, max(config.round, 1))
+        if instruction is None:
+            instruction = _default_instruction(action, config, is_legacy=self._app(data, config)._call is not None)
+        return self._send(instruction.message_type, instruction.content(arrays), data, config)
+
+    def _send(self, message_type: str, content: Any, data: Path | None, config: Config) -> Any:
+        app, node_config = self._app(data, config), _node_config(data, config)
+        file, node = config.state / "flower-state", NODES[0] + int(node_config["partition-id"])
+        stored = file.read_bytes() if file.exists() else b""
+        state = recorddict_from_proto(StoredRecords.FromString(stored))
+        context = Context(1, node, node_config, state, dict(self._run_config))
+        seed_all(config.seed)
+        reply = app(Message(content, node, message_type, group_id=str(config.round)), context)
+        if reply.has_error():
+            raise Failure(Fault.EXCEPTION, f"The ClientApp replied with an error: {reply.error.reason}")
+        for key, record in reply.content.config_records.items():
+            if key.endswith("res.status") and record["code"]:
+                raise Failure(Fault.INTERFACE, str(record["message"]))
+        if (changed := recorddict_to_proto(context.state).SerializeToString()) != stored:
+            _replace(file, changed)
+        return reply.content
+
+
+def _node_config(data: Path | None, config: Config) -> dict[str, Any]:
+    """The owner's settings, in which the text `{data}` stands for the dataset's path."""
+    settings = {"partition-id": 0, "num-partitions": 1, **config.node_config, "data-path": "{data}"}
+    path = str(data or "")
+    return {key: value.replace("{data}", path) if isinstance(value, str) else value for key, value in settings.items()}
+
+
+def _default_instruction(action: str, config: Config, *, is_legacy: bool) -> Instruction:
+    """Without a server's configuration a client gets the task's, in both spellings that Flower's examples use."""
+    values = {
+        "server-round": config.round,
+        "local-epochs": config.epochs,
+        "batch-size": config.batch_size,
+        "lr": config.learning_rate,
+    }
+    record = ConfigRecord(values | {key.replace("-", "_"): value for key, value in values.items()})
+    if not is_legacy:
+        return Instruction(action, "arrays", {"config": record})
+    prefix = "fitins" if action == "train" else "evaluateins"
+    return Instruction(action, f"{prefix}.parameters", {f"{prefix}.config": record})
+
+
+def _model(reply: Any) -> Any:
+    if len(reply.array_records) != 1:
+        raise Failure(Fault.TENSORS, "The reply must hold exactly one ArrayRecord: the model.")
+    return next(iter(reply.array_records.values()))
+
+
+def _arrays(record: Any) -> Arrays:
+    return {name: array.numpy() for name, array in record.items() if array.data}
+
+
+def _numbers(reply: Any) -> dict[str, float]:
+    """The scalar metrics. A NumPyClient's are in a ConfigRecord, and the loss that it returns takes precedence."""
+    legacy = [record for key, record in reply.config_records.items() if key.endswith("res.metrics")]
+    pairs = (pair for record in (*legacy, *reply.metric_records.values()) for pair in record.items())
+    return {name: float(value) for name, value in pairs if isinstance(value, (int, float))}
+
+
+def _metrics(reply: Any) -> dict[str, float]:
+    """The metrics, with names such as `eval_loss` and `eval_acc` changed to `loss` and `accuracy`."""
+    metrics = {name: value for name, value in _numbers(reply).items() if not _COUNT.fullmatch(name)}
+    for name in sorted(metrics, key=lambda name: name.startswith("train")):
+        match = _STANDARD_METRIC.fullmatch(name)
+        if match and (standard := "loss" if match[1] == "loss" else "accuracy") not in metrics:
+            metrics[standard] = metrics.pop(name)
+    if metrics.get("accuracy", 0) > 1:
+        metrics["accuracy_percent"] = metrics.pop("accuracy")
+    return metrics
+
+
+def _replace(path: Path, content: bytes) -> None:
+    partial = path.with_suffix(".partial")
+    with partial.open("wb") as file:
+        file.write(content)
+        file.flush()
+        os.fsync(file.fileno())
+    partial.replace(path)

@@ -29,6 +29,9 @@ MAX_FILES = 4_000_000
 MAX_NAMES_SIZE = 2**28
 """Characters of all paths in an archive, which are held in memory."""
 
+MAX_SKIPPED_SIZE = 2**28
+"""Bytes of oversized images that are unpacked only to get past them in a tar archive: about a second's work."""
+
 SYSTEM_NAMES = frozenset(
     {
         *("thumbs.db", "ehthumbs.db", "desktop.ini", "$recycle.bin", "system volume information"),
@@ -217,7 +220,7 @@ def _members_of_archive(path: Path, progress: Progress) -> Iterator[tuple[PurePo
                         yield found
             else:
                 whole = path.stat().st_size
-                for found in _checked(path, tar_members(file)):
+                for found in _skippable(path, _checked(path, tar_members(file))):
                     progress(file.tell(), whole)
                     yield found
         progress(whole, whole)
@@ -226,6 +229,17 @@ def _members_of_archive(path: Path, progress: Progress) -> Iterator[tuple[PurePo
     except (*ARCHIVE_FAILURES, *PARSER_FAILURES) as error:
         why = printable(str(error))
         raise DatasetError(f"{path} cannot be read as a {kind} archive ({why}): get or pack the file again") from error
+
+
+def _skippable(path: Path, members: Iterable[tuple[PurePosixPath, Member]]) -> Iterator[tuple[PurePosixPath, Member]]:
+    """Refuse a tar archive whose oversized images unpack to far more than its own size."""
+    allowance = MAX_SKIPPED_SIZE + 4 * path.stat().st_size
+    for name, member in members:
+        if (fault := _size_fault(member.size_bytes)) and _is_image(name):
+            allowance -= member.size_bytes
+            if allowance < 0:
+                raise DatasetError(f"{path}: {printable(str(name))} {fault}, or pack the archive without it")
+        yield name, member
 
 
 def _checked(path: Path, members: Iterable[Member]) -> Iterator[tuple[PurePosixPath, Member]]:

@@ -30,11 +30,16 @@ def test_zip_member_is_not_inflated_beyond_its_stated_size(tmp_path: Path, metho
 
 
 @pytest.mark.parametrize(
-    ("kind", "message"), [(tarfile.GNUTYPE_LONGNAME, "a header has more than"), (tarfile.REGTYPE, "unpacks to more")]
+    ("kind", "size", "message"),
+    [
+        (tarfile.GNUTYPE_LONGNAME, 2**30, "a header has more than"),
+        (tarfile.REGTYPE, 2**30, "pack the archive without it"),
+        (tarfile.REGTYPE, 2**40, "unpacks to more"),
+    ],
 )
-def test_oversized_tar_member_is_refused_by_its_header(tmp_path: Path, kind: bytes, message: str) -> None:
+def test_oversized_tar_member_is_refused_by_its_header(tmp_path: Path, kind: bytes, size: int, message: str) -> None:
     member = tarfile.TarInfo("a.png")
-    member.type, member.size = kind, 2**40
+    member.type, member.size = kind, size
     (tmp_path / "a.tar").write_bytes(member.tobuf(tarfile.GNU_FORMAT))
     with pytest.raises(DatasetError, match=message):
         list_files(tmp_path / "a.tar")

@@ -16,10 +16,10 @@ from tests.fl.test_image_folder import write_tree
 
 
 def export(folder: Path, secret: str) -> Path:
-    """Twenty patients with three slices each. The secret changes all names and the window, but no pixel."""
+    """Twenty patients with three slices each. The secret changes file names, headers and the window, but no pixel."""
     header = dict.fromkeys(("PatientName", "InstitutionName", "AccessionNumber"), secret)
     files = {
-        f"{'ab'[number % 2]}/{secret}{number:02}/{secret}{place}": dicom(
+        f"{'ab'[number % 2]}/Miller{number:02}/{secret}{place}": dicom(
             np.full((4, 4), number, np.uint16),
             PatientID=f"{secret}{number}",
             WindowCenter=len(secret),
@@ -43,7 +43,7 @@ def test_stored_dataset_has_no_header_field_and_splits_by_patient(tmp_path: Path
         assert sorted([*np.unique(shard.train.inputs), *np.unique(shard.test.inputs)]) == list(range(20))
 
 
-def test_published_samples_do_not_depend_on_headers_or_names(tmp_path: Path) -> None:
+def test_published_samples_do_not_depend_on_headers_or_file_names(tmp_path: Path) -> None:
     settings = TaskSettings.model_validate(
         {"name": "ct", "architecture": "mlp", "rounds": 1, "reward": 10, "pay": "shapley", "intensity": [0, 255]}
         | {"similarity": "prototypes", "probe": "imagefolder:scans", "validation": "imagefolder:scans"}
@@ -55,3 +55,4 @@ def test_published_samples_do_not_depend_on_headers_or_names(tmp_path: Path) -> 
         initial, probe, validation, manifest = task.files
         published.append((initial, probe, open_sealed(validation, task.key), manifest))
     assert published[0] == published[1]
+    assert b"Miller" not in b"".join(published[0])

@@ -23,6 +23,7 @@ from .columns import ASINH, MAX_NAME, CategoryColumn, NumberColumn, SchemaColumn
 from .findings import are_many
 from .gaps import codes_among
 from .leakage import leakage_warning
+from .number_checks import is_likely_code
 from .persons import MAX_CATEGORY_VALUES, MIN_PERSONS, count_persons, is_personal, likely_persons
 from .schema import LATEST_VERSION, Schema
 from .schema_text import schema_text, toml_key, toml_value
@@ -151,14 +152,17 @@ def _inputs(
     for own in table.columns:
         if own is target:
             continue
-        if own.name == table.unit or is_personal(own):
+        if own.name == table.unit or is_personal(own) or semantics.is_birthday_part(own.name):
             left_out[own.name] = "identifies a person"
+            continue
+        if (first := _repeated_column(table, own)) is not None:
+            left_out[own.name] = f"is a copy of {printable(first.name)}"
             continue
         derived = {name: one for name, one in semantics.derived_columns(table, own) if not table.has(name)}
         # The reader asks about censored values and missing value codes unless the column mapping settles them.
         is_open = own.raw is None or own.name in questioned
         plain = semantics.with_limits(own, table.structure.likely_decimal) if is_open else own
-        for name, found in (derived or {own.name: plain}).items():
+        for name, found in (derived or {own.name: semantics.with_numeric_labels(plain)}).items():
             column: SchemaColumn | str
             if not _is_name(name) or not _is_name(found.name):
                 column = f"needs a name of at most {MAX_NAME} printable characters: rename it"
@@ -177,6 +181,18 @@ def _inputs(
             taken.add(comparable(name))
             values[name], features = found, features + len(column.features)
     return columns, values
+
+
+def _repeated_column(table: Table, own: Column) -> Column | None:
+    """Return the earlier column with the same heading and values, as a join of two tables leaves it."""
+    renamed = re.fullmatch(r"(.+) \([0-9]+\)", own.name)
+    if renamed is None:
+        return None
+    try:
+        first = table.column(renamed[1])
+    except DatasetError:
+        return None
+    return first if all(map(np.array_equal, distinct(first), distinct(own))) else None
 
 
 def _is_name(text: str) -> bool:
@@ -208,11 +224,15 @@ def drafted_column(
         return "is empty here"
     if semantics.is_birth_date(own):
         source = toml_value(f"years({own.name}, 2025-01-01)")
-        return f"has birth dates; for the age at a date, add age = {{ source = {source}, centre = 50, scale = 20 }}"
+        return (
+            f"has birth dates; if the schema lacks an age, add age = {{ source = {source}, centre = 50, scale = 20 }}"
+        )
     if own.is_date:
         return "has dates, which tend to identify the site rather than describe the record"
     if len(texts) == 1 and not _needs_indicator(places < 0):
         return "is constant at this site"
+    if semantics.is_split(texts):
+        return "marks a train/test split"
     if semantics.is_record_identifier(own):
         return "looks like a record identifier"
     is_code = len(texts) > MAX_CODES and semantics.is_code(own)
@@ -286,7 +306,7 @@ def _number(
     is_known = np.isfinite(own.numbers)
     if persons is not None and len(np.unique(persons[is_known])) < MIN_ROWS:
         return f"has values for fewer than {MIN_ROWS} persons"
-    codes = [code for code, rows in codes_among(own) if guess_codes and rows >= MIN_ROWS]
+    codes = [code for code, rows in codes_among(own) if guess_codes and is_likely_code(code, rows, len(own.numbers))]
     numbers = own.numbers[is_known & ~np.isin(own.numbers, codes)].clip(-MAGNITUDES[1], MAGNITUDES[1])
     if _is_zero_a_code(numbers):
         codes, numbers = [0.0, *codes], numbers[numbers != 0]

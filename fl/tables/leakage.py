@@ -18,7 +18,7 @@ MIN_ERROR_REDUCTION = 0.85
 """Goodman and Kruskal's lambda from which a column nearly determines the target."""
 
 MIN_ERRORS = 10
-"""With fewer rows outside the largest class, a column can separate the classes by chance."""
+"""With fewer rows inside or outside a class, a column can separate it by chance."""
 
 MIN_SURPRISE = 30.0
 """A level is suspect if all its rows have one class, and the chance of that is below exp(-30)."""
@@ -32,14 +32,15 @@ def leakage_warning(found: Translated, labels: Labels, target: str) -> str:
     """Return a warning if the column seems to reveal the target; otherwise an empty string."""
     values, labels = found.values[labels != NOTHING], labels[labels != NOTHING]
     is_numeric, totals = isinstance(found.column, NumberColumn), np.bincount(labels)
-    errors = len(labels) - totals.max()
-    groups = np.isnan(values) if is_numeric else np.nan_to_num(values + 1)
-    counts = _contingency(groups, labels)
-    correct = counts.max(axis=1).sum()
-    if is_numeric:
-        correct = max(correct, _correct_by_thresholds(values, labels))
-    if errors >= MIN_ERRORS and correct - totals.max() >= MIN_ERROR_REDUCTION * errors:
-        return f"possible target leakage, since it nearly determines {target}: {_ADVICE}"
+    counts = _contingency(np.isnan(values) if is_numeric else np.nan_to_num(values + 1), labels)
+    # With more than two classes, a column may reveal only one of them.
+    for label in range(len(totals)) if len(totals) > 2 else [0]:
+        baseline = min(totals[label], len(labels) - totals[label])
+        errors = np.minimum(counts[:, label], counts.sum(axis=1) - counts[:, label]).sum()
+        if is_numeric:
+            errors = min(errors, _threshold_errors(values, labels == label))
+        if baseline >= MIN_ERRORS and errors <= (1 - MIN_ERROR_REDUCTION) * baseline:
+            return f"possible target leakage, since it nearly determines a class of {target}: {_ADVICE}"
     pure = counts[counts.max(axis=1) == counts.sum(axis=1)]
     if (pure.sum(axis=1) * np.log(len(labels) / totals[pure.argmax(axis=1)]) >= MIN_SURPRISE).any():
         cause = "its presence or absence" if is_numeric else "one of its values"
@@ -59,15 +60,10 @@ def _contingency(values: NDArray[np.generic], labels: Labels) -> NDArray[np.int6
     return np.bincount(groups * classes + labels, minlength=(groups.max() + 1) * classes).reshape(-1, classes)
 
 
-def _correct_by_thresholds(values: NDArray[np.float64], labels: Labels) -> int:
-    """Count the rows that the best rule with one interval per class gets right, with classes in order of mean rank."""
+def _threshold_errors(values: NDArray[np.float64], is_member: NDArray[np.bool_]) -> int:
+    """Count the errors of the best threshold for one class; missing values form a group of their own."""
     is_known = ~np.isnan(values)
-    if not is_known.any():
-        return 0
-    counts = _contingency(values[is_known], labels[is_known])
-    ranks = np.arange(len(counts)) @ counts / counts.sum(axis=0).clip(1)
-    best = np.zeros(len(counts) + 1, np.int64)
-    for label in np.argsort(ranks):
-        below = np.concatenate([[0], counts[:, label].cumsum()])
-        best = below + np.maximum.accumulate(best - below)
-    return int(best[-1] + np.bincount(labels[~is_known], minlength=1).max())
+    members, missing = is_member[is_known], is_member[~is_known]
+    surplus = np.bincount(np.unique(values[is_known], return_inverse=True)[1], 2.0 * members - 1).cumsum()
+    errors = members.sum() - np.append(surplus, 0)
+    return int(np.minimum(errors, len(members) - errors).min() + min(missing.sum(), (~missing).sum()))

@@ -13,7 +13,7 @@ from .columns import NumberColumn, text_of
 from .numerals import is_limit
 from .raw import IndexedCells
 from .table import Column, Table
-from .translation import OTHER, Translated, distinct, matching_cells
+from .translation import OTHER, Translated, distinct, matching_labels
 
 
 def unread_cells(table: Table, parsed: Column, answers: Answers) -> dict[int, str]:
@@ -24,7 +24,9 @@ def unread_cells(table: Table, parsed: Column, answers: Answers) -> dict[int, st
     is_absent = np.isnan(parsed.numbers) if parsed.numbers is not None else distinct(parsed)[1] < 0
     codes = np.unique(raw.codes[is_absent]).tolist()
     cells = [raw.values[code] for code in codes]
-    is_listed = matching_cells(cells, [code for code in answers.reading.missing_in(parsed.name) or () if code])
+    is_listed = matching_labels(
+        table.column(parsed.name), cells, [code for code in answers.reading.missing_in(parsed.name) or () if code]
+    )
     # Among numbers, "none" can mean zero.
     meaningful = {"none", "NONE", *negative_signs(raw.values)}
     texts = {

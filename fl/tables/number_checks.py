@@ -29,6 +29,11 @@ CLEAR_UNIT_RATIO = 5.0
 """If median and spread both differ by this factor, the unit is suspect even though no value is clipped."""
 
 
+def is_likely_code(code: float, count: int, rows: int) -> bool:
+    """Whether a suspected missing value code, found in `count` of `rows` rows, is too frequent or absurd to be real."""
+    return count >= MIN_PERSONS and (are_many(count, rows) or not PLAUSIBLE_CODES[0] < code < PLAUSIBLE_CODES[1])
+
+
 def check_numbers(table: Table, found: Translated, schema: Schema, answers: Answers) -> Iterator[Finding]:
     """Check a numeric column that the table has."""
     column, own, name = found.column, found.own, found.column.name
@@ -42,10 +47,12 @@ def check_numbers(table: Table, found: Translated, schema: Schema, answers: Answ
     numbers = np.concatenate([found.values[~np.isnan(found.values)], found.outside])
     yield from _check_texts(table, found, answers, len(numbers))
     mapped, zeros = answers.value.get(name, {}), int((numbers == 0).sum())
-    if zeros and column.centre > STRAY_SPREADS * column.scale and "0" not in mapped:
+    is_isolated, is_frequent = is_zero_isolated(numbers, column.centre), are_many(zeros, len(numbers))
+    if zeros and column.centre > STRAY_SPREADS * column.scale and "0" not in mapped and (is_isolated or is_frequent):
         text = f"is 0 in {rows_text(zeros)}, far from the typical value {text_of(column.centre)}. "
-        lines, is_safe = (mapping_line("value", name, "", "0"),), is_zero_isolated(numbers, column.centre)
-        yield Finding(name, f"{text}Is 0 a missing value code?", lines, are_many(zeros, len(numbers)), is_safe)
+        yield Finding(
+            name, f"{text}Is 0 {CODE_QUESTION}", (mapping_line("value", name, "", "0"),), is_frequent, is_isolated
+        )
         numbers = numbers[numbers != 0]
     is_open = own.numbers is not None and not own.is_date and answers.reading.missing_in(own.name) is None
     suspects = codes_among(own) if is_open else []
@@ -53,16 +60,18 @@ def check_numbers(table: Table, found: Translated, schema: Schema, answers: Answ
     if codes:
         counts = {text_of(code): count for code, count in codes.items()}
         text = f"has {counts_text(counts)}, far from all other values. Is that {CODE_QUESTION}"
-        is_frequent = max(codes.values()) >= MIN_PERSONS
-        is_serious = is_frequent if schema.version > 1 else are_many(sum(codes.values()), len(numbers))
+        is_likely = any(is_likely_code(code, count, table.rows) for code, count in codes.items())
+        is_serious = is_likely if schema.version > 1 else are_many(sum(codes.values()), len(numbers))
         is_safe = not any(PLAUSIBLE_CODES[0] < code < PLAUSIBLE_CODES[1] for code in codes)
         yield Finding(name, text, (missing_line(own.name, counts),), is_serious, is_safe)
     converted = np.array(list(codes)) * answers.factor.get(name, 1.0) + answers.offset.get(name, 0.0)
     numbers = numbers[~np.isin(numbers, converted)]
     if not len(numbers):
         return
+    about_unit = list[Finding]()
     if name not in answers.factor and name not in answers.offset:
-        yield from _check_unit(column, numbers, stated_unit(table.column(own.name)), schema.clip)
+        about_unit += _check_unit(column, numbers, stated_unit(table.column(own.name)), schema.clip)
+        yield from about_unit
     elif (finding := _check_conversion(column, numbers, answers)) is not None:
         yield finding
         return
@@ -71,7 +80,7 @@ def check_numbers(table: Table, found: Translated, schema: Schema, answers: Answ
         limits = " to ".join(map(text_of, column.limits))
         text = f"has {outside} of {len(numbers)} numbers outside {limits}: they count as missing"
         yield Finding(name, text, is_serious=are_many(outside, len(numbers)))
-    elif are_many(clipped := int(((numbers < low) | (numbers > high)).sum()), len(numbers)):
+    elif not about_unit and are_many(clipped := int(((numbers < low) | (numbers > high)).sum()), len(numbers)):
         text = f"has {clipped} of {len(numbers)} numbers that are clipped to the range {low:g} to {high:g}"
         yield Finding(name, f"{text}: to tell them apart, the schema needs a larger scale")
 

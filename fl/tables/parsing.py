@@ -30,6 +30,7 @@ from .schema import Schema
 from .schema_text import toml_key, toml_value
 from .table import Column, Kind, Table
 from .translation import NOTHING, left_out_rows, matching_cells, number_in, own_column, translated_labels
+from .value_labels import resolve_labels
 
 
 def parse_table(table: Table, schema: Schema, answers: Answers) -> tuple[Table, tuple[Finding, ...]]:
@@ -54,6 +55,7 @@ def parse_table(table: Table, schema: Schema, answers: Answers) -> tuple[Table, 
             continue
         renamed, missing = answers.value.get(name, {}), answers.reading.missing_in(own.name)
         parser = parsers[name] = CellParser(entry, renamed, missing)
+        own = resolve_labels(own, entry, parser, missing)
         if schema.version > 1 and parser.is_number and not parser.is_date:
             own = _with_limits(own, parser, missing or ())
         if parser.is_number and not (parser.is_date or renamed or missing) and _is_parsed(own, inference):

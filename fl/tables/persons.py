@@ -30,7 +30,7 @@ _IDENTIFIER = re.compile(
     rf"|.*{_PERSON}id|id{_PERSON}|{_PERSON}?(?:mrn|ssn|pseudonym)|{_PERSON}(?:name|code)"
 )
 _POSSIBLE_IDENTIFIER = re.compile(rf"{_PERSON}|[pu]?id|uuid|identifier|studyid|(?:full)?name|email(?:address)?")
-_NAME_PART = re.compile(rf"{_PERSON}?(?:first|last|given|family|sur|fore|vor|nach)name")
+_NAME_PART = re.compile(r".*(?:first|last|given|family|maiden|middle|sur|fore|vor|nach)name")
 _GROUPED = re.compile(r"[1-9][0-9]{0,2}([ ,.'])[0-9]{3}(?:\1[0-9]{3})*")
 _DECIMAL = re.compile(r"[-+]?[0-9]{1,60}(?:[.,][0-9]*)?(?:e\+[0-9]{1,2})?")
 
@@ -88,6 +88,8 @@ def is_identifier(column: Column) -> bool:
 def is_personal(column: Column) -> bool:
     """Whether the column seems to hold identifiers, or parts of names, which different persons can share."""
     name = _letters(column.name)
+    if name in ("first", "last") and column.texts is not None:
+        return len(column.cells()[0]) > MAX_CATEGORY_VALUES
     return is_identifier(column) or name in ("id", "name", "fullname") or _NAME_PART.fullmatch(name) is not None
 
 

@@ -1,6 +1,7 @@
 """Find lines in a site's answers file that have no effect, or less than their author probably intends."""
 
 from collections.abc import Iterator
+from itertools import compress
 
 from .answers import Answers
 from .cells import as_text
@@ -10,7 +11,7 @@ from .guessing import are_synonyms
 from .schema import Schema
 from .schema_text import toml_key, toml_value
 from .table import Table
-from .translation import distinct, matching_cells
+from .translation import distinct, matching_cells, matching_labels
 
 
 def check_row_rules(table: Table, answers: Answers) -> Iterator[Finding]:
@@ -20,14 +21,15 @@ def check_row_rules(table: Table, answers: Answers) -> Iterator[Finding]:
     same value differently.
     """
     for name, values in answers.leave_out.items():
-        rule, cells = f"leave_out.{toml_key(name)}", table.column(name).cells()[0]
+        column = table.column(name)
+        rule, cells = f"leave_out.{toml_key(name)}", column.cells()[0]
         missing = answers.reading.missing_in(name) or ()
-        matches = matching_cells(cells, values, missing)
+        matches = matching_labels(column, cells, values, missing)
         kept = sorted({as_text(cell) for cell, is_match in zip(cells, matches, strict=True) if not is_match})
         words = [value for value in values if are_synonyms(value, value)]
         synonyms = [text for text in kept if any(are_synonyms(text, word) for word in words)]
         matched = [cell for cell, is_match in zip(cells, matches, strict=True) if is_match]
-        idle = [value for value in values if value and not matching_cells(matched, [value]).any()]
+        idle = [value for value in values if value and not matching_labels(column, matched, [value]).any()]
         if synonyms:
             text = f"{rule} does not match {toml_value(synonyms)}: write {rule} = {toml_value([*values, *synonyms])}"
             yield Finding("", text, is_serious=all(word in idle for word in words))
@@ -37,8 +39,11 @@ def check_row_rules(table: Table, answers: Answers) -> Iterator[Finding]:
         if matching_cells(kept, [""], missing).any():
             yield Finding("", f'{rule} keeps rows in which the value is missing: add "" to leave them out')
     for name, values in answers.reading.missing.items():
-        if values and not matching_cells(table.column(name).cells()[0], values).any():
-            yield Finding("", f"missing.{toml_key(name)} matches no row: check the spelling")
+        column = table.column(name)
+        cells = column.cells()[0]
+        matched = list(compress(cells, matching_labels(column, cells, values)))
+        if idle := [value for value in values if value and not matching_labels(column, matched, [value]).any()]:
+            yield Finding("", f"missing.{toml_key(name)} matches no row with {toml_value(idle)}: check the spelling")
 
 
 def check_column_rules(table: Table, schema: Schema, answers: Answers) -> Iterator[Finding]:

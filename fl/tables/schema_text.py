@@ -10,7 +10,7 @@ from pathlib import Path
 from bflnode.fl.samples import printable
 from bflnode.fl.text_file import TextFileError, parse_toml_text, read_text
 
-from .columns import SchemaError
+from .columns import Document, SchemaError
 from .schema import MAX_BYTES, Schema
 
 SUFFIX = ".toml"
@@ -35,8 +35,16 @@ def schema_text(schema: Schema, remarks: Mapping[str, str] | None = None) -> str
         lines += ["", f"[schema.{key}]"]
         for name, entry in document[key].items():
             remark = f"  # {remarks[name]}" if name in remarks else ""
-            lines.append(f"{toml_key(name)} = {toml_value(entry)}{remark}")
+            lines.append(f"{toml_key(name)} = {toml_value(_explicit(entry) if key == 'columns' else entry)}{remark}")
     return "\n".join(lines) + "\n"
+
+
+def _explicit(entry: Document) -> Document:
+    """Spell out a numeric column's centre and scale, which the canonical form omits if they are 0 and 1."""
+    if "levels" in entry:
+        return entry
+    first = {key: entry[key] for key in ("source", "unit", "low", "high") if key in entry}
+    return {**first, "centre": 0, "scale": 1, **entry}
 
 
 def read_schema(path: Path) -> Schema:

@@ -14,8 +14,8 @@ from .cells import is_number, name_words, plain
 from .derived import PAIR, can_derive, derive
 from .numerals import limit_of, numeral
 from .raw import IndexedCells
-from .table import Column, Table
-from .translation import distinct
+from .table import Column, Kind, Table
+from .translation import distinct, number_in
 from .units import quantity_of
 
 NEARLY_ALL = 0.9
@@ -49,7 +49,8 @@ _COUNT_WORDS = _words("count counts cnt num number anzahl")
 _AMOUNT_WORDS = _COUNT_WORDS | _words(
     "n no age time year years month months day days hours minutes since to in per at distance duration rate total score"
 )
-_BIRTH = re.compile(r"birth|\bdob\b|\bborn\b|geburt|naissance|nacimiento|brthdt")
+_SPLITS = _words("train training test testing val valid validation dev holdout")
+_BIRTH = re.compile(r"birth|\bbdate|\bdob\b|\bborn\b|geburt|naissance|nacimiento|brthdt")
 _LATER_EVENT = re.compile(r"death|died|\bdod\b|disch|\bend\b|last|follow|\bout\b|event|sterbe|entlass")
 _PRESSURE = re.compile(r"\b(?:ni)?bp\b|\brr\b|pressure|druck|tension")
 
@@ -79,7 +80,9 @@ def is_code(column: Column) -> bool:
         return False
     if "icd" in words or words[-1] in ("code", "diag", "diagnosis", "dx"):
         return True
-    return words[-1] in _CODE_WORDS and not np.any(column.numbers % 1 > 0)
+    # A column "hospital" that is mostly 0 counts stays.
+    is_count = words[-1] != "id" and np.mean(column.numbers == 0) > 0.5
+    return words[-1] in _CODE_WORDS and not is_count and not np.any(column.numbers % 1 > 0)
 
 
 def is_quantity(name: str) -> bool:
@@ -90,6 +93,26 @@ def is_quantity(name: str) -> bool:
 def is_birth_date(column: Column) -> bool:
     """Whether the column holds dates of birth."""
     return column.is_date and _mentions(_BIRTH, column.name)
+
+
+def is_birthday_part(name: str) -> bool:
+    """Whether the name denotes the day or month of birth, which helps to identify a person."""
+    return set(name_words(name)) - {"of"} in ({"birth", "day"}, {"birth", "month"})
+
+
+def is_split(texts: Sequence[str]) -> bool:
+    """Whether distinct values name the parts of a train/test split."""
+    return len(texts) > 1 and all(text.casefold() in _SPLITS for text in texts)
+
+
+def with_numeric_labels(column: Column) -> Column:
+    """Make a labelled column numeric if its value labels only repeat the codes."""
+    if column.texts is None or not column.label_codes:
+        return column
+    texts, places = distinct(column)
+    if any(number_in(text) != column.label_codes.get(text) for text in texts):
+        return column
+    return replace(column, kind=Kind.NUMBER, texts=None, numbers=np.array([*map(number_in, texts), np.nan])[places])
 
 
 def is_free_text(texts: Sequence[str]) -> bool:
@@ -107,7 +130,7 @@ def is_number_with_words(name: str, texts: Sequence[str]) -> bool:
 
 def with_limits(column: Column, decimal: str) -> Column:
     """Fill in a numeric column's censored values with their limits."""
-    if column.numbers is None or column.is_date or not isinstance(column.raw, IndexedCells):
+    if column.numbers is None or column.is_date or column.label_codes or not isinstance(column.raw, IndexedCells):
         return column
     found = [numeral(limit_of(plain(cell))) if isinstance(cell, str) else None for cell in column.raw.values]
     limits = np.array([np.nan if limit is None else limit.value(decimal) for limit in found])[column.raw.codes]

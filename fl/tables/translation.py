@@ -76,9 +76,20 @@ def left_out_rows(table: Table, answers: Answers) -> NDArray[np.bool_]:
     """Return the mask of rows that a `leave_out` rule matches, by their cells as the file has them."""
     is_left_out = np.zeros(table.rows, dtype=np.bool_)
     for name, values in answers.leave_out.items():
-        cells, codes = table.column(name).cells()
-        is_left_out |= matching_cells(cells, values, answers.reading.missing_in(name) or ())[codes]
+        column = table.column(name)
+        cells, codes = column.cells()
+        is_left_out |= matching_labels(column, cells, values, answers.reading.missing_in(name) or ())[codes]
     return is_left_out
+
+
+def matching_labels(
+    column: Column, cells: Sequence[Cell], values: Sequence[str], missing: Sequence[str] = ()
+) -> NDArray[np.bool_]:
+    """As `matching_cells`, but a cell with a value label also matches by its code."""
+    matches = matching_cells(cells, values, missing)
+    if column.label_codes:
+        matches |= matching_cells([column.label_codes.get(cell, cell) for cell in cells], values, missing)
+    return matches
 
 
 def matching_cells(cells: Sequence[Cell], values: Sequence[str], missing: Sequence[str] = ()) -> NDArray[np.bool_]:

@@ -156,7 +156,7 @@ def data_schema(
     try:
         with reading_bar() as progress:
             site, draft = draft_site(file, options, cuts, names, progress)
-        findings = site.check(draft.schema).findings
+        found = site.check(draft.schema)
     except DatasetError as error:
         raise CommandError(str(error)) from error
     table = site.table
@@ -171,7 +171,8 @@ def data_schema(
         "features": draft.schema.features,
         "left_out": dict(draft.left_out),
         "remarks": dict(draft.remarks),
-        "findings": [asdict(finding) for finding in findings],
+        "findings": [asdict(finding) for finding in found.findings],
+        "unlabelled": found.unlabelled,
         "unit": table.unit,
         "warnings": [*(f"{one.column} {one.text}".strip() for one in site.findings), DRAFT_WARNING],
         **_remarks(table),
@@ -182,6 +183,8 @@ def data_schema(
 def _render_draft(answer: dict[str, Any], draft: "Draft") -> None:
     _render_remarks(answer)
     show_findings(answer["findings"], is_error=True)
+    if answer["unlabelled"]:
+        click.echo(f"Rows without a class, which training leaves out: {answer['unlabelled']}", err=True)
     for line in (*draft.decisions(), f"Warning: {answer['warnings'][-1]}."):
         click.echo(printable(line), err=True)
     if answer["path"] is None:

@@ -1,5 +1,6 @@
 """Tables made in memory, as reading makes them of files."""
 
+import csv
 from collections.abc import Sequence
 from pathlib import Path
 
@@ -13,6 +14,15 @@ def table_of(**columns: Sequence[object]) -> Table:
     return Table(
         Path("site.csv"), tuple(column_of(*item) for item in columns.items()), len(next(iter(columns.values())))
     )
+
+
+def csv_of(path: Path, mapping: str = "", **columns: Sequence[object]) -> Path:
+    """Write a CSV file and its column mapping; the target `y` alternates between 0 and 1 unless it is given."""
+    columns.setdefault("y", [row % 2 for row in range(len(next(iter(columns.values()))))])
+    with path.open("w", newline="", encoding="utf-8") as file:
+        csv.writer(file).writerows([columns, *zip(*columns.values(), strict=True)])
+    path.with_suffix(".toml").write_text(mapping, encoding="utf-8")
+    return path
 
 
 def column_of(name: str, values: Sequence[object]) -> Column:

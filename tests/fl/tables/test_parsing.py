@@ -1,6 +1,7 @@
 """Given schema and answers, removing a person changes no other row, or the reader stops with a question."""
 
 import random
+from dataclasses import replace
 from pathlib import Path
 
 import openpyxl
@@ -9,6 +10,7 @@ import pytest
 from pyarrow import parquet
 
 from bflnode.fl.samples import DatasetError
+from bflnode.fl.tables.columns import NumberColumn
 from bflnode.fl.tables.loading import TableOptions, load_rows, load_table, read_site
 from bflnode.fl.tables.persons import hash_identifiers
 from bflnode.fl.tables.schema import Schema
@@ -62,6 +64,8 @@ MESSY = {
         "007",
         "1E2",
         "<5",
+        ">1,250",
+        "<9 kg",
         "soon",
         "",
         "99.0",
@@ -91,11 +95,15 @@ def compare_neighbours(path: Path, seed: int) -> int:
         answers += f"{line}\n" * (draw.random() < 0.3)
     if path.suffix != ".parquet" and draw.random() < 0.3:
         answers += f"names = {header.pop()}\n"
+    schema = MESSY_SCHEMA
+    if seed % 2:
+        age = NumberColumn(name="age", source="years(day, 2030-01-01)", transform="asinh")
+        schema = replace(schema, version=2, columns=(*schema.columns, age))
     encoding = draw.choice(["utf-8", "cp1252", "cp1250"])
 
     def encode(records: list[list[str]]) -> list[tuple] | None:
         try:
-            data = load_table(write(path, header + records, answers, encoding), TableOptions(schema=MESSY_SCHEMA)).data
+            data = load_table(write(path, header + records, answers, encoding), TableOptions(schema=schema)).data
         except DatasetError:
             return None
         return list(zip(data.units.tolist(), data.labels.tolist(), data.inputs.tolist(), strict=True))

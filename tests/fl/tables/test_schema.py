@@ -142,3 +142,16 @@ def test_other_files_are_refused(content: bytes, message: str, tmp_path: Path) -
     with pytest.raises(SchemaError) as refusal:
         read_schema(file)
     assert message in str(refusal.value)
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "message"),
+    [
+        ("target =", "version = 3\ntarget =", "upgrade bflnode"),
+        ("low = 0", 'transform = "log"', "has the transform 'log'"),
+        ("low = 0", 'source = "born"', "has the source 'born'"),
+    ],
+)
+def test_unknown_encoding_is_refused(old: str, new: str, message: str) -> None:
+    with pytest.raises(SchemaError, match=message):
+        Schema.from_document(document(TEXT.replace(old, new)))

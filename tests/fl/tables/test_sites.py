@@ -57,3 +57,21 @@ def test_a_table_is_parted_by_the_column_that_names_the_site() -> None:
     np.testing.assert_array_equal(parts["Dream"].column("age").numbers, [1, np.nan])
     with pytest.raises(DatasetError, match="site names 1 sites, and two are needed: choose another"):
         parted(NORTH, "site")
+
+
+@pytest.mark.parametrize("codes", [[1, 2], ["no", "yes"], ["well", "sick"]])
+def test_two_codings_are_not_pooled_into_more_classes(codes: list[object]) -> None:
+    south = table_of(age=range(30, 60), chol=LEVELS[:30], pain=[1, 2] * 15, ill=codes * 15)
+    schema = common_schema([NORTH, south], "ill")
+    assert schema.class_names == ("0", "1")
+    assert not checked(south, schema).fits
+
+
+def test_amount_that_is_nearly_always_zero_fits_every_site() -> None:
+    amounts = ([300, 310, 320, 330, 340, 350], [50, 9000, 20000, 40000])
+    sites = [
+        table_of(row=range(400 + len(own)), due=[0] * 400 + own, y=[0, 1] * (200 + len(own) // 2)) for own in amounts
+    ]
+    schema = common_schema(sites, "y")
+    assert [(column.name, column.missing) for column in schema.columns] == [("due", ())]
+    assert [checked(site, schema).findings for site in sites] == [(), ()]

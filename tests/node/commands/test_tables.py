@@ -113,3 +113,20 @@ def test_unit_reaches_the_draft_the_check_and_a_testnet(tmp_path: Path) -> None:
     shard = load_shard(tmp_path / "net" / "south" / "data" / "shard.npz")
     assert len(set(shard.train.units)) + len(set(shard.test.units)) == ROWS // 3
     assert b"who" not in shard.schema
+
+
+def test_accept_takes_neither_a_guessed_column_nor_its_conversion(schema: Path, tmp_path: Path) -> None:
+    site = write_site(tmp_path / "south.csv", chol_unit=38.67, name="leukocytes")
+    result = run("data", "check", site, "--schema", schema, "--accept")
+    assert result.exit_code == 4
+    assert 'column.chol = "leukocytes"' in result.stdout
+    assert not site.with_suffix(".toml").exists()
+
+
+def test_drafting_and_checking_show_the_same_questions(tmp_path: Path) -> None:
+    site, schema = write_site(tmp_path / "north.csv"), tmp_path / "schema.toml"
+    site.write_text(site.read_text() + ">89,haemolysed,male,no\n")
+    draft = read("data", "schema", site, "--target", "ill", "-o", schema)
+    check = read("data", "check", site, "--schema", schema)
+    assert [finding["column"] for finding in draft["findings"]] == ["age", "chol"]
+    assert (draft["findings"], draft["questions"]) == (check["findings"], check["questions"])

@@ -1,0 +1,43 @@
+"""Sites with other codes are stopped until a person maps them."""
+
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from bflnode.fl.tables.checking import checked
+from bflnode.fl.tables.loading import TableOptions, read_site
+from bflnode.fl.tables.reading import read_table
+from tests.fl.tables.tables import csv_of, table_of
+from tests.fl.tables.test_parsing import schema_of
+
+SCHEMA = replace(schema_of(x={"levels": [0, 1]}), version=2)
+
+
+@pytest.mark.parametrize("version", [1, 2])
+@pytest.mark.parametrize("name", ["x", "y"])
+def test_codes_1_and_2_are_refused_until_both_are_mapped(tmp_path: Path, name: str, version: int) -> None:
+    schema, lines = replace(SCHEMA, version=version), (f'value.{name}.2 = "1"', f'value.{name}.1 = "0"')
+    for count in range(3):
+        path = csv_of(tmp_path / "a.csv", "\n".join(lines[:count]), **{"x": [0, 1] * 20, name: [1] * 39 + [2]})
+        findings = read_site(path, TableOptions(schema=schema)).check(schema).findings
+        expected = [(lines[count:][::-1], True, False)] if count < 2 else []
+        assert [(one.answers, one.is_serious, one.is_safe) for one in findings] == expected
+
+
+@pytest.mark.parametrize(("rows", "fits"), [(4, True), (5, False)])
+@pytest.mark.parametrize("name", ["x", "y"])
+def test_recurring_unknown_value_is_refused(name: str, rows: int, fits: bool) -> None:
+    codes = [0, 1] * 50
+    assert checked(table_of(**{"x": codes, "y": codes, name: [-7] * rows + codes[rows:]}), SCHEMA).fits is fits
+
+
+def test_minus_is_mapped_together_with_plus(tmp_path: Path) -> None:
+    (finding,) = checked(read_table(csv_of(tmp_path / "a.csv", x=["+", "-"] * 5)), SCHEMA).findings
+    assert finding.answers == ('value.x."+" = "1"', 'value.x.- = "0"')
+
+
+@pytest.mark.parametrize(("values", "is_safe"), [(["m", "f"], True), (["h", "m"], False)])
+def test_ambiguous_letters_are_not_safe(values: list[str], is_safe: bool) -> None:
+    (finding,) = checked(table_of(x=values, y=[0, 1]), schema_of(x={"levels": ["female", "male"]})).findings
+    assert finding.is_safe is is_safe

@@ -1,0 +1,41 @@
+"""Numeric columns in another unit."""
+
+from pathlib import Path
+
+import numpy as np
+import pytest
+
+from bflnode.fl.tables.checking import checked
+from bflnode.fl.tables.drafting import drafted
+from bflnode.fl.tables.loading import TableOptions, load_rows, read_site
+from bflnode.fl.tables.reading import read_table
+from tests.fl.tables.tables import csv_of
+from tests.fl.tables.test_parsing import schema_of
+
+CALCIUM = np.linspace(8.8, 10.2, 20).round(2)
+PERCENT, PROPORTION = [f"{value}%" for value in range(20, 60, 2)], np.arange(20, 60, 2) / 100
+
+
+@pytest.mark.parametrize(
+    ("name", "first", "second", "answers", "is_safe"),
+    [
+        ("ca", CALCIUM, CALCIUM / 4, ("factor.ca = 4.008",), True),
+        ("x", CALCIUM, CALCIUM / 4, (), False),
+        ("x", PERCENT, PROPORTION, ("factor.x = 100.0",), False),
+        ("x", PROPORTION, PERCENT, ("factor.x = 0.01",), True),
+    ],
+)
+def test_other_unit_is_refused_until_it_has_a_factor(
+    tmp_path: Path, *, name: str, first: list, second: list, answers: tuple, is_safe: bool
+) -> None:
+    schema = drafted(read_table(csv_of(tmp_path / "a.csv", **{name: first})), "y").schema
+    (finding, *_) = checked(read_table(csv_of(tmp_path / "b.csv", **{name: second})), schema).findings
+    assert (finding.answers, finding.is_serious, finding.is_safe) == (answers, True, is_safe)
+    assert answers or "suggest about 4)" in finding.text
+    path = csv_of(tmp_path / "b.csv", f"factor.{name} = 1", **{name: second})
+    assert read_site(path, TableOptions(schema=schema)).check(schema).fits
+
+
+def test_one_extreme_patient_is_not_taken_for_another_unit(tmp_path: Path) -> None:
+    schema = schema_of(creatinine={"unit": "mg/dl", "centre": 1, "scale": 0.25})
+    assert load_rows(csv_of(tmp_path / "a.csv", creatinine=[8]), schema).inputs.item() == 28

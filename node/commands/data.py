@@ -176,6 +176,7 @@ def data_add(
     dataset kind such as digits or mnist:FOLDER. With automatic approval, a running node then registers for the tasks
     that the dataset fits. folder:PATH registers a folder in any format for recipes: it is neither read nor copied.
     """
+    from bflnode.fl.architectures import UnknownArchitecture
     from bflnode.fl.samples import DatasetError
     from bflnode.node.config.settings import load_configuration
     from bflnode.node.data.datasets import IMAGES, TABLE, kind_and_place, summary
@@ -223,7 +224,7 @@ def data_add(
             store.add(name, shard, policy, is_private=policy.privacy == "required")
             _warn_of_lost_rules(replaced.answers if replaced and place[0] == TABLE else b"", shard.answers, target)
         found = _summary_json(summary(target))
-    except DatasetError as error:
+    except (DatasetError, UnknownArchitecture) as error:
         raise CommandError(str(error)) from error
     answer = {"name": name, "path": str(target), **found, "is_enabled": load_configuration(home).training.enabled}
     answer["policy"] = policy_json(Gate(store), context, name)

@@ -121,7 +121,7 @@ def test_a_broken_home_still_gives_what_it_has_and_the_errors(home: Home, tmp_pa
         log.write(f"\nfailed with {PLANTED}\n")
     target = tmp_path / "broken.tar.gz"
     dumped = write_dump(home, target)
-    assert set(dumped.errors) == {"settings.json", "chain"}
+    assert set(dumped.errors) == {"settings.json", "data-faults.json", "chain"}
     assert "the tip is missing" in dumped.errors["chain"]
     found = contents(target)
     assert json.loads(found["errors.json"]) == dumped.errors

@@ -3,20 +3,24 @@
 import tarfile
 from dataclasses import replace
 
+import numpy as np
 import pytest
 
 from bflnode.consensus.economy.terms import NO_BLOB
 from bflnode.fl.manifest import TaskManifest
 from bflnode.fl.samples import DatasetError
+from bflnode.fl.weights import serialize
+from bflnode.node.config.home import Home
 from bflnode.node.data.datasets import recipe_input
 from bflnode.node.data.recipes import RecipeStore
 from bflnode.node.diagnosis.data_faults import data_faults
 from bflnode.node.diagnosis.debug_dump import write_dump
 from bflnode.node.privacy.overview import pending_tasks
 from bflnode.node.privacy.policy import PolicyError
+from bflnode.node.tasks.recipe_task import described_model
 from bflnode.storage.blob_store import BlobStore
 from tests.fl.recipes.tiny import tiny_recipe, tiny_spec
-from tests.node.command_line import complaint, run
+from tests.node.command_line import complaint, read, run
 
 from .sites import Site, patients
 
@@ -123,3 +127,28 @@ def test_a_debug_dump_names_no_file_of_a_recipe_or_its_folder(site):
     with tarfile.open(write_dump(site.home, site.folder / "dump.tar.gz").file) as archive:
         content = b"".join(archive.extractfile(part).read() for part in archive)
     assert (b"data/sets/scans.npz" in content, b"Jane-Doe" in content) == (True, False)
+
+
+def test_a_founder_and_a_newcomer_with_manual_approval_need_only_approve_the_recipe(tmp_path):
+    code, scans, network, genesis = (tmp_path / name for name in ("tiny", "scans", "network.toml", "genesis.json"))
+    spec, homes = tiny_spec(tiny_recipe(code)), [Home(tmp_path / name) for name in ("north", "new")]
+    scans.mkdir(mode=0)
+    weights = serialize({tensor.name: np.zeros(tensor.shape, np.float32) for tensor in spec.tensors})
+    (tmp_path / "start").write_bytes(described_model(spec, weights))
+    network.write_text(f'name = "first"\nfounders = ["north"]\nrecipe = "{spec.digest}"\ninitial = "start"\n')
+    for data in (("--data", scans), ()):  # a repeated `init` keeps the folder
+        assert read("init", "--home", homes[0].root, "--network", network, "--name", "north", *data)["folder"] == str(
+            scans
+        )
+    read("found", network, homes[0].root / "north.member", "-o", genesis)
+    read("join", genesis, "--home", homes[0].root, "--yes", "--approval", "manual")
+    joined = run(
+        "init", "--home", homes[1].root, "--genesis", genesis, "--data", f"folder:{scans}", "--approval", "manual"
+    )
+    assert "bflnode recipe add FOLDER --data shard" in joined.stdout, joined.output
+
+    for home in homes:
+        assert "bflnode recipe add" in run("task", "pending", "--home", home.root).stdout
+        assert "is not approved" in complaint(run("task", "approve", "first", "--home", home.root), 1)
+        RecipeStore(home).add(code, ["shard"], samples=42)
+        assert read("task", "pending", "--home", home.root) == []

@@ -3,6 +3,7 @@
 import json
 import os
 import re
+import shlex
 from pathlib import Path
 from typing import Any
 
@@ -106,6 +107,8 @@ def _node_config(data: Path | None, config: Config) -> dict[str, Any]:
     """The owner's settings, in which the text `{data}` stands for the dataset's path."""
     settings = {"partition-id": 0, "num-partitions": 1, **config.node_config, "data-path": "{data}"}
     path = str(data or "")
+    if "args" in settings:  # a script's command line, in which the path must stay one word
+        settings["args"] = shlex.join(word.replace("{data}", path) for word in shlex.split(str(settings["args"])))
     return {key: value.replace("{data}", path) if isinstance(value, str) else value for key, value in settings.items()}
 
 

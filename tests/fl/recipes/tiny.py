@@ -69,3 +69,10 @@ def tiny_spec(folder: Path, *, features=64, classes=10) -> RecipeSpec:
 def installed(folder: Path, python="") -> Installation:
     """An installation without a home; state and log are beside the folder."""
     return Installation(str(folder), recipe_digest(folder), python, f"{folder}.state", f"{folder}.log")
+
+
+def write_files(folder: Path, files: dict[str, str]) -> Path:
+    for name, text in files.items():
+        (folder / name).parent.mkdir(parents=True, exist_ok=True)
+        (folder / name).write_text(textwrap.dedent(text))
+    return folder

@@ -1,0 +1,41 @@
+"""The sandbox script lets a recipe train, without the network or the files beside its dataset."""
+
+import re
+import shlex
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+
+import numpy as np
+import pytest
+
+from bflnode.fl.datasets import load_digits, save_shard
+from bflnode.fl.recipes.check import check_recipe
+from bflnode.fl.recipes.learner import RecipeConfig, trial
+from tests.fl.recipes.tiny import tiny_recipe
+
+SCRIPT = Path(__file__).parents[2] / "contrib" / "recipes" / "sandboxed-python"
+
+REPORT = """
+(config.state / "saved").touch()
+return dict(user=os.getuid(), network=os.stat("/proc/self/ns/net").st_ino, sees_key=os.path.exists("{key}"))
+"""
+
+
+@pytest.mark.skipif(shutil.which("bwrap") is None, reason="bubblewrap is not installed")
+def test_recipe_trains_as_nobody_without_network_or_keys(tmp_path):
+    probe = ["bwrap", "--unshare-all", "--unshare-user", "--ro-bind", "/", "/", "--proc", "/proc", "true"]
+    if refusal := subprocess.run(probe, capture_output=True, text=True, check=False).stderr:
+        pytest.skip(f"this system forbids the sandbox: {refusal}")
+    data, key, script = tmp_path / "digits.npz", tmp_path / "account.key", Path(shutil.copy(SCRIPT, tmp_path))
+    save_shard(data, load_digits())
+    key.touch()
+    readable = shlex.join([sys.prefix, sys.base_prefix, str(Path(np.__file__).parents[1]), str(data)])
+    text = re.sub("(?m)^python=.*", f"python={shlex.quote(sys.executable)}", script.read_text())
+    script.write_text(re.sub("(?m)^readable=.*", f"readable=({readable})", text))
+    with trial(tiny_recipe(tmp_path / "tiny", in_train=REPORT.format(key=key)), script) as installation:
+        report = check_recipe(installation, data, RecipeConfig(), print)
+        assert (Path(installation.state) / "saved").exists()
+    assert report.training.pop("network") != Path("/proc/self/ns/net").stat().st_ino
+    assert (report.training, report.warnings) == ({"user": 65534, "sees_key": 0}, ())

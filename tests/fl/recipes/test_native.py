@@ -1,0 +1,123 @@
+"""PyTorch recipes and the examples. They run in the test's process, which saves importing torch for each."""
+
+import json
+import runpy
+import shutil
+from dataclasses import replace
+from pathlib import Path
+from types import SimpleNamespace
+
+import numpy as np
+import pytest
+import torch
+from safetensors.torch import load_model
+from torch import nn
+
+from bflnode.fl.recipes.runner.adapter import Config
+from bflnode.fl.recipes.runner.channel import Failure
+from bflnode.fl.recipes.runner.native import NativeRecipe
+from bflnode.fl.weights import serialize
+
+EXAMPLES = Path(__file__).parents[3] / "examples" / "recipes"
+CONFIG = Config(1, epochs=2, batch_size=8, learning_rate=0.01, seed=3, device="cpu", state=Path(), node_config={})
+
+
+def recipe_of(**functions):
+    defaults = dict.fromkeys(("load_data", "train", "evaluate"), lambda *_: None) | {"build_model": awkward_model}
+    return NativeRecipe(SimpleNamespace(**defaults | functions))
+
+
+def awkward_model():
+    model = nn.Sequential(nn.Embedding(2, 2), nn.Linear(2, 2, bias=False), nn.BatchNorm1d(2, affine=False)).bfloat16()
+    model[1].weight = model[0].weight
+    model.register_buffer("mask", torch.tensor([True, False]))
+    model.register_buffer("causal", torch.tensor([0, -torch.inf]))
+    return model
+
+
+def copied(tensors):
+    return {name: array.copy() for name, array in tensors.items()}
+
+
+def test_tied_weights_buffers_and_types_survive_the_exchange(tmp_path):
+    recipe = recipe_of(train=lambda model, *_: {"tied": model[1].weight.detach().sum(), "mask": model.mask.all()})
+    initial, statistics = recipe.describe(None, CONFIG)
+    assert {name: (array.dtype.name, name in statistics) for name, array in initial.items()} == {
+        "mask": ("int64", True),
+        "0.weight": ("float32", False),
+        "2.running_mean": ("float32", True),
+        "2.running_var": ("float32", True),
+        "2.num_batches_tracked": ("int64", True),
+    }
+    ones = {name: np.ones_like(array) for name, array in initial.items()}
+    trained, metrics = recipe.train(ones, tmp_path, CONFIG)
+    assert (serialize(trained), metrics) == (serialize(ones), {"tied": 4, "mask": 1})
+    (tmp_path / "model").write_bytes(serialize(trained))
+    assert list(map(list, load_model(awkward_model(), tmp_path / "model", strict=False))) == [["causal"], []]
+
+
+def test_renamed_tensors_are_never_silently_ignored(tmp_path):
+    recipe = recipe_of(get_weights=lambda model: {"other": model[0].weight})
+    with pytest.raises(Failure, match="define set_weights"):
+        recipe.train(recipe.describe(None, CONFIG)[0], tmp_path, CONFIG)
+
+
+def test_random_split_is_fixed_while_training_follows_the_seed(tmp_path):
+    recipe = recipe_of(load_data=lambda *_: torch.rand(1), train=lambda _, x, __: {"split": x, "step": torch.rand(1)})
+    initial, _ = recipe.describe(None, CONFIG)
+    first, second = (recipe.train(initial, tmp_path, replace(CONFIG, seed=seed))[1] for seed in (1, 2))
+    assert (first["split"] == second["split"], first["step"] == second["step"]) == (True, False)
+
+
+@pytest.mark.parametrize(
+    "samples", [[0] * 5, ([0] * 5, [1] * 5), {"x": [0] * 5}, torch.utils.data.DataLoader(range(5), batch_size=2)]
+)
+def test_samples_are_counted_rather_than_columns_or_batches(tmp_path, samples):
+    assert recipe_of(load_data=lambda *_: samples).count(tmp_path, CONFIG) == 5
+
+
+def federated(folder, tmp_path, rounds):
+    """FedAvg on two of the example's sites: the test metrics before and after, the tensors, and the code."""
+    runpy.run_path(str(EXAMPLES / "make_sites.py"))["make_sites"](folder.name, tmp_path / "sites", 2)
+    sites, code = sorted((tmp_path / "sites").iterdir()), SimpleNamespace(**runpy.run_path(str(folder / "recipe.py")))
+    recipe = NativeRecipe(code)
+    tensors, _ = recipe.describe(None, CONFIG)
+    before = recipe.evaluate(tensors, sites[0], CONFIG)
+    for _ in range(rounds):
+        one, other = (copied(recipe.train(tensors, site, CONFIG)[0]) for site in sites)
+        tensors = {name: (one[name] + other[name]) / 2 for name in tensors}
+    return before, recipe.evaluate(tensors, sites[0], CONFIG), tensors, code
+
+
+def test_regression_example_learns(tmp_path):
+    before, after, *_ = federated(EXAMPLES / "regression", tmp_path, 2)
+    assert after["loss"] < before["loss"] / 5
+
+
+def test_segmentation_example_learns(tmp_path):
+    before, after, *_ = federated(EXAMPLES / "segmentation", tmp_path, 3)
+    assert before["dice"] < 0.5 < 0.8 < after["dice"]
+
+
+def test_lora_example_learns_and_peft_loads_the_model_file(tmp_path):
+    from peft import PeftModel
+    from tokenizers import Tokenizer, models, pre_tokenizers
+    from transformers import LlamaConfig, LlamaForCausalLM, PreTrainedTokenizerFast
+
+    words = Tokenizer(models.WordLevel({"?": 0, "<end>": 1, ".": 2, "at": 3, "night": 4}, unk_token="?"))
+    words.pre_tokenizer = pre_tokenizers.Whitespace()
+    PreTrainedTokenizerFast(tokenizer_object=words, eos_token="<end>").save_pretrained(tmp_path / "base")
+    torch.manual_seed(0)
+    sizes = {"hidden_size": 16, "intermediate_size": 16, "num_hidden_layers": 1, "num_attention_heads": 2}
+    base = LlamaForCausalLM(LlamaConfig(vocab_size=5, initializer_range=0.2, **sizes))
+    base.save_pretrained(tmp_path / "base")
+    folder = shutil.copytree(EXAMPLES / "lora", tmp_path / "lora")
+    settings = folder / "adapter_config.json"
+    settings.write_text(json.dumps(json.loads(settings.read_text()) | {"base_model_name_or_path": f"{tmp_path}/base"}))
+
+    before, after, tensors, code = federated(folder, tmp_path, 1)
+    assert after["loss"] < before["loss"] - 0.1
+    assert ["lora_" in name for name in tensors] == [True] * 4
+    (folder / "adapter_model.safetensors").write_bytes(serialize(tensors))
+    loaded, texts = PeftModel.from_pretrained(base, folder), code.load_data(tmp_path / "sites" / "site0", "test")
+    assert code.evaluate(loaded, texts, CONFIG)["loss"].item() == pytest.approx(after["loss"], abs=1e-5)

@@ -69,7 +69,9 @@ def unpack_validation(content: bytes, folder: Path) -> Path:
     arrays: dict[str, Any] = validation_arrays(content)
     folder.mkdir(mode=0o700, parents=True, exist_ok=True)
     path = folder / "validation.npz"
-    np.savez(path, **arrays, **{name.removesuffix(_TEST) + "_train": array for name, array in arrays.items()})
+    path.unlink(missing_ok=True)  # a sandboxed recipe can write here: never follow its link
+    with path.open("xb") as file:
+        np.savez(file, **arrays, **{name.removesuffix(_TEST) + "_train": array for name, array in arrays.items()})
     return path
 
 

@@ -24,6 +24,7 @@ from bflnode.fl.recipes.installation import Installation, RecipeConfig, RecipeEr
 from bflnode.fl.recipes.learner import count_samples, trial
 from bflnode.fl.recipes.process import interpreter
 from bflnode.fl.samples import DatasetError
+from bflnode.node.config.dataset_names import FIRST
 from bflnode.node.config.home import Home
 from bflnode.node.config.settings import load_configuration, shard_path
 from bflnode.node.keys.private_files import make_private_folder
@@ -198,7 +199,7 @@ class RecipeStore:
     def dataset_file(self, name: str) -> Path:
         """The file of a registered dataset."""
         path = self._home.data_sets / f"{name}{SUFFIX}"
-        if name == "shard":
+        if name == FIRST:
             path = shard_path(self._home, load_configuration(self._home))
         if "/" in name or not path.is_file():
             raise DatasetError(f"there is no dataset {name!r}: register it with `bflnode data add`, and give its name")
@@ -214,7 +215,7 @@ class RecipeStore:
     ) -> dict[str, int | None]:
         counts: dict[str, int | None] = dict.fromkeys(inputs)
         for name, path in inputs.items():
-            if path.is_dir() or is_flower(code):
+            if path != self.dataset_file(name) or is_flower(code):
                 config = RecipeConfig(device=load_configuration(self._home).training.device)
                 with trial(code, python, node_config) as installation:
                     counts[name] = count_samples(installation, path, config)

@@ -40,6 +40,12 @@ def test_other_content_is_never_written(tmp_path, content):
     assert not list(tmp_path.iterdir())
 
 
+def test_link_in_the_target_folder_is_not_followed(tmp_path):
+    (tmp_path / "validation.npz").symlink_to("other")
+    unpack_validation(save({"x_test": np.ones(1)}), tmp_path)
+    assert not (tmp_path / "other").exists()
+
+
 def test_text_and_folders_are_refused_with_the_next_step(tmp_path):
     np.savez(tmp_path / "text.npz", x=np.array(["a"]))
     for path, message in ((tmp_path / "text.npz", "token ids"), (tmp_path, "numpy.savez")):

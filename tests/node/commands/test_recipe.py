@@ -9,7 +9,7 @@ import pytest
 from bflnode.consensus.keys import SecretKey, account_text
 from bflnode.fl.samples import DatasetError
 from bflnode.node.data.recipes import RecipeStore
-from tests.consensus.economy.contract_harness import network
+from tests.consensus.economy.contract_harness import TERMS, network, publish
 from tests.fl.recipes.tiny import tiny_recipe, tiny_spec
 from tests.node.command_line import complaint, read, run
 from tests.node.stored_homes import home_of
@@ -25,7 +25,9 @@ def _own_home(tmp_path, monkeypatch):
 
 @pytest.fixture
 def store(tmp_path):
-    home = home_of(tmp_path / "home", network())
+    harness = network()
+    publish(harness, TERMS)
+    home = home_of(tmp_path / "home", harness)
     read("data", "add", "mine", "digits")
     return RecipeStore(home)
 

@@ -3,15 +3,26 @@
 Importing this imports torch. How its file is read is in `model_file`.
 """
 
+import logging
+from collections.abc import Sequence
+from itertools import islice
 from pathlib import Path
 
 import torch
 from torch import nn
 
 from .architectures import Architecture
+from .encoders import load_encoder
+from .image_intensity import to_uint8
+from .manifest import NO_PREPROCESSING, Preprocessing
 from .samples import as_float
 from .tables.schema import Schema
-from .unlabelled import read_unlabelled
+from .unlabelled import read_unlabelled, takes_text
+
+_log = logging.getLogger(__name__)
+
+_LOGGED_ROWS = 10
+"""Rows whose notes `read` logs one by one."""
 
 
 class LoadedModel(nn.Module):
@@ -23,6 +34,8 @@ class LoadedModel(nn.Module):
         class_names: in the order of the logits.
         id: what the network calls these weights, in hexadecimal.
         schema: what a table's columns mean to it; None for a model of images.
+        preprocessing: the task's intensity range and frozen encoder. With an encoder, `classifier` is only the head,
+            and `input_shape` is that of an embedding.
     """
 
     def __init__(
@@ -32,6 +45,7 @@ class LoadedModel(nn.Module):
         class_names: tuple[str, ...],
         identifier: str,
         schema: Schema | None = None,
+        preprocessing: Preprocessing = NO_PREPROCESSING,
     ) -> None:
         """Make the module; raises `InvalidWeights` where the weights are not this architecture's."""
         super().__init__()
@@ -40,26 +54,74 @@ class LoadedModel(nn.Module):
         self.class_names = class_names
         self.id = identifier
         self.schema = schema
+        self.preprocessing = preprocessing
+        self._encoder = None if preprocessing.encoder is None else load_encoder(preprocessing.encoder)
         self.eval()
 
-    def forward(self, inputs: torch.Tensor) -> torch.Tensor:
-        """Logits for bytes from 0 to 255, or for numbers from 0 to 1.
+    def forward(self, inputs: torch.Tensor | str | Sequence[str]) -> torch.Tensor:
+        """Logits for the result of `read`, for texts, or for images.
+
+        Images are uint8, or floats from 0 to 1. Wider integers are scaled by the task's intensity range. With an
+        encoder, images may have any size.
 
         Raises:
-            ValueError: images of another shape.
+            ValueError: the model takes another kind or shape of input.
         """
+        inputs = self._pixels(inputs) if isinstance(inputs, torch.Tensor) else self._texts(inputs)
         if inputs.ndim != 4 or tuple(inputs.shape[1:]) != self.input_shape:
-            wanted = ", ".join(map(str, self.input_shape))
+            wanted = "channels, height, width" if self._encoder else ", ".join(map(str, self.input_shape))
             raise ValueError(f"inputs have the shape {tuple(inputs.shape)}, this model takes (samples, {wanted})")
         logits: torch.Tensor = self.classifier(inputs / 255 if inputs.dtype == torch.uint8 else inputs)
         return logits
 
-    def read(self, file: str | Path) -> torch.Tensor:
+    def read(self, file: str | Path, *, text: str = "") -> torch.Tensor:
         """The inputs in an image of any size, a folder of images, a table, or an .npz whose array `inputs` has samples.
 
-        They are converted as training data is.
+        They are converted as training data is. A text model reads the column `text` of a table, or the lines of a .txt
+        file. Open questions about a table, and values that the model does not see as written, are logged as warnings.
 
         Raises:
             DatasetError: the model can't take that; the message says why.
         """
-        return torch.from_numpy(as_float(read_unlabelled(Path(file), self.input_shape, self.schema).inputs))
+        samples = read_unlabelled(
+            Path(file),
+            self.input_shape,
+            self.schema,
+            preprocessing=self.preprocessing,
+            text=text,
+            encoder=self._encoder,
+        )
+        if samples.rows is not None:
+            notes = (f"row {row + 1}: {'; '.join(found)}" for row, found in sorted(samples.rows.notes.items()))
+            for line in (*samples.rows.remarks, *islice(notes, _LOGGED_ROWS)):
+                _log.warning("%s: %s", file, line)
+            if (more := len(samples.rows.notes) - _LOGGED_ROWS) > 0:
+                _log.warning("%s: %d more rows have notes, which `bflnode model predict` lists", file, more)
+        return torch.from_numpy(as_float(samples.inputs))
+
+    def _pixels(self, inputs: torch.Tensor) -> torch.Tensor:
+        if inputs.dtype != torch.uint8 and not inputs.is_floating_point():
+            if self.preprocessing.intensity is None:
+                raise ValueError(
+                    f"inputs are {inputs.dtype}, and the task has no intensity range: give uint8 or floats"
+                )
+            inputs = torch.from_numpy(to_uint8(inputs.numpy(force=True), self.preprocessing.intensity)).to(
+                inputs.device
+            )
+        if self._encoder is None or tuple(inputs.shape[1:]) == self.input_shape:
+            return inputs
+        if takes_text(self.preprocessing):
+            raise ValueError("this model classifies text: give a string or a list of strings")
+        if inputs.ndim != 4:
+            return inputs
+        return torch.from_numpy(self._encoder.encode_images(inputs.numpy(force=True))).to(
+            self.classifier.decision.weight
+        )
+
+    def _texts(self, inputs: str | Sequence[str]) -> torch.Tensor:
+        if self._encoder is None or not takes_text(self.preprocessing):
+            raise ValueError("this model has no text encoder: give a tensor, such as the result of `read(file)`")
+        texts = [inputs] if isinstance(inputs, str) else list(inputs)
+        if not all(isinstance(text, str) for text in texts):
+            raise ValueError('every text must be a string: replace missing values by ""')
+        return torch.from_numpy(self._encoder.encode_texts(texts)).to(self.classifier.decision.weight)

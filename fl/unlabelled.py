@@ -1,20 +1,27 @@
-"""Samples to classify, from a file as somebody has it: an image, a folder of them, an .npz, or a table.
+"""Samples to classify, from a file as somebody has it: an image, a folder of them, an .npz, a table, or text.
 
 Here belongs telling these apart, and what each sample is called. How a file is read is for `datasets`, `image_folder`
 and `tables`.
 """
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
 from .datasets import read_inputs
-from .file_tree import Progress, silent
-from .image_file import IMAGE_SUFFIXES
+from .encoders import Encoder, load_encoder
+from .file_tree import Progress, is_image_file, silent
 from .image_folder import load_images
+from .image_formats import refuse_unsupported
+from .image_intensity import Intensity
+from .image_listing import list_unlabelled
+from .image_reader import ImageReader
+from .manifest import NO_PREPROCESSING, Preprocessing
 from .samples import DatasetError, Inputs
+from .tables.formats import is_table
 from .tables.loading import Rows, load_rows
 from .tables.schema import Schema
+from .unlabelled_text import read_lines, read_text_rows
 
 ARRAY_SUFFIX = ".npz"
 
@@ -44,6 +51,11 @@ def read_unlabelled(
     schema: Schema | None = None,
     answers: bytes = b"",
     progress: Progress = silent,
+    *,
+    preprocessing: Preprocessing = NO_PREPROCESSING,
+    text: str = "",
+    keep: tuple[str, ...] = (),
+    encoder: Encoder | None = None,
 ) -> Unlabelled:
     """Read samples to classify.
 
@@ -53,6 +65,10 @@ def read_unlabelled(
         schema: for a model of tables.
         answers: what the site has said about a table before, where nothing is said about this one.
         progress: of long reading.
+        preprocessing: the task's encoder and intensity range. With an encoder, the inputs are embeddings.
+        text: the column that a text encoder reads. Without it, a .txt file has one text per line.
+        keep: columns that the caller will copy from the table.
+        encoder: the task's encoder, if it is loaded already.
 
     Raises:
         DatasetError: it holds nothing that the model takes; says what to do.
@@ -60,17 +76,78 @@ def read_unlabelled(
     if not path.exists():
         raise DatasetError(f"{path} does not exist: check the path")
     suffix = path.suffix.lower()
-    is_folder = path.is_dir() or suffix in ARCHIVE_SUFFIXES
+    is_tabular = is_table(path)
+    has_images = not is_tabular and (path.is_dir() or suffix in ARCHIVE_SUFFIXES or is_image_file(path))
+    if takes_text(preprocessing):
+        if has_images or suffix == ARRAY_SUFFIX:
+            raise DatasetError(f"{path} is not text, which this model classifies: give a table or a .txt file")
+        encoder = encoder or _encoder(preprocessing)
+        if suffix == ".txt" and not text and not keep:
+            lines = read_lines(path)
+            return Unlabelled("line", range(1, len(lines) + 1), encoder.encode_texts(lines, progress))
+        return _of_rows(read_text_rows(path, text, encoder, progress, keep))
+    if text:
+        raise DatasetError("this model has no text encoder: leave out --text")
     if schema is not None and suffix != ARRAY_SUFFIX:
-        if is_folder or suffix in IMAGE_SUFFIXES:
+        if has_images:
             raise DatasetError(
                 f"{path} is not a table, but this model needs tabular data: give a file such as .csv or .xlsx"
             )
-        rows = load_rows(path, schema, answers, progress)
-        return Unlabelled("row", range(1, rows.table.rows + 1), rows.inputs, rows)
-    if is_folder:
-        return Unlabelled("image", *load_images(path, input_shape, progress))
-    inputs = read_inputs(path, input_shape)
-    if suffix in IMAGE_SUFFIXES:
-        return Unlabelled("image", [path.name], inputs)
+        return _of_rows(load_rows(path, schema, answers, progress))
+    if is_tabular:
+        raise DatasetError(f"{path} is a table, but this model has no schema: give images or an .npz file")
+    if keep:
+        raise DatasetError(f"{path} is not a table: leave out --keep")
+    if suffix != ARRAY_SUFFIX:
+        refuse_unsupported(path)
+    intensity = preprocessing.intensity
+    if preprocessing.encoder is not None:
+        encoder = encoder or _encoder(preprocessing)
+        if has_images:
+            return _encode_files(path, encoder, intensity, progress)
+        pixels = read_inputs(path, (3, encoder.spec.size, encoder.spec.size), intensity=intensity)
+        if pixels.shape[1:] == input_shape:
+            raise DatasetError(f"{path} holds embeddings, whose encoder cannot be verified: give the images")
+        return Unlabelled("sample", range(len(pixels)), encoder.encode_images(pixels, progress))
+    if has_images:
+        return Unlabelled("image", *load_images(path, input_shape, progress, intensity=intensity))
+    inputs = read_inputs(path, input_shape, intensity=intensity)
     return Unlabelled("sample", range(len(inputs)), inputs)
+
+
+def takes_text(preprocessing: Preprocessing) -> bool:
+    """Whether a task's samples are texts."""
+    return preprocessing.encoder is not None and preprocessing.encoder.modality == "text"
+
+
+def encode_sentence(sentence: str, preprocessing: Preprocessing) -> Unlabelled:
+    """One text, which is its own name. Raises `DatasetError`."""
+    if not takes_text(preprocessing):
+        raise DatasetError("this model has no text encoder: give a file, without --sentence")
+    if not sentence.strip():
+        raise DatasetError("the text is empty: give a sentence in quotes")
+    name = sentence.encode(errors="replace").decode()  # a command line can hold invalid UTF-8
+    return Unlabelled("text", [name], _encoder(preprocessing).encode_texts([name]))
+
+
+def _encoder(preprocessing: Preprocessing) -> Encoder:
+    assert preprocessing.encoder is not None, "callers check this"
+    return load_encoder(preprocessing.encoder)
+
+
+def _of_rows(rows: Rows) -> Unlabelled:
+    return Unlabelled("row", range(1, rows.table.rows + 1), rows.inputs, rows)
+
+
+def _encode_files(path: Path, encoder: Encoder, intensity: Intensity | None, progress: Progress) -> Unlabelled:
+    """Decode and encode in batches. The embedding cache is not used, so predictions leave no trace on disk."""
+    reader, paths = ImageReader(list_unlabelled(path), None, intensity), []
+
+    def images() -> Iterator[Inputs]:
+        for image in reader.images(progress):
+            assert image.pixels is not None, "no image is skipped"
+            paths.append(image.path)
+            yield image.pixels
+
+    embeddings = encoder.encode_images(images())
+    return Unlabelled("image", *reader.unlabelled(dict(zip(paths, embeddings, strict=True))))

@@ -26,6 +26,7 @@ def load_model(source: "str | Path | bytes", *, architecture: str = "") -> "Load
 
     Returns:
         A module from images (samples, channels, height, width) to logits, with `input_shape` and `class_names`.
+        The module of an encoder task takes texts or images of any size, and needs the encoder on this machine.
 
     Raises:
         OSError: the file cannot be read.

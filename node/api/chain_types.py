@@ -82,6 +82,8 @@ class PendingTask(TypedDict):
     """Estimated micro-tokens for all remaining rounds, after fees."""
     obstacle: str
     """Why the policy or the budget forbids the task; empty if it can be approved."""
+    model_label: NotRequired[str]
+    """The encoder and head, the recipe, or the architecture id."""
 
 
 class PrivacyStatus(TypedDict):

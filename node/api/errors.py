@@ -42,3 +42,11 @@ class RpcError(QuestionError):
         self.code = code
         self.data = data
         super().__init__(message)
+
+
+def missing_manifest(task_name: str) -> InspectionError:
+    """The error for a manifest that has not arrived."""
+    return InspectionError(
+        f"the manifest of task {task_name} is not stored on this node yet: let the node run until it has fetched the "
+        "file from its peers, then try again"
+    )

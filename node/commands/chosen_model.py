@@ -102,19 +102,39 @@ def own_data(home: "Home", found: "learning_types.Model") -> Path:
     """The dataset bound to a model's task; without a binding, one that fits, or the first. The file may be missing."""
     from bflnode.fl.architectures import UnknownArchitecture
     from bflnode.fl.samples import DatasetError
-    from bflnode.node.data.datasets import SUFFIX
     from bflnode.node.state.privacy_ledger import bound_dataset
 
-    from .data import FIRST, data_sets, fitting_data
+    from .data import data_sets, fitting_data
 
     if name := bound_dataset(home, found["task"]):
-        return data_sets(home).files()[0] if name == FIRST else home.data_sets / f"{name}{SUFFIX}"
+        return dataset_file(home, name)
     with reading(home) as reader:
         task = reader.task(reference=found["task"])
     try:
         return fitting_data(home, task)
     except (DatasetError, UnknownArchitecture):
         return data_sets(home).files()[0]
+
+
+def dataset_file(home: "Home", name: str) -> Path:
+    """The file of a named dataset; it may be missing."""
+    from bflnode.node.data.datasets import SUFFIX
+
+    from .data import FIRST, data_sets
+
+    return data_sets(home).files()[0] if name == FIRST else home.data_sets / f"{name}{SUFFIX}"
+
+
+def refuse_recipe(found: "learning_types.Model", action: str) -> None:
+    """Refuse an action that needs a built-in classifier."""
+    from bflnode.fl.manifest import is_recipe
+    from bflnode.node.data.model_files import RECIPE_USE
+
+    if is_recipe(found["architecture"]):
+        raise CommandError(
+            f"{action} does not work with a recipe, whose inputs and outputs only its own code knows: write the "
+            f"weights with `bflnode model get -o FILE`, {RECIPE_USE}"
+        )
 
 
 def class_names(path: Path) -> dict[int, str]:

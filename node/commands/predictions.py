@@ -1,5 +1,7 @@
 """The verb `model predict`: from a file as somebody has it to a class for each of its samples, and why."""
 
+import os
+import re
 from dataclasses import asdict
 from itertools import islice
 from pathlib import Path
@@ -12,19 +14,19 @@ from .chosen_model import (
     choice_options,
     description,
     find_model,
-    memory_of,
     model_task_option,
-    own_data,
-    path_of,
+    refuse_recipe,
 )
 from .options import CommandError, OwnPath, examples, home_option, json_option, require_free
 from .output import emit, percent, printable, reading_bar, table
+from .predictor import Predictor, choose_predictor, switch
 from .tables import show_findings, table_of_task
 
 if TYPE_CHECKING:
     from bflnode.fl.predictions import Predictions
     from bflnode.fl.samples import Shard
     from bflnode.fl.tables.schema import Schema
+    from bflnode.fl.unlabelled import Unlabelled
     from bflnode.node.api import learning_types
     from bflnode.node.config.home import Home
 
@@ -38,9 +40,18 @@ SHOWN_PREDICTIONS = 50
         "bflnode model predict patients.csv",
         "bflnode model predict patients.csv --keep patient -o predictions.csv",
         "bflnode model predict photos --json",
+        'bflnode model predict "My card has not arrived"',
+        "bflnode model predict tickets.csv --text message --keep ticket",
     ),
 )
-@click.argument("path", metavar="FILE", type=OwnPath())
+@click.argument("path", metavar="INPUT", type=click.Path(readable=False))
+@click.option(
+    "--text",
+    default="",
+    metavar="COLUMN",
+    help="The column that a text encoder reads; default: `text`, or the only one.",
+)
+@click.option("--sentence", is_flag=True, help="Take INPUT as the text itself, even if it looks like a file name.")
 @click.option(
     "--keep", multiple=True, metavar="COLUMN", help="Copy this column of the input table to the output; repeatable."
 )
@@ -50,7 +61,7 @@ SHOWN_PREDICTIONS = 50
     "--prior",
     is_flag=True,
     help="Personalise the model with the local label prior; for a differentially private task, fine-tune it on "
-    "the local dataset. This is the default for tables.",
+    "the local dataset. Default: on if the task's clients use the prior.",
 )
 @click.option(
     "--no-prior", is_flag=True, help="Do not personalise the model: keep the class frequencies that it was trained for."
@@ -58,14 +69,18 @@ SHOWN_PREDICTIONS = 50
 @click.option(
     "--memory",
     is_flag=True,
-    help="Predict with the average of the model that this node trains from next and its last locally trained model.",
+    help="Predict with the average of the model that this node trains from next and its last locally trained model. "
+    "Default: on with the prior, if the task's clients do so.",
 )
+@click.option("--no-memory", is_flag=True, help="Do not average the model with the last locally trained model.")
 @choice_options
 @home_option
 @json_option
 @model_task_option
 def model_predict(
-    path: Path,
+    path: str,
+    text: str,
+    sentence: bool,
     output: Path | None,
     force: bool,
     as_json: bool,
@@ -73,13 +88,15 @@ def model_predict(
     prior: bool,
     no_prior: bool,
     memory: bool,
+    no_memory: bool,
     home: "Home",
     **choice: Any,
 ) -> None:
     """Classify samples with a model.
 
-    FILE is a table, an image, a folder or archive of images, or an .npz file whose array `inputs` has the shape
-    (samples, channels, height, width).
+    INPUT is a table, an image, a folder or archive of images, or an .npz file whose array `inputs` has the shape
+    (samples, channels, height, width). For a text model it is a sentence, a table, or a .txt file with one text per
+    line. By default the model is personalised exactly as in `model eval`.
 
     A table needs no target column, and is read with the column mapping of this node's dataset. Each prediction lists
     the features that support it most: "pain 4 (x3.1)" means that the odds of the class are 3.1 times what they would be
@@ -93,12 +110,14 @@ def model_predict(
         require_free(output, force)
         if output.suffix.lower() not in SUFFIXES:
             raise CommandError(f"{output} ends in neither {' nor '.join(SUFFIXES)}: choose one of them")
-    if prior and no_prior:
-        raise click.UsageError("--prior and --no-prior contradict each other: give one of them.")
-    is_wanted = True if prior else False if no_prior else None
+    wanted = switch("prior", prior, no_prior), switch("memory", memory, no_memory)
     found = find_model(home, **choice)
+    refuse_recipe(found, "`model predict`")
     try:
-        predictions, has_prior = _predictions(home, path, found, keep, is_prior_wanted=is_wanted, has_memory=memory)
+        predictor = choose_predictor(home, found, *wanted)
+        schema = _schema(home, found, predictor.dataset)
+        samples = _samples(path, predictor, schema, text=text, keep=keep, is_sentence=sentence)
+        predictions = _predictions(predictor, samples, schema, description(home, found).class_names, keep)
         if output is not None:
             parts = (predictions.samples, predictions.prediction, predictions.class_names, predictions.kept)
             PredictionFile(*parts, model=found).write(output)
@@ -111,8 +130,9 @@ def model_predict(
         raise CommandError(f"{error.filename or output}: {error.strerror}") from error
     for remark in () if predictions.samples.rows is None else predictions.samples.rows.remarks:
         click.echo(f"? {printable(remark)}", err=True)
+    predictor.warn_of_absent_classes()
     announce_model(found, as_json)
-    answer = {**found, "has_prior": has_prior}
+    answer = {**found, **predictor.to_json()}
     if output is not None:
         emit(
             {**answer, "output": str(output), "samples": len(predictions)},
@@ -125,48 +145,43 @@ def model_predict(
         _render(predictions)
 
 
-def _predictions(
-    home: "Home",
-    path: Path,
-    found: "learning_types.Model",
-    keep: tuple[str, ...],
-    *,
-    is_prior_wanted: bool | None,
-    has_memory: bool,
-) -> tuple["Predictions", bool]:
-    """Read samples and classify them; also whether with the own data's prior."""
-    from bflnode.fl.architectures import architecture
-    from bflnode.fl.predictions import Predictions
-    from bflnode.fl.samples import load_shard
-    from bflnode.fl.unlabelled import read_unlabelled
-    from bflnode.node.state.privacy_ledger import bound_dataset
-    from bflnode.node.workers.worker_jobs import predict_inputs
-    from bflnode.node.workers.worker_protocol import PredictJob
+def _samples(
+    given: str, predictor: Predictor, schema: "Schema | None", *, text: str, keep: tuple[str, ...], is_sentence: bool
+) -> "Unlabelled":
+    """Read and encode the command's input."""
+    from bflnode.fl.unlabelled import encode_sentence, read_unlabelled, takes_text
 
-    chosen, own = architecture(found["architecture"]), own_data(home, found)
-    shard = load_shard(own) if own.is_file() else None
-    schema = _schema(home, found, shard)
+    preprocessing, path = predictor.model.manifest.preprocessing, OwnPath().convert(given, None, None)
+    if is_sentence and (text or keep):
+        raise click.UsageError("--text and --keep name columns of a table: leave them out with --sentence.")
+    if is_sentence or (takes_text(preprocessing) and not (text or keep or _is_file_name(given))):
+        return encode_sentence(given, preprocessing)
+    shape, answers = predictor.model.network.input_shape, predictor.dataset.answers if predictor.dataset else b""
     with reading_bar() as progress:
-        samples = read_unlabelled(path, chosen.input_shape, schema, shard.answers if shard else b"", progress)
-    if samples.rows is None and keep:
-        raise CommandError(f"{path} is not a table: leave out --keep")
-    has_prior = is_prior_wanted
-    if has_prior is None:  # rows are mostly of the same people as those that the node learns from
-        has_prior = schema is not None and shard is not None and shard.schema == schema.to_bytes()
-    if has_prior and shard is None:
-        raise CommandError(f"this home has no local dataset to take a prior from: {own} is missing; leave out --prior")
-    if shard is None and schema is not None and (name := bound_dataset(home, found["task"])):
-        click.echo(f"? the task's dataset {name} is gone: predicting without its column mapping and prior", err=True)
-    remembered = memory_of(found, is_wanted=True) if has_memory else None
-    job = PredictJob(
-        *(found["architecture"], path_of(found), str(path), str(own) if has_prior else "", remembered),
-        is_fitted=found["is_private"],
-    )
-    parts = schema.parts if samples.rows is not None and schema is not None else ()
-    prediction = predict_inputs(job, samples.inputs, parts)
-    names = description(home, found).class_names
+        return read_unlabelled(
+            path, shape, schema, answers, progress, preprocessing=preprocessing, text=text, keep=keep
+        )
+
+
+def _is_file_name(given: str) -> bool:
+    """A misspelt file name must not be classified as a sentence."""
+    from bflnode.fl.tables.formats import TABLE_SUFFIXES, format_suffix
+
+    looks_like_path = re.fullmatch(r"[!-~]*(/[!-~]*|\.[A-Za-z]\w{1,7})", given)
+    return os.path.lexists(given) or bool(looks_like_path) or format_suffix(Path(given)) in TABLE_SUFFIXES
+
+
+def _predictions(
+    predictor: Predictor, samples: "Unlabelled", schema: "Schema | None", names: tuple[str, ...], keep: tuple[str, ...]
+) -> "Predictions":
+    from bflnode.fl.predictions import Predictions
+    from bflnode.fl.training import predict
+
     kept = [samples.rows.table.column(name) for name in keep] if samples.rows is not None else []
-    return Predictions(samples, prediction, names, kept), has_prior
+    parts = schema.parts if samples.rows is not None and schema is not None else ()
+    network, weights = predictor.model.network, predictor.weights
+    prediction = predict(network, weights, samples.inputs, predictor.prior, is_fitted=predictor.is_fitted, parts=parts)
+    return Predictions(samples, prediction, names, kept)
 
 
 def _schema(home: "Home", found: "learning_types.Model", shard: "Shard | None") -> "Schema | None":
@@ -182,15 +197,18 @@ def _render(predictions: "Predictions") -> None:
     from bflnode.fl.predictions import reasons_text
 
     samples, kept = predictions.samples, [column.name for column in predictions.kept]
-    is_table = samples.rows is not None
+    is_table = samples.rows is not None and bool(samples.rows.columns)
+    records = list(islice(predictions.records(), SHOWN_PREDICTIONS))
+    notes = ["notes"] if any(record["notes"] for record in records) else []
     table(
-        [samples.kind, *kept, "class", "probability", *(["supporting features"] if is_table else [])],
+        [samples.kind, *kept, "class", "probability", *(["supporting features"] if is_table else []), *notes],
         [
             (
                 *(record["sample"], *record["kept"].values(), record["name"], percent(record["probability"])),
                 *([reasons_text(record["reasons"])] if is_table else []),
+                *("; ".join(record["notes"]) for _ in notes),
             )
-            for record in islice(predictions.records(), SHOWN_PREDICTIONS)
+            for record in records
         ],
     )
     if len(predictions) > SHOWN_PREDICTIONS:

@@ -4,12 +4,14 @@ The format of a file that says how to use it is `fl.model_file`'s.
 """
 
 from collections.abc import Iterable, Mapping
+from dataclasses import asdict
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from bflnode.consensus.blob import manifest_of
 from bflnode.consensus.rejection import Rejection
-from bflnode.fl.architectures import UnknownArchitecture, architecture
+from bflnode.fl.architectures import UnknownArchitecture
+from bflnode.fl.manifest import is_recipe
 from bflnode.fl.model_file import (
     ModelDescription,
     ModelFileError,
@@ -20,13 +22,18 @@ from bflnode.fl.model_file import (
 from bflnode.fl.samples import DatasetError, numbered_classes
 from bflnode.fl.tables.columns import SchemaError
 from bflnode.fl.tables.schema import Schema
+from bflnode.fl.task_model import TaskModel, manifest_bytes, task_model
 from bflnode.fl.weights import InvalidWeights
+from bflnode.node.api.errors import InspectionError, missing_manifest
 
 from .datasets import summary
 
 if TYPE_CHECKING:
     from bflnode.fl.loaded_model import LoadedModel
     from bflnode.fl.samples import LabelledData
+
+RECIPE_USE = "build the recipe's model, and call `load_state_dict(safetensors.torch.load_file(FILE), strict=False)`"
+"""Frozen tensors are not in the file, hence `strict=False`."""
 
 
 def load_model(source: str | Path | bytes, architecture_id: str) -> "LoadedModel":
@@ -39,20 +46,30 @@ def load_model(source: str | Path | bytes, architecture_id: str) -> "LoadedModel
             raise ModelFileError(
                 "has no metadata: get it with `bflnode model get --described`, or give its architecture"
             )
-        found = architecture(chosen)
+        if is_recipe(chosen):
+            raise ModelFileError(f"belongs to a recipe, whose code bflnode does not load here: {RECIPE_USE}")
+        model = task_model(chosen, description.manifest.encode() if description else b"")
+        found = model.network
         names = description.class_names if description else numbered_classes(found.classes)
         if len(names) != found.classes:
             raise ModelFileError(f"names {len(names)} classes, and {chosen} has {found.classes}")
         from bflnode.fl.loaded_model import LoadedModel
 
         schema = Schema.from_bytes(description.schema.encode()) if description and description.schema else None
-        return LoadedModel(found, weights, names, content_id(weights), schema)
+        return LoadedModel(found, weights, names, content_id(weights), schema, model.manifest.preprocessing)
     except (ModelFileError, UnknownArchitecture, InvalidWeights, SchemaError) as error:
         fault = str(error) if isinstance(error, ModelFileError) else f"cannot be loaded: {error}"
         raise ModelFileError(f"{name} {fault}") from error
 
 
-def as_program(content: bytes, form: str, prior: "LabelledData | None" = None, *, is_fitted: bool = False) -> bytes:
+def as_program(
+    content: bytes,
+    form: str,
+    prior: "LabelledData | None" = None,
+    *,
+    is_fitted: bool = False,
+    personalised: bytes | None = None,
+) -> bytes:
     """The file of a program that runs without bflnode; see `fl.standalone`.
 
     Args:
@@ -60,22 +77,36 @@ def as_program(content: bytes, form: str, prior: "LabelledData | None" = None, *
         form: `torch` or `onnx`.
         prior: data whose label prior predicts with the model.
         is_fitted: see `fl.training.evaluate`.
+        personalised: weights to use instead of those in the file.
 
     Raises:
         ValueError: the file is no such model, or a package is missing.
     """
-    from bflnode.fl.standalone import FromImages, FromRows, program_file
+    from bflnode.fl.encoders import load_encoder
+    from bflnode.fl.standalone import FromImages, FromRows, FromTokens, program_file
     from bflnode.fl.training import predicting
 
     weights, description = checked_model(content)
     if description is None:
         raise ModelFileError("the model has no metadata: get it with `bflnode model get --described`")
-    chosen = architecture(description.architecture)
-    module = predicting(chosen, weights, prior, is_fitted=is_fitted)
+    model = task_model(description.architecture, description.manifest.encode())
+    chosen, preprocessing = model.network, model.manifest.preprocessing
+    encoder = None if preprocessing.encoder is None else load_encoder(preprocessing.encoder)
+    module = predicting(chosen, personalised or weights, prior, is_fitted=is_fitted)
     about: dict[str, Any] = {"id": description.id, "classes": description.class_names}
+    about["is_personalised"] = prior is not None
+    if encoder is not None:
+        about["encoder"] = asdict(encoder.spec)
+    if encoder is not None and encoder.spec.modality == "text":
+        about["input"] = "input_ids and attention_mask, int64 (texts, tokens), from the tokenizer in this file"
+        return program_file(FromTokens(module, encoder), form, about)
     if not description.schema:
-        about["input"] = f"bytes (samples, {', '.join(map(str, chosen.input_shape))})"
-        return program_file(FromImages(module, chosen.input_shape), form, about)
+        shape = "3, any height, any width" if encoder else ", ".join(map(str, chosen.input_shape))
+        about["input"] = f"bytes (samples, {shape})"
+        if preprocessing.intensity is not None:
+            about["input"] = f"float32 (samples, {shape}): unscaled values, in the units of the intensity range"
+            about["intensity"] = preprocessing.intensity
+        return program_file(FromImages(module, chosen.input_shape, preprocessing.intensity, encoder), form, about)
     schema = Schema.from_bytes(description.schema.encode())
     about["input"] = "float32 (rows, columns): numbers, zero-based category indices, NaN for missing values"
     about["columns"] = schema.to_document()["columns"]
@@ -113,7 +144,13 @@ def description_of(found: Mapping[str, Any], data: Iterable[Path]) -> ModelDescr
         found: a node's answer to `model`.
         data: files that may know what the classes are called where the task doesn't say so.
     """
-    chosen = architecture(found["architecture"])
+    model = task_model_of(found)
+    if found.get("manifest"):
+        schema = _schema_text(found)
+        return ModelDescription(
+            found["id"], model.id, model.manifest.class_names, schema, manifest_bytes(model).decode()
+        )
+    chosen = model.network
     names = tuple(found.get("class_names", ())) or numbered_classes(chosen.classes)
     for path in () if found.get("class_names") else data:
         try:
@@ -123,8 +160,26 @@ def description_of(found: Mapping[str, Any], data: Iterable[Path]) -> ModelDescr
         if (known.input_shape, len(known.class_names)) == (chosen.input_shape, chosen.classes):
             names = known.class_names
             break
-    schema = Path(found["schema_path"]).read_text("utf-8") if found.get("schema_path") else ""
-    return ModelDescription(found["id"], chosen.id, names, schema)
+    return ModelDescription(found["id"], chosen.id, names, _schema_text(found))
+
+
+def task_model_of(found: Mapping[str, Any]) -> TaskModel:
+    """The `TaskModel` for a local node's answer to `model`.
+
+    Raises:
+        InspectionError: the manifest has not arrived, or this version cannot use the model.
+    """
+    path = found.get("manifest_path")
+    if found.get("manifest") and not path:
+        raise missing_manifest(found["task_name"])
+    try:
+        return task_model(found["architecture"], Path(path).read_bytes() if path else b"")
+    except UnknownArchitecture as error:
+        raise InspectionError(f"the model of task {found['task_name']} cannot be used: {error}") from error
+
+
+def _schema_text(found: Mapping[str, Any]) -> str:
+    return Path(found["schema_path"]).read_text("utf-8") if found.get("schema_path") else ""
 
 
 def with_description(weights: bytes, description: ModelDescription) -> bytes:

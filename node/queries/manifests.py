@@ -6,7 +6,7 @@ from bflnode.fl.architectures import UnknownArchitecture
 from bflnode.fl.manifest import MAX_MANIFEST_BYTES
 from bflnode.fl.task_model import TaskModel, task_model
 from bflnode.node.api import learning_types
-from bflnode.node.api.errors import InspectionError
+from bflnode.node.api.errors import missing_manifest
 from bflnode.node.api.methods import Questions
 from bflnode.storage.blob_store import BlobStore
 from bflnode.storage.errors import MissingError
@@ -66,11 +66,3 @@ def query_model(reader: Questions, task: learning_types.TaskDetails) -> TaskMode
     if content is None:
         raise missing_manifest(task["name"])
     return task_model(task["architecture"], content.encode())
-
-
-def missing_manifest(task_name: str) -> InspectionError:
-    """The error for a manifest that has not arrived."""
-    return InspectionError(
-        f"the manifest of task {task_name} is not stored on this node yet: let the node run until it has fetched the "
-        "file from its peers, then try again"
-    )

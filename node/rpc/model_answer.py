@@ -12,12 +12,11 @@ from typing import BinaryIO
 
 import trio
 
-from bflnode.fl.architectures import architecture
 from bflnode.fl.model_file import described_header, header_size
 from bflnode.fl.weights import SIZE_PREFIX
 from bflnode.node.api.errors import InspectionError
 from bflnode.node.api.learning_types import Model
-from bflnode.node.data.model_files import description_of
+from bflnode.node.data.model_files import description_of, task_model_of
 from bflnode.node.data.model_identity import identity_headers
 
 PIECE_BYTES = 256 * 1024
@@ -58,13 +57,14 @@ def open_model(found: Model, data: tuple[Path, ...]) -> ModelAnswer:
     Raises:
         InspectionError: it isn't here, or is no model.
     """
+    model = task_model_of(found)
     if found["path"] is None:
         raise InspectionError(
             f"the {found['origin']} ({found['id']}) is not stored on this node, and no peer has sent it: ask another "
             "node"
         )
     size = found["size_bytes"]
-    if size != architecture(found["architecture"]).size_bytes:
+    if size != model.size_bytes:
         raise InspectionError(f"{found['id']} is not a model: it is the {found['origin']}")
     description = description_of(found, data)
     file = Path(found["path"]).open("rb")  # noqa: SIM115 - whoever sends it closes it

@@ -1,0 +1,194 @@
+"""The command `model eval`."""
+
+from dataclasses import asdict, replace
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from bflnode.node.api.named_metrics import format_metric
+
+from .chosen_model import announce_model, choice_options, description, find_model, model_task_option, own_data
+from .measures import area, recalls
+from .options import CommandError, examples, home_option, json_option
+from .output import emit, facts, percent, printable, reading_bar
+from .predictor import Predictor, choose_predictor, require_fit
+from .tables import show_findings, table_of_task
+
+if TYPE_CHECKING:
+    from bflnode.fl.samples import LabelledData
+    from bflnode.node.api import learning_types
+    from bflnode.node.config.home import Home
+
+
+@click.command(
+    "eval",
+    epilog=examples(
+        "bflnode model eval",
+        "bflnode model eval --cluster 0 --round 3 --on global --json",
+        "bflnode model eval --data test.csv --text text --target label --no-prior",
+    ),
+)
+@choice_options
+@click.option(
+    "--on",
+    "data",
+    type=click.Choice(["own", "global"]),
+    default="own",
+    show_default=True,
+    help="Test set to evaluate on: the local dataset's test split (own) or the global test set.",
+)
+@click.option(
+    "--data",
+    "source",
+    default="",
+    metavar="SOURCE",
+    help="Evaluate on all samples of this labelled table, image folder or .npz file instead.",
+)
+@click.option("--text", default="", metavar="COLUMN", help="With --data: the column that a text encoder reads.")
+@click.option("--target", default="", metavar="COLUMN", help="With --data: the label column of texts or images.")
+@click.option(
+    "--prior/--no-prior",
+    default=None,
+    help="Adjust the logits with the local label prior; for a differentially private task, fine-tune on the local "
+    "dataset. Default: on if the task's clients use the prior, except with --on global.",
+)
+@click.option(
+    "--memory/--no-memory",
+    default=None,
+    help="Average the model with this node's last locally trained model. Default: on with the prior, if the task's "
+    "clients do so.",
+)
+@home_option
+@json_option
+@model_task_option
+def model_eval(
+    data: str,
+    source: str,
+    text: str,
+    target: str,
+    prior: bool | None,
+    memory: bool | None,
+    home: "Home",
+    as_json: bool,
+    **choice: Any,
+) -> None:
+    """Evaluate a model on the local or the global test set.
+
+    This measures the same personalised model that `model predict` applies. For a recipe task it runs the approved
+    recipe, and shows the recipe's own metrics.
+    """
+    from bflnode.fl.manifest import is_recipe
+    from bflnode.fl.tables.loading import MisfitError
+
+    if data == "global" and prior:
+        raise CommandError("a local label prior does not apply to the global test set: leave out --prior")
+    if data == "global" and source:
+        raise click.UsageError("--on global and --data contradict each other: give one of them.")
+    if (text or target) and not source:
+        raise click.UsageError("--text and --target need --data.")
+    found = find_model(home, **choice)
+    has_recipe = is_recipe(found["architecture"])
+    if has_recipe and (data == "global" or source or prior or memory):
+        raise CommandError(
+            "a recipe evaluates the unchanged model on its approved dataset: leave out --on, --data, --prior and "
+            "--memory"
+        )
+    try:
+        if has_recipe:
+            measured = _measure_recipe(home, found)
+        else:
+            samples = _read_labelled(home, found, source, text, target) if source else _test_set(home, found, data)
+            measured = _measure(choose_predictor(home, found, False if data == "global" else prior, memory), samples)
+    except MisfitError as error:
+        show_findings([asdict(finding) for finding in error.findings], is_error=True)
+        raise CommandError(str(error)) from error
+    except (ValueError, OSError) as error:
+        raise CommandError(str(error)) from error
+    announce_model(found, as_json)
+    emit({**found, "on": source or data, **measured}, as_json, _render_metrics if has_recipe else _render_evaluation)
+
+
+def _test_set(home: "Home", found: "learning_types.Model", data: str) -> "LabelledData":
+    from bflnode.fl.samples import load_shard
+
+    path = own_data(home, found) if data == "own" else home.test_set
+    if not path.is_file():
+        what = (
+            "local dataset (`bflnode init --shard` or --data)"
+            if data == "own"
+            else "global test set (`bflnode init --test-set`)"
+        )
+        raise CommandError(f"this home has no {what}: {path} is missing; --data evaluates on a file")
+    return require_fit(load_shard(path), path, found).test
+
+
+def _read_labelled(home: "Home", found: "learning_types.Model", source: str, text: str, target: str) -> "LabelledData":
+    """Raw samples, prepared as the task's training data is."""
+    from bflnode.fl.datasets import LoadOptions
+    from bflnode.fl.samples import concatenated
+    from bflnode.fl.tables.loading import TableOptions
+    from bflnode.node.data.datasets import read_data
+    from bflnode.node.data.model_files import task_model_of
+
+    model = task_model_of(found)
+    options = LoadOptions(
+        class_names=description(home, found).class_names,
+        input_shape=model.network.input_shape,
+        table=table_of_task(home, bytes.fromhex(found["schema"]), TableOptions(target=target)),
+        preprocessing=model.manifest.preprocessing,
+        text=text,
+    )
+    with reading_bar() as progress:
+        dataset = read_data(source, replace(options, progress=progress))
+    schema = b"" if options.table.schema is None else options.table.schema.to_bytes()
+    if dataset.schema not in (b"", schema) or dataset.preprocessing != options.preprocessing:
+        raise CommandError(f"{source} was not prepared with the task's schema or encoder: give the task's kind of data")
+    return concatenated([dataset.train, dataset.test])
+
+
+def _measure(predictor: Predictor, samples: "LabelledData") -> dict[str, Any]:
+    from bflnode.fl.evaluation import margin
+    from bflnode.fl.metrics import metrics_of
+    from bflnode.fl.training import evaluate
+
+    result = evaluate(
+        predictor.model.network, predictor.weights, samples, predictor.prior, is_fitted=predictor.is_fitted
+    )
+    named = {"margin": margin([result]), "class_names": list(samples.class_names), "metrics": metrics_of(result)}
+    return {**predictor.to_json(), **asdict(result), **named}
+
+
+def _measure_recipe(home: "Home", found: "learning_types.Model") -> dict[str, Any]:
+    from .recipe_evaluation import evaluate_recipe
+
+    dataset, metrics = evaluate_recipe(home, found)
+    common = {"has_prior": False, "has_memory": False, "accuracy": metrics.get("accuracy"), "loss": metrics["loss"]}
+    return {**common, "dataset": dataset, "metrics": metrics}
+
+
+def _render_metrics(answer: dict[str, Any]) -> None:
+    facts(
+        [
+            ("model", f"{answer['id']} ({answer['origin']})"),
+            ("evaluated by", f"{answer['model_label']}, on the test split of dataset {answer['dataset']}"),
+            *((printable(name), format_metric(name, value)) for name, value in answer["metrics"].items()),
+        ]
+    )
+
+
+def _render_evaluation(answer: dict[str, Any]) -> None:
+    facts(
+        [
+            ("model", f"{answer['id']} ({answer['origin']})"),
+            (
+                "accuracy",
+                f"{percent(answer['accuracy'])} ± {percent(answer['margin'])} of {answer['samples']} test samples ("
+                f"{answer['on']}{', with the local label prior' if answer['has_prior'] else ''}"
+                f"{', averaged with the last local model' if answer['has_memory'] else ''})",
+            ),
+            ("majority-class baseline", percent(answer["baseline"])),
+            ("AUC", area(answer["auc"])),
+            ("loss", f"{answer['loss']:.4f} nats"),
+            ("recall by class", recalls(answer["class_accuracies"], answer["class_names"])),
+        ]
+    )

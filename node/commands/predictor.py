@@ -1,0 +1,111 @@
+"""The predictor that `model eval`, `model predict` and `model get --prior` share: a model and its personalisation."""
+
+from dataclasses import dataclass
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import click
+
+from .chosen_model import memory_of, own_data, path_of
+from .options import CommandError
+
+if TYPE_CHECKING:
+    from bflnode.fl.samples import LabelledData, Shard
+    from bflnode.fl.task_model import TaskModel
+    from bflnode.node.api import learning_types
+    from bflnode.node.config.home import Home
+
+
+@dataclass(frozen=True, slots=True)
+class Predictor:
+    """A classifier as this node applies it.
+
+    Attributes:
+        model: the task's model.
+        weights: canonical weights; with `has_memory`, averaged with the last locally trained model.
+        has_memory: see `weights`.
+        dataset: the local dataset, which supplies the column mapping; None if there is none.
+        prior: the data that supplies the label prior; None for no prior.
+        is_fitted: whether the model is fine-tuned on `prior`, as for a differentially private task.
+    """
+
+    model: "TaskModel"
+    weights: bytes
+    has_memory: bool
+    dataset: "Shard | None"
+    prior: "LabelledData | None"
+    is_fitted: bool
+
+    def to_json(self) -> dict[str, bool]:
+        """The personalisation, for `--json`."""
+        return {"has_prior": self.prior is not None, "has_memory": self.has_memory}
+
+    def warn_of_absent_classes(self) -> None:
+        """Say so if the prior rules classes out."""
+        if self.prior is not None and not self.is_fitted and (absent := self.prior.histogram().count(0)):
+            click.echo(
+                f"? the personalised model never predicts {absent} of {self.model.classes} classes, which your "
+                "training data lacks: `bflnode model predict --no-prior` considers all classes",
+                err=True,
+            )
+
+
+def choose_predictor(home: "Home", found: "learning_types.Model", prior: bool | None, memory: bool | None) -> Predictor:
+    """Personalise a built-in classifier. Where an option is None, do as the task's clients do when they evaluate.
+
+    Without the prior there is no memory by default, so that `--no-prior` gives the shared model itself.
+    """
+    from bflnode.fl.samples import DatasetError, load_shard
+    from bflnode.node.data.model_files import task_model_of
+    from bflnode.node.state.privacy_ledger import bound_dataset
+    from bflnode.node.workers.job_files import combined_model
+
+    model, path = task_model_of(found), own_data(home, found)
+    dataset, local = None, None
+    try:
+        dataset = load_shard(path)
+        if found["has_prior"] if prior is None else prior:
+            local = require_fit(dataset, path, found).train
+    except DatasetError as error:
+        if prior:
+            raise CommandError(
+                f"this home has no local dataset to take a prior from: {error}; leave out --prior"
+            ) from error
+        if name := bound_dataset(home, found["task"]):
+            fault = (
+                "is gone: predicting without its column mapping and" if dataset is None else "does not fit: using no"
+            )
+            click.echo(f"? the task's dataset {name} {fault} prior", err=True)
+    remembered = memory_of(found, is_wanted=bool(memory) if local is None else memory)
+    with combined_model(path_of(found), remembered, model) as weights:
+        return Predictor(model, bytes(weights), remembered is not None, dataset, local, found["is_private"])
+
+
+def require_fit(dataset: "Shard", path: Path, found: "learning_types.Model") -> "Shard":
+    """Return a dataset if it was prepared for a model. Its shape alone does not show that.
+
+    Raises:
+        DatasetError: it has another shape, schema, encoder or intensity range.
+    """
+    from bflnode.consensus.economy.terms import NO_BLOB
+    from bflnode.consensus.types import BlobId
+    from bflnode.fl.samples import DatasetError
+    from bflnode.node.data.datasets import OTHER_SCHEMA, summary_of
+    from bflnode.node.data.model_files import task_model_of
+
+    model = task_model_of(found)
+    known, manifest = summary_of(dataset), BlobId(bytes.fromhex(found.get("manifest", ""))) or NO_BLOB
+    if misfit := known.manifest_misfit(manifest) or known.shape_misfit(model.network):
+        raise DatasetError(f"{path} {misfit}")
+    if len(known.class_names) != model.classes:
+        raise DatasetError(f"{path} has {len(known.class_names)} classes, but the model has {model.classes}")
+    if dataset.schema and found.get("schema", "") not in ("", known.schema.hex()):
+        raise DatasetError(f"{path} {OTHER_SCHEMA}")
+    return dataset
+
+
+def switch(name: str, is_on: bool, is_off: bool) -> bool | None:
+    """The value of the flags `--NAME` and `--no-NAME`; None if neither is given."""
+    if is_on and is_off:
+        raise click.UsageError(f"--{name} and --no-{name} contradict each other: give one of them.")
+    return is_on if is_on or is_off else None

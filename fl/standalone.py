@@ -103,6 +103,8 @@ class FromRows(nn.Module):
         )
         most = max(1, *map(len, codes))  # ONNX runtimes find something in a row of no codes
         self.places = torch.tensor(places)
+        is_asinh = [isinstance(column, NumberColumn) and bool(column.transform) for column in schema.columns]
+        self.is_asinh = torch.tensor(is_asinh)[self.places]
         self.traits = torch.tensor(traits, dtype=torch.float32).T
         self.codes = torch.tensor([(*own, *[math.nan] * (most - len(own))) for own in codes], dtype=torch.float32)
 
@@ -111,7 +113,8 @@ class FromRows(nn.Module):
         found = values[:, self.places]
         low, high, centre, scale, level, present, absent, gap = self.traits
         is_gap = found.isnan() | (found < low) | (found > high) | (found.unsqueeze(2) == self.codes).any(dim=2)
-        number = ((found - centre) / scale).clamp(-self.clip, self.clip)
+        standardised = (found - centre) / scale
+        number = torch.where(self.is_asinh, standardised.asinh(), standardised).clamp(-self.clip, self.clip)
         known = torch.where(level < 0, number, torch.where(found == level, present, absent))
         inputs = torch.where(is_gap, gap, torch.where(gap > 0, torch.zeros_like(known), known))
         probabilities: torch.Tensor = self.classifier(inputs[:, None, None, :]).softmax(dim=1)

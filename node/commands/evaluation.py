@@ -98,7 +98,10 @@ def model_eval(
             measured = _measure_recipe(home, found)
         else:
             samples = _read_labelled(home, found, source, text, target) if source else _test_set(home, found, data)
-            measured = _measure(choose_predictor(home, found, False if data == "global" else prior, memory), samples)
+            predictor = choose_predictor(home, found, False if data == "global" else prior, memory)
+            if source:
+                _warn_of_differences(predictor, source)
+            measured = _measure(predictor, samples)
     except MisfitError as error:
         show_findings([asdict(finding) for finding in error.findings], is_error=True)
         raise CommandError(str(error)) from error
@@ -144,6 +147,20 @@ def _read_labelled(home: "Home", found: "learning_types.Model", source: str, tex
     if dataset.schema not in (b"", schema) or dataset.preprocessing != options.preprocessing:
         raise CommandError(f"{source} was not prepared with the task's schema or encoder: give the task's kind of data")
     return concatenated([dataset.train, dataset.test])
+
+
+def _warn_of_differences(predictor: Predictor, source: str) -> None:
+    """Other data may have classes that the local dataset lacks, or need the local dataset's column mapping."""
+    from bflnode.fl.tables.answers import answers_beside
+    from bflnode.node.data.datasets import TABLE, kind_and_place
+
+    predictor.warn_of_absent_classes()
+    kind, path = kind_and_place(source)
+    has_mapping = predictor.dataset is not None and bool(predictor.dataset.answers)
+    if has_mapping and kind == TABLE and path is not None and not answers_beside(path).is_file():
+        click.echo(
+            f"? your dataset's column mapping is not applied: if needed, copy it to {answers_beside(path)}", err=True
+        )
 
 
 def _measure(predictor: Predictor, samples: "LabelledData") -> dict[str, Any]:

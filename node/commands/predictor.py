@@ -45,7 +45,7 @@ class Predictor:
         if self.prior is not None and not self.is_fitted and (absent := self.prior.histogram().count(0)):
             click.echo(
                 f"? the personalised model never predicts {absent} of {self.model.classes} classes, which your "
-                "training data lacks: `bflnode model predict --no-prior` considers all classes",
+                "training data lacks: the shared model (--no-prior) considers all classes",
                 err=True,
             )
 

@@ -21,7 +21,7 @@ SCHEMA = Schema.from_document(
         "classes": {"no": [0], "yes": [1]},
         "columns": {
             "age": {"centre": 50, "scale": 10, "low": 0, "high": 120},
-            "chol": {"centre": 240, "scale": 50, "missing": [0, 999], "indicator": True},
+            "chol": {"centre": 240, "scale": 50, "missing": [0, 999], "indicator": True, "transform": "asinh"},
             "sex": {"levels": ["f", "m"]},
             "pain": {"levels": ["none", "some", "strong"], "indicator": True},
         },

@@ -100,23 +100,22 @@ class LoadedModel(nn.Module):
         return torch.from_numpy(as_float(samples.inputs))
 
     def _pixels(self, inputs: torch.Tensor) -> torch.Tensor:
-        if inputs.dtype != torch.uint8 and not inputs.is_floating_point():
-            if self.preprocessing.intensity is None:
-                raise ValueError(
-                    f"inputs are {inputs.dtype}, and the task has no intensity range: give uint8 or floats"
-                )
-            inputs = torch.from_numpy(to_uint8(inputs.numpy(force=True), self.preprocessing.intensity)).to(
-                inputs.device
-            )
-        if self._encoder is None or tuple(inputs.shape[1:]) == self.input_shape:
-            return inputs
+        if self._encoder is not None and tuple(inputs.shape[1:]) == self.input_shape:
+            return inputs  # embeddings
         if takes_text(self.preprocessing):
             raise ValueError("this model classifies text: give a string or a list of strings")
-        if inputs.ndim != 4:
+        if (intensity := self.preprocessing.intensity) is not None and inputs.dtype != torch.uint8:
+            if not inputs.is_floating_point():
+                inputs = torch.from_numpy(to_uint8(inputs.numpy(force=True), intensity)).to(inputs.device)
+            elif ((inputs < 0) | (inputs > 1)).any():
+                raise ValueError(
+                    "float images must range from 0 to 1: give values in the units of the task's intensity range as "
+                    "an integer tensor, or `read` them from an .npz file"
+                )
+        if self._encoder is None or inputs.ndim != 4:
             return inputs
-        return torch.from_numpy(self._encoder.encode_images(inputs.numpy(force=True))).to(
-            self.classifier.decision.weight
-        )
+        embeddings = self._encoder.encode_images(inputs.numpy(force=True))
+        return torch.from_numpy(embeddings).to(self.classifier.decision.weight)
 
     def _texts(self, inputs: str | Sequence[str]) -> torch.Tensor:
         if self._encoder is None or not takes_text(self.preprocessing):

@@ -180,6 +180,8 @@ def test_images_are_scaled_by_the_tasks_intensity_everywhere(has_encoder, tmp_pa
         assert softmax(model(model.read("scan.png"))) == expected
         assert softmax(model(torch.from_numpy(batch))) == expected
         assert run_export((tmp_path / "export").read_bytes(), batch.astype(np.float32))[0] == expected
+    with pytest.raises(ValueError, match="float images must range from 0 to 1"):
+        model(torch.from_numpy(batch).float())
     assert "no text encoder" in refusal("predict", "hello", "--sentence")
 
 

@@ -18,12 +18,16 @@ if TYPE_CHECKING:
 
 FILE = OwnPath()
 
+INITIAL_FILE = "initial.safetensors"
+
 
 @click.command(
     epilog=examples(
         "bflnode found --draft > network.toml",
         "bflnode found --draft=imagefolder:photos > network.toml",
         "bflnode found --draft=schema.toml --founders north,south,east > network.toml",
+        "bflnode found --draft=tickets.csv --encoder minilm --text text --target label > network.toml",
+        "bflnode found --draft --recipe my-recipe > network.toml",
         "bflnode found network.toml north.member south.member east.member -o genesis.json",
     )
 )
@@ -42,6 +46,16 @@ FILE = OwnPath()
     "table schema file; default: digits.",
 )
 @click.option("--founders", metavar="NAME,NAME", help="Names of the founders, for --draft.")
+@click.option("--encoder", metavar="NAME", help="Installed pretrained encoder, for --draft.")
+@click.option("--text", metavar="COLUMN", help="Column that a text encoder reads, for --draft.")
+@click.option("--target", metavar="COLUMN", help="Column with the class of each text, for --draft.")
+@click.option(
+    "--recipe",
+    type=OwnPath(exists=True, file_okay=False),
+    metavar="FOLDER",
+    help=f"Recipe for --draft. Runs its code, and writes its model to {INITIAL_FILE}, which all founders need.",
+)
+@click.option("--python", metavar="PATH", help="Interpreter that runs --recipe; default: bflnode's.")
 @json_option
 def found(network: Path | None, members: tuple[Path, ...], output: Path, as_json: bool, **given: Any) -> None:
     """Create the genesis file of a new network.
@@ -50,9 +64,14 @@ def found(network: Path | None, members: tuple[Path, ...], output: Path, as_json
     Anybody can run this command, and the same files give the same chain. Send the genesis to all founders, who verify
     it with `bflnode join`.
     """
+    model = {key: str(given[key]) for key in ("encoder", "text", "target", "recipe") if given.get(key)}
+    if given.get("python") and "recipe" not in model:
+        raise click.UsageError("--python is for --recipe.")
     if given["draft"] is not None:
-        click.echo(_draft(given["draft"], given["founders"]), nl=False)
+        click.echo(_draft(given["draft"], model, given), nl=False)
         return
+    if model:
+        raise click.UsageError(f"--{next(iter(model))} is for --draft; otherwise the network file has this setting.")
     if network is None or not members:
         raise click.UsageError(
             "give the network file and the founders' member files; --draft prints a network file to start from"
@@ -77,14 +96,23 @@ def found(network: Path | None, members: tuple[Path, ...], output: Path, as_json
     emit(answer, as_json, _show_founded)
 
 
-def _draft(data: str, founders: str | None) -> str:
+def _draft(data: str, model: dict[str, str], given: dict[str, Any]) -> str:
     from bflnode.fl.datasets import LoadOptions
     from bflnode.fl.samples import DatasetError
     from bflnode.node.data.datasets import TABLE, kind_and_place, read_data
-    from bflnode.node.founding.network_file import SOME_FOUNDERS, draft_for_tables, draft_text, fitting_model
+    from bflnode.node.founding.network_file import (
+        SOME_FOUNDERS,
+        draft_for_model,
+        draft_for_tables,
+        draft_text,
+        fitting_model,
+    )
 
+    founders = given["founders"]
     names = SOME_FOUNDERS if founders is None else tuple(name.strip() for name in founders.split(","))
     try:
+        if model:
+            return draft_for_model(_model_settings(data, model, given), names)
         if data.endswith(".toml"):
             return draft_for_tables(Path(data), names)
         if kind_and_place(data)[0] == TABLE:
@@ -99,11 +127,40 @@ def _draft(data: str, founders: str | None) -> str:
     return draft_text(*fitting_model([shard]), names)
 
 
+def _model_settings(data: str, model: dict[str, str], given: dict[str, Any]) -> dict[str, Any]:
+    """The draft's settings for an encoder, with the dataset's classes, or for a recipe, with its initial model."""
+    from dataclasses import replace
+
+    from bflnode.node.data.datasets import kind_and_place
+    from bflnode.node.founding.sites import model_settings
+    from bflnode.node.tasks.inputs import load_options, open_dataset
+    from bflnode.node.tasks.recipe_task import described_model, recipe_start
+    from bflnode.node.testnets.task import flag_spelling
+    from bflnode.storage.durable import write_durably
+
+    settings, (kind, path) = model_settings(model, flag_spelling), kind_and_place(data)
+    if settings.encoder:
+        with reading_bar() as progress:
+            options = replace(load_options(settings, Path(), flag_spelling), progress=progress)
+            return {**model, "classes": open_dataset(kind, path, options)[0].train.class_names}
+    require_free(Path(INITIAL_FILE), given["force"])
+    spec, weights = recipe_start(settings, Path(), given.get("python"), path)
+    try:
+        write_durably(Path(INITIAL_FILE), described_model(spec, weights))
+    except OSError as error:
+        raise CommandError(f"cannot write {INITIAL_FILE}: {error.strerror}: run this in another folder") from error
+    click.echo(f"wrote {INITIAL_FILE}: send it to all founders, with the network file and {settings.recipe}", err=True)
+    return {"recipe": spec.digest, "initial": INITIAL_FILE}
+
+
 def _described(founded: "Founded", code: str) -> dict[str, Any]:
     from bflnode.consensus.keys import account_text
+    from bflnode.fl.task_model import task_model
     from bflnode.node.privacy.guarantee import founding_privacy_text
+    from bflnode.node.tasks.notes import privacy_note, task_notes
 
-    genesis = founded.genesis
+    genesis, first = founded.genesis, founded.genesis.tasks[0]
+    model = task_model(first.specification.architecture, founded.manifest)
     return {
         "name": genesis.name,
         "chain_id": genesis.chain_id.hex(),
@@ -118,6 +175,9 @@ def _described(founded: "Founded", code: str) -> dict[str, Any]:
             for signed in sorted(founded.members, key=lambda signed: signed.member.name)
         ],
         "privacy": founding_privacy_text(genesis),
+        "privacy_note": privacy_note(first.terms, model.manifest),
+        "model_label": model.label,
+        "notes": list(task_notes(first.specification, first.terms, model.manifest)),
     }
 
 
@@ -188,6 +248,10 @@ def join(genesis: Path, yes: bool, home: "Home", as_json: bool, approval: str | 
 
 def _terms(joining: "Joining") -> dict[str, Any]:
     """What a founder gets into, beside who the others are."""
+    from bflnode.node.privacy.store import FIRST
+    from bflnode.node.tasks.notes import approval_command
+
+    manifest = joining.agreement.task.model.manifest
     genesis, network = joining.founded.genesis, joining.agreement.network
     task = genesis.tasks[0].specification
     return {
@@ -196,7 +260,8 @@ def _terms(joining: "Joining") -> dict[str, Any]:
         "architecture": task.architecture,
         "target": network.columns.target if network.columns else None,
         "columns": len(network.columns.columns) if network.columns else None,
-        "class_names": list(genesis.tasks[0].terms.class_names if genesis.tasks[0].terms else ()),
+        "class_names": list(manifest.class_names or joining.agreement.task.body.terms.class_names),
+        "recipe_command": approval_command(manifest.recipe, f"--data {FIRST}") if manifest.recipe else "",
         "initial_model": joining.agreement.initial_model,
         "rounds": task.rounds,
         "reward": task.reward,
@@ -210,8 +275,12 @@ def _terms(joining: "Joining") -> dict[str, Any]:
 def _show_network(answer: dict[str, Any]) -> None:
     from bflnode.node.formatting import tokens_text
 
+    from .measures import class_list
+
     _show_founders(answer["founders"])
-    classes = ", ".join(answer["class_names"]) or "numbered classes"
+    classes = class_list(answer["class_names"]) or "numbered classes"
+    if answer["recipe_command"]:
+        classes = "its code runs only after you approve it"
     learnt = f"{printable(answer['target'])} from {answer['columns']} columns, " if answer["target"] else ""
     newcomers = f"{answer['admits']} can admit {answer['newcomers']}" if answer["newcomers"] else "none"
     start = f", starting from model {short(answer['initial_model'])}" if answer["initial_model"] else ""
@@ -223,7 +292,7 @@ def _show_network(answer: dict[str, Any]) -> None:
             ("compare", f"{answer['code']}: the other founders must see the same code, ask them by phone"),
             ("edition", answer["edition"]),
             ("you are", answer["own"]),
-            ("task", f"{learnt}{answer['architecture']}: {classes}; {answer['rounds']} learning rounds{start}"),
+            ("task", f"{learnt}{answer['model_label']}: {classes}; {answer['rounds']} learning rounds{start}"),
             ("reward", f"{tokens_text(answer['reward'])} per learning round, shared among all participants"),
             ("votes", f"one of {len(answer['founders'])}: each founder stakes {tokens_text(answer['stake'])}"),
             ("new members", newcomers),
@@ -234,9 +303,12 @@ def _show_network(answer: dict[str, Any]) -> None:
 
 
 def _privacy(answer: dict[str, Any]) -> list[tuple[str, str]]:
-    return [("privacy", answer["privacy"])] if answer["privacy"] else []
+    privacy = answer["privacy"] or answer["privacy_note"]
+    return ([("privacy", privacy)] if privacy else []) + [("note", note) for note in answer["notes"]]
 
 
 def _show_joined(answer: dict[str, Any]) -> None:
     facts(approval_facts(answer))
+    if answer["recipe_command"]:
+        click.echo(f"to train, review the recipe and approve it: `{answer['recipe_command']} --home {answer['home']}`")
     click.echo(f"joined: start the node with `bflnode start --home {answer['home']}`")

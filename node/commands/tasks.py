@@ -31,6 +31,7 @@ if TYPE_CHECKING:
     from bflnode.node.config.home import Home
     from bflnode.node.queries.reader import Reader
     from bflnode.node.tasks.publish import Draft
+    from bflnode.node.tasks.task_file import TaskSettings
 
     from .task_report import Plan
 
@@ -41,6 +42,11 @@ RESULT_WAIT_S = 300.0
 """How long a result is looked for among the peers."""
 
 POLL_S = 0.5
+
+NO_MANIFESTS = (
+    "encoders, recipes, intensity, and class names that are long, non-ASCII or over 100 need edition 4: the chain's "
+    "validators can upgrade it, see `bflnode chain upgrade status`"
+)
 
 WHOLE = 10_000
 """Basis points of a reward, as in a task's terms."""
@@ -105,7 +111,7 @@ def _render_tasks(tasks: "list[learning_types.TaskLine]") -> None:
                 entry["name"],
                 short(entry["id"]),
                 entry["status"],
-                entry["architecture"],
+                entry.get("model_label", entry["architecture"]),
                 entry["rule"],
                 entry["pay"] or "bfln",
                 entry["clients"],
@@ -149,22 +155,30 @@ def task_show(reference: str, home: "Home", as_json: bool) -> None:
     help="Show the cost, the reward split and the current candidate participants, without publishing.",
 )
 @click.option("--yes", is_flag=True, help="Skip the confirmation prompt.")
+@click.option("--python", metavar="PATH", default="", help="Interpreter for the task's recipe; default: bflnode's.")
+@click.option(
+    "--recipe-data",
+    type=OwnPath(exists=True),
+    help="Local .npz or folder, for a Flower client that reads its data before it builds its model. Not published.",
+)
 @sending_options
-def task_publish(file: Path, dry_run: bool, yes: bool, wait: bool, home: "Home", as_json: bool) -> None:
+def task_publish(
+    file: Path, dry_run: bool, yes: bool, wait: bool, home: "Home", as_json: bool, **for_recipe: Any
+) -> None:
     """Publish a task and pay for all its learning rounds.
 
     FILE.toml is the task file. Validators must accept the task. This node serves the task's files until the validators
     have them; then it may go offline.
+
+    If the file names a recipe's folder, this command runs that code to build the initial model, also with --dry-run.
     """
-    from bflnode.node.tasks.publish import draft
     from bflnode.node.tasks.task_file import read_order
 
     from .task_report import render_plan, unprotected_text
 
     if as_json and not (yes or dry_run):
         raise click.UsageError("--json cannot prompt for confirmation: give --yes, or --dry-run.")
-    with reading_bar() as progress:
-        order = draft(read_order(file), file.parent, progress)
+    order = _draft(read_order(file), file.parent, home, dry_run, for_recipe)
     with reading(home) as reader:
         plan = _plan(reader, order)
         if dry_run:
@@ -177,12 +191,28 @@ def task_publish(file: Path, dry_run: bool, yes: bool, wait: bool, home: "Home",
             require_terminal("review the task with --dry-run, then give --yes")
             render_plan(plan)
             click.confirm("Publish this task?", abort=True)
-        elif plan["unprotected_files"] and not as_json:
-            click.echo(unprotected_text(plan), err=True)
+        elif not as_json:
+            for line in ([unprotected_text(plan)] if plan["unprotected_files"] else []) + plan["notes"]:
+                click.echo(line, err=True)
         _keep_files(home, order)
         sent = send(reader, home, order.body, reader.account(), wait=wait)
         answer = {**sent, "task": _wait_for_acceptance(reader, sent["id"])} if wait else {**sent}
     emit(answer, as_json, _render_published)
+
+
+def _draft(settings: "TaskSettings", folder: Path, home: "Home", dry_run: bool, for_recipe: dict[str, Any]) -> "Draft":
+    from bflnode.consensus.edition import rules_of
+    from bflnode.node.tasks.builder import manifest_setting
+    from bflnode.node.tasks.publish import draft
+
+    if any(for_recipe.values()) and not settings.recipe:
+        raise click.UsageError("--python and --recipe-data are for a task file that names a recipe.")
+    with reading(home) as reader:
+        has_manifests = rules_of(reader.edition()["edition"]).has_manifests
+    if manifest_setting(settings) and not (has_manifests or dry_run):
+        raise CommandError(NO_MANIFESTS)
+    with reading_bar() as progress:
+        return draft(settings, folder, progress, has_manifests=has_manifests, **for_recipe)
 
 
 def _plan(reader: "Reader", order: "Draft") -> "Plan":
@@ -190,6 +220,7 @@ def _plan(reader: "Reader", order: "Draft") -> "Plan":
     from bflnode.consensus.economy.terms import INITIAL_MODEL, task_files, terms_in_force, unsupported_term
     from bflnode.consensus.edition import rules_of
     from bflnode.node.privacy.guarantee import privacy_text
+    from bflnode.node.tasks.notes import participation_notes, task_notes
     from bflnode.node.tasks.publish import waiting_text
 
     specification, terms = order.body.specification, order.body.terms
@@ -198,10 +229,14 @@ def _plan(reader: "Reader", order: "Draft") -> "Plan":
     points = {name: getattr(terms, name) for name in ("value", "reputation", "aggregator", "centre")}
     edition = reader.edition()["edition"]
     accounts = [one["account"] for one in found["candidates"]] if terms.epsilon_milli else []
+    manifest = order.model.manifest
+    files = task_files(specification, terms)
     plan: Plan = {
         "name": specification.name,
         "architecture": specification.architecture,
-        "class_names": list(terms.class_names),
+        "class_names": list(manifest.class_names or terms.class_names),
+        "model_label": order.model.label,
+        "notes": [*task_notes(specification, terms, manifest), *participation_notes(manifest)],
         "rounds": specification.rounds,
         "reward": specification.reward,
         "pay": terms.pay.name.lower(),
@@ -215,11 +250,11 @@ def _plan(reader: "Reader", order: "Draft") -> "Plan":
         "privacy": privacy_text(terms_in_force(terms, rules_of(edition))),
         "waiting": waiting_text(order.body, rules_of(edition)),
         "spent": {one: spent for one in accounts if (spent := reader.account(reference=one).get("privacy"))},
-        "unprotected_files": [name for name in task_files(specification, terms) if name != INITIAL_MODEL],
+        "unprotected_files": [name for name in files if name not in (INITIAL_MODEL, "manifest")],
         "obstacle": "",
         **found,
     }
-    plan["obstacle"] = _obstacle(plan)
+    plan["obstacle"] = NO_MANIFESTS if order.manifest and not rules_of(edition).has_manifests else _obstacle(plan)
     if not plan["obstacle"] and unsupported_term(terms, rules_of(edition)):
         plan["obstacle"] = "times.approval needs edition 4: leave it out, or see `bflnode chain upgrade status`"
     return plan
@@ -280,7 +315,11 @@ def _render_published(answer: dict[str, Any]) -> None:
         click.echo(f"transaction {answer['id']} is waiting for a block")
         return
     click.echo(f"task {found['name']} ({short(found['id'])}) is in block {answer['height']}")
-    if found["status"] == "proposed":
+    if reason := found.get("status_reason"):
+        click.echo(reason)
+    if found["status"] == "cancelled":
+        click.echo("the task was cancelled, and its unspent escrow is refunded")
+    elif found["status"] == "proposed":
         click.echo(
             f"validators have until {moment(found['closes_ms'])} to accept it; keep this node running until then: "
             f"`bflnode task show {short(found['id'])}` lists the missing validators"
@@ -438,7 +477,7 @@ def _wait_for_end(reader: "Reader", reference: str) -> None:
     while (found := reader.task(reference=reference))["status"] not in ENDED:
         if not reader.is_running:
             raise CommandError(f"task {found['name']} is not over, and this node is stopped: start it")
-        text = f"learning round {found['round']} of {found['rounds']}"
+        text = found.get("status_reason") or f"learning round {found['round']} of {found['rounds']}"
         if text != said:
             said = text
             click.echo(text, err=True)

@@ -11,7 +11,7 @@ import click
 
 from .option_groups import GroupedCommand, OptionGroups
 from .options import VERIFICATION_FAILED, CommandError, OwnPath, examples, json_option
-from .output import emit, percent, reading_bar, table
+from .output import emit, reading_bar, table
 
 if TYPE_CHECKING:
     from bflnode.node.testnets.homes import Testnet
@@ -41,10 +41,12 @@ def _option_groups() -> OptionGroups:
 
 
 @contextmanager
-def _complaining() -> Iterator[None]:
+def _complaining(task_file: Path | None = None) -> Iterator[None]:
     """Turn what can go wrong with a testnet into one line, after the end of the log in question."""
     from bflnode.fl.architectures import UnknownArchitecture
     from bflnode.fl.samples import DatasetError
+    from bflnode.node.config.toml_file import TomlFileError
+    from bflnode.node.tasks.builder import OrderError
     from bflnode.node.testnets.processes import TestnetError
     from bflnode.node.testnets.report import ReportError
     from bflnode.node.workers.launcher_messages import LauncherError
@@ -55,6 +57,10 @@ def _complaining() -> Iterator[None]:
         for line in error.log:
             click.echo(f"  | {line}", err=True)
         raise CommandError(str(error)) from error
+    except (TomlFileError, OrderError) as error:
+        if task_file is None:
+            raise
+        raise CommandError(f"{task_file}, with the other options: {error}") from error
     except (DatasetError, UnknownArchitecture, LauncherError, ReportError) as error:
         raise CommandError(str(error)) from error
 
@@ -83,22 +89,24 @@ def _names(name: str | None) -> tuple[str, ...]:
 def init(output: Path, compose: bool, **values: Any) -> None:
     """Create the genesis, and a home with data for each node."""
     from bflnode.node.privacy.guarantee import founding_privacy_text
+    from bflnode.node.tasks.notes import privacy_note
     from bflnode.node.testnets.compose import write_compose_file
     from bflnode.node.testnets.homes import make_testnet
+    from bflnode.node.testnets.models import founding_model
     from bflnode.node.workers.aggregation_jobs import rule_text
 
     from .testnet_options import parse_options
 
     options = parse_options(values)
-    with _complaining(), reading_bar() as progress:
+    if compose and options.recipe and (options.sites or options.python):
+        raise click.UsageError("containers cannot reach a recipe's --sites or --python: leave out --compose.")
+    with _complaining(values["task"]), reading_bar() as progress:
         made = make_testnet(output, options, progress)
     genesis = made.homes[0].load_genesis()
-    task = genesis.tasks[0].specification
+    task, model = genesis.tasks[0].specification, founding_model(made.homes[0])
     click.echo(f"made {output}: {len(made.nodes)} nodes ({made.nodes[0]} to {made.nodes[-1]}), chain {genesis.name}")
-    click.echo(
-        f"  task {task.name}: {task.rounds} rounds, {task.architecture}, {rule_text(task)}, clusters {task.clusters}"
-    )
-    if privacy := founding_privacy_text(genesis):
+    click.echo(f"  task {task.name}: {task.rounds} rounds, {model.label}, {rule_text(task)}, clusters {task.clusters}")
+    if privacy := founding_privacy_text(genesis) or privacy_note(genesis.tasks[0].terms, model.manifest):
         click.echo(f"  privacy: {privacy}")
     click.echo(f"  chain id {genesis.chain_id.hex()}")
     if not options.sites:
@@ -173,14 +181,16 @@ def _show_statuses(nodes: Sequence["NodeStatus"]) -> None:
 def _status_row(node: "NodeStatus") -> tuple[object, ...]:
     from bflnode.node.formatting import plain_tokens
 
+    from .measures import metric_cell
+
     known, found = (node.name, node.pid or "down", node.rpc), node.status
     if found is None:
         return (*known, *["-"] * 7)
     round_ = f"{found['settled_rounds']} settled" if found["round"] is None else f"{found['round']}/{found['rounds']}"
-    accuracy = percent(found["accuracy"] and found["accuracy"]["post_accuracy"])
+    post = metric_cell(found["accuracy"], "post")
     # A stopped node's home holds the phase in which it stopped: the others are elsewhere by now.
     doing = (found["phase"], found["peers"]) if node.pid else ("-", "-")
-    return (*known, found["height"], found["head"][:12], round_, *doing, accuracy, plain_tokens(found["balance"]))
+    return (*known, found["height"], found["head"][:12], round_, *doing, post, plain_tokens(found["balance"]))
 
 
 @testnet.command(epilog=examples("bflnode testnet logs net -n 5", "bflnode testnet logs net node2 -f"))
@@ -238,6 +248,9 @@ def add(directory: Path) -> None:
         "bflnode testnet run --epsilon 2",
         "bflnode testnet run --task task.toml --set reward=5",
         "bflnode testnet run --sites clinics --target diagnosis",
+        "bflnode testnet run --sites photos --encoder dinov2-small",
+        "bflnode testnet run --sites banks --target label --text text --encoder minilm",
+        "bflnode testnet run --recipe my-recipe",
     ),
 )
 @click.option("--keep", type=OwnPath(), help="New folder in which to keep the testnet. Default: a temporary one.")
@@ -255,7 +268,7 @@ def run(keep: Path | None, as_json: bool, **values: Any) -> None:
 
     options = parse_options(values)
     with ExitStack() as stack:
-        stack.enter_context(_complaining())
+        stack.enter_context(_complaining(values["task"]))
         for number in (signal.SIGTERM, signal.SIGHUP):  # a supervisor, a closed terminal: as clean as Ctrl-C
             signal.signal(number, _interrupt)
         folder = keep or Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="bflnet-")))

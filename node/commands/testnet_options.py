@@ -9,13 +9,26 @@ from click.core import ParameterSource
 
 from bflnode.consensus.edition import FIRST_EDITION, LATEST_EDITION
 from bflnode.consensus.genesis import DEFAULTS_BY_RULE
-from bflnode.consensus.specification import PERMILLE
+from bflnode.consensus.specification import MAX_CLUSTERS, PERMILLE
+from bflnode.fl.encoders import BUILT_IN
 from bflnode.fl.text_file import parse_toml_text
 from bflnode.node.config.toml_file import parse_table, read_bytes
+from bflnode.node.founding.network_file import NetworkFile
 from bflnode.node.tasks.publish import with_absolute_paths
-from bflnode.node.tasks.task_file import FOR_TABLES, PRIVATE_IMAGES, PRIVATE_TRAINING, flatten, nest, setting_schemas
+from bflnode.node.tasks.task_file import (
+    ENCODER_TRAINING,
+    FOR_TABLES,
+    PRIVATE_IMAGES,
+    PRIVATE_TEXT,
+    PRIVATE_TRAINING,
+    TaskSettings,
+    flatten,
+    nest,
+    require_valid_values,
+    setting_schemas,
+)
 from bflnode.node.testnets.folder import MAX_PORT, TestnetOptions
-from bflnode.node.testnets.task import OPTION_FIELDS, flag_spelling, option_fields, option_values
+from bflnode.node.testnets.task import OPTION_FIELDS, SETTING_FLAGS, flag_spelling, option_fields, option_values
 from bflnode.node.workers.aggregation_jobs import choice_name
 
 from .option_groups import OptionGroups
@@ -23,8 +36,15 @@ from .options import FiniteRange, OwnPath
 
 _DEFAULTS = TestnetOptions()
 
-_SITE_OPTIONS = ("target", "cuts", "unit")
+_SITE_OPTIONS = ("target", "text", "cuts", "unit")
 _PARTITION_OPTIONS = ("validators", "dataset", "dataset_path", "alpha", "samples", "edition")
+
+
+class _ClusterRange(click.IntRange):
+    """Keeps the flag's released range, but shows the lower limit that the settings model enforces."""
+
+    def _describe_range(self) -> str:
+        return f"{self.min}<=x<={MAX_CLUSTERS}"
 
 
 def _option(flags: str, name: str, kind: Any, text: str, **extra: Any) -> click.Option:
@@ -59,6 +79,7 @@ def option_groups(datasets: Sequence[str], max_nodes: int) -> OptionGroups:
         "Network": _network_options(max_nodes),
         "Data: one dataset, partitioned over the nodes": _partition_options(datasets),
         "Data: one dataset per site": _site_options(),
+        "Model: a pretrained encoder, or your own code": _model_options(),
         "Task": _task_options(max_nodes),
         "Local training and privacy": _training_options(),
         "Aggregation": _aggregation_options(),
@@ -95,8 +116,25 @@ def _site_options() -> list[click.Option]:
     return [
         _option("--sites", "sites", OwnPath(exists=True, file_okay=False), sites),
         _option("--target", "target", str, "Column to predict in the sites' tables.", metavar="COLUMN"),
+        _option("--text", "text", str, "Column that a text encoder reads from the sites' tables.", metavar="COLUMN"),
         _option("--unit", "unit", str, unit, metavar="COLUMN"),
         _option("--cut", "cuts", FiniteRange(), cut, multiple=True),
+    ]
+
+
+def _model_options() -> list[click.Option]:
+    encoder = (
+        f"Frozen pretrained encoder: {', '.join(BUILT_IN)}, a Hugging Face repository or a folder; downloaded if "
+        f"missing. The nodes train a linear head, by default at learning rate {ENCODER_TRAINING['learning_rate']}."
+    )
+    recipe = (
+        "Folder with your PyTorch code or Flower app. Every node approves it and runs it as your user. Aggregation "
+        "defaults to FedAvg."
+    )
+    return [
+        _option("--encoder", "encoder", str, encoder, metavar="NAME"),
+        _option("--recipe", "recipe", OwnPath(exists=True, file_okay=False), recipe, metavar="FOLDER"),
+        _option("--python", "python", str, "Interpreter that runs the recipe. Default: bflnode's.", metavar="PATH"),
     ]
 
 
@@ -121,7 +159,7 @@ def _training_options() -> list[click.Option]:
         _setting(
             "training.learning_rate",
             f"Learning rate of local training. Default with epsilon: {PRIVATE_TRAINING['learning_rate']} for tables, "
-            f"{PRIVATE_IMAGES['learning_rate']} otherwise.",
+            f"{PRIVATE_TEXT['learning_rate']} for text, {PRIVATE_IMAGES['learning_rate']} otherwise.",
         ),
         _setting(
             "epsilon",
@@ -156,9 +194,8 @@ def _aggregation_options() -> list[click.Option]:
 
 
 def _clustering_options(max_nodes: int) -> list[click.Option]:
-    most = setting_schemas()["clusters"]["maximum"]
     return [
-        _setting("clusters", f"Number of client clusters; the chain accepts up to {most}.", maximum=max_nodes),
+        _option("--clusters", "clusters", _ClusterRange(1, max_nodes), "Number of client clusters."),
         _setting(
             "similarity",
             "Similarity metric for clustering: correlation of prototypes (mean embeddings) or of model updates. "
@@ -198,18 +235,24 @@ def parse_options(values: Mapping[str, Any]) -> TestnetOptions:
         if option.name in given and option.name in (_PARTITION_OPTIONS if has_sites else _SITE_OPTIONS):
             reason = "cannot be used with --sites, which founds a new network with one node and dataset per site"
             raise click.UsageError(f"{option.opts[-1]} {reason if has_sites else 'is for --sites'}.")
-    flags = {key: given.pop(name) for key in (*OPTION_FIELDS, "epsilon") if (name := key.rpartition(".")[2]) in given}
+    flags = {
+        key: given.pop(name) for key in (*OPTION_FIELDS, *SETTING_FLAGS) if (name := key.rpartition(".")[2]) in given
+    }
     if flags.get("min_participants") == 0:
         del flags["min_participants"]
-    from_file = _read_task(Path(given.pop("task"))) if "task" in given else {}
     assigned = with_absolute_paths(dict(map(_parse_assignment, given.pop("assignments", ()))), Path())
-    if has_sites or from_file or assigned or "epsilon" in flags:
-        return TestnetOptions(**given, agreed=nest(from_file | flags | assigned))
+    typed = flags | assigned
+    from_file = _read_task(Path(given.pop("task")), typed, has_sites) if "task" in given else {}
+    given |= {key: typed[key] for key in ("encoder", "recipe") if key in typed}
+    if has_sites or from_file or assigned or flags.keys() & SETTING_FLAGS:
+        return TestnetOptions(**given, agreed=nest(from_file | typed))
     return TestnetOptions(**given, **option_fields(flags))
 
 
-def _read_task(path: Path) -> dict[str, Any]:
-    return flatten(with_absolute_paths(parse_table(read_bytes(path, "task"), path, "task"), path.parent))
+def _read_task(path: Path, typed: Mapping[str, Any], has_sites: bool) -> dict[str, Any]:
+    table = parse_table(read_bytes(path, "task"), path, "task")
+    require_valid_values(NetworkFile if has_sites else TaskSettings, table, path, overridden=typed)
+    return flatten(with_absolute_paths(table, path.parent))
 
 
 def _parse_assignment(text: str) -> tuple[str, Any]:

@@ -268,10 +268,10 @@ def fitting_model(shards: Sequence[Shard]) -> tuple[str, tuple[str, ...]]:
     """A model that takes the data of several sites: the classes of all together, and the shape that most have.
 
     Returns:
-        The model's id, and the classes' names: in ASCII if the chain can hold them, otherwise as the sites have them.
+        The model's id, and the classes' names: in ASCII for the chain, or unchanged if the task needs a manifest.
     """
     classes = common_classes(shards, in_ascii)
-    if not fit_on_chain(classes):
+    if shards[0].preprocessing or not fit_on_chain(classes):
         classes = common_classes(shards)
     shape, _ = Counter(shard.input_shape for shard in shards).most_common(1)[0]
     kind = "mlp" if min(shape[1:]) < SMALLEST_PICTURE else "cnn"

@@ -9,8 +9,10 @@ Or one table with a column that names the site.
 
 import logging
 import re
+import shutil
 from collections import Counter
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from shlex import join as join_words
@@ -22,18 +24,30 @@ import tomli_w
 from bflnode.fl.class_names import number_of
 from bflnode.fl.datasets import LoadOptions, load, split_off_tests
 from bflnode.fl.file_tree import Progress
+from bflnode.fl.image_labels import LabelOptions
 from bflnode.fl.samples import DatasetError, Shard, printable
 from bflnode.fl.tables.checking import checked
 from bflnode.fl.tables.encoding import encoded
-from bflnode.fl.tables.loading import SiteTable, read_site
+from bflnode.fl.tables.formats import table_name
+from bflnode.fl.tables.loading import SiteTable, TableOptions, read_site
+from bflnode.fl.tables.questions import log_questions
 from bflnode.fl.tables.schema import Schema
 from bflnode.fl.tables.schema_text import PLACES, schema_beside
 from bflnode.fl.tables.sites import common_schema, parted
 from bflnode.node.config.toml_file import parse_table, parse_toml, read_bytes
-from bflnode.node.data.datasets import TABLE, kind_of
+from bflnode.node.data.datasets import FOLDER, IMAGES, TABLE, kind_of, shown
 from bflnode.node.data.ingest import Source
+from bflnode.node.tasks.builder import Spelling, check_model_settings, toml_spelling
+from bflnode.node.tasks.inputs import load_options, open_dataset
 from bflnode.node.tasks.publish import complete_architecture, fixed_input_shape, with_absolute_paths
-from bflnode.node.tasks.task_file import merge_settings
+from bflnode.node.tasks.task_file import (
+    DEFAULTS,
+    TaskSettings,
+    flatten,
+    merge_settings,
+    parse_settings,
+    require_valid_values,
+)
 
 from .introducing import founders_data, learnt_first
 from .network_file import MAX_NAME, NetworkFile, first_task, fitting_model
@@ -57,11 +71,13 @@ class Wish:
         target: the column to predict, where data are tables and nobody has written a schema.
         cuts: numbers at which that column is cut into classes.
         settings: of the network's file.
+        unit: the column that identifies the person.
     """
 
     target: str = ""
     cuts: Sequence[float] = ()
     settings: Mapping[str, Any] = field(default_factory=dict)
+    unit: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -85,6 +101,12 @@ class Site:
         """For the site's founder."""
         return Source(data=(self.kind, self.path), read=self.read)
 
+    def source_with(self, wish: Wish) -> Source:
+        """The source with the named columns, which for images are those of their labels table."""
+        if self.kind == IMAGES:
+            return replace(self.source, labels=LabelOptions(target=wish.target, unit=wish.unit))
+        return replace(self.source, table=TableOptions(unit=wish.unit))
+
 
 def sites_in(folder: Path) -> tuple[Site, ...]:
     """The sites in a folder, by name.
@@ -105,6 +127,46 @@ def sites_in(folder: Path) -> tuple[Site, ...]:
     return sites
 
 
+def recipe_sites(folder: Path, scratch: Path) -> tuple[Site, ...]:
+    """The sites in a folder as a recipe gets them: each a classification .npz, or a folder that bflnode does not read.
+
+    Any other file is copied to `scratch/SITE/data.SUFFIX`. The .npz files of all sites are treated alike.
+    """
+    sites = sites_in(folder)
+    if all(site.kind == "npz" for site in sites):
+        with suppress(DatasetError):
+            return tuple(replace(site, read=load(site.kind, site.path)) for site in sites)
+    return tuple(Site(site.name, FOLDER, _as_folder(site.path, scratch / site.name)) for site in sites)
+
+
+def _as_folder(path: Path, place: Path) -> Path:
+    if path.is_dir():
+        return path
+    name = "data" + path.name.removeprefix(table_name(path))
+    place.mkdir(mode=0o700, parents=True, exist_ok=True)
+    shutil.copyfile(path, place / name)
+    _log.warning("%s: the recipe gets a folder with a copy of this file, named %s", path, name)
+    return place
+
+
+def stated_settings(folder: Path, wish: Wish) -> dict[str, Any]:
+    """The settings in the sites' network file and in the wish, before any data is read; raises `HomeError`."""
+    file = folder / NETWORK_FILE
+    stated = parse_table(read_bytes(file, "network"), file, "network") if file.is_file() else {}
+    require_valid_values(NetworkFile, stated, file, overridden=flatten(wish.settings))
+    stated = merge_settings(with_absolute_paths(stated, folder), wish.settings)
+    return stated | ({"target": wish.target} if wish.target and stated.get("text") else {})
+
+
+def model_settings(stated: Mapping[str, Any], spell: Spelling = toml_spelling) -> TaskSettings:
+    """The task settings among those, checked before the slow reading of data; raises `HomeError`."""
+    network_keys = NetworkFile.model_fields.keys() - TaskSettings.model_fields.keys()
+    task = {key: value for key, value in stated.items() if key not in network_keys}
+    settings = parse_settings({"name": DEFAULTS.name, "architecture": "", "reward": DEFAULTS.reward, **task})
+    check_model_settings(settings, spell)
+    return settings
+
+
 def agreed_by(
     folder: Path, sites: Sequence[Site], wish: Wish, progress: Progress
 ) -> tuple[Mapping[str, Any], tuple[Site, ...]]:
@@ -116,25 +178,35 @@ def agreed_by(
     Raises:
         HomeError, DatasetError: they can't learn together; it says why.
     """
-    file = folder / NETWORK_FILE
-    agreed = parse_table(read_bytes(file, "network"), file, "network") if file.is_file() else {}
-    agreed = merge_settings(with_absolute_paths(agreed, folder), wish.settings)
-    named = str(agreed.get("architecture", ""))
+    file, agreed = folder / NETWORK_FILE, stated_settings(folder, wish)
+    settings = model_settings(agreed)
     tables = [site for site in sites if site.kind == TABLE]
-    if "schema" not in agreed and tables:
+    is_open = not (settings.recipe or "schema" in agreed)
+    has_shape = "/" in settings.architecture or settings.encoder
+    if is_open and tables and not settings.encoder:
         schema = schema_beside(file) or _common_schema(
-            file, {site.name: read_site(site.path, progress=progress) for site in tables}, wish
+            file, {site.name: read_site(site.path, site.source_with(wish).table, progress) for site in tables}, wish
         )
         agreed["schema"] = schema.to_document()
-    elif "schema" not in agreed and not ("/" in named and "classes" in agreed):
-        options = LoadOptions(input_shape=fixed_input_shape(named), progress=progress, is_for_new_model=True)
-        shards = [load(site.kind, site.path, options) for site in sites]
+    elif is_open and not (has_shape and "classes" in agreed):
+        shape = fixed_input_shape(settings.architecture)
+        options = replace(load_options(settings, folder), class_names=None, input_shape=shape, progress=progress)
+        shards = _read_sites(sites, wish, options)
         sites = [replace(site, read=shard) for site, shard in zip(sites, shards, strict=True)]
         model, classes = fitting_model(shards)
         _tell_of_lone_classes(sites, shards, classes)
-        agreed = {"classes": classes, **agreed, "architecture": complete_architecture(named, model)}
+        agreed = {"classes": classes, **agreed, "architecture": complete_architecture(settings.architecture, model)}
     founders = [site.name for site in sites]
     return {"name": _name(folder.absolute()), "founders": founders, **agreed}, tuple(sites)
+
+
+def _read_sites(sites: Sequence[Site], wish: Wish, options: LoadOptions) -> list[Shard]:
+    """Each site's data in its own classes. A mistake at the last site is reported before the first is encoded."""
+    options = replace(options, table=replace(options.table, unit=wish.unit))
+    opened = [
+        open_dataset(site.kind, site.path, replace(options, labels=site.source_with(wish).labels)) for site in sites
+    ]
+    return [encode(records) for records, encode in opened]
 
 
 def _tell_of_lone_classes(sites: Sequence[Site], shards: Sequence[Shard], classes: Sequence[str]) -> None:
@@ -142,12 +214,12 @@ def _tell_of_lone_classes(sites: Sequence[Site], shards: Sequence[Shard], classe
     own = [{number_of(name, classes): name for name in shard.train.class_names} for shard in shards]
     owners = Counter(label for labels in own for label in labels)
     lone = [
-        f"{site.name}: {', '.join(printable(name) for label, name in labels.items() if owners[label] == 1)}"
+        f"{site.name}: {shown(tuple(printable(name) for label, name in labels.items() if owners[label] == 1))}"
         for site, labels in zip(sites, own, strict=True)
         if any(owners[label] == 1 for label in labels)
     ]
     if lone:
-        text = "%d classes, some of which occur at only one site (%s): if two mean the same, name their folders alike"
+        text = "%d classes, some of which occur at only one site (%s): if two mean the same, give them one name"
         _log.warning(text, len(classes), "; ".join(lone))
 
 
@@ -167,7 +239,7 @@ def data_of_all(place: Path, column: str, wish: Wish, progress: Progress) -> Map
         agreed, sites = agreed_by(place, sites_in(place), wish, progress)
         network = parse_toml(NetworkFile, tomli_w.dumps(agreed).encode(), place / NETWORK_FILE, "network")
         learnt = learnt_first(first_task(network, place))
-        read = {site.name: founders_data(network, learnt, site.source, progress) for site in sites}
+        read = {site.name: founders_data(network, learnt, site.source_with(wish), progress) for site in sites}
         return {name: shard for name, (shard, _) in read.items() if shard is not None}
     if not column:
         raise DatasetError(f"{place}: name the column that identifies the site, or give a folder with a file for each")
@@ -175,6 +247,7 @@ def data_of_all(place: Path, column: str, wish: Wish, progress: Progress) -> Map
     tables = {name: replace(whole, table=part) for name, part in parted(whole.table, column).items()}
     given = Schema.from_document(wish.settings["schema"]) if "schema" in wish.settings else None
     schema = given or schema_beside(place) or _common_schema(place, tables, wish)
+    log_questions(whole.table, whole.check(schema).findings)
     return {name: split_off_tests(encoded(read.table, schema, read.answers)) for name, read in tables.items()}
 
 
@@ -187,8 +260,10 @@ def _common_schema(place: Path, tables: Mapping[str, SiteTable], wish: Wish) -> 
         )
     schema = common_schema([read.table for read in tables.values()], wish.target, wish.cuts)
     for name, read in tables.items():
-        finding = next((one for one in checked(read.table, schema, read.answers).findings if one.is_serious), None)
+        findings = checked(read.table, schema, read.answers).findings
+        finding = next((one for one in findings if one.is_serious), None)
         if finding is not None:
+            log_questions(read.table, [one for one in findings if one is not finding])
             largest = max((read.table for read in tables.values()), key=lambda table: table.rows).path
             cuts = [f"--cut={cut:g}" for cut in wish.cuts]
             draft = ["bflnode", "data", "schema", largest, "--target", wish.target, *cuts, "-o", written]
@@ -206,6 +281,6 @@ def _is_remark(path: Path) -> bool:
 
 def _name(path: Path) -> str:
     """A name for a node and its folder."""
-    plain = normalize("NFKD", path.name if path.is_dir() else path.stem).encode("ascii", "ignore").decode()
+    plain = normalize("NFKD", table_name(path)).encode("ascii", "ignore").decode()
     name = re.sub(r"[^A-Za-z0-9._-]+", "-", plain).strip("-._")[:MAX_NAME] or "site"
     return f"{name}-site" if name.lower() in TAKEN_FOLDERS else name

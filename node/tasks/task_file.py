@@ -5,7 +5,7 @@ the settings into a task.
 """
 
 from collections import Counter
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from contextlib import suppress
 from functools import cache
 from pathlib import Path
@@ -329,6 +329,25 @@ def parse_settings(table: Mapping[str, Any]) -> TaskSettings:
         return TaskSettings.model_validate(table)
     except ValidationError as error:
         raise TomlFileError(": ".join(filter(None, first_fault(error)))) from error
+
+
+def require_valid_values(
+    kind: type[TaskSettings], table: Mapping[str, Any], path: Path, overridden: Collection[str] = ()
+) -> None:
+    """Check each setting by itself, in a file that other sources complete; `overridden` has the keys that they replace.
+
+    Raises:
+        TomlFileError: names the file and the setting.
+    """
+    flat = {key: value for key, value in flatten(table).items() if key not in overridden}
+    base = {"name": DEFAULTS.name, "architecture": "", "reward": DEFAULTS.reward}
+    for key, value in flat.items():
+        try:
+            kind.model_validate(base | nest({key: value}))
+        except ValidationError as error:
+            where, fault = first_fault(error)
+            if f"{where}.".startswith(f"{key}."):
+                raise TomlFileError(f"{path}: {where}: {fault}") from error
 
 
 @cache

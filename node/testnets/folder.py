@@ -75,6 +75,9 @@ class TestnetOptions:
         agreed: any task settings, spelled as in a task file, with or without sites. They override the fields above;
             a field that has its default counts as not set.
         unit: the column that identifies the person in the sites' tables.
+        encoder: the task's encoder, which is downloaded if necessary, unlike one in `agreed`.
+        recipe: the folder of the task's recipe, which every home approves.
+        python: the recipe's interpreter; empty for the one that runs bflnode.
     """
 
     validators: int = DEFAULTS.participants
@@ -112,6 +115,9 @@ class TestnetOptions:
     cuts: Sequence[float] = field(default_factory=list)
     agreed: Mapping[str, Any] = field(default_factory=dict)
     unit: str = ""
+    encoder: str = ""
+    recipe: str = ""
+    python: str = ""
 
     @property
     def clients_min(self) -> int:

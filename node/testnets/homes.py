@@ -25,7 +25,7 @@ from unicodedata import normalize
 import tomli_w
 
 from bflnode.consensus.block import Validator
-from bflnode.consensus.economy.terms import NO_BLOB, Pay, Terms
+from bflnode.consensus.economy.terms import NO_BLOB, Terms
 from bflnode.consensus.edition import FIRST_EDITION
 from bflnode.consensus.genesis import (
     MAX_SUPPLY,
@@ -43,10 +43,12 @@ from bflnode.consensus.keys import account_text
 from bflnode.consensus.task import (
     Deadlines,
 )
-from bflnode.consensus.types import TOKEN, Hash
-from bflnode.fl import architectures, datasets, partition, population, prototypes
+from bflnode.consensus.types import TOKEN, BlobId, Hash
+from bflnode.fl import datasets, partition, population, prototypes
 from bflnode.fl.file_tree import Progress, silent
+from bflnode.fl.recipes.validation import pack_arrays
 from bflnode.fl.samples import DatasetError, LabelledData, Shard, without_empty_numbers
+from bflnode.fl.task_model import RecipeModel, TaskModel, manifest_bytes, task_model
 from bflnode.node.config.account_names import add_names
 from bflnode.node.config.home import Home, HomeError, expanded, make_home, read_secret_key, write_seed
 from bflnode.node.config.settings import load_configuration
@@ -62,11 +64,14 @@ from bflnode.node.tasks.builder import (
     build_specification,
     check_settings,
     check_task,
+    manifest_setting,
     needs_probe_set,
     optional_terms,
     unused_settings,
 )
+from bflnode.node.tasks.inputs import classifier_manifest, load_options, open_dataset
 from bflnode.node.tasks.publish import complete_architecture, fixed_input_shape, initial_weights, samples_for
+from bflnode.node.tasks.recipe_task import recipe_validation
 from bflnode.node.tasks.task_file import TaskSettings
 from bflnode.storage.blob_store import BlobStore
 
@@ -81,8 +86,16 @@ from .folder import Testnet as Testnet
 from .folder import TestnetOptions as TestnetOptions
 from .folder import load_testnet as load_testnet
 from .folder import require_unused as require_unused
+from .models import (
+    approve_recipe,
+    describe_for_dataset,
+    fetch_if_missing,
+    log_notes,
+    require_approval,
+    with_model_settings,
+)
 from .sites import make_of_sites
-from .task import effective_options, flag_spelling, task_settings
+from .task import REGISTRATION_S, effective_options, flag_spelling, task_settings
 
 _log = logging.getLogger(__name__)
 
@@ -120,9 +133,12 @@ def make_testnet(directory: Path, options: TestnetOptions, progress: Progress = 
     """
     directory = directory.absolute()
     require_unused(directory)
+    options = with_model_settings(options)
     if options.sites:
         return make_of_sites(directory, options, progress)
+    require_approval(options, options.agreed)
     settings = task_settings(options)
+    fetch_if_missing(options)
     options = effective_options(options, settings)
     data = _load_data(options, settings, progress)
     try:
@@ -146,6 +162,8 @@ def _write(directory: Path, options: TestnetOptions, data: "_Data") -> Testnet:
         earlier = addresses[:index]  # one side of each pair dials: all at once from both would double the work
         _fill_home(directory, home, earlier, (ports[2 * index], ports[2 * index + 1]), options)
         datasets.save_shard(home.shard, data.shards[index])
+        approve_recipe(home, options, index, len(homes))
+    log_notes(homes[0])
     for index, shard in enumerate(data.shards[options.validators :]):
         datasets.save_shard(directory / "spare" / f"shard{index}.npz", shard)
     testnet = Testnet(directory, options, tuple(home.root.name for home in homes))
@@ -178,7 +196,9 @@ def add_node(testnet: Testnet) -> tuple[Testnet, Home]:
             account = home.load_account()
             credential = sign_credential(directory / "admission.key", home.load_genesis(), account)
             write_credential(home, account, credential)
-            spare[0].rename(home.shard)
+            shutil.copy(spare[0], home.shard)
+            approve_recipe(home, testnet.options, len(taken), len(taken) + 1)
+            spare[0].unlink()
     except OSError as error:
         raise HomeError(f"cannot add a node to {directory}: {error.strerror}: {error.filename}") from error
     grown = replace(testnet, nodes=(*testnet.nodes, home.root.name))
@@ -201,33 +221,77 @@ def peer_address(home: Home, port: int, host: str = "127.0.0.1") -> str:
 
 @dataclass(frozen=True, slots=True)
 class _Data:
+    """The nodes' data, and the task with its files; a sample file that the task lacks is empty."""
+
     shards: tuple[Shard, ...]
-    held: partition.HeldOut
-    architecture: architectures.Architecture
+    test: Shard
     settings: TaskSettings
+    model: TaskModel
+    initial: bytes
+    probe: bytes
+    validation: bytes
 
 
 def _load_data(options: TestnetOptions, settings: TaskSettings, progress: Progress) -> _Data:
-    path = expanded(options.dataset_path) if options.dataset_path else None
-    share = population.DIGITS_TEST_SHARE if options.dataset == "digits" else datasets.TEST_SHARE
-    how = datasets.LoadOptions(
-        seed=options.seed,
-        test_share=share,
-        input_shape=fixed_input_shape(settings.architecture),
-        class_names=settings.classes or None,
-        progress=progress,
-        is_for_new_model=True,
-    )
-    whole = datasets.load(options.dataset, path, how)
-    whole = whole if settings.classes else without_empty_numbers(whole)
+    whole = _read_dataset(options, settings, progress)
     settings = _completed(settings, options, whole)
-    architecture = population.fitting_architecture(settings.architecture, options.dataset, whole)
+    network = (
+        None if settings.recipe else population.fitting_architecture(settings.architecture, options.dataset, whole)
+    )
+    shards, held = _partition(whole, options, settings)
+    needed, names = _needed(settings, options.edition), whole.train.class_names
+    test = Shard(held.global_test, held.global_test, preprocessing=whole.preprocessing)
+    if network is None:
+        validation = recipe_validation(settings, Path())
+        if needed["validation"] and not validation:
+            validation = pack_arrays({"x": held.validation.inputs, "y": held.validation.labels})
+        recipe, initial = describe_for_dataset(settings, options.python, shards[0])
+        return _Data(shards, test, settings, RecipeModel(recipe, recipe.table), initial, b"", validation)
+    own = samples_for(settings, Path(), network, names)
+    probe = own.probe if own.probe and needs_probe_set(settings) else held.probe
+    return _Data(
+        shards,
+        test,
+        settings,
+        task_model(network.id, classifier_manifest(names, whole.preprocessing) if manifest_setting(settings) else b""),
+        initial_weights(settings, Path(), network),
+        _sample_file(probe) if needed["probe"] else b"",
+        _sample_file(own.validation or held.validation) if needed["validation"] else b"",
+    )
+
+
+def _read_dataset(options: TestnetOptions, settings: TaskSettings, progress: Progress) -> Shard:
+    """The dataset as model inputs. Only the samples that the testnet uses are encoded."""
+    path = expanded(options.dataset_path) if options.dataset_path else None
+    how = replace(
+        load_options(settings, Path(), flag_spelling),
+        seed=options.seed,
+        test_share=population.DIGITS_TEST_SHARE if options.dataset == "digits" else datasets.TEST_SHARE,
+        input_shape=fixed_input_shape(settings.architecture),
+        progress=progress,
+    )
+    try:
+        whole, encode = open_dataset(options.dataset, path, how)
+    except DatasetError as error:
+        if not settings.recipe:
+            raise
+        raise DatasetError(f"{error}; data in a recipe's own format needs --sites, with one file per node") from error
+    if whole.preprocessing.encoder is not None and not (settings.encoder or settings.recipe):
+        raise DatasetError(f"{path} holds embeddings: give --encoder {whole.preprocessing.encoder.name}")
+    whole = whole if settings.classes or settings.recipe else without_empty_numbers(whole)
     if options.samples and options.samples < len(whole.train):
         tests = max(1, min(len(whole.test), options.samples))
-        whole = Shard(
-            partition.subset(whole.train, options.samples, options.seed),
-            partition.subset(whole.test, tests, options.seed),
+        whole = replace(
+            whole,
+            train=partition.subset(whole.train, options.samples, options.seed),
+            test=partition.subset(whole.test, tests, options.seed),
         )
+    return encode(whole)
+
+
+def _partition(
+    whole: Shard, options: TestnetOptions, settings: TaskSettings
+) -> tuple[tuple[Shard, ...], partition.HeldOut]:
     sizes = population.held_out_sizes(whole)
     if options.dataset in OWN_DATA:
         sizes |= {name: 0 for name, is_needed in _needed(settings, options.edition).items() if not is_needed}
@@ -242,18 +306,17 @@ def _load_data(options: TestnetOptions, settings: TaskSettings, progress: Progre
     except DatasetError as error:
         whose = f"{options.validators} --validators and {SPARE_SHARDS} later nodes"
         raise DatasetError(f"the dataset cannot be partitioned for {whose}: {error}") from error
-    own = samples_for(settings, Path(), architecture, whole.train.class_names)
-    probe = own.probe if own.probe and needs_probe_set(settings) else held.probe
-    held = replace(held, probe=probe, validation=own.validation or held.validation)
-    return _Data(partition.shards_of(held.rest, parts), held, architecture, settings)
+    shards = partition.shards_of(held.rest, parts)
+    return tuple(replace(shard, preprocessing=whole.preprocessing, unit=whole.unit) for shard in shards), held
 
 
 def _completed(settings: TaskSettings, options: TestnetOptions, whole: Shard) -> TaskSettings:
     """The settings with the defaults that depend on the data and the nodes, checked again."""
     # DP noise grows with the number of weights, and convolutions need pretrained ones.
     name = settings.architecture or ("linear" if settings.epsilon and not settings.initial else "")
+    name = complete_architecture(name, population.default_architecture(options.dataset, whole))
     defaults = {
-        "architecture": complete_architecture(name, population.default_architecture(options.dataset, whole)),
+        "architecture": "" if settings.recipe else name,
         "max_participants": settings.max_participants or max(MOST_PARTICIPANTS, options.validators + SPARE_SHARDS),
     }
     settings = settings.model_copy(update=defaults)
@@ -269,21 +332,21 @@ def _make_genesis(
     write_seed(directory / "admission.key", secrets.token_bytes(32))
     admission = read_secret_key(directory / "admission.key").account
     accounts = sorted(home.load_account() for home in homes)
-    settings, model, key = data.settings, data.architecture, Hash(secrets.token_bytes(32))
-    initial_model = blobs.put(initial_weights(settings, Path(), model))
-    needed, terms = _needed(settings, options.edition), _local_terms(settings, key)
-    probe_set = blobs.put(_sample_file(data.held.probe)) if needed["probe"] else NO_BLOB
-    validation_set = NO_BLOB
-    if terms is None or terms.pay is Pay.BFLN:
-        if needed["validation"]:
-            validation_set = blobs.put(_sample_file(data.held.validation))
-    else:
-        validation_set = blobs.put(seal(_sample_file(data.held.validation), key))
+    settings, model, key = data.settings, data.model, Hash(secrets.token_bytes(32))
+    validation = data.validation
+    if settings.pay == "shapley":
+        validation = seal(validation, key)
         requester = next(home for home in homes if home.load_account() == accounts[0])
         SealKeys(requester.seals).keep(key)
-    _save_test_set(directory / "test.npz", data.held.global_test)
-    inputs = TaskInputs(model.id, model.classes, model.size_bytes, initial_model, probe_set, validation_set)
-    specification = build_specification(settings, inputs, _local_deadlines(options.validators))
+    *files, manifest = (
+        blobs.put(file) if file else NO_BLOB for file in (data.initial, data.probe, validation, manifest_bytes(model))
+    )
+    _save_test_set(directory / "test.npz", data.test)
+    deadlines = _local_deadlines(options.validators)
+    if settings.recipe:  # its models may take minutes to transfer and aggregate
+        deadlines = replace(default_deadlines(), grace_floor_ms=deadlines.grace_floor_ms)
+    inputs = TaskInputs(model.id, model.classes, model.size_bytes, *files)
+    specification, terms = build_specification(settings, inputs, deadlines), _local_terms(settings, key, manifest)
     check_task(specification, terms)
     genesis = Genesis(
         name=f"testnet-{_in_ascii(directory.name)}"[:64],
@@ -318,10 +381,14 @@ def _in_ascii(name: str) -> str:
     return normalize("NFKD", name).encode("ascii", "ignore").decode()
 
 
-def _local_terms(settings: TaskSettings, key: Hash) -> Terms | None:
+def _local_terms(settings: TaskSettings, key: Hash, manifest: BlobId) -> Terms | None:
     """Terms with deadlines for one machine, where a silent node is noticed within minutes."""
-    terms = optional_terms(settings, key)
-    return None if terms is None else replace(terms, unseal_ms=60_000, value_ms=300_000, judge_ms=300_000)
+    terms = optional_terms(settings, key, manifest)
+    return (
+        terms
+        if terms is None or settings.recipe
+        else replace(terms, unseal_ms=60_000, value_ms=300_000, judge_ms=300_000)
+    )
 
 
 def _local_parameters(validators: int) -> Parameters:
@@ -350,7 +417,7 @@ def _local_deadlines(nodes: int) -> Deadlines:
     """
     return replace(
         default_deadlines(),
-        registration_ms=120_000,
+        registration_ms=1_000 * REGISTRATION_S,
         commit_ms=600_000,
         reveal_ms=30_000,
         available_ms=60_000,
@@ -364,10 +431,10 @@ def _sample_file(data: LabelledData) -> bytes:
     return prototypes.serialize_samples(data.inputs, data.labels)
 
 
-def _save_test_set(path: Path, data: LabelledData) -> None:
+def _save_test_set(path: Path, data: Shard) -> None:
     """A shard file for its owner only, whose both halves are the same: one format for all data files."""
     path.touch(mode=0o600)
-    datasets.save_shard(path, Shard(data, data))
+    datasets.save_shard(path, data)
 
 
 def _fill_home(

@@ -32,11 +32,15 @@ from bflnode.consensus.task import SettledClient, SettledRound, Task, TaskSpecif
 from bflnode.consensus.transaction import model_commitment
 from bflnode.consensus.types import AccountId, Amount, BlobId
 from bflnode.fl.evaluation import Means, means_of
+from bflnode.fl.manifest import is_recipe
+from bflnode.fl.metrics import Metrics
 from bflnode.node.audit.verify import verify_chain
 from bflnode.node.config.home import Home
 from bflnode.node.privacy.guarantee import founding_privacy_text
+from bflnode.node.queries.manifests import known_model
 from bflnode.node.state.journal import EVALUATIONS, Journal, RoundEntry
 from bflnode.node.state.stored_chain import open_store
+from bflnode.node.tasks.notes import privacy_note
 from bflnode.storage.blob_store import BlobStore
 from bflnode.storage.chain_store import ChainStore
 from bflnode.storage.errors import MissingError
@@ -102,6 +106,7 @@ class RoundLine:
         aggregator_income: fees and dust, in micro-tokens.
         payments: one a client.
         measured: all that nodes measured on their own test data, as means: `received`, `post`, `control`.
+        metrics: for the same stages, the unweighted mean of each named metric over the nodes that report it.
     """
 
     number: int
@@ -122,6 +127,7 @@ class RoundLine:
     aggregator_income: Amount
     payments: tuple[Payment, ...]
     measured: Mapping[str, Means | None] = field(default_factory=dict)
+    metrics: Mapping[str, Metrics] = field(default_factory=dict)
 
 
 @dataclass(frozen=True, slots=True)
@@ -267,6 +273,7 @@ class _Reporter:
                 "supply": self._genesis.supply,
                 "nodes": len(self._nodes),
                 "privacy": founding_privacy_text(self._genesis),
+                **self._model_facts(),
             },
             options=asdict(self._testnet.options),
             checks=(
@@ -399,6 +406,15 @@ class _Reporter:
 
     # Figures
 
+    def _model_facts(self) -> dict[str, Any]:
+        first = all_tasks(self._state)[0]
+        model = next(filter(None, (known_model(node.blobs, first) for node in self._nodes)), None)
+        return {
+            "model": first.specification.architecture if model is None else model.label,
+            "is_recipe": is_recipe(first.specification.architecture),
+            "privacy_note": "" if model is None else privacy_note(first.terms, model.manifest),
+        }
+
     def _packer(self, record: SettledRound) -> str:
         """Who proposed the block with the aggregation; where every attempt was void, the one that ended the last."""
         found = None if record.aggregation is None else self._reference.transaction(record.aggregation.transaction)
@@ -427,6 +443,7 @@ class _Reporter:
             aggregator_income=record.aggregator_income,
             payments=tuple(self._payment(client) for client in record.clients),
             measured={name: means_of([*filter(None, (getattr(own, name) for own in entries))]) for name in EVALUATIONS},
+            metrics={stage: means for stage in EVALUATIONS if (means := _mean_metrics(entries, stage))},
         )
 
     def _payment(self, client: SettledClient) -> Payment:
@@ -508,6 +525,12 @@ def _paid(record: SettledRound) -> Iterator[SettledClient]:
 def _is_of(entry: RoundEntry, record: SettledRound) -> bool:
     slot = record.slot
     return (entry.task, entry.number, entry.attempt) == (slot.task.hex(), slot.number, slot.attempt)
+
+
+def _mean_metrics(entries: Sequence[RoundEntry], stage: str) -> Metrics:
+    reported = [entry.metrics.get(stage, {}) for entry in entries]
+    names = dict.fromkeys(name for metrics in reported for name in metrics)
+    return {name: fmean(metrics[name] for metrics in reported if name in metrics) for name in names}
 
 
 def _mean(values: Sequence[float | None]) -> float | None:

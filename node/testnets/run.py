@@ -23,6 +23,7 @@ from bflnode.node.workers.launcher_messages import StartProcess
 from . import processes
 from .homes import Testnet, TestnetOptions, make_testnet, require_unused
 from .processes import NodeStatus, TestnetError
+from .recipe_failures import RecipeFailures
 
 WATCH_INTERVAL_S = 0.5
 """Between two looks at all nodes: each costs every node a few milliseconds."""
@@ -81,7 +82,7 @@ def run_testnet(directory: Path, options: TestnetOptions, view: View) -> dict[st
         TestnetError: a node ended or nothing goes on.
     """
     timings = Timings()
-    view.step("creating homes, starting the launcher")
+    view.step(f"{'encoding the data, ' if options.encoder else ''}creating homes, starting the launcher")
     with _launched(directory, options, timings, view.read) as (testnet, client):
         view.step("starting nodes")
         processes.up(testnet)
@@ -89,8 +90,9 @@ def run_testnet(directory: Path, options: TestnetOptions, view: View) -> dict[st
         view.step("learning")
         _watch(testnet, view)
         timings.lap("learning")
-        view.step("evaluating the last local-only baselines")
-        _wait_for_measurements(testnet)
+        if not options.recipe:  # nodes train no baseline for a recipe
+            view.step("evaluating the last local-only baselines")
+            _wait_for_measurements(testnet)
         timings.lap("measuring")
         view.step("stopping nodes")
         processes.stop_nodes(testnet)
@@ -147,9 +149,12 @@ def _watch(testnet: Testnet, view: View) -> None:
         TestnetError: nothing goes on.
     """
     height, end = -1, time.monotonic() + STALL_DEADLINE_S
+    failures = RecipeFailures(testnet) if testnet.options.recipe else None
     while True:
         statuses = processes.statuses(testnet)
         view.update(testnet, statuses)
+        if failures is not None:
+            failures.check(statuses)
         front = max((found.status["height"] for found in statuses if found.status is not None), default=-1)
         if front > height:
             height, end = front, time.monotonic() + STALL_DEADLINE_S

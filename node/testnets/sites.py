@@ -13,21 +13,31 @@ import tomli_w
 
 from bflnode.fl.file_tree import Progress
 from bflnode.fl.tables.drafting import DRAFT_WARNING
-from bflnode.fl.tables.loading import TableOptions, read_site
 from bflnode.fl.tables.schema_text import schema_beside
-from bflnode.fl.tables.sites import common_schema
 from bflnode.node.clock import now_ms
 from bflnode.node.config.home import Home, HomeError, expanded
 from bflnode.node.config.settings import change_settings
-from bflnode.node.data.datasets import TABLE
+from bflnode.node.data.datasets import IMAGES, TABLE
 from bflnode.node.founding.founding_file import founding_text
 from bflnode.node.founding.genesis import found
 from bflnode.node.founding.introducing import NewFounder, introduce
 from bflnode.node.founding.joining import check_genesis, join
 from bflnode.node.founding.member import SignedMember, read_members
 from bflnode.node.founding.network_file import read_agreement
-from bflnode.node.founding.sites import NETWORK_FILE, Site, Wish, agreed_by, sites_in
+from bflnode.node.founding.sites import (
+    NETWORK_FILE,
+    Site,
+    Wish,
+    agreed_by,
+    model_settings,
+    recipe_sites,
+    sites_in,
+    stated_settings,
+)
 from bflnode.node.keys.private_files import make_private_folder
+from bflnode.node.tasks.inputs import preprocessing_of
+from bflnode.node.tasks.recipe_task import described_model
+from bflnode.node.tasks.task_file import TaskSettings
 
 from .folder import (
     RUN_FOLDER,
@@ -38,9 +48,13 @@ from .folder import (
     save_testnet,
     settings_to_look_at,
 )
-from .task import option_values
+from .models import approve_recipe, describe_for_dataset, fetch_if_missing, log_notes, require_approval
+from .task import flag_spelling, option_values
 
 _log = logging.getLogger(__name__)
+
+SITE_FILES, INITIAL_FILE = "_data", "_initial.safetensors"
+"""A recipe's inputs in the testnet's folder. No site's name starts with an underscore."""
 
 
 def make_of_sites(directory: Path, options: TestnetOptions, progress: Progress) -> Testnet:
@@ -51,29 +65,33 @@ def make_of_sites(directory: Path, options: TestnetOptions, progress: Progress) 
     """
     folder = expanded(options.sites)
     sites = sites_in(folder)
-    if options.unit and any(site.kind != TABLE for site in sites):
-        raise HomeError(f"--unit names a column, but not all sites in {folder} are tables: leave it out")
     if option_values(options) != option_values(TestnetOptions()):
         _log.warning("with sites, only `agreed` gives task settings: move the other task options there")
-    known = TableOptions(unit=options.unit)
-    ports = free_ports(options.base_port, 2 * len(sites))
+    wish = Wish(target=options.target, cuts=options.cuts, settings=options.agreed, unit=options.unit)
+    stated = stated_settings(folder, wish)
+    require_approval(options, stated)
+    settings = model_settings(stated, flag_spelling)
+    _check_columns(options, settings, sites)
+    fetch_if_missing(options)
+    preprocessing_of(settings, folder, flag_spelling)
     try:
         with nothing_half_made(directory):
             make_private_folder(directory / RUN_FOLDER)
             network = directory / NETWORK_FILE
-            wish = Wish(target=options.target, cuts=options.cuts, settings=options.agreed)
             agreed, sites = agreed_by(folder, sites, wish, progress)
+            if settings.recipe:
+                sites = recipe_sites(folder, directory / SITE_FILES)
+                agreed = {**agreed, **_describe_recipe(directory, settings, options.python, sites[0])}
             if "schema" in agreed and "schema" not in options.agreed and schema_beside(folder / NETWORK_FILE) is None:
                 _log.warning("%s: %s", network, DRAFT_WARNING)
-                if options.unit:
-                    tables = [read_site(site.path, known, progress).table for site in sites]
-                    agreed = {**agreed, "schema": common_schema(tables, wish.target, wish.cuts).to_document()}
             network.write_text(tomli_w.dumps(agreed), encoding="utf-8")
-            genesis = _found(directory, sites, known, ports, progress)
+            genesis = _found(directory, sites, wish, free_ports(options.base_port, 2 * len(sites)), progress)
             homes = [Home(directory / site.name) for site in sites]
-            for home in homes:
+            for index, home in enumerate(homes):
                 join(check_genesis(home, genesis))
                 change_settings(home, settings_to_look_at(options))
+                approve_recipe(home, options, index, len(homes))
+            log_notes(homes[0])
             rounds = homes[0].load_genesis().tasks[0].specification.rounds
             names = tuple(site.name for site in sites)
             testnet = Testnet(directory, replace(options, rounds=rounds, validators=len(sites)), names)
@@ -83,9 +101,23 @@ def make_of_sites(directory: Path, options: TestnetOptions, progress: Progress) 
         raise HomeError(f"cannot make a testnet in {directory}: {error.strerror}: {error.filename}") from error
 
 
-def _found(
-    directory: Path, sites: Sequence[Site], known: TableOptions, ports: Sequence[int], progress: Progress
-) -> Path:
+def _check_columns(options: TestnetOptions, settings: TaskSettings, sites: Sequence[Site]) -> None:
+    if settings.recipe and (options.target or options.unit or options.cuts):
+        raise HomeError("a recipe reads its own data: leave out --target, --unit and --cut")
+    if settings.encoder and options.cuts:
+        raise HomeError("--cut is for tables with a schema, and an encoder takes labels as they are: leave it out")
+    if options.unit and any(site.kind not in (TABLE, IMAGES) for site in sites):
+        raise HomeError(f"--unit names a column, but not all sites in {options.sites} are tables: leave it out")
+
+
+def _describe_recipe(directory: Path, settings: TaskSettings, python: str, site: Site) -> dict[str, str]:
+    """Write the initial model as the recipe's author would; returns the settings that refer to it."""
+    spec, weights = describe_for_dataset(settings, python, site.read or site.path)
+    (directory / INITIAL_FILE).write_bytes(described_model(spec, weights))
+    return {"recipe": spec.digest, "initial": INITIAL_FILE}
+
+
+def _found(directory: Path, sites: Sequence[Site], wish: Wish, ports: Sequence[int], progress: Progress) -> Path:
     """Make a home for each site, and the genesis of all; its path."""
     network = directory / NETWORK_FILE
     members: list[SignedMember] = []
@@ -94,7 +126,7 @@ def _found(
             root=directory / site.name,
             network=network,
             name=site.name,
-            source=replace(site.source, table=known),
+            source=site.source_with(wish),
             port=ports[2 * number],
             rpc_port=ports[2 * number + 1],
         )

@@ -8,7 +8,14 @@ from bflnode.consensus.economy.terms import unsupported_term
 from bflnode.consensus.edition import rules_of
 from bflnode.consensus.specification import PERMILLE
 from bflnode.consensus.types import MAX_CLIENTS
-from bflnode.node.tasks.builder import OrderError, aggregation_fields, check_settings, optional_terms
+from bflnode.node.tasks.builder import (
+    OrderError,
+    aggregation_fields,
+    check_model_settings,
+    check_settings,
+    manifest_setting,
+    optional_terms,
+)
 from bflnode.node.tasks.task_file import DEFAULTS, MICRO, TaskSettings, flatten, merge_settings, nest, parse_settings
 from bflnode.node.workers.aggregation_jobs import choice_name
 
@@ -27,13 +34,19 @@ OPTION_FIELDS: Mapping[str, str] = {
 }
 """The field of `TestnetOptions` for each setting that has one. `agreed` takes any setting."""
 
+SETTING_FLAGS = ("epsilon", "encoder", "text", "recipe")
+"""Further settings that have a flag. They change other defaults, so they are passed in `agreed`."""
+
+REGISTRATION_S = 120
+"""Default of `times.registration`: all nodes start together."""
+
 _SCALES = {"permille": PERMILLE, "micro": MICRO}
 """Units of integer fields, by the last word of their names."""
 
 
 def flag_spelling(key: str, value: str = "") -> str:
     """The `Spelling` of the command line."""
-    if key not in OPTION_FIELDS and key != "epsilon":
+    if key not in OPTION_FIELDS and key not in (*SETTING_FLAGS, "target"):
         return f"--set {key}={value}" if value else key
     name = "min-clients" if key == "min_participants" else key.rpartition(".")[2].replace("_", "-")
     return f"--{name} {value}".rstrip()
@@ -72,6 +85,7 @@ def task_settings(options: TestnetOptions) -> TaskSettings:
         "rounds": options.rounds,
         "reward": DEFAULTS.reward,
         "participants": min(options.validators, MAX_CLIENTS),
+        "times": {"registration": REGISTRATION_S},
     }
     settings = parse_settings(merge_settings(base | changed, options.agreed))
     needed = max(settings.min_participants or 0, settings.participants)
@@ -82,6 +96,9 @@ def task_settings(options: TestnetOptions) -> TaskSettings:
         )
     if settings.columns is not None:
         raise OrderError("a schema describes the sites' tables: name their folder with --sites, or leave it out")
+    if settings.text or settings.target:
+        raise OrderError("text comes from the sites' tables: name their folder with --sites")
+    check_model_settings(settings, flag_spelling)
     _check_terms(settings, options.edition)
     check_settings(settings, flag_spelling)
     return settings
@@ -98,10 +115,15 @@ def effective_options(options: TestnetOptions, settings: TaskSettings) -> Testne
 
 def _check_terms(settings: TaskSettings, edition: int) -> None:
     terms, rules = optional_terms(settings), rules_of(edition)
-    if terms is None:
+    if terms is None and not manifest_setting(settings):
         return
+    if manifest_setting(settings) and not rules.has_manifests:
+        raise OrderError(
+            f"edition {edition} does not support {manifest_setting(settings)}: leave out --edition, or publish the "
+            "task after `bflnode chain upgrade`"
+        )
     for feature, is_missing in (
-        ("differential privacy", terms.is_of_tables and not rules.has_tables),
+        ("differential privacy", settings.epsilon > 0 and not rules.has_tables),
         ("times.approval", bool(unsupported_term(terms, rules))),
         ("--pay, --election or classes", not rules.has_contracts),
     ):

@@ -1,0 +1,107 @@
+"""Encoders and recipes in a testnet, whose owner acts for all of its nodes.
+
+Only the options `encoder` and `recipe` allow a download or run code. A task file or a network.toml never does.
+"""
+
+import logging
+import tempfile
+from collections.abc import Mapping
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+from bflnode.fl.encoders import EncoderError, fetch_encoder, resolve_encoder
+from bflnode.fl.encoders.catalogue import built_in
+from bflnode.fl.encoders.store import REPOSITORY, installed_checkpoint
+from bflnode.fl.manifest import RecipeSpec
+from bflnode.fl.recipes.process import interpreter
+from bflnode.fl.samples import Shard, save_shard
+from bflnode.fl.task_model import TaskModel
+from bflnode.node.config.home import Home, expanded
+from bflnode.node.data.recipes import RecipeStore
+from bflnode.node.data.task_models import model_of
+from bflnode.node.privacy.store import FIRST
+from bflnode.node.tasks.builder import OrderError
+from bflnode.node.tasks.notes import task_notes
+from bflnode.node.tasks.publish import with_absolute_paths
+from bflnode.node.tasks.recipe_task import recipe_errors, recipe_start
+from bflnode.node.tasks.task_file import TaskSettings
+from bflnode.storage.blob_store import BlobStore
+
+from .folder import TestnetOptions
+
+_log = logging.getLogger(__name__)
+
+
+def with_model_settings(options: TestnetOptions) -> TestnetOptions:
+    """The options with their encoder and recipe among the task settings."""
+    if options.python and not options.recipe:
+        raise OrderError("--python is the interpreter of a recipe: give --recipe, or leave it out")
+    named = {key: value for key in ("encoder", "recipe") if (value := getattr(options, key))}
+    with recipe_errors():
+        python = options.python and interpreter(options.python)  # `testnet add` may run in another directory
+    return replace(options, python=python, agreed={**options.agreed, **with_absolute_paths(named, Path())})
+
+
+def require_approval(options: TestnetOptions, settings: Mapping[str, Any]) -> None:
+    """Refuse a recipe that only a file names; raises `OrderError`."""
+    if settings.get("recipe") and not options.recipe:
+        raise OrderError(
+            "the task has a recipe, which runs as code on this machine: review it, then give --recipe FOLDER"
+        )
+
+
+def fetch_if_missing(options: TestnetOptions) -> None:
+    """Download the encoder that the option names, unless it is installed; raises `EncoderError`."""
+    name = options.encoder
+    if not (built_in(name) or (REPOSITORY.fullmatch(name) and not expanded(name).is_dir())):
+        return
+    try:
+        installed_checkpoint(resolve_encoder(name))
+    except EncoderError:
+        _log.warning("encoder %s is not installed: downloading it from the Hugging Face Hub", name)
+        fetch_encoder(name)
+
+
+def describe_for_dataset(settings: TaskSettings, python: str, data: Shard | Path) -> tuple[RecipeSpec, bytes]:
+    """`recipe_start` with one node's dataset, which some Flower clients read before they build their model."""
+    if isinstance(data, Path):
+        return recipe_start(settings, Path(), python, data)
+    with tempfile.TemporaryDirectory() as scratch:
+        file = Path(scratch, "shard.npz")
+        save_shard(file, data)
+        return recipe_start(settings, Path(), python, file)
+
+
+def founding_model(home: Home) -> TaskModel:
+    """The model of a testnet's own task."""
+    task = home.load_genesis().tasks[0]
+    return model_of(task.specification, task.terms, BlobStore(home.blobs, is_shared=True).get)
+
+
+def approve_recipe(home: Home, options: TestnetOptions, partition: int, partitions: int) -> None:
+    """Approve the testnet's recipe, if it has one, for a home's dataset and for contribution evaluation.
+
+    Raises:
+        OrderError: the recipe cannot read the dataset, or has changed since the testnet was created.
+    """
+    if not options.recipe:
+        return
+    recipe = founding_model(home).manifest.recipe
+    assert recipe is not None, "the option sets the task's recipe"
+    with recipe_errors(f"{home.root.name}: "):
+        RecipeStore(home).add(
+            Path(options.agreed["recipe"]),
+            [FIRST],
+            python=options.python,
+            validates=True,
+            node_config={"partition-id": partition, "num-partitions": partitions},
+            expected=recipe.digest,
+        )
+
+
+def log_notes(home: Home) -> None:
+    """Log the warnings about a testnet's task. Those about approval do not apply, since every node has approved."""
+    task, manifest = home.load_genesis().tasks[0], founding_model(home).manifest
+    for note in task_notes(task.specification, task.terms, replace(manifest, recipe=None)):
+        _log.warning("%s", note)

@@ -1,0 +1,56 @@
+"""Shows a recipe's failures during `testnet run`, and ends a run that could only wait for its deadlines."""
+
+import logging
+from collections.abc import Sequence
+
+from bflnode.node.api.client import RpcClient
+from bflnode.node.api.errors import RpcError, UnreachableError
+from bflnode.node.data.recipes import RecipeStore
+
+from .folder import Testnet
+from .processes import LOG_TAIL_LINES, NodeStatus, TestnetError
+
+_log = logging.getLogger(__name__)
+
+
+class RecipeFailures:
+    """Watches the nodes of a testnet whose task has a recipe."""
+
+    def __init__(self, testnet: Testnet) -> None:
+        self._testnet = testnet
+        self._task = testnet.homes[0].load_genesis().tasks[0].specification
+        self._shown: set[tuple[str, str]] = set()
+
+    def check(self, statuses: Sequence[NodeStatus]) -> None:
+        """Log each new failure with the recipe's traceback, since the testnet's folder may be temporary.
+
+        Raises:
+            TestnetError: too few nodes are left to complete the round.
+        """
+        failures = [(node.name, reason) for node in statuses if (reason := _training_obstacle(node))]
+        if failures and len(statuses) - len(failures) < self._task.clients_min:
+            name, reason = failures[0]
+            raise TestnetError(
+                f"{len(failures)} of {len(statuses)} nodes cannot train, and a round needs {self._task.clients_min} "
+                f"({name}: {reason}): correct the recipe, and try it with `bflnode recipe check`",
+                self._output(name),
+            )
+        for name, reason in sorted(set(failures) - self._shown):
+            self._shown.add((name, reason))
+            _log.warning("%s", "\n  | ".join([f"{name}: {reason}", *self._output(name)]))
+
+    def _output(self, name: str) -> list[str]:
+        logs = RecipeStore(self._testnet.home(name)).place(self._task.architecture).glob("logs/*.log")
+        return [line for log in logs for line in log.read_text("utf-8", "replace").splitlines()[-LOG_TAIL_LINES:]]
+
+
+def _training_obstacle(node: NodeStatus) -> str:
+    if node.rpc is None or node.status is None or node.status["phase"] != "commit":
+        return ""
+    try:
+        with RpcClient(node.rpc) as client:
+            reason = client.tasks()[0].get("obstacle") or ""
+    except (UnreachableError, RpcError):
+        return ""
+    # A node shows an earlier round's failure until it has trained again.
+    return reason if reason.startswith(f"learning round {node.status['round']} failed") else ""

@@ -15,6 +15,7 @@ from bflnode.consensus.economy.terms import Election, Pay
 from bflnode.consensus.keys import account_text
 from bflnode.consensus.specification import Combination, ProbeMode, Rule, Similarity, Weighting
 from bflnode.fl.architectures import architecture
+from bflnode.fl.manifest import Preprocessing, TaskManifest
 from bflnode.fl.population import make_population
 from bflnode.fl.prototypes import serialize_samples
 from bflnode.fl.samples import LabelledData, Shard, save_shard
@@ -45,6 +46,7 @@ from tests.node.founding.founders import agreement, key_of, member
 
 MODEL, CLASSES, SITES = architecture("mlp/1x2x2/2"), ("healthy", "ill"), ("north", "south", "east")
 PROBE = LabelledData(np.ones((2, 1, 2, 2), np.float32), np.zeros(2, np.int64), CLASSES)
+WINDOWED = TaskManifest(class_names=CLASSES, preprocessing=Preprocessing(intensity=(0, 1)))
 CENTRE = key_of("centre").account
 SCHEMA = {"target": "ill", "classes": {"no": [0], "yes": [1]}, "columns": {"pain": {"levels": [0, 1, 2]}}}
 
@@ -109,6 +111,10 @@ CASES: Mapping[str, Mapping[str, tuple[Any, str, Any]]] = {
     "privacy": {
         "epsilon": (3, "terms.epsilon_milli", 3000),
         "combination": ("median", "specification.weighting", Weighting.UNIFORM),
+    },
+    "intensity": {
+        "intensity": ([0, 1], "terms.manifest", model_id(WINDOWED.to_bytes())),
+        "classes": (list(CLASSES), "terms.class_names", CLASSES),
     },
     "table": {
         "schema": (SCHEMA, "terms.schema", model_id(Schema.from_document(SCHEMA).to_bytes())),
@@ -203,7 +209,8 @@ REFUSED: Mapping[tuple[str, object], str] = {
 
 
 def test_the_cases_cover_the_model() -> None:
-    assert {key for case in CASES.values() for key in case} == set(setting_schemas())
+    in_test_models = {"encoder", "text", "target", "recipe"}
+    assert {key for case in CASES.values() for key in case} | in_test_models == set(setting_schemas())
 
 
 @pytest.mark.parametrize(
@@ -310,6 +317,11 @@ def test_a_private_testnet_has_private_defaults_and_enough_budget(tmp_path: Path
     ("flags", "reason"),
     [
         ("--set colour=red", "write KEY=VALUE with one of the keys name, "),
+        ("--set schema=3", "^bflnode: schema: give a table"),
+        ("--set schema={}", "^bflnode: schema: (?!schema:)"),
+        ("--set times.approval=100", "includes the 120 s of registration"),
+        ("--encoder resnet18 --edition 3", "edition 3 does not support encoder: .*chain upgrade"),
+        ("--python python3", "give --recipe"),
         ("--set rho=many", "rho: give a whole number"),
         ("--epsilon 2 --edition 2", "edition 2 does not support differential privacy"),
         ("--epsilon 2 --architecture cnn", "needs pretrained weights"),
@@ -322,9 +334,17 @@ def test_bad_flags_are_refused(tmp_path: Path, flags: str, reason: str) -> None:
         initialised(tmp_path, *flags.split())
 
 
+@pytest.mark.parametrize("entry", [partitioned, sites])
+@pytest.mark.parametrize("settings", [{"training.epochs": 0}, {"colour": 1}, {"rule": "paa", "shared": 0.5}])
+def test_a_testnet_names_the_task_file_with_the_mistake(folder, entry, settings):
+    with pytest.raises(HomeError, match=f"^bflnode: {re.escape(str(folder))}/task.toml"):
+        entry(folder, settings)
+
+
 def test_help_lists_each_flag_under_a_heading() -> None:
     text = run("testnet", "run", "--help").stdout
     assert "\nAggregation:\n  --rule " in text
+    assert re.search(r"(?s)--clusters.*?x<=(\d+)", text)[1] == "32"
     flags = [flag for flag in map(flag_spelling, setting_schemas()) if flag.startswith("--")]
     assert [flag for flag in flags if text.count(f"\n  {flag}") != 1] == []
 

@@ -22,7 +22,7 @@ from bflnode.node.data.datasets import recipe_input, summary
 from bflnode.node.data.recipes import RecipeStore
 from bflnode.node.founding.founding_file import read_founding_file
 from bflnode.node.founding.network_file import read_agreement
-from bflnode.node.keys.sealing import unseal
+from bflnode.node.keys.sealing import open_sealed
 from bflnode.node.tasks.notes import task_notes
 from bflnode.node.tasks.policy import costs_against
 from bflnode.node.tasks.publish import draft
@@ -102,7 +102,7 @@ def test_probe_and_validation_sets_are_published_as_embeddings(short_path, monke
     task = drafted(encoder="tiny/dinov2", architecture="mlp", probe="images", validation="images", pay="shapley")
 
     assert task.body.terms.class_names == tuple(COLOURS)
-    for content in (task.files[1], unseal(task.files[2], task.key)):
+    for content in (task.files[1], open_sealed(task.files[2], task.key)):
         samples = parse_samples(content, SampleLimits((1, 1, 16), 3))
         assert np.linalg.norm(samples.inputs.reshape(30, 16), axis=1) == pytest.approx(8, abs=1e-3)
     notes = " ".join(task_notes(task.body.specification, task.body.terms, task.model.manifest))
@@ -129,7 +129,7 @@ def test_a_recipe_task_is_fedavg_with_deadlines_that_nodes_accept():
     fields = attrgetter("rule", "clusters", "weighting", "similarity", "step_permille", "momentum_permille", "classes")
     assert fields(specification) == (Rule.PAA, 1, Weighting.SAMPLES, Similarity.UPDATES, 1000, 0, 1)
     assert (specification.deadlines.commit_ms, list(costs_against(Tasks(), specification))) == (2_400_000, [])
-    assert validation_arrays(unseal(task.files[1], task.key))["y_test"].tolist() == [0, 1, 2, 3]
+    assert validation_arrays(open_sealed(task.files[1], task.key))["y_test"].tolist() == [0, 1, 2, 3]
     (note,) = task_notes(specification, task.body.terms, task.model.manifest)
     assert f"--validate --hash {task.model.manifest.recipe.digest[:32]}`; otherwise its escrow is refunded" in note
 

@@ -4,7 +4,7 @@ The nodes run without transformers and without any encoder. The fourth validator
 """
 
 import json
-import sysconfig
+from importlib.metadata import distribution
 
 import pytest
 import tomli_w
@@ -38,7 +38,7 @@ for command in commands:
 def as_owner(wheel, folder, *commands):
     """Run the wheel's commands with extras and an encoder store, in one process because imports take seconds."""
     environment = {STORE_VARIABLE: folder / "encoders", CACHE_VARIABLE: folder / "embeddings"}
-    request = json.dumps([sysconfig.get_path("purelib"), environment, commands], default=str)
+    request = json.dumps([distribution("transformers").locate_file(""), environment, commands], default=str)
     wheel.run("python", "-c", AS_OWNER, request, cwd=folder)
 
 

@@ -1,5 +1,6 @@
 """The verbs about models: list them, export one, measure one, classify with one."""
 
+import sys
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -211,6 +212,8 @@ def _program(content: bytes, form: str, predictor: Predictor | None) -> bytes:
     """The file of a program, made of a model's described file."""
     from bflnode.node.data.model_files import as_program
 
+    if sys.stderr.isatty():
+        click.echo("exporting the model; with an encoder this takes about half a minute", err=True)
     if predictor is None:
         return as_program(content, form)
     predictor.warn_of_absent_classes()

@@ -93,8 +93,11 @@ $(VENV)/.installed: pyproject.toml constraints.txt | $(BIN)/python
 	$(call install,.)
 	@touch $@
 
+# Flower's dependency bounds conflict with ours, so its tests run it in an environment of its own.
 $(VENV)/.installed-dev: pyproject.toml constraints.txt | $(BIN)/python
 	$(call install,.[dev])
+	$(BIN)/python -m venv --without-pip $(VENV)/flower
+	$(BIN)/python -m pip --python $(VENV)/flower/bin/python install --quiet --no-compile flwr==1.42.0
 	@touch $(VENV)/.installed $@
 
 $(BIN)/python: | system-check

@@ -1,0 +1,119 @@
+"""Recipe tasks on running nodes: failures of a recipe, Shapley pay, and settings that no recipe can follow."""
+
+from dataclasses import replace
+
+import pytest
+
+from bflnode.consensus.economy.tables import WORTH
+from bflnode.consensus.economy.terms import BFLN_TERMS
+from bflnode.consensus.specification import Rule, Similarity
+from bflnode.consensus.tables import all_tasks
+from bflnode.consensus.task import Phase, TaskStatus
+from bflnode.consensus.types import BlobId
+from bflnode.fl.manifest import TaskManifest
+from bflnode.fl.task_model import task_model
+from bflnode.node.data.recipes import RecipeStore
+from bflnode.node.duties import runner
+from bflnode.node.duties.acceptance import check_model
+from bflnode.node.tasks.task_file import STANDARD_TASK
+from tests.fl.recipes.tiny import tiny_recipe, tiny_spec
+from tests.node.networks import eventually
+from tests.node.nodes import (
+    by_command,
+    is_included,
+    learning_round,
+    let_pass,
+    running,
+    settled_rounds,
+    small_network,
+    until,
+    until_done,
+)
+
+FAILURES = """
+fault = config.node_config.get(f"round-{config.round}")
+if fault == "crash":
+    raise KeyError("patient 4711")
+if fault == "nan":
+    model["bias"] += np.nan
+if fault == "hang":
+    print("waiting for ever", flush=True)
+    time.sleep(10_000)
+"""
+
+
+async def publish(node, folder, settings):
+    (folder / "task.toml").write_text(f'name = "own"\nrecipe = "own"\nreward = 0.1\nparticipants = 3\n{settings}')
+    result = await by_command(node, "task", "publish", folder / "task.toml", "--yes")
+    assert result.exit_code == 0, result.output
+
+
+def logs(home):
+    return "".join(path.read_text() for path in home.root.glob("data/recipes/*/logs/*"))
+
+
+async def test_a_failing_recipe_costs_only_that_clients_round(tmp_path, monkeypatch):
+    homes, folder = small_network(tmp_path, validators=3).homes, tiny_recipe(tmp_path / "own", in_train=FAILURES)
+    for home, faults in zip(homes, [{"round-1": "crash"}, {"round-2": "nan"}, {"round-3": "hang"}], strict=True):
+        RecipeStore(home).add(folder, ["shard"], node_config=faults)
+    async with running(homes) as nodes:
+        first = nodes[0]
+        await until_done(nodes)
+        await publish(first, tmp_path, "rounds = 4\nmin_participants = 2")
+        task = all_tasks(first.chain.tree)[1].id
+        for number, sign in enumerate(["patient 4711", "NaN", "waiting for ever"]):
+            await eventually(lambda number=number, sign=sign: sign in logs(homes[number]))
+            await until(first, lambda: sum(one.committed is not None for one in learning_round(first).clients) == 2)
+            if number == 0:
+                await eventually(lambda: "round 1 failed" in first.participant.reason_against(task))
+                assert "4711" not in first.participant.reason_against(task)
+            await let_pass(nodes, monkeypatch, lambda: learning_round(first).phase is not Phase.COMMIT)
+            await until(first, lambda number=number: len(settled_rounds(first, 1)) > number)
+        await until_done(nodes)
+        missed = [
+            [at for at, node in enumerate(nodes) if not is_included(one, node.key.account)]
+            for one in settled_rounds(first, 1)
+        ]
+        assert missed == [[0], [1], [2], []]
+        losses = [one.metrics["received"]["loss"] for one in first.journal.entries() if one.task == task.hex()]
+        assert losses[-1] < losses[0]
+    assert "in train" in logs(homes[0])
+    assert "in train" in logs(homes[2])
+
+
+async def test_shapley_pay_waits_for_approvals_and_gives_a_harmful_client_nothing(tmp_path, monkeypatch):
+    monkeypatch.setattr(runner, "RECONSIDER_S", 0.1)
+    homes, folder = small_network(tmp_path, validators=3, alpha=0).homes, tiny_recipe(tmp_path / "own")
+    source = (folder / "recipe.py").read_text()
+    (folder / "recipe.py").write_text(source.replace("0.5 *", 'config.node_config["rate"] *'))
+    for home, rate in zip(homes, (0.5, 0.5, -0.05), strict=True):
+        RecipeStore(home).add(folder, ["shard"], validates=rate > 0, node_config={"rate": rate})
+    async with running(homes) as nodes:
+        await until_done(nodes)
+        await publish(nodes[0], tmp_path, f'rounds = 1\npay = "shapley"\nvalidation = "{homes[0].test_set}"')
+        task = all_tasks(nodes[0].chain.tree)[1].id
+        await eventually(lambda: "--validate" in nodes[2].participant.reason_against(task))
+        assert all_tasks(nodes[0].chain.tree)[1].status is TaskStatus.PROPOSED
+
+        RecipeStore(homes[2]).add(folder, ["shard"], validates=True, node_config={"rate": -0.05})
+        await until_done(nodes)
+        paid = [WORTH.get(nodes[0].chain.tree, task + node.key.account).amount for node in nodes]
+        assert min(paid[:2]) > paid[2] == 0
+
+
+@pytest.mark.parametrize(
+    ("changes", "terms", "feature"),
+    [
+        ({"similarity": Similarity.PROTOTYPES}, {}, "prototypes"),
+        ({"rule": Rule.PRIOR_ROWS}, {}, "prior-rows"),
+        ({}, {"epsilon_milli": 1}, "epsilon"),
+        ({}, {"schema": BlobId(b"s" * 32)}, "a schema"),
+    ],
+)
+def test_validators_refuse_settings_that_a_recipe_cannot_follow(tmp_path, changes, terms, feature):
+    recipe = tiny_spec(tiny_recipe(tmp_path / "own"))
+    model = task_model(recipe.architecture_id, TaskManifest(recipe=recipe).to_bytes())
+    task = replace(STANDARD_TASK, model_bytes=model.size_bytes, rule=Rule.PAA, similarity=Similarity.UPDATES)
+    check_model(task, BFLN_TERMS, model)
+    with pytest.raises(ValueError, match=f"cannot be used with {feature}"):
+        check_model(replace(task, **changes), replace(BFLN_TERMS, **terms), model)

@@ -45,6 +45,7 @@ from bflnode.storage.blob_store import BlobStore
 from bflnode.storage.chain_store import ChainStore
 from bflnode.storage.errors import StorageError
 from bflnode.storage.signer_wal import SignerWal
+from tests.fl.scans import dicom
 from tests.fuzz.rule import Target, require_readable
 from tests.fuzz.targets_wire import PEER, chain, proposals
 from tests.node.stored_homes import store_chain
@@ -164,7 +165,7 @@ def _image(data: bytes) -> None:
 
 def _image_files() -> Sequence[bytes]:
     """One of each format that is read."""
-    found = []
+    found = [dicom(np.arange(15, dtype=np.int16).reshape(3, 5), RescaleSlope=2, WindowCenter=8, WindowWidth=20)]
     for kind in ("PNG", "JPEG", "BMP", "GIF", "WEBP", "PPM", "TIFF"):
         for mode in ("L", "RGB"):
             file = io.BytesIO()

@@ -20,7 +20,9 @@ from .evaluation import Evaluation
 from .fitting import together
 from .inference import repeatable_torch
 from .interpolation import share_of_training
+from .manifest import is_recipe
 from .methods.method import Local, Method, MethodError, Update
+from .metrics import Metrics
 from .networks import interpolated
 from .population import Population
 from .samples import LabelledData
@@ -87,20 +89,22 @@ class ClientResult:
         device: that it ran on.
         received: all that was measured on each client's test data before training.
         post: the same after training.
+        metrics: a recipe's, by stage. Its accuracies and loss above are None unless it reports them.
     """
 
     sent: bytes
     kept: bytes
     samples: int
     histogram: tuple[int, ...]
-    received_accuracies: tuple[float, ...]
-    post_accuracies: tuple[float, ...]
+    received_accuracies: tuple[float | None, ...]
+    post_accuracies: tuple[float | None, ...]
     global_accuracy: float | None
-    loss: float
+    loss: float | None
     seconds: float
     device: str
     received: tuple[Evaluation, ...] = ()
     post: tuple[Evaluation, ...] = ()
+    metrics: Mapping[str, Metrics] = field(default_factory=dict)
 
 
 class Player:
@@ -254,6 +258,9 @@ def in_groups(jobs: Iterable[ClientJob]) -> Iterator[tuple[ClientJob, ...]]:
     """Divide the jobs of a round, in their order, into those that train at once; workers have no say in that."""
     waiting = iter(jobs)
     for first in waiting:
+        if is_recipe(first.architecture_id):
+            yield (first,)
+            continue
         model = architecture(first.architecture_id)
         numbers = sum(spec.elements for spec in model.table.tensors)
         may_have_gpu = first.config.device != "cpu" and torch.cuda.is_available()

@@ -5,8 +5,9 @@ in more than their labels: shifts of features, of the test labels, and attacks. 
 client's part is made when it is asked for. What clients do with it is in `client_round`.
 """
 
+from abc import ABC, abstractmethod
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import cached_property
 from itertools import accumulate
 from pathlib import Path
@@ -18,6 +19,7 @@ from .attacks import Attack, AttackError
 from .datasets import KINDS, TEST_SHARE, LoadOptions, load
 from .extensions import entry_points
 from .file_tree import Progress, silent
+from .manifest import NO_PREPROCESSING, Preprocessing
 from .partition import (
     MIN_TEST_SAMPLES,
     MIN_TRAIN_SAMPLES,
@@ -80,7 +82,7 @@ class Shift:
         if self.name == "none" or group == 0:
             return data
         change = _rotated if self.name == "rotation" else _restyled
-        return LabelledData(change(data.inputs, group), data.labels, data.class_names, units=data.units)
+        return replace(data, inputs=change(data.inputs, group))
 
     def mixture(self, data: LabelledData) -> LabelledData:
         """The samples as all groups together have them: sample i as group `i % groups` has it."""
@@ -130,24 +132,47 @@ class PopulationOptions:
 
 
 @dataclass(frozen=True)
-class Population:
-    """The clients of an experiment.
-
-    Attributes:
-        options: how they were made.
-        held: what was held out, as all groups together have it; `rest` is as it was read.
-        assignments: what each client has of `held.rest`.
-    """
+class Cohort(ABC):
+    """The clients of an experiment, independent of the form of their data."""
 
     options: PopulationOptions
-    held: HeldOut
-    assignments: tuple[Assignment, ...]
 
     @cached_property
     def hostile(self) -> frozenset[int]:
         """Numbers of the hostile clients."""
         attack = self.options.attack
         return frozenset() if attack is None else attack.hostile(self.options.clients)
+
+    def sampled(self, learning_round: int, sample: int) -> tuple[int, ...]:
+        """The clients of a learning round, ascending: `sample` drawn ones, or all for 0."""
+        if not sample or sample == self.options.clients:
+            return tuple(range(self.options.clients))
+        generator = np.random.default_rng((self.options.seed, _SAMPLING, learning_round))
+        return tuple(sorted(generator.choice(self.options.clients, sample, replace=False).tolist()))
+
+    @abstractmethod
+    def sample_count(self, client: int) -> int:
+        """A client's number of training samples."""
+
+
+@dataclass(frozen=True)
+class Population(Cohort):
+    """The clients of an experiment.
+
+    Attributes:
+        options: how they were made.
+        held: what was held out, as all groups together have it; `rest` is as it was read.
+        assignments: what each client has of `held.rest`.
+        preprocessing: how the samples were encoded.
+    """
+
+    held: HeldOut
+    assignments: tuple[Assignment, ...]
+    preprocessing: Preprocessing = NO_PREPROCESSING
+
+    def sample_count(self, client: int) -> int:
+        """A client's number of training samples."""
+        return len(self.assignments[client].train)
 
     def shard(self, clients: Sequence[int]) -> Shard:
         """The data of a client, or of several together: of a hostile one with what its attack does to data."""
@@ -162,13 +187,6 @@ class Population:
     def histogram(self, client: int) -> tuple[int, ...]:
         """Labels of a client's training data, as it registers them."""
         return self._shard(client).train.histogram()
-
-    def sampled(self, learning_round: int, sample: int) -> tuple[int, ...]:
-        """The clients of a learning round, ascending: `sample` drawn ones, or all for 0."""
-        if not sample or sample == self.options.clients:
-            return tuple(range(self.options.clients))
-        generator = np.random.default_rng((self.options.seed, _SAMPLING, learning_round))
-        return tuple(sorted(generator.choice(self.options.clients, sample, replace=False).tolist()))
 
     def _shard(self, client: int) -> Shard:
         group = client % self.options.shift.groups
@@ -196,6 +214,7 @@ def load_data(
     download: bool = False,
     input_shape: tuple[int, int, int] | None = None,
     progress: Progress = silent,
+    intensity: tuple[float, float] | None = None,
 ) -> Shard:
     """Read the data of an experiment: a kind of `datasets`, or one that an installed package offers.
 
@@ -207,13 +226,19 @@ def load_data(
         download: as in `LoadOptions`.
         input_shape: as in `LoadOptions`.
         progress: as in `LoadOptions`.
+        intensity: as in `Preprocessing`.
 
     Raises:
         DatasetError: names the path, what is wrong and what to do.
     """
     share = DIGITS_TEST_SHARE if kind == "digits" else TEST_SHARE
     options = LoadOptions(
-        test_share=share, download=download, input_shape=input_shape, progress=progress, is_for_new_model=True
+        test_share=share,
+        download=download,
+        input_shape=input_shape,
+        progress=progress,
+        is_for_new_model=True,
+        preprocessing=Preprocessing(intensity=intensity),
     )
     offered = {entry.name: entry for entry in entry_points(group=ENTRY_POINTS)}
     if kind in KINDS or kind not in offered:
@@ -234,6 +259,27 @@ def load_data(
     if not isinstance(shard, Shard):
         raise DatasetError(f"{place} did not return a bflnode.fl.samples.Shard: correct it")
     return shard
+
+
+def load_embeddings(
+    kind: str, path: Path | None, options: LoadOptions, samples: int = 0, test_samples: int = 0
+) -> Shard:
+    """Like `load_data`, with the encoder of the options.
+
+    Encoding is the slow part, so the subset of `samples` and `test_samples` (0 for all) is drawn before it, once for
+    all seeds.
+    """
+    from .encoders.datasets import encode_shard, read_records
+
+    def used(whole: Shard) -> Shard:
+        return replace(whole, train=_part(whole.train, samples, 0), test=_part(whole.test, test_samples, 0))
+
+    if kind in ("table", "imagefolder"):
+        records = read_records(kind, path, options)
+        return records.encode(used(records.shard))
+    intensity = options.preprocessing.intensity
+    pixels = load_data(kind, path, download=options.download, progress=options.progress, intensity=intensity)
+    return encode_shard(used(pixels), options.preprocessing, options.progress)
 
 
 def default_architecture(kind: str, whole: Shard) -> str:
@@ -287,7 +333,7 @@ def make_population(whole: Shard, options: PopulationOptions) -> Population:
     parts = dirichlet(held.rest, options.alpha, spread) if options.alpha > 0 else iid(held.rest, spread)
     mixture = options.shift.mixture
     mixed = HeldOut(mixture(held.probe), mixture(held.validation), mixture(held.global_test), held.rest)
-    return Population(options, mixed, parts)
+    return Population(options, mixed, parts, whole.preprocessing)
 
 
 def population_of_sites(sites: Sequence[Shard], options: PopulationOptions) -> Population:
@@ -299,8 +345,7 @@ def population_of_sites(sites: Sequence[Shard], options: PopulationOptions) -> P
     Raises:
         DatasetError: there are more or fewer sites than clients.
     """
-    if len(sites) != options.clients:
-        raise DatasetError(f"there are {len(sites)} sites and {options.clients} clients: set clients to {len(sites)}")
+    require_one_client_per_site(len(sites), options.clients)
     whole = Shard(_joined([site.train for site in sites]), _joined([site.test for site in sites]))
     train, test = ([0, *accumulate(map(len, parts))] for parts in zip(*((s.train, s.test) for s in sites), strict=True))
     assignments = tuple(
@@ -308,7 +353,13 @@ def population_of_sites(sites: Sequence[Shard], options: PopulationOptions) -> P
         for place in range(len(sites))
     )
     probe = subset(whole.train, min(len(whole.train), 64 * whole.classes, MAX_SAMPLES), options.seed)
-    return Population(options, HeldOut(probe, probe, whole.test, whole), assignments)
+    return Population(options, HeldOut(probe, probe, whole.test, whole), assignments, sites[0].preprocessing)
+
+
+def require_one_client_per_site(sites: int, clients: int) -> None:
+    """Raise `DatasetError` unless the numbers are equal."""
+    if sites != clients:
+        raise DatasetError(f"there are {sites} sites and {clients} clients: set clients to {sites}")
 
 
 def _part(data: LabelledData, samples: int, seed: int) -> LabelledData:

@@ -3,7 +3,7 @@
 Only `fetch_encoder` uses the network. Importing this package imports neither torch nor transformers.
 """
 
-from .catalogue import BUILT_IN, LEARNING_RATE
+from .catalogue import BUILT_IN
 from .checkpoint import EncoderError
 from .encoder import Encoder, load_encoder
 from .fetching import fetch_encoder
@@ -11,7 +11,6 @@ from .store import STORE_VARIABLE, installed_encoders, resolve_encoder
 
 __all__ = [
     "BUILT_IN",
-    "LEARNING_RATE",
     "STORE_VARIABLE",
     "Encoder",
     "EncoderError",

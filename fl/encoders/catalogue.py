@@ -5,9 +5,6 @@ from dataclasses import dataclass
 
 from bflnode.fl.manifest import EncoderSpec
 
-LEARNING_RATE = 0.01
-"""Default for a classifier head on embeddings of length 8; see `benchmarks/encoders.py`."""
-
 
 @dataclass(frozen=True, slots=True)
 class BuiltInEncoder:

@@ -25,7 +25,7 @@ Embeddings = NDArray[np.float32]
 """(n, 1, 1, dimension). The last bits depend on the machine and on the rest of the batch, so never hash them."""
 
 IMAGE_BATCH = 8
-"""DINOv2 takes about two CPU seconds for it, which is the most that an interruption loses."""
+"""DINOv2 takes a few CPU seconds for it, which is the most that an interruption loses."""
 
 TEXT_BATCH = 32
 """Small enough that texts sorted by length need little padding."""

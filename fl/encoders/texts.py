@@ -132,7 +132,8 @@ def classes_of(labels: Iterable[str], path: Path) -> tuple[str, ...]:
     for name in names:
         if len(name) > MAX_CLASS_NAME:
             raise DatasetError(
-                f"{path}: the label {printable(name)!r} has over {MAX_CLASS_NAME} characters: shorten it, or check --target"
+                f"{path}: the label {printable(name)!r} has over {MAX_CLASS_NAME} characters: shorten it, "
+                "or check --target"
             )
     return names
 

@@ -8,16 +8,35 @@ import numpy as np
 
 from bflnode.fl.fitting import Work
 from bflnode.fl.prototypes import CorrelationMatrix, correlation_matrix, prototypes
+from bflnode.fl.updates import update_correlations
 from bflnode.fl.weights import serialize
 
 from .look_ahead import client_state, starting_weights
 from .method import Gathered, Given, Local, Method, MethodError, Update, by_cluster
+
+PROTOTYPES, UPDATES = SIMILARITIES = ("prototypes", "updates")
+"""What clients are compared by."""
 
 
 def similarities(gathered: Gathered) -> CorrelationMatrix:
     """How alike the models are on the probe (BFLN 2024, eq. 1 to 3)."""
     models = [serialize(sent.tensors) for sent in gathered.sent]
     return correlation_matrix(prototypes(gathered.architecture, models, gathered.probe.inputs))
+
+
+def correlations(gathered: Gathered, similarity: str) -> CorrelationMatrix:
+    """How alike clients are by PROTOTYPES or by UPDATES."""
+    if gathered.matrix is not None:
+        return gathered.matrix
+    if similarity == PROTOTYPES:
+        return similarities(gathered)
+    return update_correlations([sent.tensors for sent in gathered.sent], [sent.received for sent in gathered.sent])
+
+
+def check_similarity(similarity: str) -> None:
+    """Raise `MethodError` unless the similarity metric is one of `SIMILARITIES`."""
+    if similarity not in SIMILARITIES:
+        raise MethodError(f"there is no similarity {similarity!r}: use one of {', '.join(SIMILARITIES)}")
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -52,16 +71,19 @@ class Paa(_Clustered):
 
     Attributes:
         momentum: look-ahead momentum of the clients, 0 to 1; the paper has none.
+        similarity: "prototypes", as in the paper, or "updates", for models without comparable prototypes.
     """
 
     name = "paa"
     source = "BFLN 2024, section 4.2, eq. 1 to 3"
     momentum: float = 0.0
+    similarity: str = PROTOTYPES
 
     def __post_init__(self) -> None:
         super().__post_init__()
         if not 0 <= self.momentum <= 1:
             raise MethodError(f"momentum is {self.momentum}: give 0 to 1")
+        check_similarity(self.similarity)
 
     def work(self, local: Local) -> Work[Update]:
         """Local training as in FedAvg, from the look-ahead weights."""
@@ -71,8 +93,7 @@ class Paa(_Clustered):
         return replace(update, kept=client_state(local, self.momentum), start=start)
 
     def _labels(self, gathered: Gathered) -> tuple[int, ...]:
-        matrix = similarities(gathered) if gathered.matrix is None else gathered.matrix
-        return gathered.clustered(matrix, self.clusters)
+        return gathered.clustered(correlations(gathered, self.similarity), self.clusters)
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -16,10 +16,9 @@ from bflnode.fl.fitting import Work
 from bflnode.fl.interpolation import INTERPOLATION, MEMORY, between
 from bflnode.fl.networks import get_tensors
 from bflnode.fl.prior import WithPrior, with_prior
-from bflnode.fl.prototypes import CorrelationMatrix
 from bflnode.fl.rules import PRIOR_ROWS, AggregationRule
 from bflnode.fl.training import learning
-from bflnode.fl.updates import sharing_by_evidence, update_correlations
+from bflnode.fl.updates import sharing_by_evidence
 from bflnode.fl.weights import Tensors
 
 from .look_ahead import ROUND as ROUND  # as released, importable from here
@@ -38,22 +37,14 @@ from .method import (
     same_for_all,
     stripped,
 )
-from .paa import similarities
-
-PROTOTYPES, UPDATES = SIMILARITIES = ("prototypes", "updates")
-"""What clients are compared by."""
+from .paa import PROTOTYPES as PROTOTYPES
+from .paa import SIMILARITIES as SIMILARITIES
+from .paa import UPDATES as UPDATES
+from .paa import check_similarity
+from .paa import correlations as correlations
 
 SENT = "sent."
 """The prefix of the tensors that a client sent, in its state."""
-
-
-def correlations(gathered: Gathered, similarity: str) -> CorrelationMatrix:
-    """How alike clients are by PROTOTYPES or by UPDATES."""
-    if gathered.matrix is not None:
-        return gathered.matrix
-    if similarity == PROTOTYPES:
-        return similarities(gathered)
-    return update_correlations([sent.tensors for sent in gathered.sent], [sent.received for sent in gathered.sent])
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -106,8 +97,7 @@ class PriorRows(Method):
         if self.clusters < 1:
             raise MethodError(f"clusters is {self.clusters}: give at least 1")
         refuse_unknown_expectation(self.expects)
-        if self.similarity not in SIMILARITIES:
-            raise MethodError(f"there is no similarity {self.similarity!r}: use one of {', '.join(SIMILARITIES)}")
+        check_similarity(self.similarity)
 
     def work(self, local: Local) -> Work[Update]:
         """Train with the prior in the loss; send the classifier without it."""

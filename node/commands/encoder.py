@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from .options import OwnPath, examples, json_option
+from .options import CommandError, OwnPath, examples, json_option
 from .output import emit, facts, short, size_text, table
 
 if TYPE_CHECKING:
@@ -60,9 +60,13 @@ def fetch(name: str, source: Path | None, revision: str, as_json: bool) -> None:
     NAME is dinov2-small, resnet18, minilm, or a repository or folder with another checkpoint of these families. Only
     safetensors weights, configuration and tokenizer are read, never code. No other command downloads an encoder.
     """
-    from bflnode.fl.encoders import fetch_encoder
+    from bflnode.fl.encoders import EncoderError, fetch_encoder
 
-    emit(_describe(fetch_encoder(name, source=source, revision=revision), is_installed=True), as_json, _show_fetched)
+    try:
+        spec = fetch_encoder(name, source=source, revision=revision)
+    except EncoderError as error:
+        raise CommandError(str(error)) from error
+    emit(_describe(spec, is_installed=True), as_json, _show_fetched)
 
 
 @encoder.command("clear-cache", epilog=examples("bflnode encoder clear-cache"))
@@ -74,7 +78,10 @@ def clear_embeddings(as_json: bool) -> None:
     """
     from bflnode.fl.encoders.cache import cache_folder, clear_cache
 
-    size_bytes = clear_cache()
+    try:
+        size_bytes = clear_cache()
+    except OSError as error:
+        raise CommandError(f"cannot remove {error.filename} ({error.strerror}): check its permissions") from error
     answer = {"cache": str(cache_folder()), "removed_bytes": size_bytes}
     emit(answer, as_json, lambda _: click.echo(f"removed {size_text(size_bytes)} from {cache_folder()}"))
 

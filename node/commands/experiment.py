@@ -61,12 +61,15 @@ _directory = click.argument("directory", metavar="DIR", type=OwnPath())
         "bflnode experiment run digits.toml",
         "bflnode experiment run digits.toml -o results/digits --jobs 2",
         "bflnode experiment run digits.toml --tensorboard events",
+        "bflnode experiment run own.toml --recipe my-recipe",
     )
 )
 @click.argument("file", metavar="FILE", type=OwnPath())
 @click.option(
     "-o", "directory", metavar="DIR", type=OwnPath(), help="Folder for the results; default: the experiment's name."
 )
+@click.option("--recipe", metavar="FOLDER", type=OwnPath(), help="Train this recipe; runs its code on this machine.")
+@click.option("--python", metavar="PYTHON", default="", help="The recipe's interpreter; default: bflnode's own.")
 @_worker_options
 def run(
     file: Path,
@@ -75,6 +78,8 @@ def run(
     ray_address: str | None,
     as_json: bool,
     tensorboard: Path | None,
+    recipe: Path | None = None,
+    python: str = "",
 ) -> None:
     """Run the experiment that FILE describes.
 
@@ -84,7 +89,10 @@ def run(
     from bflnode.node.experiments.run import checked_methods
     from bflnode.node.experiments.store import make_folder
 
-    described, content = read_experiment(file)
+    overrides = {} if recipe is None else {"recipe": str(recipe.absolute())}
+    if python:
+        overrides["python"] = str(Path(python).expanduser().absolute()) if "/" in python else python
+    described, content = read_experiment(file, overrides)
     checked_methods(described)  # before there is a folder
     folder = make_folder(directory or Path(described.name), file, described, content)
     _play(folder, jobs, ray_address, as_json, tensorboard)
@@ -176,10 +184,9 @@ def _play(
 def _show_progress(progress: "Progress") -> None:
     """A line a round on standard error, which is overwritten where it is a terminal."""
     left = "" if progress.seconds_left is None else f", {duration(round(progress.seconds_left * 1000))} left"
-    line = (
-        f"{progress.run}: round {progress.round} of {progress.rounds}, received {percent(progress.received)}, "
-        f"post {percent(progress.post)}, {progress.seconds:.1f} s{left}"
-    )
+    named = ", ".join(f"{name} {value:.4g}" for name, value in progress.metrics.items())
+    quality = named or f"received {percent(progress.received)}, post {percent(progress.post)}"
+    line = f"{progress.run}: round {progress.round} of {progress.rounds}, {quality}, {progress.seconds:.1f} s{left}"
     width = terminal_width(sys.stderr)
     if width is None:
         click.echo(line, err=True)

@@ -140,6 +140,7 @@ class ChainOptions:
         settings: the task's settings, which replace those above; the ledger then has `TASK_EDITION`.
         validation_set: id of the samples for contribution evaluation.
         own_probe: gives the id of a client's probe samples in a round, if aggregators use their own data.
+        manifest: id of the task's manifest, if it has one.
     """
 
     name: str
@@ -170,6 +171,7 @@ class ChainOptions:
     settings: TaskSettings | None = None
     validation_set: BlobId = NO_BLOB
     own_probe: Callable[[int, int], BlobId] | None = None
+    manifest: BlobId = NO_BLOB
 
 
 @dataclass(frozen=True, slots=True)
@@ -522,7 +524,7 @@ def _genesis(options: ChainOptions, accounts: Sequence[AccountId], seed: bytes) 
         options.validation_set,
     )
     task = build_specification(settings, inputs)
-    terms = optional_terms(settings, VALIDATION_KEY)
+    terms = optional_terms(settings, VALIDATION_KEY, options.manifest)
     if terms is not None:
         terms = replace(terms, centres=tuple(accounts[options.clients :]))
     return Genesis(

@@ -7,12 +7,13 @@ of it is checked here. What runs do is in `run`, where results go in `store`.
 """
 
 import re
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from itertools import product
 from pathlib import Path
 from typing import Annotated, Any, Literal, Self
 
+import tomli_w
 from pydantic import AfterValidator, BaseModel, ConfigDict, Field, model_validator
 
 from bflnode.consensus.genesis import MAX_GENESIS_ACCOUNTS, MAX_SUPPLY
@@ -24,7 +25,7 @@ from bflnode.node.config.home import HomeError
 from bflnode.node.config.toml_file import MAX_FILE_BYTES as MAX_FILE_BYTES  # as released, importable from here
 from bflnode.node.config.toml_file import MAX_SHOWN as MAX_SHOWN
 from bflnode.node.config.toml_file import REMEDIES as REMEDIES
-from bflnode.node.config.toml_file import Section, TomlFileError, parse_toml, read_bytes, shown
+from bflnode.node.config.toml_file import Section, TomlFileError, parse_table, parse_toml, read_bytes, shown
 from bflnode.node.tasks import task_file
 from bflnode.node.tasks.task_file import (
     DEFAULTS,
@@ -67,6 +68,15 @@ CENTRALISED = "centralised"
 SITES = "sites"
 """The kind of data that belongs to clients already: a folder with a file or folder for each, or one table."""
 
+RECIPE_METHODS = ("fedavg", "paa", "local")
+"""The methods that need only a model's tensors."""
+
+_NOT_FOR_RECIPES = {
+    CENTRALISED: "a recipe reads one dataset at a time (for that baseline, run fedavg with clients = 1)",
+    "private": "differential privacy cannot be enforced in a recipe's training code",
+    "random-clusters": "it is a control for clustering by prototypes",
+}
+
 _NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,59}")
 
 
@@ -103,7 +113,9 @@ class Data(Section):
     site: str = ""
     """Of `SITES` in one table: the column that names them."""
     target: str = ""
-    """Of `SITES` with tables: the column to predict."""
+    """The column to predict, in the tables of `SITES` or in a table of texts."""
+    text: str = ""
+    """The column that a text encoder reads."""
     cuts: Annotated[tuple[Annotated[float, Field(strict=False)], ...], Field(strict=False)] = ()
     """Numbers at which that column is cut into classes."""
 
@@ -192,6 +204,14 @@ class Experiment(Section):
     """Dirichlet concentrations of the labels; 0 spreads them evenly."""
     architecture: str = ""
     """Id of a model; by the data when empty."""
+    encoder: str = ""
+    """A frozen pretrained encoder: a built-in name, a repository name or a folder. `architecture` is then its head."""
+    intensity: Annotated[tuple[float, float], Field(strict=False)] | None = None
+    """The values that become black and white in images of more than 8 bits."""
+    recipe: str = ""
+    """The folder of the model and training code."""
+    python: str = ""
+    """The recipe's interpreter; by default the one that runs bflnode."""
     evaluate_every: Annotated[int, Field(ge=1)] = 5
     """Rounds between measurements on the global test set; the last round is measured anyway."""
     data: Data = Data()
@@ -208,10 +228,12 @@ class Experiment(Section):
     @model_validator(mode="before")
     @classmethod
     def _expand_task(cls, values: Any) -> Any:
-        if not isinstance(values, Mapping) or not isinstance(values.get("task"), Mapping):
+        if not isinstance(values, Mapping):
             return values
+        if not isinstance(values.get("task"), Mapping):
+            return _with_model_defaults(values)
         try:
-            return expand_task(values, cls.model_fields["clients"].default)
+            return _with_model_defaults(expand_task(values, cls.model_fields["clients"].default))
         except HomeError as error:
             raise ValueError(f"task: {error}") from error
 
@@ -222,9 +244,11 @@ class Experiment(Section):
 
     @model_validator(mode="after")
     def _consistent(self) -> Self:
+        for conflict in self._recipe_conflicts() if self.recipe else self._input_conflicts():
+            raise ValueError(conflict)
         if self.has_sites:
             self._require_nothing_is_spread()
-        elif self.data.site or self.data.target or self.data.cuts:
+        elif self.data.site or (self.data.target and not self.encoder) or self.data.cuts:
             raise ValueError(f'data.site, data.target and data.cuts are for kind = "{SITES}"')
         self._require_runs_have_names()
         if self.sample > self.clients:
@@ -255,6 +279,40 @@ class Experiment(Section):
     def spreads(self) -> tuple[float, ...]:
         """The alphas that runs have; a single 0 where nothing is spread."""
         return (0.0,) if self.has_sites else self.alphas
+
+    def _input_conflicts(self) -> Iterator[str]:
+        if self.python:
+            yield "python is the interpreter of a recipe: name the recipe, or leave it out"
+        if self.intensity and self.intensity[0] >= self.intensity[1]:
+            yield "intensity needs a low and a higher bound, such as [0, 4095]"
+        if not self.encoder:
+            if self.data.text:
+                yield 'data.text names a column for a text encoder: add encoder = "minilm", or leave it out'
+            return
+        if self.data.kind == "table" and not (self.data.text and self.data.target):
+            yield "name the table's text column in data.text, and its label column in data.target"
+        if self.architecture.partition("/")[0] not in ("", "linear", "mlp"):
+            yield "an encoder's classifier head is linear or mlp: change architecture, or leave it out"
+        if self.shift.name != "none":
+            yield "a feature shift changes pixels, but with an encoder clients hold embeddings: leave out shift.name"
+        if self.data.cuts:
+            yield "data.cuts is for tables of numbers, not for an encoder: leave it out"
+
+    def _recipe_conflicts(self) -> Iterator[str]:
+        own = {key: getattr(self, key) for key in ("encoder", "intensity", "architecture")}
+        own |= {"data.text": self.data.text, "training.optimiser": "optimiser" in self.training.model_fields_set}
+        for key in filter(own.get, own):
+            yield f"{key} cannot be used with a recipe, which defines its inputs, model and optimiser: leave it out"
+        for entry in self.methods:
+            if entry.name not in RECIPE_METHODS:
+                reason = _NOT_FOR_RECIPES.get(
+                    entry.name, "it needs the layers, labels or training loop of a built-in model"
+                )
+                yield f"{shown(entry.name)} cannot run a recipe, because {reason}: use {', '.join(RECIPE_METHODS)}"
+            if entry.settings.get("similarity", "updates") != "updates":
+                yield f'{entry.title}: a recipe has no prototypes: use similarity = "updates"'
+            if entry.settings.get("interpolation", 1) != 1:
+                yield f"{entry.title}: a recipe's model is evaluated as it was trained: leave out interpolation"
 
     def _require_runs_have_names(self) -> None:
         """Results name a run by method, seed and alpha: each of these must be there once, also as it is shown."""
@@ -313,6 +371,20 @@ class Experiment(Section):
                 )
 
 
+def _with_model_defaults(document: Mapping[str, Any]) -> dict[str, Any]:
+    """Apply the defaults of a task with the same encoder or recipe. Values of a wrong type are left to validation."""
+    values, training, methods = dict(document), document.get("training", {}), document.get("methods")
+    if values.get("encoder") and isinstance(training, Mapping):
+        values["training"] = {**task_file.ENCODER_TRAINING, **training}
+    has_linear_head = values.get("encoder") and not str(values.get("architecture")).startswith("mlp")
+    if (has_linear_head or values.get("recipe")) and isinstance(methods, list):
+        values["methods"] = [
+            {"similarity": "updates", **entry} if isinstance(entry, Mapping) and entry.get("name") == "paa" else entry
+            for entry in methods
+        ]
+    return values
+
+
 def permille(value: float) -> int:
     """The nearest number of thousandths."""
     return round(value * PERMILLE)
@@ -340,8 +412,8 @@ def plans(experiment: Experiment) -> tuple[RunPlan, ...]:
     )
 
 
-def read_experiment(path: Path) -> tuple[Experiment, bytes]:
-    """Read an experiment's file.
+def read_experiment(path: Path, overrides: Mapping[str, str] | None = None) -> tuple[Experiment, bytes]:
+    """Read an experiment's file. `overrides` replace top-level settings, also in the bytes, so that `resume` has them.
 
     Returns:
         The experiment, and the file's bytes.
@@ -351,6 +423,8 @@ def read_experiment(path: Path) -> tuple[Experiment, bytes]:
     """
     try:
         content = read_bytes(path, "experiment")
+        if overrides:
+            content = tomli_w.dumps({**parse_table(content, path, "experiment"), **overrides}).encode()
     except TomlFileError as error:
         raise ExperimentError(str(error)) from error
     return parse_experiment(content, path), content

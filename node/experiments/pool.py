@@ -6,6 +6,7 @@ is made.
 """
 
 import logging
+import math
 import multiprocessing
 import os
 import signal
@@ -25,7 +26,8 @@ from .file import ExperimentError
 
 if TYPE_CHECKING:
     from bflnode.fl.client_round import ClientJob, ClientResult, Player
-    from bflnode.fl.population import Population
+    from bflnode.fl.population import Cohort
+    from bflnode.fl.recipe_round import RecipePlayer
 
 _log = logging.getLogger(__name__)
 
@@ -68,11 +70,9 @@ class _Closing:
 class SamePool(_Closing):
     """Plays in this process."""
 
-    def __init__(self, population: "Population") -> None:
+    def __init__(self, population: "Cohort") -> None:
         runtime.set_threads(1)
-        from bflnode.fl.client_round import Player
-
-        self._player = Player(population)
+        self._player = _player_for(population)
 
     def play(self, jobs: "Iterable[ClientJob]") -> "Iterator[ClientResult]":
         """Play one group after the other."""
@@ -84,7 +84,7 @@ class SamePool(_Closing):
 class ProcessPool(_Closing):
     """Processes forked from this one: torch and the data are there once, in memory that all of them share."""
 
-    def __init__(self, population: "Population", workers: int) -> None:
+    def __init__(self, population: "Cohort", workers: int) -> None:
         os.environ.setdefault("PYTORCH_NVML_BASED_CUDA_CHECK", "1")  # asking for a GPU must not spoil the fork
         runtime.preload()
         self._workers = workers
@@ -121,7 +121,7 @@ class ProcessPool(_Closing):
 class RayPool(_Closing):
     """Actors on a Ray cluster; the data goes to each machine once."""
 
-    def __init__(self, population: "Population", workers: int, address: str) -> None:
+    def __init__(self, population: "Cohort", workers: int, address: str, device: str = "auto") -> None:
         ray = _import_ray()
         local = address == LOCAL_RAY
         # A cluster obeys whoever reaches it: by itself Ray would open the one it starts to the machine's network.
@@ -134,7 +134,8 @@ class RayPool(_Closing):
             raise ExperimentError(f"no Ray cluster at {address}: {error}; start one, or use --ray local") from error
         self._ray = ray
         shared = ray.put(population)
-        actor = ray.remote(num_cpus=1)(_RayPlayer)
+        gpus = 0 if device == "cpu" else int(ray.cluster_resources().get("GPU", 0))
+        actor = ray.remote(**_actor_resources(workers, gpus))(_RayPlayer)
         self._actors = [actor.remote(shared) for _ in range(workers)]
 
     def play(self, jobs: "Iterable[ClientJob]") -> "Iterator[ClientResult]":
@@ -186,15 +187,37 @@ class RayPool(_Closing):
         _log.warning("a worker of the Ray cluster was lost, %d remain: %s", len(self._actors), error)
 
 
-def make_pool(population: "Population", workers: int, ray_address: str | None) -> Pool:
+def make_pool(population: "Cohort", workers: int, ray_address: str | None, device: str = "auto") -> Pool:
     """The pool for so many workers.
 
     Raises:
         ExperimentError: Ray is wanted and not installed, or not there.
     """
     if ray_address is not None:
-        return RayPool(population, workers, ray_address)
+        return RayPool(population, workers, ray_address, device)
     return ProcessPool(population, workers) if workers > 1 else SamePool(population)
+
+
+def _actor_resources(workers: int, gpus: int) -> dict[str, float]:
+    """One CPU per actor, or else the largest share of a GPU with which all actors fit.
+
+    Ray assigns a card only to an actor that requests one. Such an actor reserves no CPU: it would wait for ever if the
+    machines with GPUs had too few. Ray counts resources in units of 1/10,000.
+    """
+    if not gpus:
+        return {"num_cpus": 1}
+    return {"num_cpus": 0, "num_gpus": 10_000 // math.ceil(workers / gpus) / 10_000}
+
+
+def _player_for(cohort: "Cohort") -> "Player | RecipePlayer":
+    from bflnode.fl.client_round import Player
+    from bflnode.fl.population import Population
+    from bflnode.fl.recipe_round import RecipeCohort, RecipePlayer
+
+    if isinstance(cohort, RecipeCohort):
+        return RecipePlayer(cohort)
+    assert isinstance(cohort, Population), "there are two kinds of cohort"
+    return Player(cohort)
 
 
 def _require_reachable(address: str) -> None:
@@ -211,30 +234,26 @@ def _require_reachable(address: str) -> None:
 class _RayPlayer:
     """The actor on a Ray worker."""
 
-    def __init__(self, population: "Population") -> None:
+    def __init__(self, population: "Cohort") -> None:
         runtime.set_threads(1)
-        from bflnode.fl.client_round import Player
-
-        self._player = Player(population)
+        self._player = _player_for(population)
 
     def play(self, group: "Sequence[ClientJob]") -> "list[ClientResult]":
         return self._player.play_all(group)
 
 
-_player: "Player | None" = None
+_player: "Player | RecipePlayer | None" = None
 """In a forked worker: plays the jobs it is given."""
 
 
-def _start_worker(population: "Population") -> None:
+def _start_worker(population: "Cohort") -> None:
     """Begin as a forked worker: leave Ctrl-C to the parent, end at SIGTERM, and with the parent, however it dies."""
     global _player
     signal.signal(signal.SIGINT, signal.SIG_IGN)
     signal.signal(signal.SIGTERM, signal.SIG_DFL)
     threading.Thread(target=_end_with_parent, daemon=True).start()
     runtime.set_threads(1)
-    from bflnode.fl.client_round import Player
-
-    _player = Player(population)
+    _player = _player_for(population)
 
 
 def _end_with_parent() -> None:

@@ -7,6 +7,7 @@ matplotlib is imported when plots are drawn; it is an extra.
 """
 
 import json
+import re
 from collections import defaultdict, deque
 from collections.abc import Iterable, Sequence
 from pathlib import Path
@@ -99,8 +100,8 @@ def _section(folder: ExperimentFolder, results: Sequence[RoundResult], plots: It
         "Mean ± standard deviation over seeds (single values have none) of the last round. "
         "Each value of a run is a mean over its honest clients.",
     ]
-    for metric in METRICS:
-        lines += ["", f"## {TITLES[metric]}", "", *_accuracies(experiment, last, metric)]
+    for metric in _reported(experiment, results):
+        lines += ["", f"## {_title(metric)}", "", *_accuracies(experiment, last, metric)]
     lines += _beside_accuracy(folder)
     lines += ["", "## Communication and computation cost", "", *_costs(experiment, results)]
     rewards = _rewards(folder)
@@ -116,16 +117,32 @@ def _section(folder: ExperimentFolder, results: Sequence[RoundResult], plots: It
     return "\n".join(lines)
 
 
+def _reported(experiment: Experiment, results: Sequence[RoundResult]) -> Sequence[str]:
+    """The keys of the values that get a table and a plot: the accuracies, or a recipe's named metrics."""
+    if not experiment.recipe:
+        return METRICS
+    return list(dict.fromkeys(key for result in results for key in result.values if "/" in key))
+
+
+def _title(metric: str) -> str:
+    stage, _, name = metric.partition("/")
+    return TITLES.get(stage, "TRAINING: accuracy during local training").replace("accuracy", name or "accuracy")
+
+
 def _sentence(folder: ExperimentFolder, described: dict[str, Any]) -> str:
     experiment, metadata = folder.experiment, folder.metadata()
     sampled = f", {experiment.sample} per round" if experiment.sample else ""
     used = ", ".join(f"{name} {number}" for name, number in metadata.get("packages", {}).items())
+    optimiser = "the recipe's optimiser" if experiment.recipe else experiment.training.optimiser
     parts = [
         f"Dataset {experiment.data.kind}, {experiment.clients} clients{sampled}, {experiment.rounds} rounds of "
-        f"{experiment.training.epochs} local epochs ({experiment.training.optimiser}, learning rate "
+        f"{experiment.training.epochs} local epochs ({optimiser}, learning rate "
         f"{experiment.training.learning_rate:g}, batch {experiment.training.batch_size}), "
         f"seeds {', '.join(map(str, experiment.seeds))}."
     ]
+    for part, name in (("encoder", experiment.encoder), ("recipe", experiment.recipe)):
+        if name:
+            parts.append(f"The {part} is {name} ({str(metadata.get(f'{part}_sha256', ''))[:12]}).")
     if experiment.shift.name != "none" or experiment.shift.test_prior != "same":
         shift = experiment.shift
         parts.append(f"Feature shift {shift.name} in {shift.groups} groups, test prior {shift.test_prior}.")
@@ -147,14 +164,14 @@ def _sentence(folder: ExperimentFolder, described: dict[str, Any]) -> str:
 
 
 def _accuracies(experiment: Experiment, last: dict[tuple[str, float], dict[str, Spread]], metric: str) -> list[str]:
-    alphas = experiment.spreads
+    alphas, style = experiment.spreads, ".3f" if metric in METRICS else ".4g"
     lines = [
         f"| method | {' | '.join(_spread(experiment, alpha) for alpha in alphas)} |",
         f"|---|{'---|' * len(alphas)}",
     ]
     for entry in experiment.methods:
         cells = (last.get((entry.title, alpha), {}).get(metric) for alpha in alphas)
-        lines.append(f"| {entry.title} | {' | '.join(_shown(cell) for cell in cells)} |")
+        lines.append(f"| {entry.title} | {' | '.join(_shown(cell, style) for cell in cells)} |")
     return lines
 
 
@@ -180,7 +197,7 @@ def _costs(experiment: Experiment, results: Sequence[RoundResult]) -> list[str]:
     for entry in experiment.methods:
         own = [result.values for result in results if result.method == entry.title]
         if own:
-            means = {name: fmean(values[name] or 0.0 for values in own) for name in own[0]}
+            means = {name: fmean(values.get(name) or 0.0 for values in own) for name in own[0]}
             lines.append(
                 f"| {entry.title} | {means['bytes_up'] / MEBIBYTE:.3f} | {means['bytes_down'] / MEBIBYTE:.3f} | "
                 f"{means['seconds']:.2f} | {means['training_seconds']:.2f} |"
@@ -248,8 +265,9 @@ def _draw(folder: ExperimentFolder, results: Sequence[RoundResult], plots: Path)
     plots.mkdir(parents=True, exist_ok=True)
     drawn = []
     for alpha in folder.experiment.spreads:
-        for metric in METRICS:
-            path = plots / f"{metric}-alpha{alpha:g}.png"
+        for metric in _reported(folder.experiment, results):
+            name = re.sub(r"\W", "-", metric)
+            path = plots / f"{name}-alpha{alpha:g}.png"
             if _draw_accuracy(folder.experiment, results, (alpha, metric), path):
                 drawn.append(path)
     for (method, alpha_text, seed), payouts in _payouts(folder).items():
@@ -268,7 +286,7 @@ def _draw_accuracy(experiment: Experiment, results: Sequence[RoundResult], what:
     for entry in experiment.methods:
         by_round: dict[int, list[float]] = defaultdict(list)
         for result in results:
-            value = result.values[metric]
+            value = result.values.get(metric)
             if (result.method, result.alpha) == (entry.title, alpha) and value is not None:
                 by_round[result.round].append(value)
         rounds = sorted(by_round)
@@ -281,7 +299,9 @@ def _draw_accuracy(experiment: Experiment, results: Sequence[RoundResult], what:
             axes.fill_between(rounds, low, high, alpha=0.15, color=line.get_color(), linewidth=0)
     if not is_empty:
         axes.xaxis.get_major_locator().set_params(integer=True)
-        axes.set(xlabel="learning round", ylabel=metric.upper(), ylim=(0, 1), title=_spread(experiment, alpha))
+        axes.set(xlabel="learning round", ylabel=metric.upper(), title=_spread(experiment, alpha))
+        if metric in METRICS:
+            axes.set(ylim=(0, 1))
         axes.legend(fontsize="small")
         figure.savefig(path, dpi=DOTS_PER_INCH, bbox_inches="tight")
     pyplot.close(figure)
@@ -326,7 +346,7 @@ def _spread(experiment: Experiment, alpha: float) -> str:
     return f"alpha {alpha:g}" if alpha else "even (IID)"
 
 
-def _shown(found: Spread | None) -> str:
+def _shown(found: Spread | None, style: str = ".3f") -> str:
     if found is None:
         return "-"
-    return f"{found.mean:.3f}" if found.deviation is None else f"{found.mean:.3f} ± {found.deviation:.3f}"
+    return f"{found.mean:{style}}" if found.deviation is None else f"{found.mean:{style}} ± {found.deviation:{style}}"

@@ -5,14 +5,15 @@ Columns are in `store`. How a summary looks for people is in `report`.
 
 import csv
 from collections import defaultdict, deque
-from collections.abc import Callable, Iterator, Sequence
-from dataclasses import dataclass
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
 from statistics import fmean, stdev
 from typing import TypeVar
 
 from bflnode.consensus.task import SettledRound
 from bflnode.consensus.types import AccountId
 from bflnode.fl.evaluation import Evaluation
+from bflnode.fl.metrics import Metrics
 from bflnode.node.api.learning_types import NO_CLIENT
 from bflnode.storage.durable import write_durably
 from bflnode.storage.errors import from_os_error
@@ -49,21 +50,23 @@ class ClientMeasures:
         seconds: of training.
         before: all that was measured on its test data before training.
         after: the same after it.
+        metrics: a recipe's, by stage. Its accuracies and loss above are None unless it reports them.
     """
 
     client: int
     is_hostile: bool
     samples: int
     cluster: int | None
-    received: float
-    post: float
+    received: float | None
+    post: float | None
     general: float | None
-    loss: float
+    loss: float | None
     bytes_up: int
     bytes_down: int
     seconds: float
     before: Evaluation | None = None
     after: Evaluation | None = None
+    metrics: Mapping[str, Metrics] = field(default_factory=dict)
 
 
 @dataclass(frozen=True, slots=True)
@@ -97,6 +100,23 @@ def mean_of(measures: Sequence[ClientMeasures], what: str) -> float | None:
     chosen = [entry for entry in measures if not entry.is_hostile] or measures
     values = [value for entry in chosen if (value := getattr(entry, what)) is not None]
     return fmean(values) if values else None
+
+
+def mean_metrics(measures: Sequence[ClientMeasures], stage: str) -> Metrics:
+    """A recipe's metrics at one stage, each as the mean over the honest clients that report it."""
+    reports = [entry.metrics.get(stage, {}) for entry in [one for one in measures if not one.is_hostile] or measures]
+    names = dict.fromkeys(name for report in reports for name in report)
+    return {name: fmean(report[name] for report in reports if name in report) for name in names}
+
+
+def metric_rows(plan: RunPlan, number: int, measures: Sequence[ClientMeasures]) -> list[Row]:
+    """Rows of `metrics.csv`."""
+    return [
+        (*_place(plan, number), entry.client, int(entry.is_hostile), stage, name, f"{value:.8g}")
+        for entry in measures
+        for stage, metrics in entry.metrics.items()
+        for name, value in metrics.items()
+    ]
 
 
 def client_rows(plan: RunPlan, number: int, measures: Sequence[ClientMeasures]) -> list[Row]:
@@ -209,12 +229,34 @@ def combine_tables(folder: ExperimentFolder) -> None:
 
 
 def read_rounds(folder: ExperimentFolder) -> list[RoundResult]:
-    """All rounds of all runs.
+    """All rounds of all runs. A recipe's metrics are among the values as `STAGE/NAME`, means over honest clients.
 
     Raises:
         ExperimentError: a table is damaged.
     """
-    return list(read_table(folder, "rounds.csv", _round_result))
+    results = []
+    for run in map(folder.run, folder.plans):
+        named = read_metrics(run)
+        for result in read_run_table(run, "rounds.csv", _round_result):
+            for stage, metrics in named.get(result.round, {}).items():
+                result.values.update({f"{stage}/{name}": value for name, value in metrics.items()})
+            results.append(result)
+    return results
+
+
+def read_metrics(run: RunFolder, client: int | None = None) -> dict[int, dict[str, Metrics]]:
+    """A recipe's metrics by round and stage: one client's, or means over honest clients. Raises `ExperimentError`."""
+    found: dict[tuple[int, str, str], list[float]] = defaultdict(list)
+
+    def add(row: dict[str, str]) -> None:
+        if int(row["client"]) == client or (client is None and row["hostile"] == "0"):
+            found[int(row["round"]), row["stage"], row["metric"]].append(float(row["value"]))
+
+    deque(read_run_table(run, "metrics.csv", add), maxlen=0)
+    rounds: dict[int, dict[str, Metrics]] = {}
+    for (number, stage, name), values in found.items():
+        rounds.setdefault(number, {}).setdefault(stage, {})[name] = fmean(values)
+    return rounds
 
 
 def _round_result(row: dict[str, str]) -> RoundResult:

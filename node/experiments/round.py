@@ -7,8 +7,9 @@ torch is imported when a round is played.
 
 import logging
 import time
+from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
@@ -19,12 +20,14 @@ from bflnode.consensus.registration import largest_cluster
 from bflnode.consensus.task import PERMILLE, Combination, Rule, Similarity
 from bflnode.consensus.types import MAX_CLIENTS, TOKEN, BlobId, Hash
 from bflnode.fl.architectures import Architecture
+from bflnode.fl.manifest import TaskManifest
 from bflnode.fl.partition import subset
-from bflnode.fl.population import Population, default_architecture, fitting_architecture
-from bflnode.fl.prototypes import choose_probe, own_probe, serialize_samples
+from bflnode.fl.population import Cohort, Population, default_architecture, fitting_architecture
+from bflnode.fl.prototypes import CorrelationMatrix, choose_probe, own_probe, serialize_samples
 from bflnode.fl.robust import RobustRule
 from bflnode.fl.rules import AggregationRule
 from bflnode.fl.samples import LabelledData
+from bflnode.fl.task_model import TaskModel, task_model
 from bflnode.fl.weights import Tensors, parse
 from bflnode.node.data.datasets import uniform_histogram
 from bflnode.node.tasks.builder import OrderError, check_settings, uses_prototypes
@@ -35,13 +38,23 @@ from bflnode.node.workers.aggregation_jobs import choice_name, choice_value
 from .chain import NO_BLOB, ChainOptions, FinalPayout, Offer, Outcome, Registration, VirtualChain
 from .file import CENTRALISED, CHAIN_METHODS, Experiment, ExperimentError, RunPlan, Training, permille
 from .pool import Pool
-from .results import ClientMeasures, client_rows, contribution_rows, mean_of, measure_rows, payout_rows, round_row
+from .results import (
+    ClientMeasures,
+    client_rows,
+    contribution_rows,
+    mean_metrics,
+    mean_of,
+    measure_rows,
+    metric_rows,
+    payout_rows,
+    round_row,
+)
 from .store import ExperimentFolder, RunFolder, RunState
 from .task import TASK_EDITION, TASK_LABEL
 
 if TYPE_CHECKING:
     from bflnode.fl.client_round import ClientJob, ClientResult
-    from bflnode.fl.methods.method import Gathered, Method, Sent
+    from bflnode.fl.methods.method import Gathered, Given, Method, Sent
     from bflnode.fl.methods.private import PrivateClient
     from bflnode.fl.training import TrainingConfig
 
@@ -60,42 +73,64 @@ class RoundRecord:
     received: float
     post: float
     seconds: float
+    metrics: Mapping[str, float] = field(default_factory=dict)
 
 
-class Run:
-    """One run: a method on one population.
+Aggregate = tuple[CorrelationMatrix, list[Tensors]]
+"""The clients' similarities, and each cluster's model; a task with terms also has a global model, after those."""
+
+
+class Simulation(ABC):
+    """The rounds, checkpoints and ledger of a run, for any kind of model.
+
+    A subclass sets `_initial`, then calls `_open`.
 
     Attributes:
         chain: its ledger, None where the method has none.
     """
 
     def __init__(
-        self, folder: ExperimentFolder, plan: RunPlan, method: "Method", population: Population, pool: Pool
+        self, folder: ExperimentFolder, plan: RunPlan, method: "Method", cohort: Cohort, pool: Pool, model: TaskModel
     ) -> None:
         self._experiment = folder.experiment
         self._plan = plan
         self._method = method
-        self._population = population
+        self._cohort = cohort
         self._pool = pool
+        self._model = model
         self._folder: RunFolder = folder.run(plan)
-        self._architecture = architecture_of(folder.experiment, population)
-        settings, classes = self._task_settings(), population.held.rest.train.class_names
-        self._task = settings if folder.experiment.task is not None and plan.entry.title == TASK_LABEL else None
-        self._initial = initial_weights(settings, folder.source, self._architecture)
-        samples = samples_for(settings, folder.source, self._architecture, classes)
-        self._probe = samples.probe or population.held.probe
-        self._validation = self._validation_file(samples.validation)
-        if self._architecture.name == "linear" and plan.entry.name in CHAIN_METHODS and self._similarity != "updates":
-            _log.warning("%s: linear models all have equal prototypes, so its clusters mean nothing", plan.name)
+        self._settings = self._task_settings()
+        self._task = self._settings if folder.experiment.task is not None and plan.entry.title == TASK_LABEL else None
+        self._initial = self._validation = b""
         self._parsed: dict[str, Tensors] = {}
+
+    def _open(self) -> None:
+        """Start the run, or resume it from its checkpoint."""
         saved = self._folder.state()
         self._folder.prepare(saved)
-        self.chain = self._make_chain() if folder.experiment.is_on_chain(plan.entry) else None
+        is_on_chain = self._experiment.is_on_chain(self._plan.entry)
+        self.chain = VirtualChain(self._chain_options(), self._registration) if is_on_chain else None
         self._private = self._private_client()
         self._state = self._first_state() if saved is None else saved
         self._saved_round, self._saved_s = self._state.round, -CHECKPOINT_INTERVAL_S
         if self.chain is not None:
             self._resume_chain(self.chain)
+
+    @abstractmethod
+    def _start(self) -> Tensors:
+        """The tensors that clients receive for round 1."""
+
+    @abstractmethod
+    def _registration(self, client: int) -> Registration:
+        """The counts that a client publishes."""
+
+    @abstractmethod
+    def _combine(self, number: int, sent: "tuple[Sent, ...]", /) -> "Given":
+        """Aggregate without a ledger."""
+
+    @abstractmethod
+    def _combine_offer(self, chain: VirtualChain, number: int, sent: "tuple[Sent, ...]", offer: Offer, /) -> Aggregate:
+        """Aggregate the updates that a ledger offers."""
 
     def rounds(self) -> Iterator[RoundRecord]:
         """Play the rounds that are left; `save` keeps the last of them."""
@@ -112,12 +147,10 @@ class Run:
             self._saved_round, self._saved_s = self._state.round, time.monotonic()
 
     def _task_settings(self) -> TaskSettings:
-        """The experiment's task settings, completed for this run and checked against its data."""
-        settings, classes = self._experiment.task_settings, self._population.held.rest.train.class_names
-        if settings.classes not in ((), classes):
-            raise OrderError(f"task.classes differs from the dataset's classes, {', '.join(classes)}: correct it")
+        """The experiment's task settings, completed for this run."""
+        settings = self._experiment.task_settings
         own = {
-            "architecture": self._architecture.id,
+            "architecture": "" if self._model.manifest.recipe else self._model.id,
             "seed": self._plan.seed,
             "participants": min(self._experiment.clients_per_round, MAX_CLIENTS),
             "min_participants": settings.min_participants or 1,
@@ -127,16 +160,6 @@ class Run:
         settings = settings.model_copy(update=own)
         check_settings(settings)
         return settings
-
-    def _validation_file(self, given: LabelledData | None) -> bytes:
-        """The sample file for contribution evaluation; empty if this run has none."""
-        if self._task is None or self._task.pay != "shapley":
-            return b""
-        held = self._population.held
-        data = given or held.validation
-        if given is None and self._experiment.has_sites:  # sites hold nothing out but their test sets
-            data = subset(held.global_test, min(len(held.global_test), MOST_VALIDATION_SAMPLES), self._plan.seed)
-        return serialize_samples(data.inputs, data.labels)
 
     def _private_client(self) -> "PrivateClient | None":
         """The local training of a task with epsilon, which replaces that of the aggregation strategy."""
@@ -178,6 +201,7 @@ class Run:
         rows: dict[str, Sequence[Sequence[object]]] = {
             "clients.csv": client_rows(self._plan, number, measures),
             "measures.csv": measure_rows(self._plan, number, measures),
+            "metrics.csv": metric_rows(self._plan, number, measures),
             "rounds.csv": [round_row(self._plan, number, measures, seconds, head.hex())],
             "payouts.csv": settled,
             "contributions.csv": contribution_rows(self._plan, number, final),
@@ -192,7 +216,7 @@ class Run:
             device=next(iter(results.values())).device,
         )
         received, post = (mean_of(measures, what) for what in ("received", "post"))
-        return RoundRecord(number, received or 0.0, post or 0.0, seconds)
+        return RoundRecord(number, received or 0.0, post or 0.0, seconds, mean_metrics(measures, "post"))
 
     def _retain_models(self, number: int, sent: "Mapping[int, Sent]") -> tuple[str, ...]:
         """Store this round's models if it will be evaluated; returns the ids of all models retained so far."""
@@ -208,13 +232,10 @@ class Run:
         self._folder.put_model(specification.validation_set.hex(), self._validation)
         return chain.pay_contributions(partial(coalition_losses, self._folder, specification))
 
-    def _own_probe(self, client: int, number: int) -> LabelledData:
-        seed = tagged_hash("experiment-own-probe", *self._place(number), client.to_bytes(8, "big"))
-        return own_probe(self._population.shard((client,)), seed, self._experiment.probe.psi)
-
-    def _own_probe_id(self, client: int, number: int) -> BlobId:
-        probe = self._own_probe(client, number)
-        return model_id(serialize_samples(probe.inputs, probe.labels))
+    @property
+    def _combination(self) -> RobustRule:
+        robust = self._experiment.robust
+        return RobustRule(name=robust.name, hostile=robust.hostile, clip=robust.clip)
 
     @property
     def _is_centralised(self) -> bool:
@@ -229,7 +250,7 @@ class Run:
 
     def _clients(self, number: int) -> tuple[int, ...]:
         sample = 0 if self._is_centralised else self._experiment.sample
-        return self._population.sampled(number, sample)
+        return self._cohort.sampled(number, sample)
 
     def _jobs(self, number: int, owners: Sequence[tuple[int, ...]]) -> "Iterator[ClientJob]":
         from bflnode.fl.client_round import NO_TENSORS, ClientJob
@@ -240,7 +261,7 @@ class Run:
             kept = self._state.kept.get(own[0])
             yield ClientJob(
                 method=self._private or self._method,
-                architecture_id=self._architecture.id,
+                architecture_id=self._model.id,
                 round=number,
                 rounds=self._experiment.rounds,
                 owners=own,
@@ -256,7 +277,7 @@ class Run:
         from bflnode.fl.client_round import read_tensors
         from bflnode.fl.methods.method import Sent
 
-        hostile, attack = self._population.hostile, self._population.options.attack
+        hostile, attack = self._cohort.hostile, self._cohort.options.attack
         tensors = {client: read_tensors(result.sent) for client, result in results.items()}
         honest = [tensors[client] for client in results if client not in hostile]
         received = {client: self._tensors(self._received_id(client)) for client in results}
@@ -285,8 +306,7 @@ class Run:
         """What clients receive next, the head after it, and payouts where there is a ledger."""
         if self.chain is not None:
             return self._aggregate_on_chain(self.chain, number, sent)
-        seed = tagged_hash("experiment-probe", *self._place(number))
-        given = self._method.aggregate(self._gathered(number, tuple(sent.values()), seed))
+        given = self._combine(number, tuple(sent.values()))
         *received, newcomers = self._put_all([*given.received, given.newcomers])
         ids = {client: received[index] for index, client in enumerate(sent)}
         parts = [bytes.fromhex(self._state.head), number.to_bytes(8, "big"), bytes.fromhex(newcomers)]
@@ -298,26 +318,14 @@ class Run:
         self, chain: VirtualChain, number: int, sent: "dict[int, Sent]"
     ) -> "tuple[_Given, Hash, list[Sequence[object]]]":
         from bflnode.fl.client_round import write_tensors
-        from bflnode.fl.methods.prior_rows import correlations
 
         models = {client: write_tensors(entry.tensors) for client, entry in sent.items()}
         ids = {client: (model_id(model), len(model)) for client, model in models.items()}
 
         def aggregate(offer: Offer) -> Outcome:
-            included = tuple(sent[client] for client in offer.clients)
-            gathered = self._gathered(number, included, offer.probe_seed, offer.probe_owner)
-            matrix = correlations(gathered, self._similarity)
-            given = self._method.aggregate(replace(gathered, matrix=matrix))
-            labels = gathered.clustered(matrix, chain.clusters) if given.labels is None else given.labels
-            received = self._put_all(given.received)
-            outputs = {label: received[index] for index, label in enumerate(labels)}
-            if chain.task.terms is not None:  # such a task also has a global model, after those of the clusters
-                rule = AggregationRule(name=self._method.name, combination=gathered.combine, shared=1.0)
-                outputs[len(outputs)] = self._put(gathered.outputs(rule, [0] * len(included))[0])
-            return Outcome(
-                triangle_from_matrix(matrix.astype("int64")),
-                tuple(BlobId(bytes.fromhex(outputs[label])) for label in sorted(outputs)),
-            )
+            matrix, outputs = self._combine_offer(chain, number, tuple(sent[client] for client in offer.clients), offer)
+            blobs = tuple(BlobId(bytes.fromhex(output)) for output in self._put_all(outputs))
+            return Outcome(triangle_from_matrix(matrix.astype("int64")), blobs)
 
         later = self._clients(number + 1) if number < self._experiment.rounds else ()
         settled = chain.play_round(ids, later, aggregate)
@@ -326,32 +334,6 @@ class Run:
         newcomers = settled.aggregation.outputs[largest_cluster(settled.aggregation.labels)].hex()
         received = {client: chain.base(client).hex() for client in sent}
         return _Given(received, newcomers, labels), chain.head, payout_rows(self._plan, settled, chain.number_of)
-
-    def _gathered(
-        self, number: int, sent: "tuple[Sent, ...]", probe_seed: bytes, probe_owner: int | None = None
-    ) -> "Gathered":
-        from bflnode.fl.methods.method import Gathered
-
-        from .task_aggregation import TaskAggregationInput
-
-        gather: Callable[..., Gathered] = Gathered
-        if self._task is not None and self.chain is not None:
-            gather = partial(TaskAggregationInput, specification=self.chain.task.specification)
-        if probe_owner is None:
-            probe = self._probe.take(choose_probe(probe_seed, self._probe.labels, self._experiment.probe.psi).indices)
-        else:
-            probe = self._own_probe(probe_owner, number)
-        robust = self._experiment.robust
-        return gather(
-            round=number,
-            seed=drawn_seed("aggregation", self._plan.seed, number),
-            architecture=self._architecture,
-            clients=self._experiment.clients,
-            sent=sent,
-            probe=probe,
-            cluster=cluster_exactly,
-            combine=RobustRule(name=robust.name, hostile=robust.hostile, clip=robust.clip),
-        )
 
     def _next_state(self, number: int, results: "Mapping[int, ClientResult]", given: "_Given") -> RunState:
         now = {client: self._received_id(client) for client in results}
@@ -378,8 +360,8 @@ class Run:
                 measures.append(
                     ClientMeasures(
                         client=client,
-                        is_hostile=client in self._population.hostile,
-                        samples=len(self._population.assignments[client].train),
+                        is_hostile=client in self._cohort.hostile,
+                        samples=self._cohort.sample_count(client),
                         cluster=given.labels.get(client),
                         received=result.received_accuracies[place],
                         post=result.post_accuracies[place],
@@ -388,24 +370,23 @@ class Run:
                         bytes_up=0 if self._is_centralised else tensor_bytes(result.sent),
                         bytes_down=down,
                         seconds=result.seconds / len(own),
-                        before=result.received[place],
-                        after=result.post[place],
+                        before=result.received[place] if result.received else None,
+                        after=result.post[place] if result.post else None,
+                        metrics=result.metrics,
                     )
                 )
         return measures
 
     def _first_state(self) -> RunState:
-        initial = self._initial
-        start = self._method.start(self._architecture, parse(initial, self._architecture.table), self._plan.seed)
-        first = self._put(start)
+        first = self._put(self._start())
         head = tagged_hash("experiment", *self._place(0), bytes.fromhex(first))
         return RunState(round=0, head=head.hex(), newcomers=first)
 
-    def _make_chain(self) -> VirtualChain:
-        experiment, architecture = self._experiment, self._architecture
-        initial, probe = self._initial, self._probe
+    def _chain_options(self) -> ChainOptions:
+        experiment, initial, manifest = self._experiment, self._initial, self._model.manifest
+        has_manifest = self._task is not None and manifest != TaskManifest()
         clusters = getattr(self._method, "clusters", 1)
-        options = ChainOptions(
+        return ChainOptions(
             name=experiment.name,
             seed=self._plan.seed,
             clients=experiment.clients,
@@ -415,11 +396,12 @@ class Run:
             psi=experiment.probe.psi,
             reward=experiment.chain.reward * TOKEN,
             rho=experiment.chain.rho,
-            architecture=architecture.id,
-            classes=architecture.classes,
+            architecture=self._model.id,
+            classes=self._model.classes,
             model_bytes=len(initial),
             initial_model=model_id(initial),
-            probe_set=model_id(serialize_samples(probe.inputs, probe.labels)),
+            probe_set=NO_BLOB,
+            manifest=model_id(manifest.to_bytes()) if has_manifest else NO_BLOB,
             epochs=experiment.training.epochs,
             batch_size=experiment.training.batch_size,
             learning_rate_micro=max(1, round(experiment.training.learning_rate * 10**6)),
@@ -434,16 +416,6 @@ class Run:
             settings=self._task,
             validation_set=model_id(self._validation) if self._validation else NO_BLOB,
         )
-        if self._task is not None and self._task.probe_mode == "aggregator":
-            options = replace(options, probe_set=NO_BLOB, own_probe=self._own_probe_id)
-        return VirtualChain(options, self._registration)
-
-    def _registration(self, client: int) -> Registration:
-        if self._private is not None:  # a node publishes only a noisy count, spread evenly over the classes
-            count = self._private.published_count(client, self._population.shard((client,)).train)
-            return Registration(count, uniform_histogram(count, self._architecture.classes))
-        histogram = self._population.histogram(client)
-        return Registration(sum(histogram), histogram)
 
     def _resume_chain(self, chain: VirtualChain) -> None:
         """Open the chain, or execute its blocks again, which checks all of them."""
@@ -489,6 +461,105 @@ class Run:
 
     def _place(self, number: int) -> tuple[bytes, bytes]:
         return self._plan.seed.to_bytes(8, "big"), number.to_bytes(8, "big")
+
+
+class Run(Simulation):
+    """One run of a built-in classifier, on pixels, table rows or embeddings: a method on one population."""
+
+    def __init__(
+        self, folder: ExperimentFolder, plan: RunPlan, method: "Method", population: Population, pool: Pool
+    ) -> None:
+        self._population = population
+        self._architecture = architecture_of(folder.experiment, population)
+        classes, preprocessing = population.held.rest.train.class_names, population.preprocessing
+        if folder.experiment.task_settings.classes not in ((), classes):
+            raise OrderError(f"task.classes differs from the dataset's classes, {', '.join(classes)}: correct it")
+        manifest = TaskManifest(class_names=classes, preprocessing=preprocessing).to_bytes() if preprocessing else b""
+        super().__init__(folder, plan, method, population, pool, task_model(self._architecture.id, manifest))
+        self._initial = initial_weights(self._settings, folder.source, self._architecture)
+        samples = samples_for(self._settings, folder.source, self._architecture, classes)
+        self._probe = samples.probe or population.held.probe
+        self._validation = self._validation_file(samples.validation)
+        if self._architecture.name == "linear" and plan.entry.name in CHAIN_METHODS and self._similarity != "updates":
+            _log.warning("%s: linear models all have equal prototypes, so its clusters mean nothing", plan.name)
+        self._open()
+
+    def _start(self) -> Tensors:
+        return self._method.start(self._architecture, parse(self._initial, self._model.table), self._plan.seed)
+
+    def _chain_options(self) -> ChainOptions:
+        options = super()._chain_options()
+        if self._task is not None and self._task.probe_mode == "aggregator":
+            return replace(options, own_probe=self._own_probe_id)
+        return replace(options, probe_set=model_id(serialize_samples(self._probe.inputs, self._probe.labels)))
+
+    def _combine(self, number: int, sent: "tuple[Sent, ...]", /) -> "Given":
+        seed = tagged_hash("experiment-probe", *self._place(number))
+        return self._method.aggregate(self._gathered(number, sent, seed))
+
+    def _combine_offer(self, chain: VirtualChain, number: int, sent: "tuple[Sent, ...]", offer: Offer, /) -> Aggregate:
+        from bflnode.fl.methods.prior_rows import correlations
+
+        gathered = self._gathered(number, sent, offer.probe_seed, offer.probe_owner)
+        matrix = correlations(gathered, self._similarity)
+        given = self._method.aggregate(replace(gathered, matrix=matrix))
+        labels = gathered.clustered(matrix, chain.clusters) if given.labels is None else given.labels
+        by_label = dict(zip(labels, given.received, strict=True))
+        models = [by_label[label] for label in sorted(by_label)]
+        if chain.task.terms is not None:
+            rule = AggregationRule(name=self._method.name, combination=gathered.combine, shared=1.0)
+            models.append(gathered.outputs(rule, [0] * len(sent))[0])
+        return matrix, models
+
+    def _validation_file(self, given: LabelledData | None) -> bytes:
+        """The sample file for contribution evaluation; empty if this run has none."""
+        if self._task is None or self._task.pay != "shapley":
+            return b""
+        held = self._population.held
+        data = given or held.validation
+        if given is None and self._experiment.has_sites:  # sites hold nothing out but their test sets
+            data = subset(held.global_test, min(len(held.global_test), MOST_VALIDATION_SAMPLES), self._plan.seed)
+        return serialize_samples(data.inputs, data.labels)
+
+    def _own_probe(self, client: int, number: int) -> LabelledData:
+        seed = tagged_hash("experiment-own-probe", *self._place(number), client.to_bytes(8, "big"))
+        return own_probe(self._population.shard((client,)), seed, self._experiment.probe.psi)
+
+    def _own_probe_id(self, client: int, number: int) -> BlobId:
+        probe = self._own_probe(client, number)
+        return model_id(serialize_samples(probe.inputs, probe.labels))
+
+    def _gathered(
+        self, number: int, sent: "tuple[Sent, ...]", probe_seed: bytes, probe_owner: int | None = None
+    ) -> "Gathered":
+        from bflnode.fl.methods.method import Gathered
+
+        from .task_aggregation import TaskAggregationInput
+
+        gather: Callable[..., Gathered] = Gathered
+        if self._task is not None and self.chain is not None:
+            gather = partial(TaskAggregationInput, specification=self.chain.task.specification)
+        if probe_owner is None:
+            probe = self._probe.take(choose_probe(probe_seed, self._probe.labels, self._experiment.probe.psi).indices)
+        else:
+            probe = self._own_probe(probe_owner, number)
+        return gather(
+            round=number,
+            seed=drawn_seed("aggregation", self._plan.seed, number),
+            architecture=self._architecture,
+            clients=self._experiment.clients,
+            sent=sent,
+            probe=probe,
+            cluster=cluster_exactly,
+            combine=self._combination,
+        )
+
+    def _registration(self, client: int) -> Registration:
+        if self._private is not None:  # a node publishes only a noisy count, spread evenly over the classes
+            count = self._private.published_count(client, self._population.shard((client,)).train)
+            return Registration(count, uniform_histogram(count, self._architecture.classes))
+        histogram = self._population.histogram(client)
+        return Registration(sum(histogram), histogram)
 
 
 @dataclass(frozen=True, slots=True)

@@ -5,10 +5,10 @@ A run itself is in `round`. torch is imported when this starts.
 
 import platform
 import time
-from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager
-from dataclasses import dataclass
-from functools import cache
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext
+from dataclasses import dataclass, field
+from functools import cache, partial
 from importlib.metadata import PackageNotFoundError, version
 from itertools import groupby, product
 from pathlib import Path
@@ -17,9 +17,23 @@ from typing import TYPE_CHECKING
 from bflnode.fl import file_tree, runtime
 from bflnode.fl.architectures import UnknownArchitecture
 from bflnode.fl.attacks import Attack, AttackError
-from bflnode.fl.population import PopulationOptions, Shift, load_data, make_population, population_of_sites
+from bflnode.fl.datasets import LoadOptions
+from bflnode.fl.encoders import resolve_encoder
+from bflnode.fl.manifest import ManifestError, Preprocessing
+from bflnode.fl.population import (
+    Population,
+    PopulationOptions,
+    Shift,
+    load_data,
+    load_embeddings,
+    make_population,
+    population_of_sites,
+)
+from bflnode.fl.recipes.folder import recipe_digest
+from bflnode.fl.recipes.installation import RecipeError
 from bflnode.fl.robust import RobustRuleError
 from bflnode.fl.samples import DatasetError, Shard
+from bflnode.fl.tables.loading import TableOptions
 from bflnode.fl.weights import InvalidWeights
 from bflnode.node.config.home import expanded
 from bflnode.node.tasks.publish import OrderError, fixed_input_shape
@@ -27,13 +41,14 @@ from bflnode.storage.errors import InUseError, StorageError
 from bflnode.storage.home_lock import HomeLock
 
 from .file import Experiment, ExperimentError, MethodEntry, RunPlan
-from .pool import make_pool
+from .pool import Pool, make_pool
 from .results import combine_tables
-from .round import RoundRecord, Run, training_config
+from .round import RoundRecord, Run, Simulation, training_config
 from .store import ExperimentFolder
 
 if TYPE_CHECKING:
     from bflnode.fl.methods.method import Method
+    from bflnode.fl.recipe_round import RecipeCohort
 
 PACKAGES = ("bflnode", "torch", "torchvision", "numpy", "ray")
 """Whose versions are noted beside results."""
@@ -59,6 +74,7 @@ class Progress:
         received: mean accuracy before it.
         seconds: that the round took.
         seconds_left: an estimate, None before there is one.
+        metrics: a recipe's mean metrics after training, which replace the accuracies.
     """
 
     run: str
@@ -68,6 +84,7 @@ class Progress:
     received: float
     seconds: float
     seconds_left: float | None
+    metrics: Mapping[str, float] = field(default_factory=dict)
 
 
 def run_experiment(
@@ -100,25 +117,63 @@ def _run_all(
     if not todo:
         return
     methods = checked_methods(experiment)
+    if experiment.recipe and workers.ray_address is not None:
+        raise ExperimentError("a recipe is never sent to other machines: use --jobs without --ray")
     with _refusals(experiment.name):
-        sites = read_sites(folder, on_reading) if experiment.has_sites else ()
-        whole = None if sites else read_data(folder, on_reading)
+        make_cohort = _read_cohorts(folder, on_reading)
     folder.save_metadata(machine=platform.machine(), python=platform.python_version(), packages=_versions())
     clock = _Clock(sum(experiment.rounds - _round_of(folder, plan) for plan in todo))
     for (alpha, seed), group in _by_data(todo):
-        with _refusals(f"alpha {alpha:g}, seed {seed}"):
-            options = population_options(experiment, alpha, seed)
-            population = population_of_sites(sites, options) if whole is None else make_population(whole, options)
-        with make_pool(population, workers.count, workers.ray_address) as pool:
+        with ExitStack() as stack:
+            with _refusals(f"alpha {alpha:g}, seed {seed}"):
+                cohort = stack.enter_context(make_cohort(population_options(experiment, alpha, seed)))
+            pool = stack.enter_context(
+                make_pool(cohort, workers.count, workers.ray_address, experiment.training.device)
+            )
             for plan in group:
                 method = methods[plan.entry.title]
                 with _refusals(plan.name, method):
-                    run = Run(folder, plan, method, population, pool)
+                    run = _make_run(folder, plan, method, cohort, pool)
                     try:
                         for record in run.rounds():
                             on_progress(clock.tick(plan, experiment.rounds, record))
                     finally:
                         run.save()
+
+
+def _read_cohorts(
+    folder: ExperimentFolder, progress: file_tree.Progress
+) -> "Callable[[PopulationOptions], AbstractContextManager[Population | RecipeCohort]]":
+    """Read the data once, and return a function that makes the clients for an alpha and a seed."""
+    from .recipe_run import recipe_cohort, site_folders
+
+    experiment, digest = folder.experiment, ""
+    if experiment.encoder:
+        folder.pin("encoder", resolve_encoder(experiment.encoder, folder.source).digest)
+    if experiment.recipe:
+        recipe = folder.source / expanded(experiment.recipe)
+        if folder.path.resolve().is_relative_to(recipe.resolve()):
+            raise ExperimentError(f"results inside {recipe} would change the recipe's hash: choose a folder with -o")
+        folder.pin("recipe", digest := recipe_digest(recipe))
+        if paths := site_folders(folder):
+            return partial(recipe_cohort, folder, digest, data=paths)
+    if experiment.has_sites:
+        population = partial(population_of_sites, read_sites(folder, progress))
+    else:
+        population = partial(make_population, read_data(folder, progress))
+    if experiment.recipe:
+        return lambda options: recipe_cohort(folder, digest, options, population(options))
+    return lambda options: nullcontext(population(options))
+
+
+def _make_run(
+    folder: ExperimentFolder, plan: RunPlan, method: "Method", cohort: "Population | RecipeCohort", pool: Pool
+) -> Simulation:
+    from .recipe_run import RecipeRun
+
+    if isinstance(cohort, Population):
+        return Run(folder, plan, method, cohort, pool)
+    return RecipeRun(folder, plan, method, cohort, pool)
 
 
 def checked_methods(experiment: Experiment) -> "dict[str, Method]":
@@ -160,10 +215,21 @@ def read_data(folder: ExperimentFolder, progress: file_tree.Progress = file_tree
         DatasetError: it can't be read.
         UnknownArchitecture: there is no such model.
     """
-    data = folder.experiment.data
+    data, intensity = folder.experiment.data, folder.experiment.intensity
     path = folder.source / expanded(data.path) if data.path else None
+    if folder.experiment.encoder:
+        options = LoadOptions(
+            download=data.download,
+            progress=progress,
+            preprocessing=Preprocessing(
+                encoder=resolve_encoder(folder.experiment.encoder, folder.source), intensity=intensity
+            ),
+            text=data.text,
+            table=TableOptions(target=data.target),
+        )
+        return load_embeddings(data.kind, path, options, data.samples, data.test_samples)
     shape = fixed_input_shape(folder.experiment.architecture)
-    return load_data(data.kind, path, download=data.download, input_shape=shape, progress=progress)
+    return load_data(data.kind, path, download=data.download, input_shape=shape, progress=progress, intensity=intensity)
 
 
 def read_sites(folder: ExperimentFolder, progress: file_tree.Progress) -> tuple[Shard, ...]:
@@ -176,6 +242,11 @@ def read_sites(folder: ExperimentFolder, progress: file_tree.Progress) -> tuple[
 
     data, model = folder.experiment.data, folder.experiment.architecture
     settings = {key: value for key, value in (folder.experiment.task or {}).items() if key in ("schema", "classes")}
+    if folder.experiment.encoder:
+        settings["encoder"] = resolve_encoder(folder.experiment.encoder, folder.source).name
+        settings |= {"text": data.text, "target": data.target} if data.text else {}
+    if folder.experiment.intensity:
+        settings["intensity"] = list(folder.experiment.intensity)
     wish = Wish(target=data.target, cuts=data.cuts, settings=settings | ({"architecture": model} if model else {}))
     return tuple(data_of_all(folder.source / expanded(data.path), data.site, wish, progress).values())
 
@@ -223,6 +294,7 @@ class _Clock:
             received=record.received,
             seconds=record.seconds,
             seconds_left=pace * self._left,
+            metrics=record.metrics,
         )
 
 
@@ -251,6 +323,8 @@ def _refusals(name: str, method: "Method | None" = None) -> Iterator[None]:
         MethodError,
         TrainingError,
         OrderError,
+        RecipeError,
+        ManifestError,
     )
     try:
         yield

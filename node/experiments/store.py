@@ -55,10 +55,11 @@ TABLES: Mapping[str, tuple[str, ...]] = {
         *("method", "alpha", "seed", "round", "client"),
         *("contribution", "payout", "centre_income"),
     ),
+    "metrics.csv": ("method", "alpha", "seed", "round", "client", "hostile", "stage", "metric", "value"),
 }
 """Tables and their columns. Accuracies are shares from 0 to 1, amounts micro-tokens; an empty cell is no value.
 What was measured beside accuracy, on clients' own test data, is in `measures.csv`; recalls are those of the classes in
-order, with spaces between them and - for a class without samples."""
+order, with spaces between them and - for a class without samples. A recipe's named metrics are in `metrics.csv`."""
 
 Row = Sequence[object]
 
@@ -294,6 +295,15 @@ class ExperimentFolder:
     def metadata(self) -> dict[str, Any]:
         """What `experiment.json` says."""
         return _metadata(self.path)
+
+    def pin(self, part: str, digest: str) -> None:
+        """Record the hash of the `encoder` or `recipe`; raises `ExperimentError` if rounds were run with another."""
+        key = f"{part}_sha256"
+        if self.metadata().get(key, digest) != digest and any(self.run(plan).state() for plan in self.plans):
+            raise ExperimentError(
+                f"the {part} has changed since {self.path} was begun: restore it, or choose another folder with -o"
+            )
+        self.save_metadata(**{key: digest})
 
     def save_metadata(self, **facts: object) -> None:
         """Add facts to `experiment.json`."""

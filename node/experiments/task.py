@@ -5,7 +5,14 @@ from typing import Any
 
 from bflnode.consensus.specification import PERMILLE
 from bflnode.consensus.types import MAX_CLIENTS
-from bflnode.node.tasks.builder import OrderError, aggregation_fields, check_settings, optional_terms, unused_settings
+from bflnode.node.tasks.builder import (
+    OrderError,
+    aggregation_fields,
+    check_settings,
+    manifest_setting,
+    optional_terms,
+    unused_settings,
+)
 from bflnode.node.tasks.task_file import DEFAULTS, TaskSettings, flatten, merge_settings, nest, parse_settings
 from bflnode.node.workers.aggregation_jobs import choice_name
 
@@ -16,7 +23,8 @@ TASK_EDITION = 4
 """The edition that is simulated. It is fixed, so that stored runs keep their heads."""
 
 EXPERIMENT_KEYS: Mapping[str, str] = {
-    **{key: key for key in ("name", "architecture", "rounds")},
+    **{key: key for key in ("name", "architecture", "rounds", "encoder", "intensity", "recipe")},
+    **{key: f"data.{key}" for key in ("text", "target")},
     **{f"training.{key}": f"training.{key}" for key in ("epochs", "batch_size", "learning_rate")},
     "participants": "clients",
     "seed": "seeds",
@@ -38,6 +46,8 @@ def expand_task(document: Mapping[str, Any], default_clients: int) -> dict[str, 
     """
     outer, given = flatten(document), flatten(document["task"])
     inherited = {key: outer[own] for key, own in EXPERIMENT_KEYS.items() if own in outer and key != "seed"}
+    if not (inherited | given).get("encoder"):
+        inherited.pop("target", None)  # the target of tabular data is part of the schema
     per_round = outer.get("sample") or inherited.get("participants", default_clients)
     inherited["participants"] = min(per_round, MAX_CLIENTS) if isinstance(per_round, int) else per_round
     base = {"name": TASK_LABEL, "reward": DEFAULTS.reward} | ({} if "schema" in given else {"architecture": ""})
@@ -67,7 +77,11 @@ def _unsupported(settings: TaskSettings, outer: Mapping[str, Any]) -> Iterator[s
     remedy = "leave it out, or use `bflnode testnet run`"
     if settings.times.model_fields_set:
         yield f"times has no effect in an experiment, whose clients are never late: {remedy}"
-    if settings.probe_mode != "public" and optional_terms(settings) is not None:
+    if settings.recipe and settings.pay == "shapley":
+        yield f"Shapley pay for a recipe needs nodes that have approved it: {remedy}"
+    if settings.recipe and settings.initial:
+        yield f"initial is not read here, because the recipe builds the initial model of each seed: {remedy}"
+    if settings.probe_mode != "public" and (optional_terms(settings) is not None or manifest_setting(settings)):
         risk = "would publish raw samples" if settings.epsilon else "could void rounds whose models are known"
         yield f"an aggregator's own probe {risk}: leave out probe_mode"
     if settings.columns is not None and outer.get("data.kind") != "sites":

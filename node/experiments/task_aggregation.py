@@ -5,7 +5,7 @@ from dataclasses import dataclass, replace
 from statistics import median_low
 
 from bflnode.consensus.task import MOST_MEDIAN_SAMPLES, PERMILLE, TaskSpecification, Weighting
-from bflnode.fl.methods.method import Gathered
+from bflnode.fl.methods.method import Gathered, Sent
 from bflnode.fl.rules import AggregationRule, Contribution, outputs
 from bflnode.fl.weights import Tensor
 
@@ -17,17 +17,21 @@ class TaskAggregationInput(Gathered):
     specification: TaskSpecification
 
     def outputs(self, rule: AggregationRule, labels: Sequence[int]) -> dict[int, dict[str, Tensor]]:
-        """The model of each cluster. Sample counts are capped as the ledger caps them."""
-        is_weighted = self.specification.weighting is Weighting.SAMPLES
-        cap = MOST_MEDIAN_SAMPLES * median_low(sent.samples for sent in self.sent)
-        contributions = [
-            Contribution(
-                sent=sent.tensors,
-                received=sent.received,
-                holds=[count > 0 for count in sent.histogram],
-                weight=min(sent.samples, cap) if is_weighted else 1,
-            )
-            for sent in self.sent
-        ]
+        """The model of each cluster."""
         rule = replace(rule, server_step=self.specification.step_permille / PERMILLE)
-        return dict(outputs(rule, contributions, labels))
+        return dict(outputs(rule, contributions(self.sent, self.specification), labels))
+
+
+def contributions(updates: Sequence[Sent], specification: TaskSpecification | None) -> list[Contribution]:
+    """The updates with a task's weighting, or with equal weights. Sample counts are capped as the ledger caps them."""
+    is_weighted = specification is not None and specification.weighting is Weighting.SAMPLES
+    cap = MOST_MEDIAN_SAMPLES * median_low(sent.samples for sent in updates)
+    return [
+        Contribution(
+            sent=sent.tensors,
+            received=sent.received,
+            holds=[count > 0 for count in sent.histogram],
+            weight=min(sent.samples, cap) if is_weighted else 1,
+        )
+        for sent in updates
+    ]

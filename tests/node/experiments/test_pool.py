@@ -50,6 +50,10 @@ class Cluster:
         self.dies_at = dies_at
         self.exceptions = SimpleNamespace(RayError=LostWorker, RayTaskError=ZeroDivisionError)
         self.given = 0
+        self.resources = {"CPU": 8.0}
+
+    def cluster_resources(self) -> dict[str, float]:
+        return self.resources
 
     def init(self, **_settings: object) -> None:
         assert os.environ["RAY_USAGE_STATS_ENABLED"] == "0"
@@ -60,7 +64,8 @@ class Cluster:
     def shutdown(self) -> None:
         pass
 
-    def remote(self, **_settings: object) -> object:
+    def remote(self, **settings: object) -> object:
+        self.requested = settings
         return lambda _player: SimpleNamespace(remote=self._actor)
 
     def _actor(self, _population: object) -> object:
@@ -106,3 +111,17 @@ def test_a_cluster_that_lost_all_workers_says_how_to_go_on(monkeypatch: pytest.M
         ExperimentError, match=r"all workers .* lost \(its machine is gone\): .*experiment resume` continues"
     ):
         play(monkeypatch, Cluster({4, 7, 8}))
+
+
+@pytest.mark.parametrize(
+    ("workers", "gpus", "device", "share"),
+    [(2, 4, "auto", 1), (3, 2, "cuda", 0.5), (6, 1, "auto", 0.1666), (2, 2, "cpu", None), (2, 0, "auto", None)],
+)
+def test_actors_request_a_share_of_the_gpus_with_which_all_fit(monkeypatch, workers, gpus, device, share) -> None:
+    cluster = Cluster(set())
+    cluster.resources["GPU"] = float(gpus)
+    monkeypatch.setitem(sys.modules, "ray", cluster)
+
+    make_pool(None, workers, "auto", device)
+
+    assert cluster.requested == ({"num_cpus": 1} if share is None else {"num_cpus": 0, "num_gpus": share})

@@ -1,0 +1,118 @@
+"""Runs with a recipe: the clients' dataset files, and aggregation from tensors alone. Imports torch."""
+
+import tempfile
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from pathlib import Path
+
+from bflnode.consensus.task import PERMILLE
+from bflnode.fl.methods.controls import LocalOnly
+from bflnode.fl.methods.method import Given, Method, Sent, by_cluster
+from bflnode.fl.methods.paa import Paa
+from bflnode.fl.population import Population, PopulationOptions, require_one_client_per_site
+from bflnode.fl.prototypes import CorrelationMatrix
+from bflnode.fl.recipe_round import RecipeCohort, client_installations
+from bflnode.fl.recipes.installation import Installation, RecipeConfig
+from bflnode.fl.recipes.learner import count_samples, describe, stop_processes
+from bflnode.fl.rules import AggregationRule, outputs
+from bflnode.fl.samples import Shard, save_shard
+from bflnode.fl.task_model import RecipeModel
+from bflnode.fl.updates import update_correlations
+from bflnode.fl.weights import Tensors, parse, serialize
+from bflnode.node.config.home import expanded
+
+from .chain import Offer, Registration, VirtualChain
+from .file import ExperimentError, RunPlan
+from .pool import Pool
+from .round import Aggregate, Simulation, cluster_exactly
+from .store import ExperimentFolder
+from .task_aggregation import contributions
+
+RECIPE_LOG = "recipe.log"
+
+
+def site_folders(folder: ExperimentFolder) -> tuple[Path, ...]:
+    """The sites' datasets if all are folders, which a recipe gets unparsed, as on a node; otherwise empty."""
+    from bflnode.node.founding.sites import sites_in
+
+    experiment = folder.experiment
+    place = folder.source / expanded(experiment.data.path)
+    paths = tuple(site.path for site in sites_in(place)) if experiment.has_sites and place.is_dir() else ()
+    if not paths or not all(path.is_dir() for path in paths):
+        return ()
+    require_one_client_per_site(len(paths), experiment.clients)
+    if experiment.shift.model_fields_set or (experiment.attack and experiment.attack.name == "label-flip"):
+        raise ExperimentError("shift and label-flip change samples, but only the recipe can read these: leave them out")
+    return paths
+
+
+@contextmanager
+def recipe_cohort(
+    folder: ExperimentFolder, digest: str, options: PopulationOptions, data: Population | tuple[Path, ...]
+) -> Iterator[RecipeCohort]:
+    """The clients of a recipe with this hash. Their files exist in a private temporary folder meanwhile."""
+    experiment, log = folder.experiment, str(folder.path.absolute() / RECIPE_LOG)
+    python = str(folder.source / expanded(experiment.python)) if "/" in experiment.python else experiment.python
+    config = RecipeConfig(seed=options.seed, device=experiment.training.device)
+    with tempfile.TemporaryDirectory(prefix="bflnode-experiment-") as scratch:
+        installation = Installation(str(folder.source / expanded(experiment.recipe)), digest, python, scratch, log)
+        installations, clients = client_installations(installation, options.clients), range(options.clients)
+        try:
+            if isinstance(data, Population):
+                datasets = tuple(_saved(Path(scratch, f"{client}.npz"), data.shard((client,))) for client in clients)
+                samples = tuple(map(data.sample_count, clients))
+                global_test = _saved(Path(scratch, "global.npz"), Shard(data.held.global_test, data.held.global_test))
+            else:
+                datasets, global_test = data, None
+                samples = tuple(count_samples(installations[client], data[client], config) for client in clients)
+            spec, tensors = describe(installations[0], config, datasets[0])
+            yield RecipeCohort(options, installations, spec, serialize(tensors), datasets, samples, global_test)
+        finally:
+            stop_processes(log)
+
+
+def _saved(path: Path, shard: Shard) -> Path:
+    save_shard(path, shard)
+    return path
+
+
+class RecipeRun(Simulation):
+    """A run of FedAvg, of PAA with clusters by updates, or of the local-only baseline."""
+
+    def __init__(
+        self, folder: ExperimentFolder, plan: RunPlan, method: Method, cohort: RecipeCohort, pool: Pool
+    ) -> None:
+        super().__init__(folder, plan, method, cohort, pool, RecipeModel(cohort.spec, cohort.spec.table))
+        self._initial = cohort.initial
+        self._open()
+
+    def _start(self) -> Tensors:
+        return parse(self._initial, self._model.table)
+
+    def _registration(self, client: int) -> Registration:
+        samples = self._cohort.sample_count(client)
+        return Registration(samples, (samples,))
+
+    def _combine(self, _number: int, sent: tuple[Sent, ...], /) -> Given:
+        if isinstance(self._method, Paa):
+            _, labels = self._clusters(sent, self._method.clusters)
+            return by_cluster(labels, self._outputs(sent, labels))
+        model = sent[0].received if isinstance(self._method, LocalOnly) else self._outputs(sent, [0] * len(sent))[0]
+        return Given(received=(model,) * len(sent), newcomers=model)
+
+    def _combine_offer(self, chain: VirtualChain, _number: int, sent: tuple[Sent, ...], _offer: Offer, /) -> Aggregate:
+        matrix, labels = self._clusters(sent, chain.clusters)
+        models = list(self._outputs(sent, labels).values())
+        if chain.task.terms is not None:
+            models.append(self._outputs(sent, [0] * len(sent))[0])
+        return matrix, models
+
+    def _clusters(self, sent: Sequence[Sent], clusters: int) -> tuple[CorrelationMatrix, tuple[int, ...]]:
+        matrix = update_correlations([one.tensors for one in sent], [one.received for one in sent], self._model.roles)
+        return matrix, cluster_exactly(matrix, min(clusters, len(sent)))
+
+    def _outputs(self, sent: Sequence[Sent], labels: Sequence[int]) -> dict[int, Tensors]:
+        specification = None if self.chain is None else self.chain.task.specification
+        step = 1.0 if specification is None else specification.step_permille / PERMILLE
+        rule = AggregationRule(combination=self._combination, server_step=step, roles=self._model.roles)
+        return dict(outputs(rule, contributions(sent, specification), labels))

@@ -1,0 +1,213 @@
+"""Everything that runs an encoder is in one file, so that one test process imports transformers."""
+
+import json
+import shutil
+from dataclasses import replace
+
+import numpy as np
+import pytest
+import tomli_w
+from PIL import Image
+
+from bflnode.fl.datasets import LoadOptions, load
+from bflnode.fl.encoders import Encoder, EncoderError, load_encoder, resolve_encoder
+from bflnode.fl.encoders.cache import cache_folder, clear_cache
+from bflnode.fl.encoders.cached import embed_images, embed_texts
+from bflnode.fl.encoders.datasets import encode_image_files
+from bflnode.fl.encoders.encoder import IMAGE_BATCH
+from bflnode.fl.encoders.texts import read_texts
+from bflnode.fl.manifest import Preprocessing
+from bflnode.fl.samples import DatasetError, content_digest
+from bflnode.fl.splitting import all_records
+from bflnode.fl.tables.loading import TableOptions
+from bflnode.node.experiments.file import read_experiment
+from bflnode.node.experiments.results import read_rounds
+from bflnode.node.experiments.run import Workers, run_experiment
+from bflnode.node.experiments.store import make_folder
+from tests.fl.encoders.tiny import install_tiny, tiny_checkpoint
+
+IMAGES = np.random.default_rng(0).integers(0, 256, (20, 3, 6, 6), np.uint8)
+
+
+@pytest.fixture
+def text(tmp_path, monkeypatch):
+    spec = install_tiny("bert", tmp_path, monkeypatch)
+    return LoadOptions(preprocessing=Preprocessing(encoder=spec), text="text", table=TableOptions(target="label"))
+
+
+@pytest.fixture
+def image(tmp_path, monkeypatch):
+    return LoadOptions(preprocessing=Preprocessing(encoder=install_tiny("dinov2", tmp_path, monkeypatch)))
+
+
+@pytest.fixture
+def batches(monkeypatch):
+    sizes, run = [], Encoder._run
+    monkeypatch.setattr(Encoder, "_run", lambda self, *inputs: sizes.append(len(inputs[0])) or run(self, *inputs))
+    return sizes
+
+
+def written(path, content):
+    path.write_text(content)
+    return path
+
+
+def test_a_texts_embedding_does_not_depend_on_its_batch(text):
+    encoder, texts = load_encoder(text.preprocessing.encoder), ["too long " * 99, "a", "some words", "a", ""]
+    alone = np.concatenate([encoder.encode_texts([one]) for one in texts])
+
+    assert np.allclose(encoder.encode_texts(texts), alone, atol=1e-4)
+    assert np.allclose(embed_texts(encoder, texts), alone, atol=1e-4)
+    assert np.allclose(np.linalg.norm(alone, axis=3), 8)
+    assert not np.allclose(alone[1], alone[2], atol=0.1)
+
+
+def test_resnet_equals_torchvisions_pipeline(tmp_path, monkeypatch):
+    import torch
+    from safetensors.torch import load_file
+    from torchvision import models, transforms
+
+    encoder, model = load_encoder(install_tiny("resnet", tmp_path, monkeypatch)), models.resnet18(num_classes=2).eval()
+    model.load_state_dict(load_file(encoder.folder / "model.safetensors"))
+    model.fc = torch.nn.Identity()
+    prepare = models.ResNet18_Weights.DEFAULT.transforms(
+        crop_size=128, resize_size=128, interpolation=transforms.InterpolationMode.BICUBIC
+    )
+    expected = model(prepare(Image.fromarray(IMAGES[0].transpose(1, 2, 0)))[None]).detach()
+
+    assert np.allclose(encoder.encode_images(IMAGES[:1])[0, 0], 8 * expected / expected.norm(), atol=1e-4)
+
+
+def test_only_hyperparameters_are_read_and_missing_weights_are_refused(text, tmp_path):
+    def encode(**settings):
+        file = tiny_checkpoint("bert", tmp_path / "changed") / "config.json"
+        file.write_text(json.dumps(json.loads(file.read_text()) | settings))
+        return load_encoder(resolve_encoder(file.parent)).encode_texts(["text"])
+
+    assert np.array_equal(encode(attn_implementation="absent", transformers_weights="absent.bin"), encode())
+    with pytest.raises(EncoderError, match=r"lacks encoder\.layer\.1"):
+        encode(num_hidden_layers=2)
+
+
+def test_interrupted_encoding_resumes_from_a_private_cache(image, batches):
+    def interrupt(done, _):
+        if done:
+            raise KeyboardInterrupt
+
+    encoder = load_encoder(image.preprocessing.encoder)
+    with pytest.raises(KeyboardInterrupt):
+        embed_images(encoder, IMAGES, 20, interrupt)
+    assert batches == [IMAGE_BATCH]
+    resumed = embed_images(encoder, IMAGES, 20)
+
+    assert np.array_equal(embed_images(encoder, IMAGES[::-1], 20), resumed[::-1])
+    assert sum(batches) == 20
+    assert np.allclose(resumed, encoder.encode_images(IMAGES), atol=1e-4)
+    assert [path.stat().st_mode & 0o777 for path in (cache_folder(), *cache_folder().iterdir())] == [0o700, 0o600]
+    other = written(cache_folder() / "own.sqlite", "")
+    assert clear_cache() > 0
+    assert list(cache_folder().iterdir()) == [other]
+
+
+def test_a_damaged_or_foreign_cache_does_not_change_the_result(text, tmp_path, monkeypatch, caplog):
+    encoder = load_encoder(text.preprocessing.encoder)
+    first = embed_texts(encoder, ["text"])
+    assert not np.allclose(embed_texts(load_encoder(install_tiny("bert", tmp_path, monkeypatch, 1)), ["text"]), first)
+    for file in cache_folder().iterdir():
+        file.write_text("damaged" * 99)
+
+    assert np.allclose(embed_texts(encoder, ["text"]), first)
+    assert "bflnode encoder clear-cache" in caplog.text
+
+
+@pytest.mark.parametrize("is_archive", [False, True])
+def test_training_and_prediction_encode_image_files_alike(image, tmp_path, is_archive):
+    root = tmp_path / "images"
+    for number, pixels in enumerate(IMAGES[:6]):
+        (root / "ab"[number % 2]).mkdir(parents=True, exist_ok=True)
+        own = Image.fromarray(pixels.transpose(1, 2, 0) if number else pixels[0].astype(np.uint16) * 4)
+        own.resize((5 + 9 * number, 12)).save(root / "ab"[number % 2] / f"{number}.png")
+    written(root / "a" / "broken.png", "not an image")
+    path = tmp_path / shutil.make_archive(str(root), "gztar", root) if is_archive else root
+    options = replace(image, preprocessing=replace(image.preprocessing, intensity=(0, 1020)))
+
+    shard = load("imagefolder", path, options)
+    names, predicted = encode_image_files(path, options.preprocessing)
+
+    data = all_records(shard)
+    rows = [data.digests.tolist().index(content_digest((root / name).read_bytes())) for name in names]
+    assert np.allclose(data.inputs[rows], predicted, atol=1e-4)
+    assert data.labels[rows].tolist() == [0, 0, 0, 1, 1, 1]
+    assert shard.preprocessing == options.preprocessing
+
+
+def test_a_site_with_some_classes_keeps_its_cells_and_units(text, tmp_path, caplog):
+    rows = 'text,label,person\n007,Z,1\nn/a,z,1\n"two\nlines",old,2\n,z,3\nunlabelled,,3\nTotal,z,4\n'
+    path, names = written(tmp_path / "site.csv", rows), (*(f"класс {number}" for number in range(999)), "z")
+    written(tmp_path / "site.toml", 'value.label.old = "класс 5"')
+    options = replace(text, class_names=names, table=TableOptions(target="label", unit="person"))
+
+    shard = load("table", path, options)
+
+    data, labels = all_records(shard), {"007": 999, "n/a": 999, "two\nlines": 5, "Total": 999}
+    assert read_texts(path, options).texts == list(labels)
+    assert dict(zip(data.digests, data.labels, strict=True)) == {
+        content_digest(k.encode()): v for k, v in labels.items()
+    }
+    assert (shard.unit, len(set(data.units)), set(shard.train.units) & set(shard.test.units)) == ("person", 3, set())
+    assert "left out: 1 without a text (first: record 4), 1 without a label (first: record 5)" in caplog.text
+
+
+@pytest.mark.parametrize(
+    ("change", "reason"),
+    [
+        ({"text": ""}, "name the text column with --text"),
+        ({"text": "label"}, "is both the text and the label"),
+        ({"class_names": ("x", "z")}, "1 of 3 rows have labels that are not classes of the task, such as 'y'"),
+        ({"table": TableOptions(target="label", unit="person")}, "is missing in 1 of 3 rows"),
+    ],
+)
+def test_a_faulty_table_is_refused_before_encoding(text, tmp_path, batches, change, reason):
+    path = written(tmp_path / "site.csv", "text,label,person\none,x,1\ntwo,x,\nthree,y,2\n")
+
+    with pytest.raises(DatasetError, match=reason):
+        load("table", path, replace(text, **change))
+    assert not batches
+
+
+def test_data_that_does_not_suit_the_encoder_is_refused(text, image, tmp_path):
+    np.savez(tmp_path / "normalised.npz", x=IMAGES / 128 - 1, y=np.arange(20) % 2)
+
+    with pytest.raises(EncoderError, match="encodes text data, not image data"):
+        load("digits", None, text)
+    with pytest.raises(EncoderError, match="without normalisation"):
+        load("npz", tmp_path / "normalised.npz", image)
+
+
+def run(tmp_path, **settings):
+    document = {"name": "test", "clients": 2, "rounds": 2, "methods": [{"name": "paa"}], **settings}
+    file = written(tmp_path / "experiment.toml", tomli_w.dumps(document))
+    folder = make_folder(tmp_path / "results", file, *read_experiment(file))
+    run_experiment(folder, Workers(), lambda _: None)
+    return folder
+
+
+def test_an_experiment_encodes_its_subset_once_for_all_seeds(image, tmp_path, batches):
+    folder = run(tmp_path, encoder="tiny/dinov2", seeds=[1, 2], alphas=[0], data={"samples": 30, "test_samples": 20})
+
+    assert sum(batches) == 50
+    assert folder.experiment.training.learning_rate == 0.01
+    assert folder.experiment.methods[0].settings == {"similarity": "updates"}
+
+
+@pytest.mark.parametrize(("kind", "path"), [("table", "sites/a.csv"), ("sites", "sites")])
+def test_an_experiment_learns_from_text(text, tmp_path, kind, path):
+    (tmp_path / "sites").mkdir()
+    for site in "ab":
+        rows = (f"{label * 12} {site}{number},{label}\n" for number in range(60) for label in "xy")
+        written(tmp_path / "sites" / f"{site}.csv", "text,label\n" + "".join(rows))
+    data = {"kind": kind, "path": path, "text": "text", "target": "label"}
+
+    folder = run(tmp_path, data=data, task={"encoder": "tiny-bert", "pay": "shapley"}, training={"batch_size": 8})
+
+    assert [result.values["post"] for result in read_rounds(folder) if result.round == 2] == [1, 1]

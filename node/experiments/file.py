@@ -295,12 +295,15 @@ class Experiment(Section):
             yield "an encoder's classifier head is linear or mlp: change architecture, or leave it out"
         if self.shift.name != "none":
             yield "a feature shift changes pixels, but with an encoder clients hold embeddings: leave out shift.name"
+        if self.data.site:
+            yield "data.site cannot be used with an encoder: give data.path a folder with one table per site"
         if self.data.cuts:
             yield "data.cuts is for tables of numbers, not for an encoder: leave it out"
 
     def _recipe_conflicts(self) -> Iterator[str]:
         own = {key: getattr(self, key) for key in ("encoder", "intensity", "architecture")}
-        own |= {"data.text": self.data.text, "training.optimiser": "optimiser" in self.training.model_fields_set}
+        own |= {f"data.{key}": getattr(self.data, key) for key in ("text", "target", "site", "cuts")}
+        own |= {"training.optimiser": "optimiser" in self.training.model_fields_set}
         for key in filter(own.get, own):
             yield f"{key} cannot be used with a recipe, which defines its inputs, model and optimiser: leave it out"
         for entry in self.methods:

@@ -31,26 +31,23 @@ from .task_aggregation import contributions
 RECIPE_LOG = "recipe.log"
 
 
-def site_folders(folder: ExperimentFolder) -> tuple[Path, ...]:
-    """The sites' datasets if all are folders, which a recipe gets unparsed, as on a node; otherwise empty."""
-    from bflnode.node.founding.sites import sites_in
+def _site_datasets(folder: ExperimentFolder, scratch: Path) -> tuple[Path, ...]:
+    """The sites' datasets as a testnet gives them to a recipe: each an .npz or an unparsed folder."""
+    from bflnode.node.founding.sites import recipe_sites
 
     experiment = folder.experiment
-    place = folder.source / expanded(experiment.data.path)
-    paths = tuple(site.path for site in sites_in(place)) if experiment.has_sites and place.is_dir() else ()
-    if not paths or not all(path.is_dir() for path in paths):
-        return ()
-    require_one_client_per_site(len(paths), experiment.clients)
+    sites = recipe_sites(folder.source / expanded(experiment.data.path), scratch)
+    require_one_client_per_site(len(sites), experiment.clients)
     if experiment.shift.model_fields_set or (experiment.attack and experiment.attack.name == "label-flip"):
-        raise ExperimentError("shift and label-flip change samples, but only the recipe can read these: leave them out")
-    return paths
+        raise ExperimentError("shift and label-flip cannot change the data of a recipe's sites: leave them out")
+    return tuple(site.path if site.read is None else _saved(scratch / f"{site.name}.npz", site.read) for site in sites)
 
 
 @contextmanager
 def recipe_cohort(
-    folder: ExperimentFolder, digest: str, options: PopulationOptions, data: Population | tuple[Path, ...]
+    folder: ExperimentFolder, digest: str, options: PopulationOptions, data: Population | None
 ) -> Iterator[RecipeCohort]:
-    """The clients of a recipe with this hash. Their files exist in a private temporary folder meanwhile."""
+    """The clients of a recipe with this hash, with temporary files. Without `data` they are the experiment's sites."""
     experiment, log = folder.experiment, str(folder.path.absolute() / RECIPE_LOG)
     python = str(folder.source / expanded(experiment.python)) if "/" in experiment.python else experiment.python
     config = RecipeConfig(seed=options.seed, device=experiment.training.device)
@@ -58,13 +55,13 @@ def recipe_cohort(
         installation = Installation(str(folder.source / expanded(experiment.recipe)), digest, python, scratch, log)
         installations, clients = client_installations(installation, options.clients), range(options.clients)
         try:
-            if isinstance(data, Population):
+            if data is not None:
                 datasets = tuple(_saved(Path(scratch, f"{client}.npz"), data.shard((client,))) for client in clients)
                 samples = tuple(map(data.sample_count, clients))
                 global_test = _saved(Path(scratch, "global.npz"), Shard(data.held.global_test, data.held.global_test))
             else:
-                datasets, global_test = data, None
-                samples = tuple(count_samples(installations[client], data[client], config) for client in clients)
+                datasets, global_test = _site_datasets(folder, Path(scratch)), None
+                samples = tuple(count_samples(installations[client], datasets[client], config) for client in clients)
             spec, tensors = describe(installations[0], config, datasets[0])
             yield RecipeCohort(options, installations, spec, serialize(tensors), datasets, samples, global_test)
         finally:

@@ -145,7 +145,7 @@ def _read_cohorts(
     folder: ExperimentFolder, progress: file_tree.Progress
 ) -> "Callable[[PopulationOptions], AbstractContextManager[Population | RecipeCohort]]":
     """Read the data once, and return a function that makes the clients for an alpha and a seed."""
-    from .recipe_run import recipe_cohort, site_folders
+    from .recipe_run import recipe_cohort
 
     experiment, digest = folder.experiment, ""
     if experiment.encoder:
@@ -155,8 +155,8 @@ def _read_cohorts(
         if folder.path.resolve().is_relative_to(recipe.resolve()):
             raise ExperimentError(f"results inside {recipe} would change the recipe's hash: choose a folder with -o")
         folder.pin("recipe", digest := recipe_digest(recipe))
-        if paths := site_folders(folder):
-            return partial(recipe_cohort, folder, digest, data=paths)
+        if experiment.has_sites:
+            return partial(recipe_cohort, folder, digest, data=None)
     if experiment.has_sites:
         population = partial(population_of_sites, read_sites(folder, progress))
     else:

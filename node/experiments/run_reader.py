@@ -10,7 +10,7 @@ from bflnode.node.api.learning_types import Measured, RoundPayout
 from bflnode.node.config.home import expanded
 
 from .file import RunPlan
-from .results import read_run_table
+from .results import read_metrics, read_run_table
 from .store import ExperimentFolder, open_folder
 
 CONTROL = "local"
@@ -50,6 +50,14 @@ class RunReader:
                 for entry in rounds:
                     entry["control_accuracy"] = alone.get(entry["number"])
         return rounds
+
+    def metrics(self, client: int | None = None) -> dict[int, dict[str, dict[str, float]]]:
+        """A recipe's metrics by round, stage and name: means over honest clients, or one client's.
+
+        Raises:
+            ExperimentError: a table is damaged.
+        """
+        return read_metrics(self.folder.run(self.plan), client)
 
     def payouts(self, account: str = "") -> list[RoundPayout]:
         """What all clients, or one, got for each learning round; accounts are clients' numbers. Empty without a ledger.

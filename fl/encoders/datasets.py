@@ -8,7 +8,7 @@ import warnings
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
-from pathlib import Path, PurePosixPath
+from pathlib import Path
 
 import numpy as np
 from numpy.typing import NDArray
@@ -16,8 +16,6 @@ from numpy.typing import NDArray
 from bflnode.fl.datasets import LoadOptions, load, split_off_tests
 from bflnode.fl.file_tree import Progress, list_files, read_files, silent
 from bflnode.fl.image_file import decode_image
-from bflnode.fl.image_listing import list_unlabelled
-from bflnode.fl.image_reader import ImageReader
 from bflnode.fl.manifest import Preprocessing
 from bflnode.fl.samples import DatasetError, LabelledData, Shard, content_digest, input_digests, naming
 
@@ -81,23 +79,6 @@ def read_records(kind: str, path: Path | None, options: LoadOptions) -> Records:
 def encode_shard(shard: Shard, preprocessing: Preprocessing, progress: Progress = silent) -> Shard:
     """Encode images that are already in memory."""
     return _pixel_records(_encoder(preprocessing, "image"), shard, preprocessing, progress).encode()
-
-
-def encode_image_files(
-    path: Path, preprocessing: Preprocessing, progress: Progress = silent
-) -> tuple[list[str], Embeddings]:
-    """The sorted names and the embeddings of an image, a folder or an archive, for prediction. Nothing is cached."""
-    encoder, names = _encoder(preprocessing, "image"), list[PurePosixPath]()
-    reader = ImageReader(list_unlabelled(path), None, preprocessing.intensity)
-
-    def images() -> Iterator[NDArray[np.uint8]]:
-        for image in reader.images(progress):
-            assert image.pixels is not None, "no image is skipped"
-            names.append(image.path)
-            yield image.pixels
-
-    embeddings = encoder.encode_images(images())
-    return reader.unlabelled(dict(zip(names, embeddings, strict=True)))
 
 
 def _encoder(preprocessing: Preprocessing, modality: str) -> Encoder:

@@ -160,8 +160,10 @@ def _play(
 
             def note(run: str) -> None:
                 if tensorboard is not None:
+                    named = runs[run].metrics()
+                    rows = ({**entry, "metrics": named.get(entry["number"])} for entry in runs[run].journal())
                     # Training alone is a run of its own there, which may come later.
-                    update(run, ({**entry, "control_accuracy": None} for entry in runs[run].journal()))
+                    update(run, ({**entry, "control_accuracy": None} for entry in rows))
 
             def show(progress: "Progress") -> None:
                 _show_progress(progress)

@@ -13,13 +13,13 @@ from bflnode.fl.datasets import LoadOptions, load
 from bflnode.fl.encoders import Encoder, EncoderError, load_encoder, resolve_encoder
 from bflnode.fl.encoders.cache import cache_folder, clear_cache
 from bflnode.fl.encoders.cached import embed_images, embed_texts
-from bflnode.fl.encoders.datasets import encode_image_files
 from bflnode.fl.encoders.encoder import IMAGE_BATCH
 from bflnode.fl.encoders.texts import read_texts
 from bflnode.fl.manifest import Preprocessing
 from bflnode.fl.samples import DatasetError, content_digest
 from bflnode.fl.splitting import all_records
 from bflnode.fl.tables.loading import TableOptions
+from bflnode.fl.unlabelled import read_unlabelled
 from bflnode.node.experiments.file import read_experiment
 from bflnode.node.experiments.results import read_rounds
 from bflnode.node.experiments.run import Workers, run_experiment
@@ -132,11 +132,11 @@ def test_training_and_prediction_encode_image_files_alike(image, tmp_path, is_ar
     options = replace(image, preprocessing=replace(image.preprocessing, intensity=(0, 1020)))
 
     shard = load("imagefolder", path, options)
-    names, predicted = encode_image_files(path, options.preprocessing)
+    predicted = read_unlabelled(path, shard.input_shape, preprocessing=options.preprocessing)
 
     data = all_records(shard)
-    rows = [data.digests.tolist().index(content_digest((root / name).read_bytes())) for name in names]
-    assert np.allclose(data.inputs[rows], predicted, atol=1e-4)
+    rows = [data.digests.tolist().index(content_digest((root / name).read_bytes())) for name in predicted.names]
+    assert np.allclose(data.inputs[rows], predicted.inputs, atol=1e-4)
     assert data.labels[rows].tolist() == [0, 0, 0, 1, 1, 1]
     assert shard.preprocessing == options.preprocessing
 

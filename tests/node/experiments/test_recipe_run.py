@@ -8,6 +8,7 @@ from bflnode.node.experiments.file import ExperimentError, read_experiment
 from bflnode.node.experiments.report import write_report
 from bflnode.node.experiments.results import read_rounds, read_table
 from bflnode.node.experiments.run import Workers, run_experiment
+from bflnode.node.experiments.run_reader import read_runs
 from bflnode.node.experiments.store import describe, make_folder, open_folder
 from tests.fl.recipes.tiny import tiny_recipe
 
@@ -62,6 +63,7 @@ def test_resuming_on_other_workers_keeps_state_and_head_but_needs_the_same_recip
 
     assert describe(run(stopped, jobs=2))["runs"][0]["head"] == describe(run(whole))["runs"][0]["head"]
     assert [result.values["training/calls"] for result in read_rounds(stopped)] == [1, 2]
+    assert read_runs(stopped.path)[0].metrics(client=3)[2]["training"] == {"calls": 2}
 
 
 def test_the_flag_runs_a_recipe_on_folders_and_a_failure_names_the_log(tmp_path):

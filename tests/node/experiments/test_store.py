@@ -28,6 +28,7 @@ FILE = 'name = "made"\nrounds = 2\n[[methods]]\nname = "paa"\n'
 OTHER = FILE.replace("paa", "fedavg")
 PLACE = ("paa", "0.5", 1, 1)
 ROWS = {
+    "metrics.csv": [("paa", 0.5, 1, 1, 0, 0, "post", "dice", 0.5)],
     "clients.csv": [(*PLACE, 0, 0, 10, 0, 0.5, 0.5, 0.5, 1.0, 8, 8, 1.0)],
     "rounds.csv": [(*PLACE, 1, 0.5, 0.5, 0.5, 1.0, 8, 8, 1.0, 2.0, "ab")],
     "measures.csv": [(*PLACE, 0, 0, 10, 0.5, 0.5, 1.0, 0.5, 1.0, "0.5 -")],

@@ -3,6 +3,7 @@
 from dataclasses import replace
 
 import pytest
+import trio
 
 from bflnode.consensus.economy.tables import WORTH
 from bflnode.consensus.economy.terms import BFLN_TERMS
@@ -86,16 +87,19 @@ async def test_shapley_pay_waits_for_approvals_and_gives_a_harmful_client_nothin
     homes, folder = small_network(tmp_path, validators=3, alpha=0).homes, tiny_recipe(tmp_path / "own")
     source = (folder / "recipe.py").read_text()
     (folder / "recipe.py").write_text(source.replace("0.5 *", 'config.node_config["rate"] *'))
-    for home, rate in zip(homes, (0.5, 0.5, -0.05), strict=True):
+    for home, rate in zip(homes, (0.5, 0.5, -0.005), strict=True):
         RecipeStore(home).add(folder, ["shard"], validates=rate > 0, node_config={"rate": rate})
-    async with running(homes) as nodes:
+    async with running(homes) as nodes, trio.open_nursery() as nursery:
         await until_done(nodes)
-        await publish(nodes[0], tmp_path, f'rounds = 1\npay = "shapley"\nvalidation = "{homes[0].test_set}"')
+        nursery.start_soon(
+            publish, nodes[0], tmp_path, f'rounds = 1\npay = "shapley"\nvalidation = "{homes[0].test_set}"'
+        )
+        await until(nodes[0], lambda: len(all_tasks(nodes[0].chain.tree)) == 2)
         task = all_tasks(nodes[0].chain.tree)[1].id
         await eventually(lambda: "--validate" in nodes[2].participant.reason_against(task))
         assert all_tasks(nodes[0].chain.tree)[1].status is TaskStatus.PROPOSED
 
-        RecipeStore(homes[2]).add(folder, ["shard"], validates=True, node_config={"rate": -0.05})
+        RecipeStore(homes[2]).add(folder, ["shard"], validates=True, node_config={"rate": -0.005})
         await until_done(nodes)
         paid = [WORTH.get(nodes[0].chain.tree, task + node.key.account).amount for node in nodes]
         assert min(paid[:2]) > paid[2] == 0

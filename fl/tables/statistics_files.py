@@ -48,8 +48,8 @@ def statistics_columns(
     """
     if find_spec("pyreadstat") is None:
         raise UnreadableTable(f"is {FORMAT_NAMES[kind]}: install pyreadstat (pip install 'bflnode[stats]')")
-    if kind == "xport" and source.size_bytes % XPORT_RECORD_BYTES:
-        raise UnreadableTable(f"is {FORMAT_NAMES[kind]} that ends within a record: copy or export it again")
+    if _is_truncated(source, kind):
+        raise UnreadableTable(f"is {FORMAT_NAMES[kind]} whose end is missing: copy or export it again")
     catalogue = _catalogue(source.path, remarks) if kind == "sas7bdat" else None
     arguments = (kind, None if kind == "por" else reading.encoding, catalogue)
     columns, names = list[Column](), UniqueNames(remarks)
@@ -72,6 +72,17 @@ def statistics_columns(
             next_step = 'name its encoding in the column mapping file, such as encoding = "cp1252"'
         raise UnreadableTable(f"cannot be read as {FORMAT_NAMES[kind]} ({error}): {next_step}") from error
     return tuple(columns)
+
+
+def _is_truncated(source: Source, kind: str) -> bool:
+    """Detect the truncation after which ReadStat would silently return fewer rows or value labels."""
+    if kind == "xport":
+        return source.size_bytes % XPORT_RECORD_BYTES != 0
+    with source.open() as file:
+        if file.read(11) != b"<stata_dta>":
+            return False
+        file.seek(max(0, source.size_bytes - 1024))
+        return b"</stata_dta>" not in file.read()
 
 
 def _catalogue(path: Path, remarks: Remarks) -> str | None:

@@ -142,3 +142,36 @@ def test_a_folder_of_images_is_classified_by_path(tmp_path: Path) -> None:
 
     with pytest.raises(DatasetError, match="is not a table, but this model needs tabular data"):
         read_unlabelled(tmp_path / "photos", CHOSEN.input_shape, SCHEMA)
+
+
+def written(folder: Path, text: str) -> list[dict[str, str]]:
+    predicted(read(folder / "new.csv", text), "id").write(folder / "out.csv")
+    with (folder / "out.csv").open(encoding="utf-8-sig", newline="") as file:
+        return list(csv.DictReader(file))
+
+
+@pytest.mark.parametrize(
+    "ids", [["2024.10", "2024.1", "-1.5", "NA"], ["007", " a  b ", "A", "a", "-", "+49", "1.2.24"]]
+)
+def test_kept_cells_are_unchanged_except_formulas(tmp_path: Path, ids: list[str]) -> None:
+    for formulas in ([], ["-1+1", "@a", " =1", "-A1"]):
+        rows = written(
+            tmp_path, "id,age,cholesterol,pain\n" + "".join(f"{one},50,240,some\n" for one in ids + formulas)
+        )
+
+        assert [row["id"] for row in rows] == ids + [f"'{formula}" for formula in formulas]
+
+
+def test_every_input_row_has_an_output_row(tmp_path: Path) -> None:
+    lines = [",years,mg/dl,", *["A,50,240,some"] * 3, ",,,", "Total,150,720,", "Max Fir,530,200,some", "B,,,", ",,,"]
+    rows = written(tmp_path, "id,age,cholesterol,pain\n" + "\n".join(lines) + "\n\n")
+
+    assert [row["id"] for row in rows] == [line.split(",")[0] for line in lines]
+    assert [index for index, row in enumerate(rows) if not row["notes"]] == [1, 2, 3]
+    assert "age 530" in rows[6]["notes"]
+
+
+def test_footer_does_not_stop_a_prediction(tmp_path: Path) -> None:
+    rows = written(tmp_path, "age,id,cholesterol,pain\n50,A,240,some\n\nSource: ward 3\nPrinted on Monday\n")
+
+    assert [bool(row["notes"]) for row in rows] == [False, True, True]

@@ -95,3 +95,10 @@ def test_reading_shows_a_bar_only_for_what_takes_a_while_and_tells_its_progress(
             progress(done, 2)
         seen.append("said next")
     assert seen == ["reading data", (0, 2), (1, 2), (2, 2), "closed", "said next"]
+
+
+@pytest.mark.parametrize("text", ["A:100:7", "[bold]x[/]", "1\u00a0000", "a\u200cb"])
+def test_cells_and_headings_are_printed_unchanged(text: str, capsys: pytest.CaptureFixture[str]) -> None:
+    table([text], [[text]])
+
+    assert capsys.readouterr().out.count(text) == 2

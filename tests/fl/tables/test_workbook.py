@@ -1,0 +1,73 @@
+"""Number formats, merged cells and sparse sheets."""
+
+import zipfile
+from pathlib import Path
+
+import openpyxl
+import pytest
+
+from bflnode.fl.samples import DatasetError
+from bflnode.fl.tables.reading import read_table
+from bflnode.fl.tables.table import Reading
+from tests.fl.tables.saved import values_of
+
+
+@pytest.fixture
+def book() -> openpyxl.Workbook:
+    book = openpyxl.Workbook()
+    for row in (["id", "ef"], [7, 0.07], [8, 0.4], [9, 55]):
+        book.active.append(row)
+    return book
+
+
+def write_ods(path: Path, rows: str) -> Path:
+    with zipfile.ZipFile(path, "w") as archive:
+        archive.writestr("mimetype", "application/vnd.oasis.opendocument.spreadsheet")
+        archive.writestr("META-INF/manifest.xml", "<manifest:manifest/>")
+        archive.writestr("content.xml", f'<office:body><table:table table:name="a">{rows}</table:table></office:body>')
+    return path
+
+
+def test_percentages_are_read_as_displayed(tmp_path: Path, book: openpyxl.Workbook) -> None:
+    for cell, form in {"A2": "000", "B2": "0%", "B3": "0.0 %", "B4": '0"%"'}.items():
+        book.active[cell].number_format = form
+    book.save(path := tmp_path / "a.xlsx")
+    table = read_table(path)
+
+    assert values_of(table) == [[7, 8, 9], [7, 40, 55]]
+    assert [column.verbatim() for column in table.columns] == [["007", "8", "9"], ["7%", "40%", "55"]]
+    assert values_of(read_table(path, Reading(stored_units=True)))[1] == [0.07, 0.4, 55]
+
+
+def test_repeated_ods_percentages_are_read_as_displayed(tmp_path: Path) -> None:
+    cell = '<table:table-cell office:value-type="{}" office:value="0.4" table:number-columns-repeated="2"/>'.format
+    rows = f'<table:table-row table:number-rows-repeated="2">{cell("float")}{cell("percentage")}</table:table-row>'
+
+    assert values_of(read_table(write_ods(tmp_path / "a.ods", rows))) == [[0.4, 0.4]] * 2 + [[40, 40]] * 2
+
+
+def test_merged_cells_are_filled_inside_the_table_only(tmp_path: Path, book: openpyxl.Workbook) -> None:
+    for cells in ("A2:A3", "F2:H6", "A9:B12"):
+        book.active.merge_cells(cells)
+    book.save(tmp_path / "a.xlsx")
+
+    assert values_of(read_table(tmp_path / "a.xlsx")) == [[7, 7, 9], [0.07, 0.4, 55]]
+
+
+@pytest.mark.parametrize("corner", ["Z1048576", "XFD1048576"])
+def test_sparse_sheet_is_never_loaded(tmp_path: Path, book: openpyxl.Workbook, corner: str) -> None:
+    other = book.create_sheet("other")
+    other["A1"] = other[corner] = "x"
+    book.save(path := tmp_path / "a.xlsx")
+
+    assert read_table(path).notes == ("Read the sheet 'Sheet', not 'other'.",)
+    with pytest.raises(DatasetError, match="mostly empty sheet 'other' that extends to row 1048576"):
+        read_table(path, Reading(sheet="other"))
+
+
+def test_parser_is_stopped_at_its_memory_limit(tmp_path: Path) -> None:
+    cell = '<table:table-cell office:value-type="float" office:value="1" table:number-columns-repeated="50"/>'
+    rows = f'<table:table-row table:number-rows-repeated="1000000">{cell}</table:table-row>'
+
+    with pytest.raises(DatasetError, match="needs more than 512 MiB"):
+        read_table(write_ods(tmp_path / "a.ods", rows))

@@ -16,6 +16,7 @@ def parse(path: str, kind: str, encoding: str | None, catalogue: str | None) -> 
     _, metadata = read(path, metadataonly=True, **options)
     yield metadata.number_rows or 0, metadata.number_columns or 0
     formats = pyreadstat.read_sas7bcat(catalogue, **options)[1].value_labels if catalogue else {}
+    formats = {_format_name(name): labels for name, labels in formats.items()}
     if kind in ("sav", "dta", "sas7bdat"):
         options["user_missing"] = True
     data, metadata = read(path, **options)
@@ -23,12 +24,17 @@ def parse(path: str, kind: str, encoding: str | None, catalogue: str | None) -> 
         cells = [
             "" if cell is None or (isinstance(cell, float) and math.isnan(cell)) else cell for cell in data.pop(name)
         ]
-        sas_format = (metadata.variable_to_label.get(name) or "").rstrip("0123456789.")
+        sas_format = _format_name(metadata.variable_to_label.get(name) or "")
         labels = metadata.variable_value_labels.get(name) or formats.get(sas_format, {})
         missing = list(metadata.missing_user_values.get(name, ()))
         for span in metadata.missing_ranges.get(name, ()):
             missing += [cell for cell in dict.fromkeys(cells) if _is_within(cell, span["lo"], span["hi"])]
         yield {"name": name or "", "cells": cells, "labels": list(labels.items()), "missing": missing}
+
+
+def _format_name(sas_format: str) -> str:
+    """Remove the display width: `SEX8.` and `SEX.` are one format."""
+    return sas_format.rstrip("0123456789.").upper()
 
 
 def _is_within(cell: Any, low: Any, high: Any) -> bool:

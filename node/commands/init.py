@@ -18,6 +18,12 @@ if TYPE_CHECKING:
 FILE = OwnPath()
 
 
+def _host_only(_context: click.Context, _option: click.Parameter, host: str | None) -> str | None:
+    if host and (host.count(":") == 1 or "/" in host or "[" in host):  # an IPv6 address has at least two colons
+        raise click.BadParameter("give only the IP address or host name, and the port with --port.")
+    return host
+
+
 @click.command(
     epilog=examples(
         "bflnode init --home mine --genesis genesis.json --shard own.npz --peer /ip4/192.0.2.7/tcp/26656/p2p/12D3KooW…",
@@ -84,9 +90,14 @@ FILE = OwnPath()
 )
 @click.option(
     "--address",
+    callback=_host_only,
     help="IP address or host name at which peers reach this node; omit it if the node accepts no inbound connections.",
 )
-@click.option("--host", help="Address to listen on for peers (default 127.0.0.1, or all interfaces with --address).")
+@click.option(
+    "--host",
+    callback=_host_only,
+    help="Address to listen on for peers (default 127.0.0.1, or all interfaces with --address).",
+)
 @click.option(
     "--port", type=click.IntRange(0, 65535), help="Port for peer connections (default 26656; 0 picks a free port)."
 )

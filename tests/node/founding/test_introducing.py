@@ -10,6 +10,7 @@ from bflnode.node.founding.genesis import found
 from bflnode.node.founding.member import read_members
 from bflnode.node.founding.network_file import read_agreement
 from bflnode.storage.blob_store import BlobStore
+from tests.node.command_line import complaint, run
 from tests.node.founding.founders import NETWORK, NOW_MS, introduced
 
 
@@ -54,3 +55,8 @@ def test_a_founder_who_says_the_same_again_has_the_same_member_file(tmp_path: Pa
     first = introduced(tmp_path, "north", 24_001).file.read_bytes()
     assert introduced(tmp_path, "north", 24_001, time_ms=NOW_MS + 1).file.read_bytes() == first
     assert introduced(tmp_path, "north", 24_002, time_ms=NOW_MS + 1).file.read_bytes() != first
+
+
+@pytest.mark.parametrize("address", ["127.0.0.1:27101", "localhost:27101", "[::1]:27101", "http://localhost"])
+def test_an_address_with_a_port_or_scheme_is_refused(tmp_path: Path, address: str) -> None:
+    assert "the port with --port" in complaint(run("init", "--home", tmp_path / "home", "--address", address), 2)

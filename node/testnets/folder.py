@@ -268,6 +268,8 @@ def _reserve(port: int) -> bool:
 
 def save_testnet(testnet: Testnet) -> None:
     """Write down what was asked for, and which nodes there are."""
-    content = {"options": asdict(testnet.options), "nodes": list(testnet.nodes)}
+    optional = ("encoder", "recipe", "python")  # omitted when unused, since earlier versions refuse unknown keys
+    options = {key: value for key, value in asdict(testnet.options).items() if value or key not in optional}
+    content = {"options": options, "nodes": list(testnet.nodes)}
     path = testnet.directory / "testnet.json"
     path.write_text(json.dumps(content, indent=2) + "\n", encoding="utf-8")

@@ -4,10 +4,13 @@ import json
 import re
 from pathlib import Path
 
+import numpy as np
+
 from bflnode.consensus.economy.contracts import PUBLISHING_PRICE
 from bflnode.consensus.tables import ACCOUNTS, all_tasks
 from bflnode.consensus.task import Task, TaskStatus
 from bflnode.node.runtime.node import Node
+from tests.fl.recipes.tiny import tiny_recipe
 from tests.node.command_line import complaint
 from tests.node.nodes import by_command, running, small_network, until, until_done
 
@@ -57,3 +60,21 @@ async def test_a_task_whose_models_are_too_large_for_a_validator_is_not_accepted
         shown = (await by_command(node, "task", "show", "order")).stdout
         assert "tasks.largest_model is 1000" in shown
         assert re.search(f"not accepted by +{node.key.account.hex()[:12]}", shown)
+
+
+async def test_the_requester_learns_why_an_unapproved_shapley_recipe_task_was_refunded(tmp_path: Path) -> None:
+    tiny_recipe(tmp_path / "code")
+    np.savez(tmp_path / "held.npz", x=np.ones((4, 64)), y=np.arange(4))
+    file = tmp_path / "order.toml"
+    file.write_text(
+        'name = "order"\nrecipe = "code"\nreward = 0.1\npay = "shapley"\nvalidation = "held.npz"\n'
+        "times.registration = 1"
+    )
+    async with running(small_network(tmp_path, validators=1).homes) as [node]:
+        await until_done([node])
+        before = balance(node)
+        for command in (("publish", file, "--yes"), ("show", "order"), ("result", "order", "--wait")):
+            output = (await by_command(node, "task", *command)).output
+            assert "too few validators approved the recipe in time" in output
+            assert "have accepted" not in output
+        assert balance(node) == before - PUBLISHING_PRICE

@@ -15,8 +15,8 @@ from bflnode.fl.samples import MAX_CLASS_NAME, DatasetError, Labels, printable
 from bflnode.fl.tables.answers import Answers, answers_beside, parse_answers
 from bflnode.fl.tables.cells import as_text, is_missing
 from bflnode.fl.tables.checking import Finding
-from bflnode.fl.tables.loading import _answers, _check_unit
-from bflnode.fl.tables.parsing import _close_votes
+from bflnode.fl.tables.loading import check_privacy_unit, read_mapping_file
+from bflnode.fl.tables.parsing import close_votes
 from bflnode.fl.tables.persons import hash_identifiers
 from bflnode.fl.tables.questions import log_questions, open_questions
 from bflnode.fl.tables.reading import read_table
@@ -78,7 +78,7 @@ def read_texts(path: Path, options: LoadOptions) -> LabelledTexts:
         DatasetError: a column is missing, no row is usable, or a question about the file must be answered first.
     """
     mapping_file = options.table.answers or answers_beside(path)
-    mapping = _answers(mapping_file, is_needed=options.table.answers is not None)
+    mapping = read_mapping_file(mapping_file, is_needed=options.table.answers is not None)
     answers = parse_answers(mapping, mapping_file)
     table = read_table(path, replace(answers.reading, keep_all_rows=True), options.progress)
     text, target = _columns(table, options, answers)
@@ -103,7 +103,11 @@ def read_texts(path: Path, options: LoadOptions) -> LabelledTexts:
     if not is_used.any():
         raise DatasetError(f"{path} has no row with both a text and a label: check --text and --target")
     used = table.rows_where(is_used)
-    findings = (*_close_votes(table, answers), *check_row_rules(table, answers), *_check_unit(used, None, answers))
+    findings = (
+        *close_votes(table, answers),
+        *check_row_rules(table, answers),
+        *check_privacy_unit(used, None, answers),
+    )
     if serious := [finding for finding in findings if finding.is_serious]:
         question = open_questions(replace(table, doubts=()), serious)[0]
         raise DatasetError(f"{path}: {question} (the column mapping file is {mapping_file})")

@@ -137,7 +137,7 @@ def load_rows(path: Path, schema: Schema, answers: bytes = b"", progress: Progre
         DatasetError: it can't be read.
     """
     place = answers_beside(path)
-    own, earlier = parse_answers(_answers(place, is_needed=False), place), parse_answers(answers, place)
+    own, earlier = parse_answers(read_mapping_file(place, is_needed=False), place), parse_answers(answers, place)
     reading = replace(own.after(earlier).reading, for_prediction=True, stored_units=schema.version == 1)
     table = read_table(path, reading, progress)
     # Columns that are called otherwise here than in the earlier table are looked for again.
@@ -211,7 +211,7 @@ def _draft(
 def _read_whole(path: Path, options: TableOptions, progress: Progress) -> SiteTable:
     """Read the answers and all rows, with the hashes of the privacy unit."""
     place = options.answers or answers_beside(path)
-    text = _answers(place, is_needed=options.answers is not None)
+    text = read_mapping_file(place, is_needed=options.answers is not None)
     answers = parse_answers(text, place)
     if options.schema is not None and options.target:
         answers = replace(answers, column={**answers.column, options.schema.target: options.target})
@@ -238,11 +238,12 @@ def _select_rows(site: SiteTable, schema: Schema | None) -> SiteTable:
         whole, questions = parse_table(whole, schema, answers)
         findings += [*questions, *check_column_rules(whole, schema, answers)]
     used = without_left_out(whole, answers)
-    findings += _check_unit(used, schema, answers)
+    findings += check_privacy_unit(used, schema, answers)
     return replace(site, table=used, left_out=whole.rows - used.rows, findings=tuple(findings))
 
 
-def _check_unit(table: Table, schema: Schema | None, answers: Answers) -> Iterator[Finding]:
+def check_privacy_unit(table: Table, schema: Schema | None, answers: Answers) -> Iterator[Finding]:
+    """Report an undeclared privacy unit, missing identifiers, and a unit that is also an input or the target."""
     if table.units is None:
         if warning := repetition_warning(table):
             yield Finding("", warning)
@@ -297,7 +298,7 @@ def load_table(path: Path, options: TableOptions, progress: Progress = silent) -
     return SiteData(data, schema, site.answers_text, site.table.unit)
 
 
-def _answers(place: Path, *, is_needed: bool) -> bytes:
+def read_mapping_file(place: Path, *, is_needed: bool) -> bytes:
     """A file of answers; empty where there is none and none is needed."""
     if not is_needed and not place.is_file():
         return b""

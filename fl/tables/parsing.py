@@ -64,7 +64,7 @@ def parse_table(table: Table, schema: Schema, answers: Answers) -> tuple[Table, 
             parsed[name], found = _parse_column(own, parser, inference)
             questions += [replace(finding, column=name) for finding in found]
     table = replace(table, columns=(*table.columns, *derived.values()), parsed=parsed)
-    questions += _close_votes(table, answers)
+    questions += close_votes(table, answers)
     if schema.target in parsed:
         questions += _doubtful_rows(table, schema, answers, parsers)
     # Several date columns can ask for the same line, which TOML allows only once.
@@ -163,7 +163,7 @@ def _column(own: Column, values: Sequence[Value]) -> Column:
     return Column(own.name, Kind.CATEGORY, texts=np.array(texts, dtype=np.object_), is_date=own.is_date)
 
 
-def _close_votes(table: Table, answers: Answers) -> Iterator[Finding]:
+def close_votes(table: Table, answers: Answers) -> Iterator[Finding]:
     """Ask about an encoding, separator or sheet that one person's rows could overturn."""
     for vote in table.structure.votes:
         if vote.margin > np.unique(unit_keys(table.units, table.rows), return_counts=True)[1].max():

@@ -7,7 +7,7 @@ from .encoders import Encoder
 from .file_tree import Progress
 from .samples import DatasetError, printable
 from .tables.answers import answers_beside, parse_answers
-from .tables.loading import Rows, _answers
+from .tables.loading import Rows, read_mapping_file
 from .tables.questions import open_questions
 from .tables.reading import read_table
 from .text_file import TextFileError, read_text
@@ -38,7 +38,7 @@ def read_text_rows(path: Path, column: str, encoder: Encoder, progress: Progress
         DatasetError: the table cannot be read, or lacks a column.
     """
     mapping_file = answers_beside(path)
-    answers = parse_answers(_answers(mapping_file, is_needed=False), mapping_file)
+    answers = parse_answers(read_mapping_file(mapping_file, is_needed=False), mapping_file)
     table = read_table(path, replace(answers.reading, for_prediction=True), progress)
     name = column or (table.columns[0].name if len(table.columns) == 1 else DEFAULT_COLUMN)
     name = answers.column.get(name) or name

@@ -1,0 +1,21 @@
+"""A testnet whose recipe fails stops with the traceback, instead of waiting for the training deadline."""
+
+import pytest
+
+from bflnode.node.testnets import processes
+from bflnode.node.testnets.recipe_failures import RecipeFailures
+from tests.e2e.network import eventually, make_network
+from tests.fl.recipes.tiny import tiny_recipe
+
+
+def test_a_recipe_that_fails_at_too_many_nodes_ends_the_run(short_path):
+    recipe = tiny_recipe(short_path / "code", in_train="raise KeyError('mask')")
+    network = make_network(short_path / "net", "-v1", "--recipe", str(recipe))
+    failures = RecipeFailures(network.testnet)
+    try:
+        network.up()
+        with pytest.raises(processes.TestnetError, match="1 of 1 nodes cannot train") as caught:
+            eventually("the failure is noticed", lambda: failures.check(processes.statuses(network.testnet)))
+    finally:
+        network.down()
+    assert "KeyError: 'mask'" in caught.value.log

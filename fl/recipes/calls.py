@@ -89,7 +89,8 @@ def _exchange(
         "state": str(Path(installation.state).absolute()),
         "node_config": json.loads(installation.node_config),
     }
-    key = (installation.log, installation.digest, installation.python, config.device, config.threads)
+    inode = os.fstat(log.fileno()).st_ino  # a process whose log was deleted would lose its tracebacks
+    key = (installation.log, inode, installation.digest, installation.python, config.device, config.threads)
     process = _take(key) or RecipeProcess(installation, config, log)
     try:
         response, arrays = process.request(header, request.tensors, config.timeout_s)
@@ -115,7 +116,7 @@ def _take(key: tuple[object, ...]) -> RecipeProcess | None:
     with _lock:
         process = _processes.pop(key, None)
         if process is not None:
-            if process.is_running:
+            if process.is_ready:
                 return process
             process.stop()
         while len(_processes) >= MAX_PROCESSES:

@@ -19,6 +19,9 @@ from .runner.channel import Arrays, Channel
 STOP_S = 10.0
 """How long to wait for the supervisor, which needs about a second at most."""
 
+IDLE_S = 3600.0
+"""A process is reused for this long after a call. Shortly afterwards it exits, which frees a finished task's memory."""
+
 _INHERITED = re.compile(
     r"PATH|HOME|USER|LOGNAME|LANG|TZ|TMPDIR|LD_LIBRARY_PATH|XDG_CACHE_HOME|TORCH_HOME|SSL_CERT_(FILE|DIR)"
     r"|REQUESTS_CA_BUNDLE|HF_(HOME|ENDPOINT|(HUB|DATASETS)_(CACHE|OFFLINE|DISABLE_\w+|\w+_TIMEOUT))"
@@ -60,7 +63,7 @@ class RecipeProcess:
             supervisor = [sys.executable, "-I", "-S", str(here / "supervisor.py"), str(os.getpid()), str(work)]
             with theirs:
                 self._supervisor = subprocess.Popen(
-                    [*supervisor, python, "-u", "-m", _RUNNER],
+                    [*supervisor, python, "-u", "-m", _RUNNER, str(1.1 * IDLE_S)],
                     stdin=theirs,
                     stdout=log,
                     stderr=log,
@@ -69,17 +72,20 @@ class RecipeProcess:
                     start_new_session=True,
                 )
             self._cleanup = cleanup.pop_all()
+        self._used_at = time.monotonic()
 
     @property
-    def is_running(self) -> bool:
+    def is_ready(self) -> bool:
         """Whether it can take a request."""
-        return self._supervisor.poll() is None
+        return self._supervisor.poll() is None and time.monotonic() - self._used_at < IDLE_S
 
     def request(self, header: dict[str, Any], arrays: Arrays, timeout_s: float) -> tuple[dict[str, Any], Arrays]:
         """Send a request and wait for the response; raises as `Channel` does."""
         self._channel.deadline = time.monotonic() + timeout_s
         self._channel.send(header, arrays)
-        return self._channel.receive()
+        response = self._channel.receive()
+        self._used_at = time.monotonic()
+        return response
 
     def stop(self) -> int | None:
         """End the recipe and its children. Returns the exit status, which is 0 if it was still running."""

@@ -3,6 +3,7 @@
 import faulthandler
 import importlib
 import os
+import select
 import signal
 import socket
 import sys
@@ -16,9 +17,10 @@ from .channel import Arrays, Channel, Failure, Fault
 from .native import NativeRecipe
 
 
-def main() -> None:
-    """Answer requests until the socket closes."""
-    channel = Channel(socket.socket(fileno=os.dup(0)))
+def main(idle_s: float) -> None:
+    """Answer requests until the socket closes, or none arrives for `idle_s` after a response."""
+    connection = socket.socket(fileno=os.dup(0))
+    channel = Channel(connection)
     os.dup2(os.open(os.devnull, os.O_RDONLY), 0)
     os.chdir("recipe")
     sys.path[:0] = [str(Path.cwd()), str(Path.cwd() / "src")]
@@ -40,6 +42,8 @@ def main() -> None:
             response = {"fault": _fault(error).name}, {}
         faulthandler.unregister(signal.SIGUSR1)
         channel.send(*response)
+        if not select.select([connection], [], [], idle_s)[0]:
+            return
 
 
 def _answer(request: dict[str, Any], tensors: Arrays) -> tuple[dict[str, Any], Arrays]:
@@ -96,4 +100,4 @@ def _fault(error: BaseException) -> Fault:
 
 
 if __name__ == "__main__":
-    main()
+    main(float(sys.argv.pop()))

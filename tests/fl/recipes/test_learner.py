@@ -9,7 +9,7 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from bflnode.fl.recipes import RecipeConfig, RecipeError, calls, describe_recipe
+from bflnode.fl.recipes import RecipeConfig, RecipeError, calls, describe_recipe, process
 from bflnode.fl.recipes.learner import recipe_learner
 from tests.fl.recipes.tiny import installed, tiny_recipe, tiny_spec
 from tests.waiting import eventually
@@ -103,6 +103,23 @@ def test_least_recently_used_process_makes_room(tmp_path, digits_file, monkeypat
     learners = [learner_in(tmp_path / name, in_train="return dict(pid=os.getpid())") for name in "ab"]
     ids = [int(learner.train(ZEROS, digits_file, FIRST)[1]["pid"]) for learner in learners]
     assert [Path(f"/proc/{pid}").exists() for pid in ids] == [False, True]
+
+
+def test_idle_process_exits_and_is_replaced(tmp_path, digits_file, monkeypatch):
+    monkeypatch.setattr(process, "IDLE_S", 0)
+    learner = learner_in(tmp_path, in_train="return dict(pid=os.getpid())")
+    pid = int(learner.train(ZEROS, digits_file, FIRST)[1]["pid"])
+    eventually("the process exits", lambda: not Path(f"/proc/{pid}").exists())
+    assert learner.train(ZEROS, digits_file, SECOND)[0]["weight"].any()
+
+
+def test_traceback_reaches_a_log_that_was_deleted(tmp_path, digits_file):
+    learner = learner_in(tmp_path, in_train="assert config.round == 1")
+    learner.train(ZEROS, digits_file, FIRST)
+    (tmp_path / "tiny.log").unlink()
+    with pytest.raises(RecipeError):
+        learner.train(ZEROS, digits_file, SECOND)
+    assert "AssertionError" in (tmp_path / "tiny.log").read_text()
 
 
 SPAWNING = """

@@ -89,17 +89,17 @@ class ClientResult:
         device: that it ran on.
         received: all that was measured on each client's test data before training.
         post: the same after training.
-        metrics: a recipe's, by stage. Its accuracies and loss above are None unless it reports them.
+        metrics: a recipe's, by stage. Its accuracies and loss above are NaN unless it reports them.
     """
 
     sent: bytes
     kept: bytes
     samples: int
     histogram: tuple[int, ...]
-    received_accuracies: tuple[float | None, ...]
-    post_accuracies: tuple[float | None, ...]
+    received_accuracies: tuple[float, ...]
+    post_accuracies: tuple[float, ...]
     global_accuracy: float | None
-    loss: float | None
+    loss: float
     seconds: float
     device: str
     received: tuple[Evaluation, ...] = ()

@@ -7,6 +7,7 @@ import zipfile
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from hashlib import sha256
+from math import nan
 from pathlib import Path
 from time import perf_counter
 
@@ -101,10 +102,10 @@ class RecipePlayer:
             kept=kept,
             samples=cohort.samples[client],
             histogram=(cohort.samples[client],),
-            received_accuracies=(received.get("accuracy"),),
-            post_accuracies=(post.get("accuracy"),),
+            received_accuracies=(received.get("accuracy", nan),),
+            post_accuracies=(post.get("accuracy", nan),),
             global_accuracy=general.get("accuracy"),
-            loss=training.get("loss"),
+            loss=training.get("loss", nan),
             seconds=seconds,
             device=config.device,
             metrics={"received": received, "training": training, "post": post, "global": general},

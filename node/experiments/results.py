@@ -7,6 +7,7 @@ import csv
 from collections import defaultdict, deque
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
+from math import isnan
 from statistics import fmean, stdev
 from typing import TypeVar
 
@@ -50,17 +51,17 @@ class ClientMeasures:
         seconds: of training.
         before: all that was measured on its test data before training.
         after: the same after it.
-        metrics: a recipe's, by stage. Its accuracies and loss above are None unless it reports them.
+        metrics: a recipe's, by stage. Its accuracies and loss above are NaN unless it reports them.
     """
 
     client: int
     is_hostile: bool
     samples: int
     cluster: int | None
-    received: float | None
-    post: float | None
+    received: float
+    post: float
     general: float | None
-    loss: float | None
+    loss: float
     bytes_up: int
     bytes_down: int
     seconds: float
@@ -98,7 +99,7 @@ class RoundResult:
 def mean_of(measures: Sequence[ClientMeasures], what: str) -> float | None:
     """The mean over honest clients (over all, if there is no honest one) of what was measured."""
     chosen = [entry for entry in measures if not entry.is_hostile] or measures
-    values = [value for entry in chosen if (value := getattr(entry, what)) is not None]
+    values = [value for entry in chosen if (value := getattr(entry, what)) is not None and not isnan(value)]
     return fmean(values) if values else None
 
 
@@ -329,4 +330,4 @@ def _place(plan: RunPlan, number: int) -> tuple[object, ...]:
 
 
 def _decimal(value: float | None) -> str | None:
-    return None if value is None else f"{value:.6f}"
+    return None if value is None or isnan(value) else f"{value:.6f}"

@@ -63,7 +63,8 @@ def main() -> int:
     selection = QUICK_TESTS if options.quick else QUICK_TESTS + FURTHER_TESTS
     tests = options.tests or [f"tests/{name}" for name in selection]
     # No selected test starts a Ray cluster, so installing an old Ray would prove nothing.
-    extras = [] if options.quick else [extra for extra in USER_EXTRAS if extra != "ray"]
+    # The encoders' lower bounds are the versions of `make test`, and need newer libraries than our own lowest.
+    extras = [] if options.quick else [extra for extra in USER_EXTRAS if extra not in ("ray", "encoders")]
     pins = [lowest_pin(requirement) for requirement in declared_requirements(extras)]
     print("Lowest versions:", *pins, flush=True)
     with tempfile.TemporaryDirectory(prefix="low") as name:

@@ -52,8 +52,10 @@ def undeclared_imports(source):
 
 def test_every_import_of_the_source_is_declared():
     files = [path for name in (*PACKAGES, "package") for path in (ROOT / name).rglob("*.py")]
+    undeclared = {(path.parent, name) for path in files for name in undeclared_imports(path.read_bytes())}
 
-    assert {path: names for path in files if (names := undeclared_imports(path.read_bytes()))} == {}
+    # The runner is executed by a recipe's own interpreter, which brings Flower.
+    assert undeclared == {(ROOT / "fl/recipes/runner", "flwr")}
 
 
 @pytest.mark.parametrize(

@@ -64,7 +64,7 @@ class RecipeProcess:
             with theirs:
                 self._supervisor = subprocess.Popen(
                     [*supervisor, python, "-u", "-m", _RUNNER, str(1.1 * IDLE_S)],
-                    stdin=theirs,
+                    stdin=theirs.fileno(),
                     stdout=log,
                     stderr=log,
                     cwd=work,

@@ -192,7 +192,8 @@ def _repeated_column(table: Table, own: Column) -> Column | None:
         first = table.column(renamed[1])
     except DatasetError:
         return None
-    return first if all(map(np.array_equal, distinct(first), distinct(own))) else None
+    (values, codes), (own_values, own_codes) = distinct(first), distinct(own)
+    return first if np.array_equal(values, own_values) and np.array_equal(codes, own_codes) else None
 
 
 def _is_name(text: str) -> bool:

@@ -43,7 +43,7 @@ def _explicit(entry: Document) -> Document:
     """Spell out a numeric column's centre and scale, which the canonical form omits if they are 0 and 1."""
     if "levels" in entry:
         return entry
-    first = {key: entry[key] for key in ("source", "unit", "low", "high") if key in entry}
+    first: Document = {key: entry[key] for key in ("source", "unit", "low", "high") if key in entry}
     return {**first, "centre": 0, "scale": 1, **entry}
 
 

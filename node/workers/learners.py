@@ -209,7 +209,7 @@ class ExternalLearner:
             loss = self._metrics(coalitions.model(members), data)["loss"]
             if loss < 0:
                 raise ValueError(f"{self.model.label} must report a loss of at least 0 for contribution evaluation")
-            return round(min(loss * MICRONATS, MAX_LOSS))
+            return round(min(loss * MICRONATS, float(MAX_LOSS)))
 
         data = unpack_validation(path.read_bytes(), Path(self.run.installation.state))
         try:

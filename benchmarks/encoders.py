@@ -39,6 +39,9 @@ from bflnode.node.experiments.store import make_folder
 
 SETTING = {"name": "encoders", "clients": 20, "rounds": 10, "evaluate_every": 10, "seeds": [1, 2, 3]}
 
+CIFAR10 = {"dinov2-small": ((1250, 750), [0.1, 0.3, 0.5]), "resnet18": ((2500, 2000), [0.3])}
+"""By encoder: the numbers of training and test images, and the alphas."""
+
 ROWS = ("prior-rows", "fedavg", "local", "local@0.001", "centralised@0.001", "epsilon-2")
 """METHOD or METHOD@LEARNING_RATE. `epsilon-2` is a task with a node's defaults, on a ledger."""
 
@@ -59,13 +62,9 @@ def banking77(train: Path, test: Path) -> Shard:
 
 
 def datasets(given: argparse.Namespace) -> Iterator[tuple[str, Shard, list[float]]]:
-    if given.cifar10:
-        yield (
-            "cifar10",
-            load_embeddings("imagefolder", given.cifar10, options("dinov2-small"), 1250, 750),
-            [0.1, 0.3, 0.5],
-        )
-        yield "cifar10", load_embeddings("imagefolder", given.cifar10, options("resnet18"), 2500, 2000), [0.3]
+    for encoder in given.encoders if given.cifar10 else ():
+        sizes, alphas = CIFAR10[encoder]
+        yield "cifar10", load_embeddings("imagefolder", given.cifar10, options(encoder), *sizes), alphas
     if given.banking77:
         yield "banking77", banking77(*given.banking77), [0.3]
     if given.digits:
@@ -123,6 +122,7 @@ def encoding_cost(name: str, given: argparse.Namespace) -> str:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--cifar10", type=Path, help="folder or archive with train/CLASS/IMAGE and test/CLASS/IMAGE")
+    parser.add_argument("--encoders", nargs="+", choices=CIFAR10, default=list(CIFAR10), help="for CIFAR-10")
     parser.add_argument("--banking77", type=Path, nargs=2, help="training and test table with columns text and label")
     parser.add_argument("--digits", action="store_true", help="scikit-learn's digits with ResNet-18")
     parser.add_argument("--rows", nargs="+", default=ROWS, help="METHOD or METHOD@LEARNING_RATE")

@@ -89,6 +89,8 @@ class Simulation(ABC):
         chain: its ledger, None where the method has none.
     """
 
+    chain: VirtualChain | None = None
+
     def __init__(
         self, folder: ExperimentFolder, plan: RunPlan, method: "Method", cohort: Cohort, pool: Pool, model: TaskModel
     ) -> None:

@@ -63,6 +63,19 @@ class RecipeLearner:
         request = Request("evaluate", data, config, tensors)
         return call(self.installation, request, lambda response, _: _metrics(response, needs_loss=True))
 
+    def loss(self, tensors: Tensors, data: Path, config: RecipeConfig) -> float:
+        """The test loss of other clients' weights; infinity if they make it overflow, which is not a failure."""
+
+        def parse(response: dict[str, Any], _: Arrays) -> float:
+            try:
+                return _metrics(response, needs_loss=True)["loss"]
+            except Failure as failure:
+                if failure.fault is Fault.NOT_FINITE:
+                    return math.inf
+                raise
+
+        return call(self.installation, Request("evaluate", data, config, tensors), parse)
+
 
 def recipe_learner(installation: Installation, spec: RecipeSpec) -> RecipeLearner:
     """The learner for a task's recipe; raises `RecipeError` if another recipe is installed."""
@@ -150,8 +163,10 @@ def _metrics(response: dict[str, Any], *, needs_loss: bool) -> Metrics:
     for name, value in metrics.items():
         if not name.isprintable() or not 0 < len(name) <= MAX_METRIC_NAME:
             raise Failure(Fault.METRICS, f"The name {name!r} is not 1 to {MAX_METRIC_NAME} printable characters.")
-        if not isinstance(value, float) or not math.isfinite(value):
+        if not isinstance(value, float) or (name == "loss" and not math.isfinite(value)):
             raise Failure(Fault.NOT_FINITE, f"The metric {name} is {value}.")
+    # A sound model can have undefined metrics in every round, such as the AUC at a site with one class.
+    metrics = {name: value for name, value in metrics.items() if math.isfinite(value)}
     if needs_loss and "loss" not in metrics:
         raise Failure(Fault.METRICS, f"Evaluation must report 'loss', but reported {sorted(metrics)}.")
     if not 0 <= metrics.get("accuracy", 0) <= 1:

@@ -179,15 +179,10 @@ class RecipeStore:
         counts = self._approval(architecture_id, option).datasets
         if dataset not in counts:
             raise _not_approved(architecture_id, option, f" for dataset {dataset}")
-        return counts[dataset] or sum(summary(self.dataset_file(dataset)).histogram)
-
-    def state(self) -> tuple[tuple[str, bytes], ...]:
-        """A value that changes whenever an approval does."""
-        found = []
-        for path in sorted(self._root.glob(f"*/{_APPROVAL}")):
-            with suppress(OSError):
-                found.append((path.parent.name, path.read_bytes()))
-        return tuple(found)
+        count = counts[dataset] or sum(summary(self.dataset_file(dataset)).histogram)
+        if not count:
+            raise _not_approved(architecture_id, option, f" for the folder that replaced dataset {dataset}")
+        return count
 
     def place(self, architecture_id: str) -> Path:
         """The folder for a recipe. The id comes from the network, so it is checked before it becomes a path."""

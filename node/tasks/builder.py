@@ -65,6 +65,10 @@ MANY_PRIVATE_CLASSES = 20
 RECIPE_PHASE_MS = 2_400_000
 """Default deadline for running a recipe. With the other phases, a round stays within the hour that nodes accept."""
 
+RECIPE_GRACE_MS = 60_000
+"""Time for a late client to restart its recipe. The end of the phase kills a process that is still starting, so with
+the usual few seconds one crash would cost the following rounds too."""
+
 Spelling = Callable[[str, str], str]
 """Writes a setting, with a value unless that is empty, as the user of an entry point would type it."""
 
@@ -267,7 +271,9 @@ def build_specification(
 ) -> TaskSpecification:
     """The specification of a task; `deadlines` apply where the settings give no times."""
     if settings.recipe:
-        deadlines = replace(deadlines, commit_ms=max(deadlines.commit_ms, RECIPE_PHASE_MS))
+        deadlines = replace(
+            deadlines, commit_ms=max(deadlines.commit_ms, RECIPE_PHASE_MS), grace_floor_ms=RECIPE_GRACE_MS
+        )
     times = settings.times.model_dump(exclude_unset=True)
     phases = {"registration": "registration_ms", "training": "commit_ms"}
     return replace(

@@ -344,7 +344,7 @@ def _make_genesis(
     _save_test_set(directory / "test.npz", data.test)
     deadlines = _local_deadlines(options.validators)
     if settings.recipe:  # its models may take minutes to transfer and aggregate
-        deadlines = replace(default_deadlines(), grace_floor_ms=deadlines.grace_floor_ms)
+        deadlines = default_deadlines()
     inputs = TaskInputs(model.id, model.classes, model.size_bytes, *files)
     specification, terms = build_specification(settings, inputs, deadlines), _local_terms(settings, key, manifest)
     check_task(specification, terms)

@@ -15,9 +15,9 @@ from bflnode.consensus.economy.contribution import MAX_LOSS
 from bflnode.fl.coalitions import Coalitions, coalition_loss
 from bflnode.fl.evaluation import MICRONATS
 from bflnode.fl.manifest import RecipeSpec
-from bflnode.fl.metrics import Metrics, metrics_of
+from bflnode.fl.metrics import metrics_of
 from bflnode.fl.momentum import looked_ahead
-from bflnode.fl.recipes.learner import RecipeConfig, recipe_learner
+from bflnode.fl.recipes.learner import RecipeConfig, RecipeLearner, recipe_learner
 from bflnode.fl.recipes.validation import unpack_validation
 from bflnode.fl.samples import load_shard
 from bflnode.fl.task_model import TaskModel, task_model
@@ -163,7 +163,7 @@ class ExternalLearner:
         """Evaluate the received model, train, and evaluate the result."""
         if job.noise is not None:
             raise ValueError("a recipe cannot train with differential privacy")
-        learner, data, started_s = recipe_learner(self.run.installation, self.recipe), Path(job.shard_path), monotonic()
+        learner, data, started_s = self._learner, Path(job.shard_path), monotonic()
         config = RecipeConfig(
             round=self.run.round,
             epochs=job.epochs,
@@ -192,7 +192,8 @@ class ExternalLearner:
 
     def evaluate(self, job: EvaluateJob) -> EvaluateResult:
         """Evaluate on the data that the job names."""
-        found = self._metrics(self.starting_point(job.model_path, None), Path(job.data_path))
+        tensors = self.starting_point(job.model_path, None)
+        found = self._learner.evaluate(tensors, Path(job.data_path), self._reproducible)
         return EvaluateResult(found.get("accuracy", math.nan), found["loss"], 0, metrics=tuple(found.items()))
 
     def starting_point(self, base_path: str, ahead: LookAhead | None) -> Tensors:
@@ -206,7 +207,7 @@ class ExternalLearner:
         """The recipe's own loss on the requester's arrays."""
 
         def loss_of(coalitions: Coalitions, members: int) -> int:
-            loss = self._metrics(coalitions.model(members), data)["loss"]
+            loss = self._learner.loss(coalitions.model(members), data, self._reproducible)
             if loss < 0:
                 raise ValueError(f"{self.model.label} must report a loss of at least 0 for contribution evaluation")
             return round(min(loss * MICRONATS, float(MAX_LOSS)))
@@ -217,7 +218,11 @@ class ExternalLearner:
         finally:
             data.unlink(missing_ok=True)
 
-    def _metrics(self, tensors: Tensors, data: Path) -> Metrics:
-        """Evaluate reproducibly: other nodes must find the same loss."""
-        config = RecipeConfig(round=self.run.round, seed=0, device="cpu", threads=1, timeout_s=self.run.timeout_s)
-        return recipe_learner(self.run.installation, self.recipe).evaluate(tensors, data, config)
+    @property
+    def _learner(self) -> RecipeLearner:
+        return recipe_learner(self.run.installation, self.recipe)
+
+    @property
+    def _reproducible(self) -> RecipeConfig:
+        """The settings of an evaluation whose loss other nodes must find too."""
+        return RecipeConfig(round=self.run.round, seed=0, device="cpu", threads=1, timeout_s=self.run.timeout_s)

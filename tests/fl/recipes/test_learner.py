@@ -144,3 +144,8 @@ def test_killed_parent_leaves_the_stack_but_no_process_or_copy(tmp_path):
     assert existed == [True] * 3
     eventually("all is gone", lambda: not any(path.exists() for path in paths))
     assert 'recipe.py", line' in next(tmp_path.glob("*.log")).read_text()
+
+
+def test_an_undefined_metric_is_left_out(tmp_path, digits_file):
+    learner = learner_in(tmp_path, in_evaluate="metrics['auc'] = np.nan")
+    assert list(learner.evaluate(ZEROS, digits_file, FIRST)) == ["loss", "error_rate"]

@@ -64,7 +64,7 @@ def test_check_warns_of_training_without_effect_and_of_an_unstable_loss(tmp_path
 
 def test_approval_covers_only_the_named_uses_and_can_be_extended(store, folder):
     options = ("--data", "mine", "--requesters", account_text(FRIEND), "--python", sys.executable)
-    added, state = read("recipe", "add", folder, *options), store.state()
+    added = read("recipe", "add", folder, *options)
     name = added["architecture"]
     assert store.installation(name, TASK, FRIEND, "mine") == store.installation(name, TASK, None, "mine")
     assert store.samples(name, "mine") == 1438
@@ -72,7 +72,6 @@ def test_approval_covers_only_the_named_uses_and_can_be_extended(store, folder):
         with pytest.raises(DatasetError, match=f"bflnode recipe add FOLDER.* {hint}"):
             store.installation(name, TASK, who, dataset)
     assert read("recipe", "add", folder, "--validate") == added | {"validates": True}
-    assert store.state() != state
     assert store.installation(name, TASK, FRIEND, None).state != store.installation(name, TASK, FRIEND, "mine").state
 
 
@@ -83,7 +82,7 @@ def test_changed_copy_is_reported_repaired_and_removed(store, folder):
     assert "approved" in run("recipe", "add", folder, "--data", "mine").stdout
     assert read("recipe", "list") == [added]
     read("recipe", "remove", "tiny")
-    assert (store.state(), Path(added["folder"]).exists()) == ((), False)
+    assert (store.approvals(), Path(added["folder"]).exists()) == ([], False)
 
 
 def test_recipe_counts_the_samples_of_a_folder_dataset(store, folder, tmp_path):

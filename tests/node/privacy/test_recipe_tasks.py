@@ -152,3 +152,10 @@ def test_a_founder_and_a_newcomer_with_manual_approval_need_only_approve_the_rec
         assert "is not approved" in complaint(run("task", "approve", "first", "--home", home.root), 1)
         RecipeStore(home).add(code, ["shard"], samples=42)
         assert read("task", "pending", "--home", home.root) == []
+
+
+def test_a_folder_that_replaces_an_approved_dataset_has_to_be_counted(site):
+    site.recipes.add(site.code, ["shard"])
+    site.command("data", "add", "shard", f"folder:{site.scans}", "--force", "--privacy", "optional")
+    with pytest.raises(DatasetError, match="recipe add FOLDER --data shard"):
+        site.register(1, "shard")

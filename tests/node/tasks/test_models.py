@@ -129,6 +129,7 @@ def test_a_recipe_task_is_fedavg_with_deadlines_that_nodes_accept():
     fields = attrgetter("rule", "clusters", "weighting", "similarity", "step_permille", "momentum_permille", "classes")
     assert fields(specification) == (Rule.PAA, 1, Weighting.SAMPLES, Similarity.UPDATES, 1000, 0, 1)
     assert (specification.deadlines.commit_ms, list(costs_against(Tasks(), specification))) == (2_400_000, [])
+    assert specification.deadlines.grace_floor_ms == 60_000
     assert validation_arrays(open_sealed(task.files[1], task.key))["y_test"].tolist() == [0, 1, 2, 3]
     (note,) = task_notes(specification, task.body.terms, task.model.manifest)
     assert f"--validate --hash {task.model.manifest.recipe.digest[:32]}`; otherwise its escrow is refunded" in note

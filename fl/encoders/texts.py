@@ -115,15 +115,6 @@ def read_texts(path: Path, options: LoadOptions) -> LabelledTexts:
     return LabelledTexts([texts[row] for row in rows], [labels[row] for row in rows], used, mapping, findings)
 
 
-def text_classes(paths: Iterable[Path], options: LoadOptions) -> tuple[str, ...]:
-    """The classes of several sites' tables together, sorted. Nothing is encoded."""
-    names: tuple[str, ...] = ()
-    for path in paths:
-        own = classes_of(read_texts(path, options).labels, path)
-        names = classes_of((*names, *(name for name in own if number_of(name, names) is None)), path)
-    return names
-
-
 def classes_of(labels: Iterable[str], path: Path) -> tuple[str, ...]:
     """The distinct labels of a table, sorted.
 

@@ -98,7 +98,7 @@ def read_tensors(content: bytes) -> dict[str, NDArray[Any]]:
         ModelFileError: a tensor has an unsupported type.
     """
     tensors = {}
-    for name, stored in safetensors.deserialize(content):
+    for name, stored in safetensors.deserialize(content):  # type: ignore[no-untyped-call]
         dtype = stored["dtype"]
         if dtype not in _DTYPES:
             raise ModelFileError(f"tensor {name!r} has the type {dtype}: save the model in float32")

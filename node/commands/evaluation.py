@@ -7,7 +7,15 @@ import click
 
 from bflnode.node.api.named_metrics import format_metric
 
-from .chosen_model import announce_model, choice_options, description, find_model, model_task_option, own_data
+from .chosen_model import (
+    announce_model,
+    choice_options,
+    description,
+    find_model,
+    memory_of,
+    model_task_option,
+    own_data,
+)
 from .measures import area, recalls
 from .options import CommandError, examples, home_option, json_option
 from .output import emit, facts, percent, printable, reading_bar
@@ -55,8 +63,8 @@ if TYPE_CHECKING:
 @click.option(
     "--memory/--no-memory",
     default=None,
-    help="Average the model with this node's last locally trained model. Default: on with the prior, if the task's "
-    "clients do so.",
+    help="Average the model with this node's last locally trained model. Default: on if the task's clients do so, "
+    "except with --on global, or with --data and --no-prior.",
 )
 @home_option
 @json_option
@@ -74,8 +82,8 @@ def model_eval(
 ) -> None:
     """Evaluate a model on the local or the global test set.
 
-    This measures the same personalised model that `model predict` applies. For a recipe task it runs the approved
-    recipe, and shows the recipe's own metrics.
+    By default this measures the same personalised model that `model predict` applies. For a recipe task it runs the
+    approved recipe, and shows the recipe's own metrics.
     """
     from bflnode.fl.manifest import is_recipe
     from bflnode.fl.tables.loading import MisfitError
@@ -98,6 +106,8 @@ def model_eval(
             measured = _measure_recipe(home, found)
         else:
             samples = _read_labelled(home, found, source, text, target) if source else _test_set(home, found, data)
+            if prior is False and memory is None and data == "own" and not source:  # the released meaning of the flag
+                memory = memory_of(found, is_wanted=None) is not None
             predictor = choose_predictor(home, found, False if data == "global" else prior, memory)
             if source:
                 _warn_of_differences(predictor, source)

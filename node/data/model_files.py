@@ -32,8 +32,10 @@ if TYPE_CHECKING:
     from bflnode.fl.loaded_model import LoadedModel
     from bflnode.fl.samples import LabelledData
 
-RECIPE_USE = "build the recipe's model, and call `load_state_dict(safetensors.torch.load_file(FILE), strict=False)`"
-"""Frozen tensors are not in the file, hence `strict=False`."""
+RECIPE_USE = (
+    "read the tensors with `safetensors.torch.load_file`, and give them to the recipe's model by `load_state_dict` or "
+    "the recipe's `set_weights`; a Flower NumPyClient's are named by position"
+)
 
 
 def load_model(source: str | Path | bytes, architecture_id: str) -> "LoadedModel":

@@ -185,7 +185,7 @@ def why_void(settled: SettledRound, needed: int) -> str:
 def entry_json(entry: RoundEntry) -> learning_types.JournalEntry:
     """What a node measured in an attempt."""
     fields = {name: value for name, value in asdict(entry).items() if name != "reported"}
-    metrics = {stage: {} for stage in STAGES} | entry.metrics
+    metrics = {stage: entry.metrics.get(stage, {}) for stage in STAGES}
     return cast(learning_types.JournalEntry, {**fields, "metrics": metrics})
 
 

@@ -13,10 +13,8 @@ from typing import Any, TypeVar, cast
 import trio
 
 from bflnode.consensus.keys import account_text
-from bflnode.consensus.tables import TASKS
 from bflnode.consensus.transaction import MAX_AGGREGATE_BYTES, Transaction
 from bflnode.consensus.types import BlobId, Hash
-from bflnode.fl.manifest import is_recipe
 from bflnode.node.api import chain_types, learning_types
 from bflnode.node.api.errors import InspectionError, ParameterError
 from bflnode.node.api.learning_types import Json
@@ -143,16 +141,12 @@ class RpcMethods:
 
     async def _shareable(self, entries: list[learning_types.JournalEntry]) -> list[learning_types.JournalEntry]:
         gate, context = self._node.participant.gate, self._node.participant.context()
-        tasks = set(filter(self._is_built_in, {entry["task"] for entry in entries}))
+        # While the chain is behind the journal, the gate cannot tell whether an unknown task has a recipe.
+        tasks = {entry["task"] for entry in entries} & {task.key for task in context.tasks}
         allowed = await trio.to_thread.run_sync(
             lambda: {task for task in tasks if gate.allows_metrics(context, task)}, limiter=self._pricing
         )
         return [entry for entry in entries if entry["task"] in allowed]
-
-    def _is_built_in(self, task_id: str) -> bool:
-        """Whether the node's own code measured a task. A recipe's metrics and their names can contain anything."""
-        task = TASKS.get(self._node.chain.tree, bytes.fromhex(task_id))
-        return task is not None and not is_recipe(task.specification.architecture)
 
     async def _in_turn(self, look: Callable[[], Answer], *, reads_chain: bool = True) -> Answer:
         """Look at what only the node's own thread may see: callers one after the other have half of its time.

@@ -81,10 +81,12 @@ def test_evaluation_prediction_and_export_use_one_predictor(tmp_path):
     save_shard(home.shard, Shard(data, data))
     np.savez("new.npz", inputs=images)
     losses = []
-    for options in ((), ("--no-memory",), ("--no-prior",), ("--no-prior", "--memory")):
+    for options in ((), ("--no-memory",), ("--no-prior", "--no-memory"), ("--no-prior", "--memory")):
         losses.append(read("model", "eval", *options)["loss"])
         assert -np.log(predicted("new.npz", *options)[range(8), data.labels]).mean() == pytest.approx(losses[-1])
     assert len(set(losses)) == 4
+    assert read("model", "eval", "--no-prior")["has_memory"], "as released"
+    assert not read("model", "predict", "new.npz", "--no-prior")["has_memory"], "as released"
     read("model", "get", "--format", "torch", "--prior", "-o", "m.pt2")
     assert run_torch((tmp_path / "m.pt2").read_bytes(), images)[0] == pytest.approx(predicted("new.npz"), abs=1e-6)
 

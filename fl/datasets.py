@@ -7,6 +7,7 @@ checks against the checksum of the published original.
 """
 
 import gzip
+import logging
 import zlib
 from collections.abc import Callable, Mapping
 from contextlib import suppress
@@ -23,7 +24,7 @@ from .class_names import deciding_label, number_of
 from .file_tree import Progress, is_image_file, silent
 from .image_folder import load_image_folder, load_images
 from .image_formats import refuse_unsupported
-from .image_intensity import Intensity, to_uint8
+from .image_intensity import FEW_LEVELS, Intensity, to_uint8
 from .image_labels import NO_LABELS, LabelOptions
 from .manifest import NO_PREPROCESSING, Preprocessing
 from .samples import (
@@ -64,6 +65,8 @@ __all__ = [
     "load_svhn",
     "save_shard",
 ]
+
+_log = logging.getLogger(__name__)
 
 TEST_SHARE = 0.2
 """Of data that comes without a test set."""
@@ -372,8 +375,10 @@ def _load_images(path: Path, options: LoadOptions) -> Shard:
     )
     with naming(path):
         if images.test is not None:
-            return Shard(images.train, images.test, unit=images.unit, split=EXPLICIT_SPLIT)
-        return replace(split_off_tests(images.train, options.seed, options.test_share), unit=images.unit)
+            shard = Shard(images.train, images.test, split=EXPLICIT_SPLIT)
+        else:
+            shard = split_off_tests(images.train, options.seed, options.test_share)
+    return replace(shard, unit=images.unit, suggested_intensity=images.suggested_intensity)
 
 
 def _load_table(path: Path, options: LoadOptions) -> Shard:
@@ -441,7 +446,11 @@ def _scaled(name: str, array: NDArray[Any], intensity: Intensity | None) -> NDAr
         return array
     if not np.isfinite(array).all():
         raise DatasetError(f"{name} has a NaN or an infinity: clean the data first")
-    return to_uint8(array, intensity)
+    levels = to_uint8(array, intensity)
+    if array.size and np.ptp(levels) < FEW_LEVELS and array.min() < array.max():
+        text = "%s keeps at most %d grey levels in the task's intensity range %g to %g: give unscaled values, or uint8"
+        _log.warning(text, name, FEW_LEVELS, *intensity)
+    return levels
 
 
 def _as_inputs(key: str, array: NDArray[Any]) -> NDArray[Any]:

@@ -24,10 +24,7 @@ from pydicom.pixels.processing import apply_color_lut, apply_modality_lut, apply
 from pydicom.pixels.utils import pixel_array
 
 from .image_formats import EXPORT_SLICES, UnsupportedImage
-from .image_intensity import Intensity, Remark, default_range, scale_greys, to_uint8
-
-HOUNSFIELD_RANGE: Intensity = (-1024, 3071)
-"""The conventional 12-bit scale of CT, for slices without a window."""
+from .image_intensity import HOUNSFIELD_RANGE, Intensity, Remark, default_range, scale_greys, to_uint8
 
 MAX_INFLATED_SIZE = 2**27
 """Bytes of a deflated file once unpacked: the largest image at 16 bits."""
@@ -147,6 +144,8 @@ def _displayed(
         levels = scale_greys(values, HOUNSFIELD_RANGE, remarks)
     else:
         levels = scale_greys(stored, _stored_range(stored, bits, remarks), remarks)
+    if intensity is None and bits > 8 and remarks.isdisjoint((Remark.TWELVE_BIT, Remark.SIXTEEN_BIT)):
+        remarks.add(Remark.HOUNSFIELD if is_ct else Remark.OWN_HEADER)
     return np.invert(levels) if photometric == "MONOCHROME1" else levels
 
 

@@ -4,6 +4,7 @@ The result depends on one image and on the task's range, never on other images.
 """
 
 import enum
+from collections.abc import Iterable, Mapping
 from typing import Any
 
 import numpy as np
@@ -14,6 +15,9 @@ Intensity = tuple[float, float]
 
 TWELVE_BITS: Intensity = (0, 4095)
 SIXTEEN_BITS: Intensity = (0, 65535)
+
+HOUNSFIELD_RANGE: Intensity = (-1024, 3071)
+"""The conventional 12-bit scale of CT."""
 
 MAX_OUTLIER_SHARE = 0.05
 """Pixels of a 12-bit image that may exceed 4095: metal, hot pixels and burned-in markers cover less."""
@@ -38,6 +42,8 @@ class Remark(enum.Enum):
     FLAT = enum.auto()
     UNSCALED = enum.auto()
     OWN_WINDOW = enum.auto()
+    HOUNSFIELD = enum.auto()
+    OWN_HEADER = enum.auto()
     FIRST_FRAME = enum.auto()
     BURNED_IN = enum.auto()
 
@@ -70,6 +76,26 @@ def default_range(values: NDArray[Any], remarks: set[Remark]) -> Intensity:
     if above or values.min() < 0:
         remarks.add(Remark.OUTLIERS)
     return TWELVE_BITS
+
+
+def suggest_range(counts: Mapping[Remark, int]) -> Intensity | None:
+    """A standard range for a new task, given the number of images with each remark when read without a range.
+
+    None for 8-bit images, and for DICOM other than CT, whose values have no common unit.
+    """
+    narrow, wide = counts.get(Remark.TWELVE_BIT, 0), counts.get(Remark.SIXTEEN_BIT, 0)
+    by_range: dict[Intensity | None, int] = {
+        None: counts.get(Remark.OWN_HEADER, 0),
+        HOUNSFIELD_RANGE: counts.get(Remark.HOUNSFIELD, 0),
+        SIXTEEN_BITS if not narrow or wide > max(1, MAX_OUTLIER_SHARE * narrow) else TWELVE_BITS: narrow + wide,
+    }
+    return max(by_range, key=by_range.__getitem__)
+
+
+def common_range(suggested: Iterable[Intensity | None]) -> Intensity | None:
+    """The smallest range that contains the suggestions of all sites; None if there is none."""
+    bounds = [bound for intensity in suggested for bound in intensity or ()]
+    return (min(bounds), max(bounds)) if bounds else None
 
 
 def scale_greys(values: NDArray[Any], intensity: Intensity, remarks: set[Remark]) -> NDArray[np.uint8]:

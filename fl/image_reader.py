@@ -17,9 +17,9 @@ from numpy.typing import NDArray
 
 from .file_tree import Progress, is_image_file, read_files, silent
 from .image_file import MODES, DecodedImage, UnreadableImage, decode_image
-from .image_intensity import Intensity, Remark
+from .image_intensity import Intensity, Remark, suggest_range
 from .image_listing import ImageEntry, ImageListing
-from .image_report import describe_left_out, describe_remarks, examples
+from .image_report import describe_default_scaling, describe_left_out, describe_remarks, examples
 from .samples import DatasetError, LabelledData, content_digest, naming, printable
 
 MAX_THREADS = 4
@@ -39,11 +39,13 @@ class ImageFolder:
         train: all images if the files give no split.
         test: None if the files give no split.
         unit: the name of the privacy unit; empty if each image is its own.
+        suggested_intensity: a range for a new task, if images of more than 8 bits were read without one.
     """
 
     train: LabelledData
     test: LabelledData | None
     unit: str = ""
+    suggested_intensity: Intensity | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -131,8 +133,9 @@ class ImageReader:
             with naming(listing.path):
                 return LabelledData(inputs, labels, listing.class_names, units=units, digests=digests)
 
-        self._warn(len(entries), self._undeclared_patients(entries))
-        return ImageFolder(stacked(train), stacked(test) if test else None, listing.unit)
+        self._warn(len(entries), (*describe_default_scaling(self._remarks), *self._undeclared_patients(entries)))
+        suggested = suggest_range({remark: len(names) for remark, names in self._remarks.items()})
+        return ImageFolder(stacked(train), stacked(test) if test else None, listing.unit, suggested)
 
     def _collect(self, name: PurePosixPath, job: Future[DecodedImage] | None) -> Iterator[StreamedImage]:
         if job is None:

@@ -76,6 +76,15 @@ def describe_left_out(
     return ", ".join(parts)
 
 
+def describe_default_scaling(remarks: Mapping[Remark, Sequence[PurePosixPath]]) -> Iterator[str]:
+    """Warn of training images that choose their own range: a site cannot see that another site's images differ."""
+    if count := sum(len(remarks.get(one, ())) for one in (Remark.TWELVE_BIT, Remark.SIXTEEN_BIT, Remark.OWN_HEADER)):
+        yield (
+            f"{count} images of more than 8 bits are each scaled by their own bit depth or DICOM window. For one scale "
+            f"at all sites, {_SET_RANGE}"
+        )
+
+
 def describe_remarks(remarks: Mapping[Remark, Sequence[PurePosixPath]], images: int) -> Iterator[str]:
     """One warning for each kind of remark that needs the owner's attention."""
     narrow, wide = remarks.get(Remark.TWELVE_BIT), remarks.get(Remark.SIXTEEN_BIT)

@@ -160,6 +160,7 @@ class Shard:
         unit: name of the column that `LabelledData.units` comes from; empty if each row is its own unit.
         split: fingerprint of the key that `splitting.split_by_key` used, or `EXPLICIT_SPLIT`; empty for other splits.
         preprocessing: the encoder and the intensity range that produced the inputs.
+        suggested_intensity: a range for a new task, if images of more than 8 bits were read without one; not stored.
     """
 
     train: LabelledData
@@ -169,6 +170,7 @@ class Shard:
     unit: str = field(default="", kw_only=True)
     split: bytes = field(default=b"", kw_only=True)
     preprocessing: Preprocessing = field(default=NO_PREPROCESSING, kw_only=True)
+    suggested_intensity: tuple[float, float] | None = field(default=None, kw_only=True, compare=False)
 
     def __post_init__(self) -> None:
         if not len(self.train) or not len(self.test):

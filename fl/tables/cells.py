@@ -74,8 +74,10 @@ def is_word(cell: Cell) -> bool:
 
 
 def negative_signs(cells: Iterable[Cell]) -> frozenset[str]:
-    """Return the dashes that mean "negative" rather than "missing", because the column also has + or ++."""
-    has_plus = any(isinstance(cell, str) and cell.strip() in ("+", "++", "+++", "(+)") for cell in cells)
+    """Return the dashes that mean "negative" rather than "missing", because the column also has +, 1+ or only "pos"."""
+    texts = {cell.strip().casefold() for cell in cells if isinstance(cell, str)}
+    is_unopposed = texts.isdisjoint(("neg", "negative", "negativ", "0"))
+    has_plus = texts & {"+", "++", "+++", "(+)"} or (is_unopposed and texts & {"1+", "pos", "positive", "positiv"})
     return frozenset(("-", "--", "–") if has_plus else ())
 
 

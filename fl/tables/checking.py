@@ -4,6 +4,7 @@ Each finding has the lines for the site's file of answers that would settle it, 
 guessed from is in `guessing`. The values of single columns are checked in `coding` and `number_checks`.
 """
 
+from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 
@@ -16,12 +17,13 @@ from .answers import NOTHING_ANSWERED, Answers
 from .coding import CodingCheck, target_values
 from .columns import CategoryColumn, NumberColumn, SchemaColumn, comparable
 from .derived import operands
-from .findings import FEWEST, MOST, SHOWN_VALUES, Finding, mapping_line
+from .findings import FEWEST, MOST, SHOWN_VALUES, Finding, counts_text, mapping_line
+from .losses import unread_cells
 from .number_checks import check_numbers
 from .parsing import ensure_parsed
 from .schema import Schema
 from .schema_text import toml_key, toml_value
-from .table import Table
+from .table import Column, Table
 from .translation import NOTHING, own_column, translated, translated_labels
 
 __all__ = ["FEWEST", "MOST", "SHOWN_COLUMNS", "SHOWN_VALUES", "Checked", "Finding", "checked"]
@@ -79,10 +81,18 @@ def checked(table: Table, schema: Schema, answers: Answers = NOTHING_ANSWERED) -
         if found.own is not None:
             is_numeric = isinstance(column, NumberColumn)
             about_values += check_numbers(table, found, schema, answers) if is_numeric else coding.levels(found)
+            about_values += _ambiguous_markers(table, column.name, found.own, answers)
     # A suggestion for a guessed column becomes safe only after the guess is confirmed.
     findings += [replace(one, is_safe=False) if one.column in lost else one for one in about_values]
     findings.sort(key=lambda finding: not finding.is_serious)
     return Checked(tuple(findings), rows, unlabelled)
+
+
+def _ambiguous_markers(table: Table, name: str, own: Column, answers: Answers) -> Iterator[Finding]:
+    if counts := Counter(unread_cells(table, own, answers, ambiguous=True).values()):
+        line = mapping_line("value", name, "…", next(iter(counts)))
+        text = f'has {counts_text(counts)}, which count as missing. Write {line} with a value, or with "" to confirm'
+        yield Finding(name, text)
 
 
 def _idle_answers(schema: Schema, answers: Answers) -> Iterator[Finding]:

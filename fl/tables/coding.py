@@ -17,12 +17,17 @@ from .schema import Schema
 from .table import Column, Table
 from .translation import OTHER, Translated, class_finder, distinct, number_in, own_column
 
+MAX_OTHER_SHARE = 0.1
+"""An unlisted value in more of the rows, while a level has none, is probably that level under another name."""
+
 
 def shifted_codes(values: Collection[str], levels: Collection[str]) -> dict[str, str]:
     """Map a site's codes to levels that are all one higher or all one lower, such as 1/2 to 0/1; else nothing."""
     known = {number_in(level): level for level in levels if not math.isnan(number_in(level))}
-    numbers = {value: number_in(value) for value in values}
-    if len(numbers) > 1 and not known.keys() >= set(numbers.values()):
+    # A code far from all levels, such as 9 for "unknown", must not hide the shift of the others.
+    near = {number + step for number in known for step in (-1, 0, 1)}
+    numbers = {value: number_in(value) for value in values if number_in(value) in near}
+    if len(numbers) > max(1, len(values) / 2) and not known.keys() >= set(numbers.values()):
         for shift in (-1, 1):
             if all(number + shift in known for number in numbers.values()):
                 return {value: known[number + shift] for value, number in numbers.items()}
@@ -98,11 +103,15 @@ class CodingCheck:
         if has_other:
             fate = f"{OTHER} or as missing" if unread else OTHER
             known = len(present) - sum(found.strange.values())
-            is_replaced = self._schema.version > 1 and lacks_level and rows > known and self._recurs(own, strange)
+            is_common = rows > known or max(strange.values()) > MAX_OTHER_SHARE * (rows + known)
+            is_replaced = self._schema.version > 1 and lacks_level and is_common and self._recurs(own, strange)
             is_serious = (rows >= FEWEST and not known) or is_replaced
         else:
             fate = "missing"
-            is_serious = are_many(rows, len(present)) or (self._schema.version > 1 and self._recurs(own, strange))
+            if self._schema.version == 1:  # its models were trained with the unread cells as missing values
+                is_serious = are_many(sum(found.strange.values()), len(present))
+            else:
+                is_serious = are_many(rows, len(present)) or self._recurs(own, strange)
         text = (
             f"has {counts_text(strange)}, which the schema does not list ({named}): they count as {fate}. To map a "
             f'value, write {mapping_line("value", name, "…", next(iter(strange)))} with a level, or with "" for missing'

@@ -30,7 +30,7 @@ from .schema_text import schema_text, toml_key, toml_value
 from .spread import STRAY_SPREADS, centre_and_spread, is_zero_isolated, stray_zeros
 from .table import Column, Table
 from .translation import OTHER, distinct, translated, translated_labels
-from .units import stated_unit
+from .units import quantity_of, stated_unit
 
 MIN_ROWS = MIN_PERSONS
 """Persons who must have a value before the schema names it: the usual minimum cell size in published statistics."""
@@ -230,6 +230,8 @@ def drafted_column(
         )
     if own.is_date:
         return "has dates, which tend to identify the site rather than describe the record"
+    if semantics.has_compact_dates(own):
+        return "has dates written as numbers, such as 20240131: export them as 2024-01-31 to compute an age"
     if len(texts) == 1 and not _needs_indicator(places < 0):
         return "is constant at this site"
     if semantics.is_split(texts):
@@ -309,7 +311,7 @@ def _number(
         return f"has values for fewer than {MIN_ROWS} persons"
     codes = [code for code, rows in codes_among(own) if guess_codes and is_likely_code(code, rows, len(own.numbers))]
     numbers = own.numbers[is_known & ~np.isin(own.numbers, codes)].clip(-MAGNITUDES[1], MAGNITUDES[1])
-    if _is_zero_a_code(numbers):
+    if _is_zero_a_code(own.name, numbers):
         codes, numbers = [0.0, *codes], numbers[numbers != 0]
     if source:
         _remark(remarks, own.name, f"computed as {source}")
@@ -330,14 +332,15 @@ def _number(
     )
 
 
-def _is_zero_a_code(numbers: NDArray[np.float64]) -> bool:
+def _is_zero_a_code(name: str, numbers: NDArray[np.float64]) -> bool:
     """Whether 0 seems to mean "not measured". In a column that is mostly 0, it is the normal amount."""
     zeros, (centre, scale) = int((numbers == 0).sum()), _standardisation(numbers)
     if not 0 < zeros < len(numbers) / 2:
         return False
     if centre > STRAY_SPREADS * scale and are_many(zeros, len(numbers)):
         return True
-    return bool(stray_zeros(numbers)) and is_zero_isolated(numbers, centre)
+    # A rare 0 in an unknown quantity, such as an Apgar score, may be the sickest patient: `number_checks` asks.
+    return bool(quantity_of(name) and stray_zeros(numbers)) and is_zero_isolated(numbers, centre)
 
 
 def _standardisation(numbers: NDArray[np.float64]) -> tuple[float, float]:

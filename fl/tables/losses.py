@@ -1,5 +1,6 @@
 """Find the cells that a model does not see as they are written: unreadable, censored, out of range or clipped."""
 
+import re
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
 
@@ -13,11 +14,17 @@ from .columns import NumberColumn, text_of
 from .numerals import is_limit
 from .raw import IndexedCells
 from .table import Column, Table
-from .translation import OTHER, Translated, distinct, matching_labels
+from .translation import OTHER, Translated, distinct, matching_labels, number_in
+
+_AMBIGUOUS = re.compile(r"nil|n\.?d\.?|\*|#+", re.IGNORECASE)
+"""Markers of missing values that can also mean zero, "not detected", a grade, or a number too wide for its column."""
 
 
-def unread_cells(table: Table, parsed: Column, answers: Answers) -> dict[int, str]:
-    """Return, by row, the cells that parsing made missing although nothing marks them as missing values."""
+def unread_cells(table: Table, parsed: Column, answers: Answers, *, ambiguous: bool = False) -> dict[int, str]:
+    """Return, by row, the cells that parsing made missing although nothing marks them as missing values.
+
+    With `ambiguous`, return instead the cells whose marker, such as "nil", could be a real value.
+    """
     raw = table.column(parsed.name).raw
     if not isinstance(raw, IndexedCells):
         return {}
@@ -29,11 +36,16 @@ def unread_cells(table: Table, parsed: Column, answers: Answers) -> dict[int, st
     )
     # Among numbers, "none" can mean zero.
     meaningful = {"none", "NONE", *negative_signs(raw.values)}
+
+    def is_wanted(text: str) -> bool:
+        if ambiguous:
+            return _AMBIGUOUS.fullmatch(text) is not None
+        return text in meaningful or not (is_missing(text) or is_missing_word(text))
+
     texts = {
         code: as_text(cell)
         for code, cell, listed in zip(codes, cells, is_listed, strict=True)
-        if not listed
-        and ((text := plain(as_text(cell))) in meaningful or not (is_missing(text) or is_missing_word(text)))
+        if not listed and is_wanted(plain(as_text(cell)))
     }
     return {row: texts[raw.codes[row]] for row in np.flatnonzero(np.isin(raw.codes, list(texts))).tolist()}
 
@@ -53,6 +65,15 @@ def censored_cells(table: Table, found: Translated, answers: Answers) -> dict[in
     return {row: texts[raw.codes[row]] for row in rows.tolist()}
 
 
+def coded_cells(found: Translated, answers: Answers) -> dict[int, str]:
+    """Return, by row, the numbers that only the schema declares missing: a draft may have guessed its codes."""
+    if found.own is None or not found.column.missing:
+        return {}
+    (texts, places), mapped = distinct(found.own), answers.value.get(found.column.name, {})
+    codes = [at for at, text in enumerate(texts) if number_in(text) in found.column.missing and text not in mapped]
+    return {row: texts[places[row]] for row in np.flatnonzero(np.isin(places, codes)).tolist()}
+
+
 def unread_counts(table: Table, parsed: Column, answers: Answers) -> Counter[str]:
     """Count the rows of each of the `unread_cells`."""
     return Counter(unread_cells(table, parsed, answers).values())
@@ -70,7 +91,8 @@ def row_notes(table: Table, columns: Sequence[Translated], answers: Answers, cli
 def _column_notes(table: Table, found: Translated, answers: Answers, clip: float) -> Iterator[tuple[int, str]]:
     if found.own is None:
         return
-    for row, text in unread_cells(table, found.own, answers).items():
+    unread = unread_cells(table, found.own, answers) | unread_cells(table, found.own, answers, ambiguous=True)
+    for row, text in unread.items():
         yield row, f"{printable(text)!r} counts as missing"
     if found.strange:
         texts, places = distinct(found.own)
@@ -82,6 +104,8 @@ def _column_notes(table: Table, found: Translated, answers: Answers, clip: float
             )
     if not isinstance(found.column, NumberColumn):
         return
+    for row, text in coded_cells(found, answers).items():
+        yield row, f"{text} is a missing value code in the schema"
     for row, number in zip(found.outside_rows.tolist(), found.outside.tolist(), strict=True):
         yield row, f"{_short(number)} is outside the schema's range and counts as missing"
     for row, text in censored_cells(table, found, answers).items():

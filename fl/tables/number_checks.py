@@ -9,9 +9,9 @@ from numpy.typing import NDArray
 from . import guessing
 from .answers import Answers
 from .columns import DATE, NumberColumn, text_of
-from .findings import Finding, are_many, counts_text, mapping_line, rows_text
+from .findings import FEWEST, Finding, are_many, counts_text, mapping_line, rows_text
 from .gaps import CODE_QUESTION, codes_among, missing_line
-from .losses import censored_cells, unread_counts
+from .losses import censored_cells, coded_cells, unread_counts
 from .persons import MIN_PERSONS
 from .schema import Schema
 from .spread import STRAY_SPREADS, is_zero_isolated
@@ -27,6 +27,9 @@ MIN_UNIT_RATIO = 1.5
 
 CLEAR_UNIT_RATIO = 5.0
 """If median and spread both differ by this factor, the unit is suspect even though no value is clipped."""
+
+MAX_CLIPPED_SHARE = 0.02
+"""More clipped values than this are reported: they are no longer a few extremes."""
 
 
 def is_likely_code(code: float, count: int, rows: int) -> bool:
@@ -46,13 +49,17 @@ def check_numbers(table: Table, found: Translated, schema: Schema, answers: Answ
         return
     numbers = np.concatenate([found.values[~np.isnan(found.values)], found.outside])
     yield from _check_texts(table, found, answers, len(numbers))
+    if schema.version > 1 and (coded := Counter(coded_cells(found, answers).values())):
+        line = mapping_line("value", name, "", next(iter(coded)))
+        text = f"has {counts_text(coded)}, which the schema treats as missing. Confirm this with {line}"
+        yield Finding(name, f"{text}, or remove a real value from `missing` in the schema")
     mapped, zeros = answers.value.get(name, {}), int((numbers == 0).sum())
     is_isolated, is_frequent = is_zero_isolated(numbers, column.centre), are_many(zeros, len(numbers))
     if zeros and column.centre > STRAY_SPREADS * column.scale and "0" not in mapped and (is_isolated or is_frequent):
         text = f"is 0 in {rows_text(zeros)}, far from the typical value {text_of(column.centre)}. "
-        yield Finding(
-            name, f"{text}Is 0 {CODE_QUESTION}", (mapping_line("value", name, "", "0"),), is_frequent, is_isolated
-        )
+        lines = (mapping_line("value", name, "", "0"),)
+        is_safe = is_isolated and (is_frequent or bool(quantity_of(name)))
+        yield Finding(name, f"{text}Is 0 {CODE_QUESTION}", lines, is_frequent, is_safe)
         numbers = numbers[numbers != 0]
     is_open = own.numbers is not None and not own.is_date and answers.reading.missing_in(own.name) is None
     suspects = codes_among(own) if is_open else []
@@ -70,19 +77,21 @@ def check_numbers(table: Table, found: Translated, schema: Schema, answers: Answ
         return
     about_unit = list[Finding]()
     if name not in answers.factor and name not in answers.offset:
-        about_unit += _check_unit(column, numbers, stated_unit(table.column(own.name)), schema.clip)
+        about_unit += _check_unit(column, numbers, stated_unit(table.column(own.name)), schema)
         yield from about_unit
     elif (finding := _check_conversion(column, numbers, answers)) is not None:
         yield finding
         return
     low, high = column.clipping_range(schema.clip)
+    clipped = int(((numbers < low) | (numbers > high)).sum())
     if outside := int((~np.isin(found.outside, converted)).sum()):
         limits = " to ".join(map(text_of, column.limits))
         text = f"has {outside} of {len(numbers)} numbers outside {limits}: they count as missing"
-        yield Finding(name, text, is_serious=are_many(outside, len(numbers)))
-    elif not about_unit and are_many(clipped := int(((numbers < low) | (numbers > high)).sum()), len(numbers)):
+        is_training = answers.column.get(schema.target) != ""  # predictions have a note on each such row
+        yield Finding(name, text, is_serious=is_training and are_many(outside, len(numbers)))
+    elif not about_unit and clipped >= max(FEWEST, MAX_CLIPPED_SHARE * len(numbers)):
         text = f"has {clipped} of {len(numbers)} numbers that are clipped to the range {low:g} to {high:g}"
-        yield Finding(name, f"{text}: to tell them apart, the schema needs a larger scale")
+        yield Finding(name, f"{text}: check their unit. To tell them apart, the schema needs a larger scale")
 
 
 def _check_texts(table: Table, found: Translated, answers: Answers, numbers: int) -> Iterator[Finding]:
@@ -101,7 +110,7 @@ def _check_texts(table: Table, found: Translated, answers: Answers, numbers: int
         yield Finding(name, text)
 
 
-def _check_unit(column: NumberColumn, numbers: NDArray[np.float64], stated: str, clip: float) -> Iterator[Finding]:
+def _check_unit(column: NumberColumn, numbers: NDArray[np.float64], stated: str, schema: Schema) -> Iterator[Finding]:
     name, median = column.name, float(np.median(numbers))
     text = f"is about {_rounded(median)} here, but the schema expects about {_expected(column)}"
     declared = guessing.stated_conversion(numbers, column, stated)
@@ -117,13 +126,14 @@ def _check_unit(column: NumberColumn, numbers: NDArray[np.float64], stated: str,
     elif guessing.distance(numbers, column) >= guessing.UNLIKE:
         factor = column.centre / median if median else 0.0
         ratio = max(factor, 1 / factor) if factor > 0 else 0.0
-        is_far = ratio >= MIN_UNIT_RATIO and abs(median - column.centre) > clip * column.scale
+        is_far = ratio >= MIN_UNIT_RATIO and abs(median - column.centre) > schema.clip * column.scale
         is_rescaled = ratio >= CLEAR_UNIT_RATIO and guessing.distance(numbers * factor, column) <= guessing.LIKE
         estimate = f" (the typical values suggest about {factor:.2g})" if ratio >= MIN_UNIT_RATIO else ""
         text += f". If it is in another unit, write {mapping_line('factor', name, 1)[:-1]}…{estimate}. {keep}"
         yield Finding(name, text, is_serious=len(numbers) >= guessing.FEW and (is_far or is_rescaled))
     elif stated and column.unit and unit_key(stated) != unit_key(column.unit):
-        yield Finding(name, f"is in {stated} here, but in {column.unit} in the schema: add a factor. {keep}")
+        text = f"is in {stated} here, but in {column.unit} in the schema: add a factor. {keep}"
+        yield Finding(name, text, is_serious=schema.version > 1)
 
 
 def _check_conversion(column: NumberColumn, numbers: NDArray[np.float64], answers: Answers) -> Finding | None:

@@ -28,7 +28,7 @@ from .raw import IndexedCells, NumericCells, PackedCells
 from .records import shown, summary_word
 from .schema import Schema
 from .schema_text import toml_key, toml_value
-from .table import Column, Kind, Table
+from .table import Column, Kind, Reading, Table
 from .translation import NOTHING, left_out_rows, matching_cells, number_in, own_column, translated_labels
 from .value_labels import resolve_labels
 
@@ -72,8 +72,11 @@ def parse_table(table: Table, schema: Schema, answers: Answers) -> tuple[Table, 
 
 
 def ensure_parsed(table: Table, schema: Schema, answers: Answers) -> Table:
-    """Parse a table that comes straight from the reader, whose own values follow schema version 1."""
-    return table if table.parsed or schema.version == 1 else parse_table(table, schema, answers)[0]
+    """Parse a table that comes straight from the reader, with the reader's settings unless the mapping has its own."""
+    if table.parsed:
+        return table
+    reading = table.reading if answers.reading == Reading() else answers.reading
+    return parse_table(table, schema, replace(answers, reading=reading))[0]
 
 
 def _derive_columns(

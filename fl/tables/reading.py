@@ -68,7 +68,9 @@ def read_table(path: Path, reading: Reading = NOTHING_SAID, progress: Progress =
     assert first is not None, "a column has numbers or texts"
     if not len(first):
         raise DatasetError(f"{path} has a header but no records: is this the right file?")
-    table = Table(path, columns, len(first), tuple(remarks.notes), tuple(remarks.doubts), remarks.structure)
+    table = Table(
+        path, columns, len(first), tuple(remarks.notes), tuple(remarks.doubts), remarks.structure, reading=reading
+    )
     for name in (*reading.missing, *reading.decimal_in, *reading.suffix):
         table.column(name)
     return table

@@ -27,6 +27,9 @@ MIN_SERIAL_ROWS = 50
 EXPECTED_TIES = 10
 """Integers without a tie are serial numbers if random ones would have so many: the chance is exp(-10)."""
 
+MIN_KEY_DIGITS = 7
+"""Distinct integers that all have the same length of at least so many digits are keys: amounts vary in length."""
+
 MIN_TEXT_WORDS = 4
 """Mean words per distinct value from which a column is free text."""
 
@@ -69,8 +72,22 @@ def is_record_identifier(column: Column) -> bool:
         return False
     if not words or words[-1] in _SERIAL_WORDS:
         return True
+    if values >= MIN_SERIAL_ROWS and numbers.min() >= 10 ** (MIN_KEY_DIGITS - 1):
+        shortest, longest = np.floor(np.log10([numbers.min(), numbers.max()]))
+        if shortest == longest:
+            return True
     low, high = np.quantile(numbers, (0.25, 0.75))
     return values >= MIN_SERIAL_ROWS and bool(values**2 / (4 * (high - low)) >= EXPECTED_TIES)
+
+
+def has_compact_dates(column: Column) -> bool:
+    """Whether a numeric column's values are dates of the form YYYYMMDD, as in HL7 and DICOM."""
+    if column.numbers is None:
+        return False
+    numbers = column.numbers[np.isfinite(column.numbers)]
+    year, month, day = numbers // 10_000, numbers // 100 % 100, numbers % 100
+    is_date = (year >= 1900) & (year < 2100) & np.isin(month, range(1, 13)) & np.isin(day, range(1, 32))
+    return bool(is_date.sum() > NEARLY_ALL * len(numbers))
 
 
 def is_code(column: Column) -> bool:

@@ -46,6 +46,8 @@ def common_schema(tables: Sequence[Table], target: str, cuts: Sequence[float] = 
         else:
             # Pooling two codings would make both valid. Left out here, the second is reported when its site is checked.
             reference = distinct(column)[0]
+            for one, table in zip(own, tables, strict=True):
+                _warn_of_other_values(table, one, reference)
             columns.append(
                 _stacked(
                     column.name,
@@ -69,8 +71,8 @@ def common_schema(tables: Sequence[Table], target: str, cuts: Sequence[float] = 
     return replace(schema, columns=tuple(usual))
 
 
-def parted(table: Table, column: str) -> Mapping[str, Table]:
-    """The rows of each site, by its name, and without the column that says it.
+def parted(table: Table, column: str, *, keep_column: bool = False) -> Mapping[str, Table]:
+    """The rows of each site, by its name, and without the column that says it unless `keep_column`.
 
     Raises:
         DatasetError: there is no such column, or it names fewer than two sites.
@@ -79,7 +81,7 @@ def parted(table: Table, column: str) -> Mapping[str, Table]:
     names, places = distinct(own)
     if len(names) < 2:
         raise DatasetError(f"{table.path}: {own.name} names {len(names)} sites, and two are needed: choose another")
-    others = replace(table, columns=tuple(other for other in table.columns if other is not own))
+    others = replace(table, columns=tuple(other for other in table.columns if keep_column or other is not own))
     return {name: others.rows_where(places == place) for place, name in enumerate(names)}
 
 
@@ -93,6 +95,16 @@ def _own(table: Table, name: str) -> Column:
 
 def _blank(name: str, rows: int) -> Column:
     return Column(name, Kind.NUMBER, np.full(rows, np.nan))
+
+
+def _warn_of_other_values(table: Table, column: Column, reference: Sequence[str]) -> None:
+    """Only a person knows whether "died" at one site is "dead" at another."""
+    if len(reference) > MAX_CODES:
+        return
+    values, known = (set(map(comparable, texts)) for texts in (distinct(column)[0], reference))
+    if len(values) <= MAX_CODES and values - known and known - values:
+        text = "%s: %s has %s, where the largest site has %s: if they mean the same, write a schema and map them"
+        _log.warning(text, table.path, column.name, sorted(values - known), sorted(known - values))
 
 
 def _is_recoded(column: Column, reference: Sequence[str]) -> bool:

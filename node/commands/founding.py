@@ -107,6 +107,7 @@ def _draft(data: str, model: dict[str, str], given: dict[str, Any]) -> str:
         draft_text,
         fitting_model,
     )
+    from bflnode.node.tasks.inputs import drafted_intensity
 
     founders = given["founders"]
     names = SOME_FOUNDERS if founders is None else tuple(name.strip() for name in founders.split(","))
@@ -124,7 +125,7 @@ def _draft(data: str, model: dict[str, str], given: dict[str, Any]) -> str:
             shard = read_data(data, LoadOptions(progress=progress, is_for_new_model=True))
     except DatasetError as error:
         raise CommandError(str(error)) from error
-    return draft_text(*fitting_model([shard]), names)
+    return draft_text(*fitting_model([shard]), names, **drafted_intensity([shard]))
 
 
 def _model_settings(data: str, model: dict[str, str], given: dict[str, Any]) -> dict[str, Any]:
@@ -133,7 +134,7 @@ def _model_settings(data: str, model: dict[str, str], given: dict[str, Any]) -> 
 
     from bflnode.node.data.datasets import kind_and_place
     from bflnode.node.founding.sites import model_settings
-    from bflnode.node.tasks.inputs import load_options, open_dataset
+    from bflnode.node.tasks.inputs import drafted_intensity, load_options, open_dataset
     from bflnode.node.tasks.recipe_task import described_model, recipe_start
     from bflnode.node.testnets.task import flag_spelling
     from bflnode.storage.durable import write_durably
@@ -142,7 +143,8 @@ def _model_settings(data: str, model: dict[str, str], given: dict[str, Any]) -> 
     if settings.encoder:
         with reading_bar() as progress:
             options = replace(load_options(settings, Path(), flag_spelling), progress=progress)
-            return {**model, "classes": open_dataset(kind, path, options)[0].train.class_names}
+            records, _ = open_dataset(kind, path, options)
+        return {**model, "classes": records.train.class_names, **drafted_intensity([records])}
     require_free(Path(INITIAL_FILE), given["force"])
     spec, weights = recipe_start(settings, Path(), given.get("python"), path)
     try:

@@ -48,6 +48,11 @@ NO_MANIFESTS = (
     "validators can upgrade it, see `bflnode chain upgrade status`"
 )
 
+NEW_SCHEMA = (
+    "Warning: this chain is before edition 4, so some nodes may be too old to read a version 2 schema. Upgrade them, "
+    "or remove `version`, `transform` and `source` from the schema."
+)
+
 WHOLE = 10_000
 """Basis points of a reward, as in a task's terms."""
 
@@ -211,6 +216,8 @@ def _draft(settings: "TaskSettings", folder: Path, home: "Home", dry_run: bool, 
         has_manifests = rules_of(reader.edition()["edition"]).has_manifests
     if manifest_setting(settings) and not (has_manifests or dry_run):
         raise CommandError(NO_MANIFESTS)
+    if not has_manifests and settings.columns is not None and settings.columns.version > 1:
+        click.echo(NEW_SCHEMA, err=True)
     with reading_bar() as progress:
         return draft(settings, folder, progress, has_manifests=has_manifests, **for_recipe)
 

@@ -291,15 +291,23 @@ def _is_ascii(names: Iterable[str]) -> bool:
     return all(map(str.isascii, names))
 
 
-def draft_text(architecture: str, classes: tuple[str, ...], founders: Sequence[str] = SOME_FOUNDERS) -> str:
+def draft_text(
+    architecture: str,
+    classes: tuple[str, ...],
+    founders: Sequence[str] = SOME_FOUNDERS,
+    intensity: tuple[float, float] | None = None,
+) -> str:
     """A network's file to begin with.
 
     Args:
         architecture: id of a model that fits the data.
         classes: their names.
         founders: names of the organisations.
+        intensity: the range for images of more than 8 bits, if there are any.
     """
     learnt = LEARNT.format(architecture=json.dumps(architecture), classes=json.dumps(classes, ensure_ascii=False))
+    if intensity is not None:
+        learnt += f"intensity = {json.dumps(intensity)}  # the grey values that become black and white\n"
     settings = {"rounds": STANDARD_TASK.rounds, "epsilon": DEFAULTS.epsilon, **DEFAULTS.training.model_dump()}
     return DRAFT.format(learnt=learnt, **_named(founders), **settings)
 

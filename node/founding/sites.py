@@ -243,12 +243,27 @@ def data_of_all(place: Path, column: str, wish: Wish, progress: Progress) -> Map
         return {name: shard for name, (shard, _) in read.items() if shard is not None}
     if not column:
         raise DatasetError(f"{place}: name the column that identifies the site, or give a folder with a file for each")
-    whole = read_site(place, progress=progress)
-    tables = {name: replace(whole, table=part) for name, part in parted(whole.table, column).items()}
-    given = Schema.from_document(wish.settings["schema"]) if "schema" in wish.settings else None
-    schema = given or schema_beside(place) or _common_schema(place, tables, wish)
+    given = Schema.from_document(wish.settings["schema"]) if "schema" in wish.settings else schema_beside(place)
+    whole = read_site(place, TableOptions(schema=given), progress)
+    # Parsed columns refer to the file's columns, so each part keeps all of them once there is a schema.
+    parts = parted(whole.table, column, keep_column=given is not None)
+    tables = {name: replace(whole, table=part) for name, part in parts.items()}
+    schema = given or _common_schema(place, tables, wish)
     log_questions(whole.table, whole.check(schema).findings)
+    if given is not None:
+        _check_sites(tables, given)
     return {name: split_off_tests(encoded(read.table, schema, read.answers)) for name, read in tables.items()}
+
+
+def _check_sites(tables: Mapping[str, SiteTable], schema: Schema) -> None:
+    """Check each site's rows apart, since the others hide its coding. Version 1 only warns: stored runs must repeat."""
+    for name, read in tables.items():
+        for finding in checked(read.table, schema, read.answers).findings:
+            if finding.is_serious:
+                text = f"{read.table.path}, site {printable(name)}: {finding.column} {finding.text}"
+                if schema.version > 1:
+                    raise DatasetError(f"{text} (for a column mapping per site, give a folder with a file for each)")
+                _log.warning("%s", text)
 
 
 def _common_schema(place: Path, tables: Mapping[str, SiteTable], wish: Wish) -> Schema:

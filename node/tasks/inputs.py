@@ -3,13 +3,15 @@
 Nothing here downloads an encoder: the settings may come from somebody else's file.
 """
 
-from collections.abc import Callable
+import logging
+from collections.abc import Callable, Iterable
 from contextlib import suppress
 from pathlib import Path
 
 from bflnode.fl.datasets import LoadOptions, load
 from bflnode.fl.encoders import EncoderError, resolve_encoder
 from bflnode.fl.encoders.datasets import read_records
+from bflnode.fl.image_intensity import Intensity, common_range
 from bflnode.fl.manifest import ManifestError, Preprocessing, TaskManifest
 from bflnode.fl.samples import DatasetError, Shard, is_saved_shard
 from bflnode.fl.tables.loading import TableOptions
@@ -17,6 +19,8 @@ from bflnode.node.data.datasets import summary
 
 from .builder import OrderError, Spelling, toml_spelling
 from .task_file import TaskSettings
+
+_log = logging.getLogger(__name__)
 
 
 def preprocessing_of(settings: TaskSettings, folder: Path, spell: Spelling = toml_spelling) -> Preprocessing:
@@ -62,6 +66,16 @@ def open_dataset(kind: str, path: Path | None, options: LoadOptions) -> tuple[Sh
         return load(kind, path, options), lambda subset: subset
     records = read_records(kind, path, options)
     return records.shard, records.encode
+
+
+def drafted_intensity(shards: Iterable[Shard]) -> dict[str, Intensity]:
+    """The `intensity` setting for a task that is drafted from these datasets; empty if their images need none."""
+    intensity = common_range(shard.suggested_intensity for shard in shards)
+    if intensity is None:
+        return {}
+    text = "the new task gets intensity = [%g, %g] for all sites and for prediction; a narrower range has more contrast"
+    _log.warning(text, *intensity)
+    return {"intensity": intensity}
 
 
 def classifier_manifest(class_names: tuple[str, ...], preprocessing: Preprocessing) -> bytes:

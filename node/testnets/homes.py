@@ -26,7 +26,7 @@ import tomli_w
 
 from bflnode.consensus.block import Validator
 from bflnode.consensus.economy.terms import NO_BLOB, Terms
-from bflnode.consensus.edition import FIRST_EDITION
+from bflnode.consensus.edition import FIRST_EDITION, rules_of
 from bflnode.consensus.genesis import (
     MAX_SUPPLY,
     Genesis,
@@ -69,7 +69,7 @@ from bflnode.node.tasks.builder import (
     optional_terms,
     unused_settings,
 )
-from bflnode.node.tasks.inputs import classifier_manifest, load_options, open_dataset
+from bflnode.node.tasks.inputs import classifier_manifest, drafted_intensity, load_options, open_dataset
 from bflnode.node.tasks.publish import complete_architecture, fixed_input_shape, initial_weights, samples_for
 from bflnode.node.tasks.recipe_task import recipe_validation
 from bflnode.node.tasks.task_file import TaskSettings
@@ -234,6 +234,8 @@ class _Data:
 
 def _load_data(options: TestnetOptions, settings: TaskSettings, progress: Progress) -> _Data:
     whole = _read_dataset(options, settings, progress)
+    if whole.preprocessing.intensity is not None and options.dataset == "imagefolder":
+        settings = settings.model_copy(update={"intensity": whole.preprocessing.intensity})
     settings = _completed(settings, options, whole)
     network = (
         None if settings.recipe else population.fitting_architecture(settings.architecture, options.dataset, whole)
@@ -276,6 +278,8 @@ def _read_dataset(options: TestnetOptions, settings: TaskSettings, progress: Pro
         if not settings.recipe:
             raise
         raise DatasetError(f"{error}; data in a recipe's own format needs --sites, with one file per node") from error
+    if rules_of(options.edition).has_manifests and not settings.recipe and (drafted := drafted_intensity([whole])):
+        return _read_dataset(options, settings.model_copy(update=drafted), progress)
     if whole.preprocessing.encoder is not None and not (settings.encoder or settings.recipe):
         raise DatasetError(f"{path} holds embeddings: give --encoder {whole.preprocessing.encoder.name}")
     whole = whole if settings.classes or settings.recipe else without_empty_numbers(whole)

@@ -35,7 +35,7 @@ from bflnode.node.founding.sites import (
     stated_settings,
 )
 from bflnode.node.keys.private_files import make_private_folder
-from bflnode.node.tasks.inputs import preprocessing_of
+from bflnode.node.tasks.inputs import drafted_intensity, preprocessing_of
 from bflnode.node.tasks.recipe_task import described_model
 from bflnode.node.tasks.task_file import TaskSettings
 
@@ -79,6 +79,7 @@ def make_of_sites(directory: Path, options: TestnetOptions, progress: Progress) 
             make_private_folder(directory / RUN_FOLDER)
             network = directory / NETWORK_FILE
             agreed, sites = agreed_by(folder, sites, wish, progress)
+            agreed = {**agreed, **drafted_intensity(site.read for site in sites if site.read is not None)}
             if settings.recipe:
                 sites = recipe_sites(folder, directory / SITE_FILES)
                 agreed = {**agreed, **_describe_recipe(directory, settings, options.python, sites[0])}

@@ -41,3 +41,27 @@ def test_minus_is_mapped_together_with_plus(tmp_path: Path) -> None:
 def test_ambiguous_letters_are_not_safe(values: list[str], is_safe: bool) -> None:
     (finding,) = checked(table_of(x=values, y=[0, 1]), schema_of(x={"levels": ["female", "male"]})).findings
     assert finding.is_safe is is_safe
+
+
+@pytest.mark.parametrize(
+    ("levels", "values", "fits"),
+    [
+        ([0, 1], [1] * 37 + [2, 2, 9], False),
+        ([0, 1, "other"], [1] * 29 + [2] * 10 + [9], False),
+        (["never", "former", "other"], ["never"] * 30 + ["ex"] * 10, False),
+        (["never", "former", "other"], ["never", "former"] * 15 + ["pipe"] * 10, True),
+        (["neg", "pos"], ["pos", "-"] * 20, False),
+        (["neg", "pos"], ["pos", "neg", "neg", "-"] * 10, True),
+    ],
+)
+def test_rare_codes_and_other_do_not_hide_another_coding(
+    tmp_path: Path, levels: list, values: list, fits: bool
+) -> None:
+    schema = replace(schema_of(x={"levels": levels}), version=2)
+    assert checked(read_table(csv_of(tmp_path / "a.csv", x=values)), schema).fits is fits
+
+
+def test_version_1_still_fits_the_file_whose_dashes_it_drafted_as_missing(tmp_path: Path) -> None:
+    schema, path = schema_of(x={"levels": ["+", "++"]}), csv_of(tmp_path / "a.csv", x=["+", "++", "-"] * 10)
+    (finding,) = read_site(path, TableOptions(schema=schema)).check(schema).findings
+    assert not finding.is_serious

@@ -101,3 +101,14 @@ def test_classes_get_the_names_that_their_person_gives() -> None:
 def test_a_cut_that_leaves_a_class_empty_is_refused() -> None:
     with pytest.raises(DatasetError, match="ill has no values from 99: change --cut, or draft from a site that has"):
         drafted(TABLE, "ill", [1, 99])
+
+
+def test_long_keys_and_compact_dates_are_not_quantities() -> None:
+    draw = np.random.default_rng(0)
+    table = table_of(
+        accession=draw.integers(10**7, 10**8, 60).tolist(),
+        dob=[19500131 + 10_000 * (row % 40) for row in range(60)],
+        cost=draw.lognormal(16, 1, 60).round().tolist(),
+        y=[0, 1] * 30,
+    )
+    assert list(drafted(table, "y").left_out) == ["accession", "dob"]

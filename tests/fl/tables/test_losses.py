@@ -6,7 +6,10 @@ from pathlib import Path
 import numpy as np
 import pytest
 
+from bflnode.fl.tables.encoding import encoded_inputs
 from bflnode.fl.tables.loading import TableOptions, load_rows, load_table
+from bflnode.fl.tables.reading import read_table
+from bflnode.fl.tables.table import Reading
 from tests.fl.tables.tables import csv_of
 from tests.fl.tables.test_parsing import schema_of
 
@@ -35,3 +38,34 @@ def test_import_and_prediction_show_the_same_questions(tmp_path: Path, caplog: p
     (question,) = load_rows(path, schema).remarks
     assert question.startswith("x has '>2' in 1 row")
     assert caplog.messages == [f"{path}: {question}"]
+
+
+@pytest.mark.parametrize("cell", ["nil", "ND", "####", "999"])
+def test_possibly_real_value_is_reported_until_the_site_confirms_it(tmp_path: Path, cell: str) -> None:
+    schema = replace(schema_of(x={"missing": [999]}), version=2)
+    for mapping, expected in (("", [1]), (f'value.x."{cell}" = ""', [])):
+        rows = load_rows(csv_of(tmp_path / "a.csv", mapping, x=[1, cell, 2]), schema)
+        assert list(rows.notes) == expected
+        assert sum(f"has '{cell}' in 1 row" in remark for remark in rows.remarks) == len(expected)
+
+
+def test_several_extreme_patients_get_predictions_with_notes(tmp_path: Path) -> None:
+    rows = load_rows(csv_of(tmp_path / "a.csv", x=[7, 8, 9]), schema_of(x={"high": 4, "centre": 1}))
+    assert list(rows.notes) == [0, 1, 2]
+
+
+def test_rare_zero_stays_the_lowest_value(tmp_path: Path) -> None:
+    path = csv_of(tmp_path / "a.csv", apgar=[0] * 5 + [6, 7, 8, 9, 9, 9, 10] * 15)
+    inputs = load_table(path, TableOptions(target="y")).data.inputs[:, 0, 0, 0]
+    assert inputs[0] < inputs[5:].min()
+
+
+@pytest.mark.parametrize("version", [1, 2])
+def test_settings_given_only_to_the_reader_reach_the_encoding(tmp_path: Path, version: int) -> None:
+    table = read_table(csv_of(tmp_path / "a.csv", x=["1,250", 7]), Reading(decimal=",", missing={"x": ("7",)}))
+    assert encoded_inputs(table, replace(schema_of(x={}), version=version)).ravel().tolist() == [1.25, 0]
+
+
+def test_version_1_does_not_turn_missing_values_into_other(tmp_path: Path) -> None:
+    table = read_table(csv_of(tmp_path / "a.csv", x=["-", "+"]))
+    assert encoded_inputs(table, schema_of(x={"levels": ["+", "other"]})).ravel().tolist() == [0, -1]

@@ -39,3 +39,14 @@ def test_other_unit_is_refused_until_it_has_a_factor(
 def test_one_extreme_patient_is_not_taken_for_another_unit(tmp_path: Path) -> None:
     schema = schema_of(creatinine={"unit": "mg/dl", "centre": 1, "scale": 0.25})
     assert load_rows(csv_of(tmp_path / "a.csv", creatinine=[8]), schema).inputs.item() == 28
+
+
+def test_stated_unit_without_a_known_conversion_is_refused(tmp_path: Path) -> None:
+    days, weeks = (read_table(csv_of(tmp_path / "a.csv", x=[f"{n} {unit}" for n in range(20)])) for unit in ("d", "wk"))
+    assert not checked(weeks, drafted(days, "y").schema).fits
+
+
+def test_some_rows_in_another_unit_are_reported(tmp_path: Path) -> None:
+    schema = drafted(read_table(csv_of(tmp_path / "a.csv", ca=CALCIUM)), "y").schema
+    (finding,) = checked(read_table(csv_of(tmp_path / "b.csv", ca=[*CALCIUM, 2.3, 2.4, 2.5])), schema).findings
+    assert "3 of 23 numbers that are clipped" in finding.text

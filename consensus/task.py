@@ -11,7 +11,7 @@ from typing import Annotated, Self
 
 from .bitmaps import bitmap
 from .block import Validator
-from .economy.terms import MAX_CENTRES, Terms
+from .economy.terms import Terms
 from .records import Record
 from .specification import MAX_CLIP_PERMILLE as MAX_CLIP_PERMILLE  # as released, importable from here
 from .specification import MAX_CLUSTERS as MAX_CLUSTERS
@@ -137,7 +137,7 @@ class Task(Record):
     """Attempts at that learning round that were VOID."""
     terms: Terms | None = None
     """What makes it a contract; see `economy.terms`."""
-    accepted: Annotated[tuple[AccountId, ...], AtMost(MAX_VALIDATORS + MAX_CENTRES)] = ()
+    accepted: Annotated[tuple[AccountId, ...], AtMost(MAX_VALIDATORS)] = ()
     """Validators that accepted it, ascending: those that were validators at the last of these transactions."""
     reserved: Amount = 0
     """The part of the escrow that settled learning rounds have earned, and that is paid at the end."""

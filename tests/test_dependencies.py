@@ -1,6 +1,7 @@
 """pyproject.toml declares every package that the source imports, each with a lower bound."""
 
 import ast
+import re
 import sys
 from functools import cache
 from importlib.metadata import packages_distributions
@@ -11,6 +12,9 @@ from packaging.utils import canonicalize_name
 
 from tests.installation import PACKAGES, ROOT, USER_EXTRAS, declared_requirements
 from tests.lowest_versions import FURTHER_TESTS, QUICK_TESTS, lowest_pin
+
+OPTIONAL_MODULES = ("image_dicom",)
+"""Modules that need an extra as a whole. Other modules may import them only inside functions."""
 
 providers = cache(packages_distributions)
 
@@ -37,11 +41,11 @@ def declared_names(extras):
     return {canonicalize_name(requirement.name) for requirement in declared_requirements(extras)}
 
 
-def undeclared_imports(source):
+def undeclared_imports(source, is_optional=False):
     """Imported packages that no requirement provides. An extra covers only deferred imports."""
     return {
         package
-        for name, is_deferred in imports(ast.parse(source))
+        for name, is_deferred in imports(ast.parse(source), is_deferred=is_optional)
         if (package := name.partition(".")[0]) != "bflnode"
         and package not in sys.stdlib_module_names
         and declared_names(USER_EXTRAS if is_deferred else ()).isdisjoint(
@@ -52,10 +56,17 @@ def undeclared_imports(source):
 
 def test_every_import_of_the_source_is_declared():
     files = [path for name in (*PACKAGES, "package") for path in (ROOT / name).rglob("*.py")]
-    undeclared = {(path.parent, name) for path in files for name in undeclared_imports(path.read_bytes())}
+    undeclared = {
+        (path.parent, name)
+        for path in files
+        for name in undeclared_imports(path.read_bytes(), path.stem in OPTIONAL_MODULES)
+    }
+    eager = re.compile(rf"^(from|import) .*\b({'|'.join(OPTIONAL_MODULES)})\b", re.MULTILINE)
 
-    # The runner is executed by a recipe's own interpreter, which brings Flower.
-    assert undeclared == {(ROOT / "fl/recipes/runner", "flwr")}
+    assert [path for path in files if eager.search(path.read_text())] == []
+
+    # The runner is executed by a recipe's own interpreter, which brings Flower or the recipe module.
+    assert undeclared == {(ROOT / "fl/recipes/runner", name) for name in ("flwr", "recipe")}
 
 
 @pytest.mark.parametrize(

@@ -16,7 +16,7 @@ from bflnode.consensus.state import StateReader
 from bflnode.consensus.tables import ADMISSION_POOL, TASKS, Tokens, current_validators
 from bflnode.consensus.task import Task, TaskStatus
 from bflnode.consensus.transaction import TaskAccept, TaskCancel, TaskPublish
-from bflnode.consensus.types import TOKEN, AccountId, Amount, Hash, TransactionId
+from bflnode.consensus.types import MAX_VALIDATORS, TOKEN, AccountId, Amount, Hash, TransactionId
 from bflnode.consensus.workspace import EventKind, Workspace
 
 from .tables import MAX_OPEN_TASKS
@@ -106,13 +106,16 @@ def accept(work: Workspace, sender: AccountId, body: TaskAccept) -> None:
     if not can_open(validators, task, accepted):
         work.put_task(replace(task, accepted=accepted))
         return
+    accepted = accepted[:MAX_VALIDATORS]  # a full validator set and a centre are one more than the record holds
     work.put_task(waiting_from_now(work, replace(task, status=TaskStatus.REGISTRATION, accepted=accepted)))
     work.note(EventKind.TASK_ACCEPTED, task.slot, f"{len(accepted)} validators", account=task.requester)
 
 
 def may_accept(validators: ValidatorSet, task: Task, account: AccountId) -> bool:
-    """Whether an account's acceptance of a task counts."""
-    return account in validators or account in _awaited_centres(task)
+    """Whether an account's acceptance of a task counts: every validator's, and the first named centre's."""
+    centres = _awaited_centres(task)
+    first = next((centre for centre in centres if centre in task.accepted), account)
+    return account in validators or (account in centres and account == first)
 
 
 def can_open(validators: ValidatorSet, task: Task, accepted: tuple[AccountId, ...]) -> bool:

@@ -7,16 +7,17 @@ What belongs here: finding and choosing, and what a node says of its data when i
 is in them is `fl.samples`'s.
 """
 
-import hashlib
+import mmap
 from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import lru_cache
 from pathlib import Path
+from typing import cast
 
 from bflnode.consensus.blob import manifest_of
 from bflnode.consensus.economy.terms import NO_BLOB, Terms, manifest_id
-from bflnode.consensus.hashing import DOMAIN
+from bflnode.consensus.hashing import tagged_hash
 from bflnode.consensus.keys import AccountKey
 from bflnode.consensus.task import TaskSpecification
 from bflnode.consensus.transaction import TaskRegister
@@ -315,10 +316,12 @@ def data_commitment(path: Path, salt: Hash) -> Hash:
 
 
 @lru_cache(maxsize=MAX_REMEMBERED)
-def _commitment(path: Path, _written_ns: int, _size_bytes: int, salt: Hash) -> Hash:
+def _commitment(path: Path, _written_ns: int, size_bytes: int, salt: Hash) -> Hash:
     """Remembered: each learning round asks which data were registered, and a gigabyte takes seconds to hash."""
-    with path.open("rb") as file:  # tagged_hash("data", salt, content), without the content in memory
-        return Hash(hashlib.file_digest(file, lambda: hashlib.sha256(DOMAIN + b"data\0" + salt)).digest())
+    if not size_bytes:  # an empty file cannot be mapped
+        return tagged_hash("data", salt)
+    with path.open("rb") as file, mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ) as content:
+        return tagged_hash("data", salt, cast(bytes, content))
 
 
 def registration(path: Path, task: Hash, classes: int, salt: Hash, *, is_private: bool = False) -> TaskRegister:

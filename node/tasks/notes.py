@@ -28,6 +28,8 @@ def task_notes(specification: TaskSpecification, terms: Terms | None, manifest: 
     """The risks that follow from the task's kind of model, a sentence each."""
     if warning := noise_warning(terms.epsilon_milli / MILLI if terms else 0, specification.classes):
         yield f"Warning: {warning}."
+    elif terms and terms.epsilon_milli and manifest.preprocessing.encoder is not None:
+        yield "At sites with only a few hundred samples, the noise can make the model worse than a local-only baseline."
     if terms and terms.epsilon_milli and manifest.class_names:
         yield "The class names are public, outside the privacy guarantee: do not derive them from private records."
     has_samples = {specification.probe_set, specification.validation_set} != {NO_BLOB}

@@ -75,9 +75,9 @@ def test_every_verb_has_help_with_examples(path: tuple[str, ...]) -> None:
 def test_every_verb_is_in_the_reference() -> None:
     """After `bflnode task publish`, its neighbours are named by their last word."""
     named = set()
-    for first, others in re.findall(r"`bflnode ([a-z -]+)`((?:, `[a-z]+`)*)", PAGE.read_text(encoding="utf-8")):
+    for first, others in re.findall(r"`bflnode ([a-z -]+)`((?:, `[a-z-]+`)*)", PAGE.read_text(encoding="utf-8")):
         *group, verb = first.split()
-        named |= {tuple(group), *((*group, name) for name in (verb, *re.findall("[a-z]+", others)))}
+        named |= {tuple(group), *((*group, name) for name in (verb, *re.findall("[a-z-]+", others)))}
 
     assert set(verbs()) - named == set()
 

@@ -101,7 +101,12 @@ def test_every_path_may_begin_with_the_users_own_folder(tmp_path: Path, monkeypa
     monkeypatch.setenv("HOME", str(tmp_path))
     assert OwnPath().convert("~/net", None, None) == tmp_path / "net"
     assert OwnPath().convert("~$list.csv", None, None) == Path("~$list.csv")
-    assert {type(kind) for kind in _types(bflnode) if isinstance(kind, click.Path)} == {OwnPath}
+    # The input of `model predict` may be a sentence, so the command expands it only when it is a path.
+    (path_or_sentence,) = (
+        one.type for one in bflnode.commands["model"].commands["predict"].params if one.name == "path"
+    )
+    kinds = [kind for kind in _types(bflnode) if isinstance(kind, click.Path) and kind is not path_or_sentence]
+    assert {type(kind) for kind in kinds} == {OwnPath}
 
 
 def allocate_too_much() -> None:

@@ -84,9 +84,10 @@ clean:  ## remove .venv, caches and build outputs
 
 # One pip command for everything: torch and torchvision have to be chosen together. pip itself would compile 15,000 modules
 # one after the other, which took half of the installation; a few are templates that are no Python.
+# The packages' own tests and transformers' hundreds of models are compiled only if they are imported.
 define install
 	$(BIN)/python -m pip install --quiet --no-compile -c constraints.txt -e '$(1)'
-	@$(BIN)/python -m compileall -q -j 0 $(VENV)/lib >/dev/null 2>&1 || true
+	@$(BIN)/python -m compileall -q -j 0 -x '/(tests|transformers/models)/' $(VENV)/lib >/dev/null 2>&1 || true
 endef
 
 $(VENV)/.installed: pyproject.toml constraints.txt | $(BIN)/python

@@ -387,13 +387,16 @@ def load_shard(path: Path) -> Shard:
             f"{path} is not a shard: it has no {', '.join(missing)}; write it again or give another file"
         )
     class_names = tuple(str(name) for name in arrays["class_names"].ravel())
+    stored = {key: arrays[key].tobytes() if key in arrays else b"" for key in ("schema", "answers", "split")}
     with naming(path):
         return Shard(
             _stored_part(arrays, "train", class_names),
             _stored_part(arrays, "test", class_names),
             preprocessing=_stored_preprocessing(arrays),
             unit=arrays["unit"].tobytes().decode(errors="replace") if "unit" in arrays else "",
-            **{key: arrays[key].tobytes() for key in ("schema", "answers", "split") if key in arrays},
+            schema=stored["schema"],
+            answers=stored["answers"],
+            split=stored["split"],
         )
 
 

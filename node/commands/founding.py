@@ -125,7 +125,7 @@ def _draft(data: str, model: dict[str, str], given: dict[str, Any]) -> str:
             shard = read_data(data, LoadOptions(progress=progress, is_for_new_model=True))
     except DatasetError as error:
         raise CommandError(str(error)) from error
-    return draft_text(*fitting_model([shard]), names, **drafted_intensity([shard]))
+    return draft_text(*fitting_model([shard]), names, drafted_intensity([shard]).get("intensity"))
 
 
 def _model_settings(data: str, model: dict[str, str], given: dict[str, Any]) -> dict[str, Any]:

@@ -31,7 +31,7 @@ help:  ## list the targets
 demo: $(VENV)/.installed  ## install, then run federated learning on five local nodes and verify the result
 	$(BIN)/bflnode testnet run --learning-rate 0.01
 
-test: $(VENV)/.installed-dev  ## install, then run all tests
+test: $(VENV)/.installed-dev $(VENV)/.installed-flower  ## install, then run all tests
 	@files=$$(mktemp -d $(or $(MEMORY),/tmp)/bfl-XXXX); chmod 755 "$$files"; trap 'rm -rf "$$files"' EXIT; TMPDIR="$$files" $(PYTEST) --basetemp="$$files/t"
 
 test-lowest: $(VENV)/.installed-dev  ## test the wheel with the lowest declared dependencies; QUICK=1 as in CI, or TESTS=files
@@ -70,7 +70,7 @@ pictures: $(VENV)/.installed-dev  ## regenerate docs/pictures from a real networ
 
 install: $(VENV)/.installed  ## install bflnode and its runtime dependencies into .venv
 
-install-dev: $(VENV)/.installed-dev  ## install bflnode with the tools for tests and checks
+install-dev: $(VENV)/.installed-dev $(VENV)/.installed-flower  ## install bflnode with the tools for tests and checks
 
 view: $(VENV)/.installed-dev  ## links that let mypy and editors see the packages under their installed names
 	@mkdir -p build/view/bflnode
@@ -94,12 +94,15 @@ $(VENV)/.installed: pyproject.toml constraints.txt | $(BIN)/python
 	$(call install,.)
 	@touch $@
 
-# Flower's dependency bounds conflict with ours, so its tests run it in an environment of its own.
 $(VENV)/.installed-dev: pyproject.toml constraints.txt | $(BIN)/python
 	$(call install,.[dev])
+	@touch $(VENV)/.installed $@
+
+# Flower's dependency bounds conflict with ours, so its tests run it in an environment of its own.
+$(VENV)/.installed-flower: | $(BIN)/python
 	$(BIN)/python -m venv --without-pip $(VENV)/flower
 	$(BIN)/python -m pip --python $(VENV)/flower/bin/python install --quiet --no-compile flwr==1.42.0
-	@touch $(VENV)/.installed $@
+	@touch $@
 
 $(BIN)/python: | system-check
 	$(PYTHON) -m venv $(VENV)

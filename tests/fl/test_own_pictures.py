@@ -30,6 +30,8 @@ def test_a_messy_folder_gives_the_same_samples_as_the_cleaned_one(
 
     assert found.labels.tolist() == cleaned.labels.tolist()
     assert np.abs(found.inputs.astype(int) - cleaned.inputs).max() <= MAX_DIFFERENCE
-    (said,) = caplog.messages
+    scaling = [message for message in caplog.messages if "scaled by their own bit depth" in message]
+    assert bool(scaling) == (site in ("scans", "plates"))
+    (said,) = (message for message in caplog.messages if message not in scaling)
     assert f"found: {PICTURES} images; left out: 1 .txt, 1 .xlsx, 1 copy: " in said
     assert "1 unreadable: " in said

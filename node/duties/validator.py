@@ -206,8 +206,7 @@ class ValidatorWork(Work):
         if came:
             await trio.to_thread.run_sync(check)
 
-    async def _fetch_all(self, duty: Aggregate | AttestTo) -> None:
-        model = await self._model(duty)
+    async def _fetch_all(self, duty: Aggregate | AttestTo, model: TaskModel) -> None:
         async with trio.open_nursery() as nursery:
             for offered in duty.models:
                 nursery.start_soon(self._fetch_model, offered, model)
@@ -219,11 +218,12 @@ class ValidatorWork(Work):
         if duty.specification.probe_mode is ProbeMode.AGGREGATOR:
             samples = await self._own_samples(duty.slot, duty.specification)
             opening = ProbeOpening(samples, await self.derive_salt("probe", duty.slot))
-        await self._fetch_all(duty)
-        job = await self._matrix_job(duty, opening)
+        model = await self._model(duty)
+        await self._fetch_all(duty, model)
+        job = await self._matrix_job(duty, model, opening)
         triangle = (await self._tools.trainer.run(job)).triangle
         labels = cluster(matrix_from_triangle(triangle, len(duty.models)), duty.specification.clusters)
-        outputs = await self._combine(duty, triangle, labels)
+        outputs = await self._combine(duty, model, triangle, labels)
         self._aggregated = AggregateBody(duty.slot, triangle, outputs, opening)
         self._aggregated_in_s = trio.current_time() - start_s
         return self._aggregated
@@ -244,14 +244,15 @@ class ValidatorWork(Work):
             if not duty.decides_alone:
                 await trio.sleep(min(self._aggregated_in_s, self._share_of_time_left_s(duty.deadline_ms)))
             return Fault.NONE, set()
-        await self._fetch_all(duty)
-        outputs = await self._combine(duty, aggregation.triangle, aggregation.labels)
+        model = await self._model(duty)
+        await self._fetch_all(duty, model)
+        outputs = await self._combine(duty, model, aggregation.triangle, aggregation.labels)
         if outputs != aggregation.outputs:
             return Fault.OUTPUT_MISMATCH, set()
         try:
             if aggregation.opening is not None:
                 await self._fetch_samples(aggregation, duty.deadline_ms)
-            misjudged = await self._misjudged(duty)
+            misjudged = await self._misjudged(duty, model)
         except (trio.TooSlowError, Rejection):
             return Fault.PROBE_UNAVAILABLE, set()
         except JobError as error:
@@ -261,10 +262,10 @@ class ValidatorWork(Work):
             return Fault.PROBE_UNAVAILABLE, set()
         return Fault.MATRIX_MISMATCH if misjudged else Fault.NONE, misjudged
 
-    async def _misjudged(self, duty: AttestTo) -> set[int]:
+    async def _misjudged(self, duty: AttestTo, model: TaskModel) -> set[int]:
         """Positions of clients with a similarity that is out of tolerance, and that rounding doesn't decide."""
         specification, theirs = duty.specification, duty.aggregation.triangle
-        job = await self._matrix_job(duty, duty.aggregation.opening)
+        job = await self._matrix_job(duty, model, duty.aggregation.opening)
         ours = (await self._tools.trainer.run(job)).triangle
         flags = differing(ours, theirs, len(duty.models), specification.tolerance)
         if flags and isinstance(job, MatrixJob):
@@ -286,13 +287,13 @@ class ValidatorWork(Work):
         return max(PATIENCE_FLOOR_S, (deadline_ms - self._tools.time_ms()) / 1000 * CUT_OFF)
 
     async def _matrix_job(
-        self, duty: Aggregate | AttestTo, opening: ProbeOpening | None
+        self, duty: Aggregate | AttestTo, model: TaskModel, opening: ProbeOpening | None
     ) -> MatrixJob | UpdateMatrixJob:
         """What computes the similarity matrix of the models: on the task's probe, or of what was learned."""
         specification, models, seed = duty.specification, duty.models, duty.probe_seed
         paths = await self._paths(models)
         if not needs_probe(specification):
-            bases, manifest = await self._bases(specification, models), manifest_bytes(await self._model(duty))
+            bases, manifest = await self._bases(specification, models), manifest_bytes(model)
             return UpdateMatrixJob(specification.architecture, paths, bases, manifest)
         probe: PublicProbe | ProbeSamples
         if opening is None:
@@ -303,7 +304,7 @@ class ValidatorWork(Work):
         return MatrixJob(specification.architecture, paths, probe)
 
     async def _combine(
-        self, duty: Aggregate | AttestTo, triangle: bytes, labels: tuple[int, ...]
+        self, duty: Aggregate | AttestTo, model: TaskModel, triangle: bytes, labels: tuple[int, ...]
     ) -> tuple[BlobId, ...]:
         """The output for each cluster, into the blob store; their ids in the order of labels, the common one last."""
         tools, slot, specification, models = self._tools, duty.slot, duty.specification, duty.models
@@ -316,7 +317,7 @@ class ValidatorWork(Work):
             bases=await self._bases(specification, models),
             outputs=tuple(map(str, outputs)),
         )
-        manifest = manifest_bytes(await self._model(duty))
+        manifest = manifest_bytes(model)
         await tools.trainer.run(aggregate_job(specification, models, triangle, labels, files, manifest))
         return tuple([await self._keep(path) for path in outputs])
 

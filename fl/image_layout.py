@@ -39,7 +39,7 @@ class FolderLayout:
         return f"train/{inner} and test/{inner}" if self.has_splits else inner
 
     def place(self, name: PurePosixPath) -> Placement | None:
-        """What a path states, or None if it does not fit the layout."""
+        """The fields parsed from a path, or None if it does not fit the layout."""
         outer = len(self.outer)
         folders = name.parts[outer + self.has_splits : -1]
         if name.parts[:outer] != self.outer or not folders or (len(folders) > 1) != self.has_patients:

@@ -15,7 +15,7 @@ from .look_ahead import client_state, starting_weights
 from .method import Gathered, Given, Local, Method, MethodError, Update, by_cluster
 
 PROTOTYPES, UPDATES = SIMILARITIES = ("prototypes", "updates")
-"""What clients are compared by."""
+"""The similarity metrics for clustering clients."""
 
 
 def similarities(gathered: Gathered) -> CorrelationMatrix:

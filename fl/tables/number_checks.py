@@ -29,7 +29,7 @@ CLEAR_UNIT_RATIO = 5.0
 """If median and spread both differ by this factor, the unit is suspect even though no value is clipped."""
 
 MAX_CLIPPED_SHARE = 0.02
-"""More clipped values than this are reported: they are no longer a few extremes."""
+"""More clipped values than this are reported: they are too many to be outliers."""
 
 
 def is_likely_code(code: float, count: int, rows: int) -> bool:

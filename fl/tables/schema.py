@@ -34,7 +34,7 @@ STANDARD_CLIP = 5.0
 """Scales from the centre, beyond which a number counts no further: one typing error mustn't rule a model."""
 
 LATEST_VERSION = 2
-"""Of the rules for reading cells. Version 1 is not written, and nodes that only know it refuse the key `version`."""
+"""The schema version sets the rules for reading cells. Version 1 omits the key `version`, which old nodes refuse."""
 
 _Entry = TypeVar("_Entry")
 

@@ -76,7 +76,7 @@ class Source:
 
 
 def tasks_of(genesis: Genesis, manifests: Iterable[bytes] = ()) -> tuple[Learnt, ...]:
-    """What the tasks of a genesis learn, given those of their manifests that are at hand.
+    """The data requirements of the genesis tasks, given the manifests that are available.
 
     Raises:
         HomeError: this version doesn't know a task's model.
@@ -88,7 +88,7 @@ def tasks_of(genesis: Genesis, manifests: Iterable[bytes] = ()) -> tuple[Learnt,
 
 
 def learnt_by(specification: TaskSpecification, terms: Terms | None, manifest: bytes = b"") -> Learnt:
-    """What a task learns; `manifest` is the content of its manifest, if that is at hand.
+    """A task's data requirements; `manifest` is the content of its manifest, if available.
 
     Raises:
         HomeError: this version doesn't know its model.

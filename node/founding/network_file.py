@@ -209,7 +209,7 @@ def read_agreement(path: Path) -> Agreement:
 
 
 def kept_copy(path: Path, agreement: Agreement, home: Home) -> bytes:
-    """The network file for a home, which no longer depends on the files and folders beside the original."""
+    """The network file for a home, independent of the files and folders beside the original."""
     content, manifest = path.read_bytes(), agreement.task.model.manifest
     files = dict(zip(("initial", "probe"), agreement.task.files, strict=False))
     places = {}

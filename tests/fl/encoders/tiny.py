@@ -17,7 +17,7 @@ from bflnode.fl.encoders.cache import CACHE_VARIABLE
 from bflnode.fl.manifest import EncoderSpec
 
 DIMENSION = 16
-"""Of `dinov2` and `bert`. `resnet` is a whole ResNet-18: 512 dimensions and 45 MB."""
+"""The embedding size of `dinov2` and `bert`. `resnet` is a whole ResNet-18: 512 dimensions and 45 MB."""
 
 _SIZES = {"hidden_size": DIMENSION, "num_hidden_layers": 1, "num_attention_heads": 2}
 _LAYER = "encoder.layer.0."

@@ -7,10 +7,12 @@ from functools import lru_cache
 
 from .clustering import centroids, cluster, matrix_from_triangle
 from .economy.aggregators import require_place
+from .economy.terms import sums_of
 from .leaders import head_start_ms
 from .rejection import Premature, Reason, Rejection
+from .sums import accept_sum
 from .task import Aggregation, LearningRound, ProbeMode
-from .transaction import AggregateBody, ProbeOpening, probe_commitment
+from .transaction import AggregateBody, ProbeOpening, SumAggregate, probe_commitment
 from .types import AccountId, TransactionId
 from .workspace import Workspace
 
@@ -32,6 +34,8 @@ def accept_aggregation(
     else:
         require_place(work, current, sender, start_ms)
     _check_opening(work, current, specification.probe_mode, body.opening)
+    if sums_of(task.terms) is not None or isinstance(body, SumAggregate):
+        return accept_sum(task, current, sender, body, transaction)
     labels, representatives = _clustered(body.triangle, len(current.included), specification.clusters)
     if len(body.outputs) != len(representatives) + common_models:
         raise Rejection(Reason.WRONG_OUTPUTS, outputs=len(body.outputs), clusters=len(representatives))

@@ -12,6 +12,7 @@ from collections.abc import Callable
 from functools import cache, partial
 from typing import TypeAlias
 
+from .economy.terms import sums_of
 from .economy.turns import task_index
 from .tables import MODELS, SETTLED, SeenModel, all_tasks, model_key, settled_key
 from .task import LearningRound, RoundClient
@@ -22,7 +23,9 @@ _Trained: TypeAlias = frozenset[tuple[AccountId, BlobId, BlobId]]
 
 
 def find_copies(work: Workspace, current: LearningRound) -> frozenset[int]:
-    """Positions of the candidates whose revealed model is a copy."""
+    """Positions of the candidates whose revealed model is a copy. Vectors may repeat, once a fit has converged."""
+    if sums_of(work.task(current.slot.task).terms) is not None:
+        return frozenset()
     copies, found = set(), set()
     others, trained = _other_tasks(work, current), cache(partial(_trained, work))
     candidates = [position for position, client in enumerate(current.clients) if client.is_candidate]
@@ -39,6 +42,8 @@ def find_copies(work: Workspace, current: LearningRound) -> frozenset[int]:
 
 def remember_models(work: Workspace, current: LearningRound) -> frozenset[int]:
     """Remember what the candidates revealed, but copies; return the copies' positions."""
+    if sums_of(work.task(current.slot.task).terms) is not None:
+        return frozenset()
     copies = find_copies(work, current)
     for position, client in enumerate(current.clients):
         if client.is_candidate and client.revealed is not None and position not in copies:

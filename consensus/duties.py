@@ -10,7 +10,7 @@ from typing import TypeAlias
 from .economy.book import is_barred
 from .economy.contracts import can_open, may_accept
 from .economy.tables import VALUATIONS, Stage
-from .economy.terms import Terms
+from .economy.terms import NO_BLOB, Terms, is_masked
 from .economy.turns import open_tasks
 from .economy.valuation import deadline_header_ms
 from .genesis import Genesis
@@ -123,6 +123,8 @@ class Train:
     deadline_ms: int = field(compare=False)
     terms: Terms | None = None
     data: Hash | None = field(default=None, compare=False)
+    state: BlobId = NO_BLOB
+    """The solver state that a round on sums starts from."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -132,6 +134,40 @@ class RevealModel:
     slot: Slot
     commitment: Hash
     deadline_ms: int = field(compare=False)
+
+
+@dataclass(frozen=True, slots=True)
+class CohortMember:
+    """A client that committed in a masked attempt: its X25519 public key, and the samples that count for it."""
+
+    account: AccountId
+    key: Hash
+    samples: int
+
+
+@dataclass(frozen=True, slots=True)
+class MaskUpdate:
+    """Mask the own vector for this cohort, which is in the order of accounts; reveal its id, but do not serve it."""
+
+    slot: Slot
+    base: BlobId
+    state: BlobId
+    cohort: tuple[CohortMember, ...]
+    specification: TaskSpecification
+    terms: Terms
+    deadline_ms: int = field(compare=False)
+
+
+@dataclass(frozen=True, slots=True)
+class ReleaseUpdate:
+    """Serve the masked vector `update`, since the whole cohort has revealed. This duty has no transaction."""
+
+    task: Hash
+    number: int
+    update: BlobId
+    cohort: tuple[CohortMember, ...]
+    specification: TaskSpecification
+    terms: Terms
 
 
 @dataclass(frozen=True, slots=True)
@@ -166,6 +202,8 @@ class Aggregate:
     is_contract: bool = False
     """Whether the common model is wanted too, after those of clusters."""
     terms: Terms | None = field(default=None, compare=False)
+    state: BlobId = NO_BLOB
+    """The solver state that a round on sums starts from."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -182,6 +220,8 @@ class AttestTo:
     decides_alone: bool = False
     """Whether the round ends without anybody else's vote."""
     terms: Terms | None = field(default=None, compare=False)
+    state: BlobId = NO_BLOB
+    """The solver state that a round on sums starts from."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -218,6 +258,8 @@ Duty: TypeAlias = (
     | PostProbe
     | Train
     | RevealModel
+    | MaskUpdate
+    | ReleaseUpdate
     | FetchAndVote
     | Aggregate
     | AttestTo
@@ -253,6 +295,7 @@ def duties(
         assert task is not None, "a learning round has a task"
         participant = PARTICIPANTS.get(reader, participant_key(task.id, account))
         is_acting = account in acting_aggregators(current_rules(reader), task, current)
+        owed += _masking_duties(current, task, account)
         owed += _round_duties(current, task, participant, account, is_acting=is_acting)
     return tuple(owed)
 
@@ -288,6 +331,7 @@ def _may_register(reader: StateReader, task: Task, account: AccountId) -> bool:
     is_refused = task.terms is not None and (
         has_broken_too_often(participant) or is_barred(reader, task.requester, account)
     )
+    is_refused = is_refused or (bool(task.cohort) and account not in task.cohort)
     return may_enter and not is_refused and task.clients < task.specification.clients_max
 
 
@@ -326,13 +370,34 @@ def _round_duties(
         case Phase.COMMIT:
             return [*_probe_duty(current, specification, account), *_train_duty(current, task, participant, account)]
         case Phase.REVEAL:
-            return _reveal_duty(current, account)
+            return [] if is_masked(task.terms) else _reveal_duty(current, account)
         case Phase.AVAILABLE:
             return _vote_duty(current, task, account)
         case Phase.AGGREGATE:
             return [_aggregate_duty(current, task)] if is_acting else []
         case Phase.ATTEST:
             return _attest_duty(current, task, account)
+
+
+def _masking_duties(current: LearningRound, task: Task, account: AccountId) -> list[Duty]:
+    """What a member of a masked cohort owes after COMMIT."""
+    if task.terms is None or not is_masked(task.terms) or current.phase is Phase.COMMIT:
+        return []
+    own = next((client for client in current.clients if client.account == account and client.committed), None)
+    if own is None:
+        return []
+    cohort = tuple(
+        CohortMember(client.account, client.committed.key, client.samples)
+        for client in current.clients
+        if client.committed is not None and client.committed.key is not None
+    )
+    slot, specification = current.slot, task.specification
+    if own.revealed is None:
+        deadline_ms = current.deadline_header_ms
+        return [MaskUpdate(slot, own.base, current.state, cohort, specification, task.terms, deadline_ms)]
+    if current.phase is Phase.REVEAL:
+        return []
+    return [ReleaseUpdate(task.id, slot.number, own.revealed.model, cohort, specification, task.terms)]
 
 
 def _offered(current: LearningRound) -> tuple[OfferedModel, ...]:
@@ -365,7 +430,8 @@ def _train_duty(current: LearningRound, task: Task, participant: Participant | N
         return []
     assert participant is not None, "who is in a learning round has registered"
     base, deadline_ms = current.clients[position].base, current.deadline_header_ms
-    return [Train(current.slot, base, task.specification, deadline_ms, task.terms, participant.data_commitment)]
+    data = participant.data_commitment
+    return [Train(current.slot, base, task.specification, deadline_ms, task.terms, data, current.state)]
 
 
 def _reveal_duty(current: LearningRound, account: AccountId) -> list[Duty]:
@@ -396,6 +462,7 @@ def _aggregate_duty(current: LearningRound, task: Task) -> Duty:
         deadline_ms=current.deadline_header_ms,
         is_contract=task.terms is not None,
         terms=task.terms,
+        state=current.state,
     )
 
 
@@ -416,6 +483,7 @@ def _attest_duty(current: LearningRound, task: Task, account: AccountId) -> list
             is_contract=task.terms is not None,
             decides_alone=committee.is_quorum(committee.stake_of(account)),
             terms=task.terms,
+            state=current.state,
         )
     ]
 

@@ -82,6 +82,25 @@ class Rules:
     has_manifests: bool = False
     """A task may have a manifest, which names an encoder or a recipe. Else it has a built-in model alone."""
 
+    has_sums: bool = False
+    """A task may sum its clients' vectors, with or without masks; see `sums`. Else all clients publish models."""
+
+    has_decisions: bool = False
+    """Two thirds of the stake can change members, keys and tokens, and stop a task. Else the genesis fixes them."""
+
+    runs_concurrently: bool = False
+    """Learning rounds of different tasks run at the same time, each with its own beacon. Else one runs at a time."""
+
+    skips_leavers: bool = False
+    """COMMIT does not wait for a client that has left, and void attempts count as misses. A task may ask to wait for
+    all other clients until the deadline. Else a client that is gone delays every attempt."""
+
+    refunds_to_pool: bool = False
+    """Refunds of the founding task, whose account has no key, go to the admission pool. Else they are lost."""
+
+    prices_state: bool = False
+    """Publishing costs more for each round that the state will archive. Else the price is independent of the rounds."""
+
 
 _SECOND = Rules(
     waits_by_heads=True,
@@ -100,7 +119,18 @@ _SECOND = Rules(
 
 _THIRD = replace(_SECOND, has_tables=True)
 
-_FOURTH = replace(_THIRD, has_fixed_delta=True, waits_for_approvals=True, has_manifests=True)
+_FOURTH = replace(
+    _THIRD,
+    has_fixed_delta=True,
+    waits_for_approvals=True,
+    has_manifests=True,
+    has_sums=True,
+    has_decisions=True,
+    runs_concurrently=True,
+    skips_leavers=True,
+    refunds_to_pool=True,
+    prices_state=True,
+)
 
 _RULES: Mapping[int, Rules] = MappingProxyType({FIRST_EDITION: Rules(), 2: _SECOND, 3: _THIRD, 4: _FOURTH})
 

@@ -20,6 +20,7 @@ from .availability import available_models, has_quorum_voted, is_availability_kn
 from .bitmaps import is_bitmap
 from .copies import remember_models
 from .economy.aggregators import miss_turn
+from .economy.terms import update_bytes
 from .registration import expire_registrations, open_next, tick
 from .rejection import Premature, Reason, Rejection
 from .replacement import NO_AGGREGATOR as NO_AGGREGATOR  # as released, importable from here
@@ -28,6 +29,7 @@ from .replacement import give_up_place, has_places, has_probe, next_aggregator, 
 from .settlement import salts_hash, settle, void
 from .staking import slash_aggregator
 from .stragglers import extend, fewest_clients, have_enough_committed, have_most_acted, restart, shorten, step_ms
+from .sums import masking_key, pin_cohort
 from .tables import (
     PARTICIPANTS,
     TASKS,
@@ -55,14 +57,16 @@ from .transaction import (
     Attest,
     Available,
     Commit,
+    MaskedCommit,
     Probe,
     Reveal,
     RoundBody,
     Slot,
+    SumAggregate,
     Transaction,
     model_commitment,
 )
-from .types import AccountId, TransactionId
+from .types import AccountId, BlobId, TransactionId
 from .verdict import verdict_on
 from .workspace import EventKind, Workspace
 
@@ -107,6 +111,8 @@ def apply(work: Workspace, transaction: Transaction, body: RoundBody) -> None:
         Rejection: it isn't allowed, with the reason.
     """
     sender = transaction.sender
+    if isinstance(body, (MaskedCommit, SumAggregate)) and not work.rules.has_sums:  # never premature, so never relayed
+        raise Rejection(Reason.UNSUPPORTED, kind=transaction.kind.name, advice="see `bflnode chain upgrade`")
     match body:
         case Probe():
             _probe(work, sender, body)
@@ -161,7 +167,7 @@ def _commit(work: Workspace, sender: AccountId, body: Commit, transaction: Trans
     if current.clients[position].committed is not None:
         raise Rejection(Reason.DUPLICATE, sender=sender)
     order = sum(client.committed is not None for client in current.clients)
-    committed = Committed(body.commitment, order, transaction)
+    committed = Committed(body.commitment, order, transaction, masking_key(work.task(body.slot.task), current, body))
     if work.rules.waits_by_heads:
         _note_pace(work, current, sender)
     _put_client(work, current, position, replace(current.clients[position], committed=committed))
@@ -219,10 +225,13 @@ def _reveal(work: Workspace, sender: AccountId, body: Reveal, transaction: Trans
     client = current.clients[position]
     if client.revealed is not None:
         raise Rejection(Reason.DUPLICATE, sender=sender)
-    commitment = model_commitment(work.genesis.chain_id, body.slot, sender, body.model, body.salt)
+    key = None if client.committed is None else client.committed.key
+    promised = body.model if key is None else BlobId(key)
+    commitment = model_commitment(work.genesis.chain_id, body.slot, sender, promised, body.salt)
     if client.committed is None or client.committed.commitment != commitment:
         raise Rejection(Reason.COMMITMENT_MISMATCH, sender=sender, model=body.model)
-    expected_bytes = _specification(work, current).model_bytes
+    task = work.task(body.slot.task)
+    expected_bytes = update_bytes(task.specification, task.terms)
     if body.size != expected_bytes:
         raise Rejection(Reason.WRONG_SIZE, size_bytes=body.size, expected=expected_bytes)
     revealed = Revealed(body.model, body.size, body.salt, transaction)
@@ -349,7 +358,8 @@ def _find_round(work: Workspace, sender: AccountId, body: RoundBody, phase: Phas
     current = work.round
     if current is None or current.slot != slot:
         kind = Premature if _may_come(work, task, slot, sender, body) else Rejection
-        raise kind(Reason.WRONG_ROUND, round=slot.number, attempt=slot.attempt, expected=f"{task.round}.{task.attempt}")
+        expected = f"{task.round}.{task.slot.attempt}"
+        raise kind(Reason.WRONG_ROUND, round=slot.number, attempt=slot.attempt, expected=expected)
     if current.phase is not phase:
         kind = Premature if current.phase < phase else Rejection
         raise kind(Reason.WRONG_PHASE, phase=current.phase.name, expected=phase.name)
@@ -360,7 +370,7 @@ def _may_come(work: Workspace, task: Task, slot: Slot, sender: AccountId, body: 
     """Whether a slot is soon to come and the sender one who may have something to say in it."""
     if task.status not in (TaskStatus.REGISTRATION, TaskStatus.RUNNING):
         return False
-    is_later = (slot.number, slot.attempt) >= (task.round, task.attempt)
+    is_later = (slot.number, slot.attempt) >= (task.round, task.slot.attempt)
     if not is_later or slot.number > task.round + 1:
         return False
     if isinstance(body, (Commit, Reveal)):
@@ -411,6 +421,8 @@ def _go_on(work: Workspace, current: LearningRound, phase: Phase, why: str) -> N
 
 def _enter(work: Workspace, current: LearningRound, phase: Phase) -> None:
     """Begin a phase."""
+    if phase is Phase.AVAILABLE:
+        pin_cohort(work, current)
     work.note(EventKind.PHASE_CHANGED, current.slot, phase.name)
     restart(work, replace(current, phase=phase))
 

@@ -10,22 +10,22 @@ from dataclasses import replace
 from .economy import valuation
 from .economy.aggregators import draw_places
 from .economy.book import is_barred, note_task
+from .economy.terms import NO_BLOB, sums_of
 from .economy.turns import begin_turn, by_turn, leave_task, open_tasks
 from .edition import Rules
 from .genesis import Parameters
 from .rejection import Reason, Rejection
 from .state import StateReader
+from .sums import previous_round, state_after
 from .tables import (
     MODELS,
     PARTICIPANTS,
-    SETTLED,
     TASKS,
     SeenModel,
     current_rules,
     current_validators,
     model_key,
     participant_key,
-    settled_key,
 )
 from .task import (
     MOST_MEDIAN_SAMPLES,
@@ -80,6 +80,8 @@ def register(work: Workspace, sender: AccountId, body: TaskRegister) -> None:
         raise Rejection(Reason.DUPLICATE, task=body.task, participant=sender)
     if task.terms is not None and (has_broken_too_often(known) or is_barred(work.view, task.requester, sender)):
         raise Rejection(Reason.BARRED, task=body.task, participant=sender, requester=task.requester)
+    if task.cohort and (sender not in task.cohort or known is None or known.data_commitment != body.data_commitment):
+        raise Rejection(Reason.BARRED, task=body.task, participant=sender, fault="cohort and data are pinned")
     if task.clients >= task.specification.clients_max:
         raise Rejection(Reason.LIMIT, task=body.task, clients=task.clients)
     participant = Participant(
@@ -128,9 +130,11 @@ def largest_cluster(labels: Sequence[int]) -> int:
 
 def newcomers_base(reader: StateReader, task: Task) -> BlobId:
     """What a late joiner or returning client trains from: the largest cluster's output of the last settled round."""
-    last = SETTLED.get(reader, settled_key(task.id, task.round - 1))
-    if last is None or last.aggregation is None:
+    last = previous_round(reader, task)
+    if last is None:
         return task.specification.initial_model
+    if last.aggregation is None:  # only a masked task continues after that, and its clients share one base
+        return last.clients[0].base
     return last.aggregation.outputs[largest_cluster(last.aggregation.labels)]
 
 
@@ -232,8 +236,8 @@ def _has_enough(task: Task) -> bool:
     if task.status is TaskStatus.PROPOSED:
         return False
     specification = task.specification
-    is_first = (task.round, task.attempt) == (1, 0)
-    wanted = specification.clients_start if is_first and not task.is_extended else specification.clients_min
+    is_first = (task.round, task.slot.attempt) == (1, 0)
+    wanted = specification.clients_start if is_first and not task.is_extended else task.fewest_clients
     return task.clients >= wanted
 
 
@@ -247,9 +251,11 @@ def open_round(work: Workspace, task: Task) -> None:
         return
     participants = [entry for _, entry in PARTICIPANTS.scan(work.view, task.id) if not entry.is_leaving]
     assert len(participants) == task.clients, (len(participants), task.clients)
-    if task.clients < task.specification.clients_min:
+    if task.clients < task.fewest_clients:
         wait_for_turn(work, task)
         return
+    if len(reliable := [one for one in participants if one.account not in task.sitting_out]) >= task.fewest_clients:
+        participants = reliable
     for participant in participants:
         MODELS.put(work.view, model_key(task.id, participant.base), SeenModel(None, task.round))
     now_ms = work.context.time_ms
@@ -273,6 +279,7 @@ def open_round(work: Workspace, task: Task) -> None:
         attestations=(),
         opened_height=work.context.height,
         opened_header_ms=now_ms,
+        state=NO_BLOB if sums_of(task.terms) is None else state_after(previous_round(work.view, task)),
     ).with_places(draw_places(work, task))
     work.put_task(replace(task, status=TaskStatus.RUNNING))
     work.put_round(opened)
@@ -302,8 +309,8 @@ def end_task(work: Workspace, task: Task, status: TaskStatus) -> None:
 def wait_for_turn(work: Workspace, task: Task) -> None:
     """Have a task wait for its next learning round: for participants, or for its turn, which may be at once."""
     work.put_task(waiting_from_now(work, replace(task, status=TaskStatus.REGISTRATION, is_extended=False)))
-    if task.clients < task.specification.clients_min:
-        detail = f"{task.clients} of {task.specification.clients_min} participants"
+    if task.clients < task.fewest_clients:
+        detail = f"{task.clients} of {task.fewest_clients} participants"
         work.note(EventKind.TASK_WAITING, task.slot, detail)
 
 

@@ -10,9 +10,11 @@ from .economy.aggregators import packing_queue, put_packing_queue
 from .economy.book import standing
 from .economy.division import Division, Share, divide, divide_alike, is_by_worth
 from .economy.revealed import aggregate_again, note_available, paid_without_aggregation
+from .economy.terms import is_masked
 from .economy.turns import charge_turn
 from .hashing import tagged_hash
 from .registration import end_task, has_broken_too_often, largest_cluster, open_round, wait_for_turn
+from .sums import has_failed, previous_round, retry_without_dropouts, without_clients
 from .tables import (
     BEACON,
     MODELS,
@@ -39,6 +41,7 @@ from .task import (
     Task,
     TaskStatus,
 )
+from .transaction import SumOutcome
 from .types import AccountId, Hash
 from .workspace import EventKind, Workspace
 
@@ -65,8 +68,9 @@ def void(work: Workspace, current: LearningRound, why: str) -> None:
         return
     _end_turn(work, current)
     _score(work, current, ())
-    if task.attempt + 1 < MAX_ATTEMPTS and not task.is_cancelled:
-        (wait_for_turn if work.rules.has_contracts else open_round)(work, replace(task, attempt=task.attempt + 1))
+    again = retry_without_dropouts(task, current) or replace(task, attempt=task.attempt + 1, sitting_out=())
+    if again.attempt < MAX_ATTEMPTS and not task.is_cancelled:
+        (wait_for_turn if work.rules.has_contracts else open_round)(work, again)
         return
     _archive(work, current, None)
     end_task(work, task, TaskStatus.CANCELLED)
@@ -83,7 +87,11 @@ def _void_revealed(work: Workspace, current: LearningRound, task: Task) -> None:
     task = _pay(work, tried, task, divide_alike(task.specification, task.terms, paid))
     _score(work, tried, paid)
     _end_turn(work, tried)
-    end_task(work, task, TaskStatus.CANCELLED)
+    if not is_masked(task.terms):
+        end_task(work, task, TaskStatus.CANCELLED)
+        return
+    missing = {one.account for position, one in enumerate(tried.clients) if one.revealed and position not in paid}
+    _continue_task(work, without_clients(work, task, missing, "its masked update never arrived"), SumOutcome.SPOILT)
 
 
 def settle(work: Workspace, current: LearningRound) -> None:
@@ -103,8 +111,15 @@ def settle(work: Workspace, current: LearningRound) -> None:
 
     work.note(EventKind.ROUND_SETTLED, current.slot, f"{len(current.included)} models", account=aggregation.aggregator)
     _end_turn(work, current)
-    following = replace(task, round=task.round + 1, attempt=0)
-    if task.round == task.specification.rounds:
+    _continue_task(work, task, aggregation.outcome)
+
+
+def _continue_task(work: Workspace, task: Task, outcome: SumOutcome) -> None:
+    """Go on after an archived learning round. Two in a row without a result cancel the task, as does its only one."""
+    following, is_last = task.in_next_round(), task.round == task.specification.rounds
+    if outcome is SumOutcome.SPOILT and (task.specification.rounds == 1 or has_failed(previous_round(work.view, task))):
+        end_task(work, task, TaskStatus.CANCELLED)
+    elif is_last or outcome is SumOutcome.FINISHED:
         end_task(work, task, TaskStatus.DONE)
     elif task.is_cancelled:
         end_task(work, task, TaskStatus.CANCELLED)
@@ -255,5 +270,6 @@ def _archive(work: Workspace, current: LearningRound, division: Division | None)
         reward=work.task(current.slot.task).specification.reward if is_paid else 0,
         aggregator_income=0 if division is None else division.aggregator,
         aggregator_balance_before=0 if aggregation is None else work.balance(aggregation.aggregator),
+        state=current.state,
     )
     SETTLED.put(work.view, settled_key(current.slot.task, current.slot.number), settled)

@@ -7,6 +7,7 @@ from collections.abc import Callable
 from dataclasses import replace
 
 from .copies import find_copies
+from .economy.terms import is_masked
 from .quorum import is_quorum
 from .task import PATIENCE, PATIENCE_WITH_MANY, SLOWEST, LearningRound, Phase, RoundClient
 from .workspace import EventKind, Workspace
@@ -87,15 +88,20 @@ def fewest_clients(work: Workspace, current: LearningRound) -> int:
     """How many clients the phase that runs has to leave.
 
     A contract asks for its requester's number while models are secret. Afterwards one is enough: else a silent friend
-    of the requester could void rounds whose models it has.
+    of the requester could void rounds whose models it has. Masks cancel only over all who committed.
     """
     task = work.task(current.slot.task)
-    return task.specification.clients_min if task.terms is None or current.phase is Phase.COMMIT else 1
+    if is_masked(task.terms) and current.phase is not Phase.COMMIT:
+        return sum(client.committed is not None for client in current.clients)
+    return task.fewest_clients if task.terms is None or current.phase is Phase.COMMIT else 1
 
 
 def shorten(work: Workspace, current: LearningRound) -> None:
     """Bring the deadline forward to the end of a grace period, or of the time that who is missing usually needs."""
     if current.is_in_grace and not work.rules.waits_by_heads:
+        return
+    terms = work.task(current.slot.task).terms
+    if terms is not None and terms.waits_for_all and current.phase <= Phase.REVEAL:
         return
     end_ms = current.clock_ms + _grace_ms(work, current)
     if work.rules.waits_by_heads:

@@ -11,7 +11,7 @@ from typing import Annotated, Self
 
 from .bitmaps import bitmap
 from .block import Validator
-from .economy.terms import Terms
+from .economy.terms import NO_BLOB, Terms
 from .records import Record
 from .specification import MAX_CLIP_PERMILLE as MAX_CLIP_PERMILLE  # as released, importable from here
 from .specification import MAX_CLUSTERS as MAX_CLUSTERS
@@ -34,6 +34,7 @@ from .transaction import (
     Fault,
     ProbeOpening,
     Slot,
+    SumOutcome,
 )
 from .types import (
     MAX_CLASSES,
@@ -145,6 +146,12 @@ class Task(Record):
     """Whether the learning round that runs is its last."""
     approval_ms: Milliseconds = 0
     """How long its first learning round waits for `clients_min`; 0 for twice `registration_ms`."""
+    cohort: Annotated[tuple[AccountId, ...], AtMost(MAX_CLIENTS)] = ()
+    """The pinned cohort of a masked task without noise, ascending; empty before its first release. See `sums`."""
+    retries: Annotated[int, Between(0, 255 - MAX_ATTEMPTS)] = 0
+    """Masked attempts at this learning round that were repeated with fewer clients; they do not count as VOID."""
+    sitting_out: Annotated[tuple[AccountId, ...], AtMost(MAX_CLIENTS)] = ()
+    """The clients that caused those retries, and that the next attempt omits."""
 
     @classmethod
     def begin(
@@ -182,7 +189,16 @@ class Task(Record):
     @property
     def slot(self) -> Slot:
         """The learning round that runs or comes next."""
-        return Slot(self.id, self.round, self.attempt)
+        return Slot(self.id, self.round, self.attempt + self.retries)
+
+    @property
+    def fewest_clients(self) -> int:
+        """How many clients a learning round needs."""
+        return max(self.specification.clients_min, len(self.cohort))
+
+    def in_next_round(self) -> Self:
+        """The task before the first attempt at its next learning round."""
+        return replace(self, round=self.round + 1, attempt=0, retries=0, sitting_out=())
 
     @property
     def registration_deadline_ms(self) -> int:
@@ -247,6 +263,8 @@ class Committed(Record):
     commitment: Hash
     order: Unsigned
     transaction: TransactionId
+    key: Hash | None = None
+    """The client's X25519 public key in a masked task."""
 
 
 def class_bitmap(histogram: tuple[int, ...]) -> bytes:
@@ -313,6 +331,7 @@ class Aggregation(Record):
     opening: ProbeOpening | None
     labels: Annotated[tuple[Annotated[int, Between(0, MAX_CLIENTS - 1)], ...], AtMost(MAX_CLIENTS)]
     centroids: Annotated[tuple[Annotated[int, Between(0, MAX_CLIENTS - 1)], ...], AtMost(MAX_CLIENTS)]
+    outcome: SumOutcome = SumOutcome.CONTINUES
 
 
 @dataclass(frozen=True, slots=True)
@@ -358,6 +377,8 @@ class LearningRound(Record):
     opened_header_ms: Milliseconds
     further: Annotated[tuple[AccountId, ...], AtMost(MAX_PLACES - LINE_LENGTH)] = ()
     """A contract's aggregators after those in `line`; see `economy.aggregators`."""
+    state: BlobId = NO_BLOB
+    """The solver state that a round on sums starts from."""
 
     @property
     def aggregator(self) -> AccountId:
@@ -428,3 +449,5 @@ class SettledRound(Record):
     aggregator_income: Amount
     """The fees, and what rounding down left."""
     aggregator_balance_before: Amount
+    state: BlobId = NO_BLOB
+    """The solver state that a round on sums started from."""

@@ -79,6 +79,8 @@ class Kind(IntEnum):
     TASK_UNSEAL = 19
     TASK_VALUE = 20
     TASK_JUDGE = 21
+    MASKED_COMMIT = 22
+    SUM_AGGREGATE = 23
 
 
 class Fault(IntEnum):
@@ -284,6 +286,16 @@ class Commit(Record):
 
 
 @dataclass(frozen=True, slots=True)
+class MaskedCommit(Commit):
+    """The COMMIT of a masked task, with a fresh X25519 public key.
+
+    The masked vector depends on the other keys, so the commitment is to the salt and, in place of a model, this key.
+    """
+
+    key: Hash
+
+
+@dataclass(frozen=True, slots=True)
 class Reveal(Record):
     """Opens a COMMIT: the model's id, its size in bytes and the salt."""
 
@@ -325,6 +337,23 @@ class AggregateBody(Record):
 
 
 Aggregate = AggregateBody  # as released, importable from here
+
+
+class SumOutcome(IntEnum):
+    """What a round's sum means for its task."""
+
+    CONTINUES = 0
+    FINISHED = 1
+    """The analysis has its result, or has found that there is none."""
+    SPOILT = 2
+    """Some client sent garbage: the round is used up, and changes nothing."""
+
+
+@dataclass(frozen=True, slots=True)
+class SumAggregate(AggregateBody):
+    """The AGGREGATE of a task on sums: no similarities, and `sums.sum_outputs` as outputs."""
+
+    outcome: SumOutcome
 
 
 @dataclass(frozen=True, slots=True)
@@ -369,9 +398,22 @@ BODIES: dict[Kind, type[Body]] = {
     Kind.TASK_UNSEAL: TaskUnseal,
     Kind.TASK_VALUE: TaskValue,
     Kind.TASK_JUDGE: TaskJudge,
+    Kind.MASKED_COMMIT: MaskedCommit,
+    Kind.SUM_AGGREGATE: SumAggregate,
 }
 KINDS = {body: kind for kind, body in BODIES.items()}
-ROUND_KINDS = frozenset({Kind.PROBE, Kind.COMMIT, Kind.REVEAL, Kind.AVAILABLE, Kind.AGGREGATE, Kind.ATTEST})
+ROUND_KINDS = frozenset(
+    {
+        Kind.PROBE,
+        Kind.COMMIT,
+        Kind.REVEAL,
+        Kind.AVAILABLE,
+        Kind.AGGREGATE,
+        Kind.ATTEST,
+        Kind.MASKED_COMMIT,
+        Kind.SUM_AGGREGATE,
+    }
+)
 """Kinds that belong to a learning round."""
 
 CONTRACT_KINDS = frozenset(

@@ -14,13 +14,18 @@ from bflnode.consensus.hashing import tagged_hash
 from bflnode.consensus.records import Record
 from bflnode.consensus.specification import (
     MAX_PHASE_MS,
+    Combination,
     FieldFault,
     PhaseMilliseconds,
     ProbeMode,
+    Rule,
+    Similarity,
     TaskSpecification,
     specification_faults,
 )
 from bflnode.consensus.types import AccountId, AtMost, Between, BlobId, Hash
+
+from .sum_terms import MAX_COHORT, Method, SumTerms
 
 WHOLE = 10_000
 """A whole in basis points, the unit in which a reward is split."""
@@ -126,6 +131,10 @@ class Terms(Record):
     """How long the first learning round waits for `clients_min` before the task is cancelled; 0 for the default."""
     manifest: BlobId = NO_BLOB
     """The file that names the task's encoder or recipe, its classes and its preprocessing. Consensus never reads it."""
+    sums: SumTerms | None = None
+    """Set where clients send vectors that are summed, instead of models."""
+    waits_for_all: bool = False
+    """Whether COMMIT and REVEAL wait for every client until their deadline, however fast the others are."""
 
     @property
     def is_of_tables(self) -> bool:
@@ -178,6 +187,8 @@ def unsupported_term(terms: Terms | None, rules: Rules) -> str:
         "has_fixed_delta": rules.has_fixed_delta,
         "approval_ms": rules.waits_for_approvals,
         "manifest": rules.has_manifests,
+        "sums": rules.has_sums,
+        "waits_for_all": rules.skips_leavers,
     }
     unknown = (name for name, is_known in supported.items() if not is_known)
     return next((name for name in unknown if terms and getattr(terms, name) != getattr(BFLN_TERMS, name)), "")
@@ -186,6 +197,26 @@ def unsupported_term(terms: Terms | None, rules: Rules) -> str:
 def manifest_id(terms: Terms | None) -> BlobId:
     """The id of a task's manifest; `NO_BLOB` if it has none."""
     return NO_BLOB if terms is None else terms.manifest
+
+
+def sums_of(terms: Terms | None) -> SumTerms | None:
+    """How a task sums its clients' vectors; None if they send models."""
+    return None if terms is None else terms.sums
+
+
+def is_masked(terms: Terms | None) -> bool:
+    """Whether a task uses secure aggregation."""
+    return terms is not None and terms.sums is not None and terms.sums.is_masked
+
+
+def is_analysis(terms: Terms | None) -> bool:
+    """Whether a task computes exact statistics instead of a model."""
+    return terms is not None and terms.sums is not None and terms.sums.is_analysis
+
+
+def update_bytes(specification: TaskSpecification, terms: Terms | None) -> int:
+    """The size of what a client reveals: its model or its vector."""
+    return specification.model_bytes if terms is None or terms.sums is None else terms.sums.update_bytes
 
 
 def is_valued_by_recipe(specification: TaskSpecification, terms: Terms | None) -> bool:
@@ -229,7 +260,7 @@ def contract_faults(specification: TaskSpecification, terms: Terms) -> Iterator[
     if 0 < terms.approval_ms < deadlines.registration_ms:
         fault = f"is {terms.approval_ms}, less than registration_ms"
         yield FieldFault("terms.approval_ms", fault, f"make it {deadlines.registration_ms} or more")
-    available_ms = LEAST_AVAILABLE_MS + specification.model_bytes // FETCHED_BYTES_PER_MS
+    available_ms = LEAST_AVAILABLE_MS + update_bytes(specification, terms) // FETCHED_BYTES_PER_MS
     for phase, least_ms in (("reveal_ms", LEAST_REVEAL_MS), ("available_ms", available_ms)):
         if getattr(deadlines, phase) < least_ms:
             fault = f"is {getattr(deadlines, phase)}: models would be revealed too late for their clients to be paid"
@@ -243,3 +274,36 @@ def contract_faults(specification: TaskSpecification, terms: Terms) -> Iterator[
         if size > MAX_LOSSES_BYTES:
             fault = f"the losses of {rounds} rounds may take {size} bytes, more than {MAX_LOSSES_BYTES}"
             yield FieldFault("terms.valued_rounds", fault, "evaluate fewer rounds, or allow fewer clients")
+    if terms.sums is not None:
+        yield from _sum_faults(specification, terms, terms.sums)
+
+
+def _sum_faults(specification: TaskSpecification, terms: Terms, sums: SumTerms) -> Iterator[FieldFault]:
+    """Settings that contradict a sum, or its masks."""
+    needs_single_updates = {
+        "specification.clusters": (specification.clusters != 1, "1"),
+        "specification.rule": (specification.rule is not Rule.PAA, "paa"),
+        "specification.combination": (specification.combination is not Combination.MEAN, "mean"),
+        "specification.similarity": (specification.similarity is not Similarity.UPDATES, "updates"),
+        "terms.election": (terms.election is Election.CACC, "stake or race"),
+        "terms.pay": (sums.is_masked and terms.pay is Pay.SHAPLEY, "bfln"),
+    }
+    for field, (is_set, instead) in needs_single_updates.items():
+        if is_set:
+            yield FieldFault(field, "needs each client's model, but this task has only a sum", f"use {instead}")
+    if sums.method is not Method.NEWTON and not sums.is_masked:
+        yield FieldFault("terms.sums.is_masked", "is false, which only Newton's method allows", "make it true")
+    if sums.is_analysis and terms.epsilon_milli:
+        yield FieldFault("terms.epsilon_milli", "is set, but an analysis uses exact sums", "make it 0")
+    if sums.shares_noise and not (sums.is_masked and sums.method is Method.NEWTON and terms.epsilon_milli):
+        yield FieldFault("terms.sums.shares_noise", "needs masks, Newton's method and an epsilon", "make it false")
+    if sums.method not in (Method.MEAN, Method.EVALUATE) and terms.schema == NO_BLOB:
+        yield FieldFault("terms.schema", "is missing, but the method works on tables", "specify one")
+    if sums.columns != tuple(sorted(set(sums.columns))) or (sums.columns and not sums.is_analysis):
+        yield FieldFault("terms.sums.columns", "are not the ascending columns of an analysis", "sort or omit them")
+    if sums.is_masked and specification.clients_min < sums.min_cohort:
+        fault = f"is {specification.clients_min}, too few to hide an update from {sums.colluders} of them"
+        yield FieldFault("specification.clients_min", fault, f"make it {sums.min_cohort} or more")
+    if sums.is_masked and specification.clients_max > MAX_COHORT:
+        fault = f"is {specification.clients_max}, too many for secure aggregation"
+        yield FieldFault("specification.clients_max", fault, f"make it {MAX_COHORT} or less")

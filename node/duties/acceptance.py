@@ -20,7 +20,7 @@ from bflnode.storage.blob_store import BlobStore
 
 from .context import Tools
 from .errors import CannotFulfilError
-from .models import approved_recipe, fetch_task_model
+from .models import approved_recipe, fetch_sum_task, fetch_task_model
 
 
 class Acceptance:
@@ -42,6 +42,8 @@ class Acceptance:
             if is_valued_by_recipe(specification, duty.terms):
                 await approved_recipe(self._tools, duty.task, model)
             await self._fetch(duty)
+            if duty.terms is not None and duty.terms.sums is not None:
+                await fetch_sum_task(self._tools, specification, duty.terms)
             await trio.to_thread.run_sync(check_files, self._tools.blobs, specification, model)
         except (ValueError, Rejection) as error:
             raise CannotFulfilError(f"task {specification.name!r} is not accepted: {error}") from error

@@ -147,7 +147,7 @@ class ClientWork(Work):
         """Train; the model is durable and in the journal before anybody hears of it."""
         tools, slot = self._tools, duty.slot
         await tools.exchange.fetch(duty.base, max_bytes=duty.specification.model_bytes)
-        output = tools.scratch / f"trained-{slot.number}-{slot.attempt}.safetensors"
+        output = tools.scratch_file("trained", slot)
         _log.info("learning round %d: training from %s", slot.number, duty.base.hex()[:12])
         base, ahead = await self._path(duty.base), await self._ahead(duty, last)
         context, task = self._task(slot.task, duty.specification, duty.terms)

@@ -61,6 +61,10 @@ class Tools:
     context: Callable[[], Context] = Context
     """The chain facts and settings for the gate, as of now."""
 
+    def scratch_file(self, purpose: str, slot: Slot) -> Path:
+        """A path for a job's output that no other task or attempt uses."""
+        return self.scratch / f"{purpose}-{slot.task.hex()[:32]}-{slot.number}-{slot.attempt}.safetensors"
+
     def open_gate(self) -> Gate:
         """The gate. Where the journal is in no home, the ledger is kept in the journal's folder."""
         if self.gate is not None:

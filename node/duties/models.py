@@ -1,24 +1,28 @@
-"""Gives duties the `TaskModel` of their task, and the recipe that the owner has approved for it."""
+"""Gives duties the `TaskModel` or `SumTask` of their task, and the recipe that the owner has approved for it."""
 
 from functools import partial
 
 import trio
 
-from bflnode.consensus.economy.terms import NO_BLOB, Terms, manifest_id
+from bflnode.consensus.duties import Aggregate, AttestTo, MaskUpdate, Train
+from bflnode.consensus.economy.terms import NO_BLOB, Terms, manifest_id, sums_of, update_bytes
 from bflnode.consensus.rejection import Rejection
 from bflnode.consensus.specification import TaskSpecification
-from bflnode.consensus.types import Hash
+from bflnode.consensus.types import BlobId, Hash
 from bflnode.fl.architectures import UnknownArchitecture
 from bflnode.fl.manifest import MAX_MANIFEST_BYTES
 from bflnode.fl.samples import DatasetError
+from bflnode.fl.sums import methods
+from bflnode.fl.sums.task import SumTask
 from bflnode.fl.task_model import TaskModel, task_model
 from bflnode.node.config.home import HomeError
 from bflnode.node.data.recipes import RecipeStore
 from bflnode.node.data.task_models import model_of
-from bflnode.node.workers.worker_protocol import RecipeRun
+from bflnode.node.workers.sum_jobs import max_state_bytes, sum_files, sum_task
+from bflnode.node.workers.worker_protocol import RecipeRun, SumRound
 
 from .context import Tools
-from .errors import DatasetUnusableError
+from .errors import CannotFulfilError, DatasetUnusableError
 
 
 async def fetch_task_model(tools: Tools, specification: TaskSpecification, terms: Terms | None) -> TaskModel:
@@ -30,14 +34,51 @@ async def fetch_task_model(tools: Tools, specification: TaskSpecification, terms
     blob = manifest_id(terms)
     if blob == NO_BLOB:
         return task_model(specification.architecture)
-    too_large = UnknownArchitecture(f"its manifest has more than {MAX_MANIFEST_BYTES} bytes")
+    await _fetch_bounded(tools, blob, "manifest", MAX_MANIFEST_BYTES)
+    return await trio.to_thread.run_sync(model_of, specification, terms, tools.blobs.get)
+
+
+async def _fetch_bounded(tools: Tools, blob: BlobId, name: str, max_bytes: int) -> None:
+    too_large = UnknownArchitecture(f"its {name} has more than {max_bytes} bytes")
     try:
-        await tools.exchange.fetch(blob, max_bytes=MAX_MANIFEST_BYTES)
+        await tools.exchange.fetch(blob, max_bytes=max_bytes)
     except Rejection as error:
         raise too_large from error
-    if tools.blobs.size(blob) > MAX_MANIFEST_BYTES:  # a file that was here already
+    if tools.blobs.size(blob) > max_bytes:  # a file that was here already
         raise too_large
-    return await trio.to_thread.run_sync(model_of, specification, terms, tools.blobs.get)
+
+
+async def fetch_sum_task(tools: Tools, specification: TaskSpecification, terms: Terms) -> SumTask:
+    """The method of a task on sums; waits as long as nobody serves its schema or manifest.
+
+    Raises:
+        CannotFulfilError: the method cannot run with them, or its vectors have another size than the terms say.
+    """
+
+    def resolve() -> SumTask:
+        task = sum_task(specification, terms, tools.blobs.get)
+        if (size := methods.update_bytes(task)) != (stated := update_bytes(specification, terms)):
+            raise ValueError(f"its vectors have {size} bytes, but its terms say {stated}")
+        return task
+
+    try:
+        for blob in sum_files(terms):
+            await _fetch_bounded(tools, blob, "schema or manifest", MAX_MANIFEST_BYTES)
+        return await trio.to_thread.run_sync(resolve)
+    except ValueError as error:
+        raise CannotFulfilError(f"cannot run task {specification.name!r}: {error}") from error
+
+
+async def fetch_sum_round(tools: Tools, duty: Train | MaskUpdate | Aggregate | AttestTo, base: BlobId) -> SumRound:
+    """The round of a duty in a task on sums, with its files in the blob store. Raises as `fetch_sum_task`."""
+    terms, sums = duty.terms, sums_of(duty.terms)
+    assert terms is not None and sums is not None, "the task sums vectors"  # noqa: PT018
+    task, paths = await fetch_sum_task(tools, duty.specification, terms), []
+    for blob, max_bytes in ((base, duty.specification.model_bytes), (duty.state, max_state_bytes(sums))):
+        if blob != NO_BLOB:
+            await tools.exchange.fetch(blob, max_bytes=max_bytes)
+        paths.append("" if blob == NO_BLOB else str(await trio.to_thread.run_sync(tools.blobs.path, blob)))
+    return SumRound(task, duty.slot.number, *paths)
 
 
 async def approved_recipe(tools: Tools, task: Hash, model: TaskModel, dataset: str | None = None) -> RecipeRun | None:

@@ -8,6 +8,8 @@ import trio
 from bflnode.consensus.bitmaps import bitmap
 from bflnode.consensus.clustering import cluster, matrix_from_triangle
 from bflnode.consensus.duties import Aggregate, AttestTo, FetchAndVote, OfferedModel, PostProbe
+from bflnode.consensus.economy.sum_terms import SumTerms
+from bflnode.consensus.economy.terms import is_masked, sums_of, update_bytes
 from bflnode.consensus.rejection import Rejection
 from bflnode.consensus.task import Aggregation, ProbeMode, TaskSpecification
 from bflnode.consensus.transaction import (
@@ -18,10 +20,12 @@ from bflnode.consensus.transaction import (
     Probe,
     ProbeOpening,
     Slot,
+    SumAggregate,
     probe_commitment,
 )
 from bflnode.consensus.types import BlobId
 from bflnode.fl.architectures import UnknownArchitecture
+from bflnode.fl.sums.ring import SpoiltSumError
 from bflnode.fl.task_model import TaskModel, manifest_bytes
 from bflnode.fl.weights import InvalidWeights, parse
 from bflnode.node.p2p.messages import MAX_BUNDLED_BYTES
@@ -49,6 +53,7 @@ from bflnode.storage.errors import MissingError, QuotaError
 from .context import Tools, Work
 from .errors import CannotFulfilError
 from .models import fetch_task_model
+from .sum_validator import aggregate_sum, check_vector
 
 _log = logging.getLogger(__name__)
 
@@ -94,7 +99,7 @@ class ValidatorWork(Work):
 
     async def _own_samples(self, slot: Slot, specification: TaskSpecification) -> BlobId:
         """The own probe of a slot: derived from the key, so the same after a restart."""
-        output = self._tools.scratch / f"probe-{slot.number}-{slot.attempt}.safetensors"
+        output = self._tools.scratch_file("probe", slot)
         seed = await self.derive_salt("probe-samples", slot)
         context, task = self._task(slot.task, specification, None)
 
@@ -113,12 +118,12 @@ class ValidatorWork(Work):
         """Fetch the revealed models and say which are here and well-formed.
 
         Waits for all of them, but no longer than a share of the phase; and once two thirds are judged, only while
-        something comes.
+        something comes. A masked sum needs every vector, so then the whole share is used.
 
         Raises:
             CannotFulfilError: this version doesn't know the task's models.
         """
-        model = await self._model(duty)
+        model = sums_of(duty.terms) or await self._model(duty)
         left_s = self._share_of_time_left_s(duty.deadline_ms)
         judged: set[int] = set()
         good: set[int] = set()
@@ -140,7 +145,7 @@ class ValidatorWork(Work):
                 # Ticks are counted, not seconds: who was suspended or starved first hears what came meanwhile.
                 quiet_s, heard_s = 0.0, self._tools.exchange.heard_s
                 while len(judged) < len(duty.models):
-                    if 3 * len(judged) >= 2 * len(duty.models) and quiet_s > QUIET_S:
+                    if 3 * len(judged) >= 2 * len(duty.models) and quiet_s > QUIET_S and not is_masked(duty.terms):
                         nursery.cancel_scope.cancel()
                     with trio.move_on_after(TICK_S):
                         await all_judged.wait()
@@ -155,7 +160,7 @@ class ValidatorWork(Work):
         except UnknownArchitecture as error:
             raise CannotFulfilError(f"cannot validate models of task {duty.specification.name!r}: {error}") from error
 
-    async def _fetch_model(self, offered: OfferedModel, model: TaskModel) -> bool:
+    async def _fetch_model(self, offered: OfferedModel, model: TaskModel | SumTerms) -> bool:
         """Have a model in the store; whether it is a model of the task at all."""
         peer = self._tools.peers.of_account(offered.account)
         first = peer.id if peer else None
@@ -166,53 +171,59 @@ class ValidatorWork(Work):
                 await self._tools.exchange.fetch(
                     offered.model, max_bytes=offered.size_bytes, first=first, is_durable=False
                 )
-                if (offered.model, model.table.layout.prefix) not in self._sound:
+                if (offered.model, _format_of(model)) not in self._sound:
                     await trio.to_thread.run_sync(self._check, offered.model, model)
             except MissingError as error:
                 _log.warning("fetching the model of %s again: %s", offered.account.hex()[:12], error)
             except QuotaError as error:
                 _log.error("the model of %s is not fetched: %s", offered.account.hex()[:12], error)
                 return False
-            except (InvalidWeights, Rejection) as fault:
+            except (InvalidWeights, SpoiltSumError, Rejection) as fault:
                 _log.warning("the model of %s is not valid for this task: %s", offered.account.hex()[:12], fault)
                 return False
             else:
                 return True
 
-    def _check(self, blob: BlobId, model: TaskModel) -> None:
+    def _check(self, blob: BlobId, model: TaskModel | SumTerms) -> None:
         """Read a model and see whether it has the tensors of the task, in a thread.
 
         Raises:
             InvalidWeights: it isn't.
+            SpoiltSumError: the task takes vectors, and it is not one.
             MissingError: it isn't here.
         """
-        parse(self._tools.blobs.get(blob), model.table)
-        self._sound[blob, model.table.layout.prefix] = None
+        if isinstance(model, SumTerms):
+            check_vector(self._tools.blobs, blob, model)
+        else:
+            parse(self._tools.blobs.get(blob), model.table)
+        self._sound[blob, _format_of(model)] = None
         for known in tuple(self._sound)[:-MAX_SOUND]:  # a copy: other threads add to it
             self._sound.pop(known, None)
 
-    async def _gather(self, duty: FetchAndVote, model: TaskModel) -> None:
+    async def _gather(self, duty: FetchAndVote, model: TaskModel | SumTerms) -> None:
         """Have most of many small models at once; what is wrong with one is found when it is fetched by itself."""
-        if duty.specification.model_bytes > MAX_BUNDLED_BYTES:
+        if update_bytes(duty.specification, duty.terms) > MAX_BUNDLED_BYTES:
             return
         makers = {offered.model: self._tools.peers.of_account(offered.account) for offered in duty.models}
         came = await self._tools.exchange.gather({blob: peer.id for blob, peer in makers.items() if peer})
 
         def check() -> None:
             for blob in came:
-                with suppress(MissingError, InvalidWeights):
+                with suppress(MissingError, InvalidWeights, SpoiltSumError):
                     self._check(blob, model)
 
         if came:
             await trio.to_thread.run_sync(check)
 
-    async def _fetch_all(self, duty: Aggregate | AttestTo, model: TaskModel) -> None:
+    async def _fetch_all(self, duty: Aggregate | AttestTo, model: TaskModel | SumTerms) -> None:
         async with trio.open_nursery() as nursery:
             for offered in duty.models:
                 nursery.start_soon(self._fetch_model, offered, model)
 
     async def aggregate(self, duty: Aggregate) -> AggregateBody:
         """Compare the included models, cluster them, and make of them what the task's rule says."""
+        if (sums := sums_of(duty.terms)) is not None:
+            return await self._sum(duty, sums)
         start_s = trio.current_time()
         opening = None
         if duty.specification.probe_mode is ProbeMode.AGGREGATOR:
@@ -228,6 +239,10 @@ class ValidatorWork(Work):
         self._aggregated_in_s = trio.current_time() - start_s
         return self._aggregated
 
+    async def _sum(self, duty: Aggregate | AttestTo, sums: SumTerms) -> SumAggregate:
+        await self._fetch_all(duty, sums)
+        return await aggregate_sum(self._tools, duty, await self._paths(duty.models))
+
     async def attest(self, duty: AttestTo) -> Attest:
         """Recompute an aggregation: the outputs must be the same bytes, the similarities within the tolerance.
 
@@ -240,6 +255,10 @@ class ValidatorWork(Work):
     async def _judge(self, duty: AttestTo) -> tuple[Fault, set[int]]:
         """What is wrong with an aggregation, and the positions of clients whose similarities are."""
         aggregation = duty.aggregation
+        if (sums := sums_of(duty.terms)) is not None:
+            ours = await self._sum(duty, sums)
+            is_same = (ours.outputs, ours.outcome) == (aggregation.outputs, aggregation.outcome)
+            return Fault.NONE if is_same else Fault.OUTPUT_MISMATCH, set()
         if self._aggregated == AggregateBody(duty.slot, aggregation.triangle, aggregation.outputs, aggregation.opening):
             if not duty.decides_alone:
                 await trio.sleep(min(self._aggregated_in_s, self._share_of_time_left_s(duty.deadline_ms)))
@@ -308,10 +327,7 @@ class ValidatorWork(Work):
     ) -> tuple[BlobId, ...]:
         """The output for each cluster, into the blob store; their ids in the order of labels, the common one last."""
         tools, slot, specification, models = self._tools, duty.slot, duty.specification, duty.models
-        outputs = [
-            tools.scratch / f"output-{slot.number}-{slot.attempt}-{label}.safetensors"
-            for label in range(max(labels) + 1 + duty.is_contract)
-        ]
+        outputs = [tools.scratch_file(f"output{label}", slot) for label in range(max(labels) + 1 + duty.is_contract)]
         files = AggregationFiles(
             models=await self._paths(models),
             bases=await self._bases(specification, models),
@@ -335,6 +351,11 @@ class ValidatorWork(Work):
             await self._tools.exchange.fetch(base, max_bytes=specification.model_bytes)
             paths[base] = str(await self._path(base))
         return tuple(paths[offered.base] for offered in models)
+
+
+def _format_of(model: TaskModel | SumTerms) -> bytes:
+    """Identifies what a client's file is checked against."""
+    return model.to_bytes() if isinstance(model, SumTerms) else model.table.layout.prefix
 
 
 def differing(ours: bytes, theirs: bytes, clients: int, tolerance: int) -> set[int]:

@@ -42,6 +42,8 @@ from .worker_protocol import (
     RefusalReason,
     Result,
     RunJob,
+    SumJob,
+    SumResult,
     TrainJob,
     TrainResult,
     UnsettledJob,
@@ -169,6 +171,8 @@ class Trainer:
     async def run(self, job: TrainJob, on_progress: OnProgress | None = None) -> TrainResult: ...
     @overload
     async def run(self, job: AggregateJob, on_progress: OnProgress | None = None) -> AggregateResult: ...
+    @overload
+    async def run(self, job: SumJob, on_progress: OnProgress | None = None) -> SumResult: ...
     @overload
     async def run(self, job: MatrixJob, on_progress: OnProgress | None = None) -> MatrixResult: ...
     @overload

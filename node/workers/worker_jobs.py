@@ -27,6 +27,7 @@ from .job_files import combined_model, mapped_models, read_prior, read_samples, 
 from .learners import DEVICES as DEVICES
 from .learners import Report as Report
 from .learners import learner_for
+from .sum_jobs import run_sum
 from .worker_protocol import (
     MAX_PREDICTIONS,
     AggregateJob,
@@ -47,6 +48,7 @@ from .worker_protocol import (
     PublicProbe,
     Result,
     RuleSettings,
+    SumJob,
     TrainJob,
     UnsettledJob,
     UnsettledResult,
@@ -78,6 +80,8 @@ def run_job(job: Job, report: Report, threads: int) -> Result:
             return learner_for(job).train(job, report, threads)
         case AggregateJob():
             return _aggregate(job, report)
+        case SumJob():
+            return run_sum(job)
         case MatrixJob():
             return _matrix(job)
         case UpdateMatrixJob():

@@ -19,6 +19,7 @@ from enum import StrEnum
 
 from bflnode.fl.evaluation import Evaluation
 from bflnode.fl.recipes.installation import Installation
+from bflnode.fl.sums.task import SumTask
 
 from .process_messages import ProcessMessages
 
@@ -78,6 +79,16 @@ class RecipeRun:
     installation: Installation
     round: int = 1
     timeout_s: float = 3600.0
+
+
+@dataclass(frozen=True, slots=True)
+class SumRound:
+    """A learning round of a task on sums, with the files that it starts from; `state_path` is empty at first."""
+
+    task: SumTask
+    number: int
+    base_path: str
+    state_path: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -179,6 +190,24 @@ class AggregateResult:
     """Sizes of the files written, in the order of `output_paths`."""
 
     sizes_bytes: tuple[int, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class SumJob:
+    """Sum the clients' vectors, and write the next model and solver state; nothing if the sum is spoilt."""
+
+    round: SumRound
+    input_paths: tuple[str, ...]
+    model_path: str
+    state_path: str
+
+
+@dataclass(frozen=True, slots=True)
+class SumResult:
+    """The number of a `SumOutcome`, and whether a solver state was written."""
+
+    outcome: int
+    has_state: bool
 
 
 @dataclass(frozen=True, slots=True)
@@ -358,6 +387,7 @@ class CoalitionsJob:
         data_path: a sample file, the opened validation set.
         coalitions: for each a bit a client, set for members, least significant first.
         time_s: no further loss is begun after so long, so that the trainer is soon free for what has a deadline.
+        sums: set where the clients sent vectors instead of models.
     """
 
     architecture_id: str
@@ -367,6 +397,7 @@ class CoalitionsJob:
     time_s: float
     manifest: bytes = field(default=b"", repr=False)
     recipe: RecipeRun | None = None
+    sums: SumRound | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -398,6 +429,7 @@ Job = (
     | InitialModelJob
     | WarmUpJob
     | CoalitionsJob
+    | SumJob
 )
 Result = (
     TrainResult
@@ -410,6 +442,7 @@ Result = (
     | InitialModelResult
     | WarmUpResult
     | CoalitionsResult
+    | SumResult
 )
 
 
@@ -478,4 +511,5 @@ WORKER_MESSAGES: ProcessMessages[WorkerMessage] = ProcessMessages(
     *(InitialModelJob, TrainResult, AggregateResult, MatrixResult, OwnProbeResult, EvaluateResult, PredictResult),
     *(InitialModelResult, WarmUpJob, WarmUpResult, Hello, RunJob, Progress, JobDone, JobRefused),
     *(ValuedClient, CoalitionsJob, CoalitionsResult, Evaluation, RecipeRun, Installation),
+    *(SumTask, SumRound, SumJob, SumResult),
 )

@@ -151,7 +151,7 @@ def test_what_is_no_transaction_is_rejected(value: Any) -> None:
 def test_every_kind_has_its_body_and_round_bodies_have_a_slot() -> None:
     assert set(BODIES) == set(Kind)
     assert {BODIES[kind]: kind for kind in Kind} == KINDS
-    with_slot = {kind for kind, body in BODIES.items() if "slot" in body.__annotations__}
+    with_slot = {kind for kind, body in BODIES.items() if hasattr(body, "slot")}
     assert with_slot == ROUND_KINDS
 
 

@@ -1,0 +1,61 @@
+"""The terms of a task whose clients send vectors that are summed, instead of models that are compared.
+
+The rules of such a task's learning rounds are in `consensus.sums`, its arithmetic is in `fl.sums`.
+"""
+
+from dataclasses import dataclass
+from enum import IntEnum
+from typing import Annotated
+
+from bflnode.consensus.blob import MAX_BLOB_BYTES
+from bflnode.consensus.records import Record
+from bflnode.consensus.types import AtMost, Between
+
+MAX_COHORT = 64
+"""Clients of a masked round. Each derives a mask for every other one, and one drop-out repeats the attempt."""
+
+MAX_SELECTED_COLUMNS = 256
+"""Columns that an analysis can select by position; they are part of the task's record."""
+
+
+class Method(IntEnum):
+    """What the vectors hold, and what is derived from their sum."""
+
+    MEAN = 0
+    """Model updates after local training, for FedAvg under secure aggregation."""
+    NEWTON = 1
+    """Gradients and curvature of a linear prediction model."""
+    DESCRIBE = 2
+    LINEAR = 3
+    LOGISTIC = 4
+    COX = 5
+    EVALUATE = 6
+
+
+@dataclass(frozen=True, slots=True)
+class SumTerms(Record):
+    """What is summed, and how single vectors are protected."""
+
+    method: Method
+    update_bytes: Annotated[int, Between(1, MAX_BLOB_BYTES)]
+    """Size of a client's vector."""
+    is_masked: bool = False
+    """Secure aggregation: only the sum of the vectors is readable."""
+    colluders: Annotated[int, Between(0, MAX_COHORT - 2)] = 1
+    """Clients that may pool their secrets without learning a single vector."""
+    shares_noise: bool = False
+    """Clients whose own policy allows it add only their share of the noise."""
+    has_site_effects: bool = True
+    """An analysis fits an intercept, or a baseline hazard, for each site."""
+    columns: Annotated[tuple[Annotated[int, Between(0, 65_535)], ...], AtMost(MAX_SELECTED_COLUMNS)] = ()
+    """Positions of the schema's columns that an analysis uses, ascending; empty for all."""
+
+    @property
+    def is_analysis(self) -> bool:
+        """Whether the result is a table of exact statistics instead of a model."""
+        return self.method not in (Method.MEAN, Method.NEWTON)
+
+    @property
+    def min_cohort(self) -> int:
+        """The fewest clients of a masked round: two must remain when the colluders subtract their own vectors."""
+        return self.colluders + 2

@@ -1,0 +1,34 @@
+"""Chooses the method of a `SumTask`. Each function raises `ValueError` for a task that cannot run."""
+
+from functools import lru_cache
+
+from bflnode.fl.task_model import task_model
+
+from .engine import Engine, Reducer
+from .mean import MeanOfUpdates
+from .ring import size_bytes
+from .task import MEAN, NEWTON, SumTask
+
+
+def reducer_for(task: SumTask) -> Reducer:
+    """What validators run."""
+    if task.method == MEAN:
+        return MeanOfUpdates(task_model(task.architecture_id, task.manifest), task.server_step)
+    return engine_for(task)
+
+
+@lru_cache(maxsize=16)
+def engine_for(task: SumTask) -> Engine:
+    """The engine of a Newton task or an analysis."""
+    if task.method == NEWTON:
+        from .newton import newton_engine
+
+        return newton_engine(task)
+    from .analyses import analysis_engine
+
+    return analysis_engine(task)
+
+
+def update_bytes(task: SumTask) -> int:
+    """The size of what a site sends in each round."""
+    return size_bytes(reducer_for(task).length)

@@ -1,0 +1,33 @@
+"""`SumTask`: the public facts from which every node builds the same engine. Light to import."""
+
+from dataclasses import dataclass, field
+
+MEAN = "mean"
+NEWTON = "newton"
+ANALYSES = ("describe", "linear", "logistic", "cox", "evaluate")
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class SumTask:
+    """A task whose vectors are summed. All of it comes from the requester.
+
+    Attributes:
+        method: `MEAN`, `NEWTON`, or one of `ANALYSES`.
+        architecture_id: with `manifest`, the task's model; see `fl.task_model`.
+        schema: canonical bytes; empty if the data is not a table.
+        rounds: how many the task has at most.
+        is_private: whether the task has an epsilon.
+        has_site_effects: an analysis fits an intercept, or a baseline hazard, for each site.
+        columns: positions of the schema's columns that an analysis uses; empty for all.
+        server_step: the factor on the mean update.
+    """
+
+    method: str
+    architecture_id: str
+    manifest: bytes = field(default=b"", repr=False)
+    schema: bytes = field(default=b"", repr=False)
+    rounds: int = 1
+    is_private: bool = False
+    has_site_effects: bool = True
+    columns: tuple[int, ...] = ()
+    server_step: float = 1.0

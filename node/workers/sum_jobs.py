@@ -1,0 +1,68 @@
+"""The validators' job in a task on sums: add the vectors, and derive the next model and solver state."""
+
+from collections.abc import Callable
+from pathlib import Path
+
+from bflnode.consensus.economy.sum_terms import Method, SumTerms
+from bflnode.consensus.economy.terms import NO_BLOB, Terms
+from bflnode.consensus.specification import PERMILLE, TaskSpecification
+from bflnode.consensus.transaction import SumOutcome
+from bflnode.consensus.types import BlobId
+from bflnode.fl.sums.engine import RoundStart
+from bflnode.fl.sums.methods import reducer_for
+from bflnode.fl.sums.ring import SpoiltSumError, total
+from bflnode.fl.sums.task import SumTask
+from bflnode.fl.task_model import task_model
+from bflnode.fl.weights import parse, serialize
+
+from .job_files import mapped_models, write_result
+from .worker_protocol import SumJob, SumResult, SumRound
+
+
+def sum_task(specification: TaskSpecification, terms: Terms, read: Callable[[BlobId], bytes]) -> SumTask:
+    """A task on sums as `fl.sums` takes it; `read` gives the content of its `sum_files`."""
+    sums, contents = terms.sums, {blob: read(blob) for blob in sum_files(terms)}
+    assert sums is not None, "the task sums vectors"
+    return SumTask(
+        method=sums.method.name.lower(),
+        architecture_id=specification.architecture,
+        manifest=contents.get(terms.manifest, b""),
+        schema=contents.get(terms.schema, b""),
+        rounds=specification.rounds,
+        is_private=terms.epsilon_milli > 0,
+        has_site_effects=sums.has_site_effects,
+        columns=sums.columns,
+        server_step=specification.step_permille / PERMILLE,
+    )
+
+
+def sum_files(terms: Terms) -> tuple[BlobId, ...]:
+    """The files that define a task's method."""
+    needs_schema = terms.sums is not None and terms.sums.method is not Method.MEAN
+    return tuple(blob for blob in (terms.manifest, terms.schema if needs_schema else NO_BLOB) if blob != NO_BLOB)
+
+
+def max_state_bytes(sums: SumTerms) -> int:
+    """Bound on a solver state, which holds a few matrices of the size of a vector."""
+    return 16 * sums.update_bytes + 2**20
+
+
+def round_start(current: SumRound) -> RoundStart:
+    """Read the model and the solver state that a round starts from."""
+    model = task_model(current.task.architecture_id, current.task.manifest)
+    state = Path(current.state_path).read_bytes() if current.state_path else b""
+    with mapped_models([current.base_path], model) as (base,):
+        return RoundStart(current.number, parse(base, model.table), state)
+
+
+def run_sum(job: SumJob) -> SumResult:
+    """Do a `SumJob`, with one vector in memory at a time."""
+    reducer, start = reducer_for(job.round.task), round_start(job.round)
+    try:
+        result = reducer.advance(start, total((Path(path).read_bytes() for path in job.input_paths), reducer.length))
+    except SpoiltSumError:
+        return SumResult(int(SumOutcome.SPOILT), has_state=False)
+    write_result(Path(job.model_path), serialize(result.model))
+    if result.state:
+        write_result(Path(job.state_path), result.state)
+    return SumResult(int(SumOutcome.FINISHED if result.is_final else SumOutcome.CONTINUES), bool(result.state))

@@ -9,20 +9,19 @@ import click
 from bflnode.node.api.learning_types import ENDED
 
 from .options import (
-    NOT_READY,
     CommandError,
     OwnPath,
     examples,
-    home_option,
-    json_option,
     reading,
     reading_options,
-    require_free,
     require_options_after_verb,
     require_terminal,
 )
-from .output import emit, facts, moment, reading_bar, short, table
+from .output import emit, moment, reading_bar, short, table
 from .sending import emit_sent, require_running, send, sending_options
+from .task_result import POLL_S as POLL_S
+from .task_result import RESULT_WAIT_S as RESULT_WAIT_S
+from .task_result import task_result as task_result
 
 if TYPE_CHECKING:
     from bflnode.consensus.transaction import TaskRegister
@@ -37,11 +36,6 @@ if TYPE_CHECKING:
 
 ACCEPTANCE_WAIT_S = 60.0
 """How long publishing waits for validators: they fetch the task's files, which takes seconds where these are small."""
-
-RESULT_WAIT_S = 300.0
-"""How long a result is looked for among the peers."""
-
-POLL_S = 0.5
 
 NO_MANIFESTS = (
     "encoders, recipes, intensity, and class names that are long, non-ASCII or over 100 need edition 4: the chain's "
@@ -421,43 +415,7 @@ def task_leave(reference: str, wait: bool, home: "Home", as_json: bool) -> None:
     emit_sent(answer, as_json)
 
 
-@task.command(
-    "result",
-    epilog=examples(
-        "bflnode task result digits",
-        "bflnode task result digits --wait -o model.safetensors --json",
-        "bflnode proof check digits.safetensors.proof --genesis genesis.json --model digits.safetensors",
-    ),
-)
-@click.argument("reference", metavar="[TASK]", default="")
-@click.option("-o", "--output", type=OwnPath(), help="Model file to write; default: the task's name with .safetensors.")
-@click.option("--force", is_flag=True, help="Overwrite existing files.")
-@click.option("--wait", is_flag=True, help="Wait until the task's last learning round is over.")
-@home_option
-@json_option
-def task_result(reference: str, output: Path | None, force: bool, wait: bool, home: "Home", as_json: bool) -> None:
-    """Fetch a task's latest global model, with a proof.
-
-    TASK defaults to the latest task that you published. The proof shows that this is the model that was paid for. It is
-    written beside the model, and `bflnode proof check` verifies it offline.
-    """
-    from .models import copy_model
-    from .proof import write_proof
-
-    with reading(home) as reader:
-        reference = reader.task(reference=reference)["id"] if reference else _latest_own(reader)
-        if wait:
-            _wait_for_end(reader, reference)
-        found = _wait_for_result(reader, reference)
-        target = output or Path(f"{_file_name(found['task_name'])}.safetensors")
-        proof = target.with_name(target.name + ".proof")
-        for path in (target, proof):
-            require_free(path, force)
-        asked = {"reference": found["id"], "number": str(found["round"]), "task": found["task"]}
-        proven = write_proof(reader, proof, kind="result", **asked)
-        copy_model(found, target)
-    answer = {**found, "output": str(target), "proof": str(proof), "proven": proven["proven"], "trust": proven["trust"]}
-    emit(answer, as_json, _render_result)
+task.add_command(task_result)
 
 
 def _only_task(reader: "Reader", own: "chain_types.Account", *, is_joined: bool) -> str:
@@ -467,52 +425,6 @@ def _only_task(reader: "Reader", own: "chain_types.Account", *, is_joined: bool)
     if len(found) > 1 and any(one["pay"] is not None for one in found):
         raise CommandError(f"several tasks are open: name one of {', '.join(short(one['id']) for one in found)}")
     return found[0]["id"] if len(found) == 1 else ""
-
-
-def _latest_own(reader: "Reader") -> str:
-    own = reader.account()["account"]
-    mine = [entry for entry in reader.tasks() if entry["requester"] == own and entry["pay"] is not None]
-    if not mine:
-        raise CommandError("you have published no task: name one, `bflnode task list` shows them")
-    latest: str = mine[-1]["id"]
-    return latest
-
-
-def _wait_for_end(reader: "Reader", reference: str) -> None:
-    """Follow a task through its learning rounds."""
-    said = ""
-    while (found := reader.task(reference=reference))["status"] not in ENDED:
-        if not reader.is_running:
-            raise CommandError(f"task {found['name']} is not over, and this node is stopped: start it")
-        text = found.get("status_reason") or f"learning round {found['round']} of {found['rounds']}"
-        if text != said:
-            said = text
-            click.echo(text, err=True)
-        time.sleep(POLL_S)
-
-
-def _wait_for_result(reader: "Reader", reference: str) -> "learning_types.Result":
-    """The result with its file, once the node has found it among its peers."""
-    deadline = time.monotonic() + RESULT_WAIT_S
-    while True:
-        found = reader.result(task=reference)
-        if found["is_stored"]:
-            return found
-        if not reader.is_running:
-            raise CommandError(f"the {found['origin']} is not on this disk: start the node, which will fetch it")
-        if time.monotonic() > deadline:
-            raise CommandError(f"no peer has the {found['origin']} ({found['id']}): try again later", NOT_READY)
-        click.echo(f"looking for the {found['origin']}", err=True)
-
-
-def _render_result(answer: dict[str, Any]) -> None:
-    from .proof_report import proven_facts
-
-    facts(proven_facts("result", answer["proven"]))
-    click.echo(
-        f"wrote {answer['output']}, and the proof {answer['proof']}; anybody who trusts this chain can verify them with"
-    )
-    click.echo(f"  bflnode proof check {answer['proof']} --trust {answer['trust']} --model {answer['output']}")
 
 
 def _require_open(found: "learning_types.Task") -> None:
@@ -528,9 +440,3 @@ def _id(found: "learning_types.Task") -> "Hash":
     from bflnode.consensus.types import Hash
 
     return Hash(bytes.fromhex(found["id"]))
-
-
-def _file_name(name: str) -> str:
-    """A task's name as a file's: somebody else may have chosen it."""
-    kept = "".join(character if character.isalnum() or character in "-_" else "-" for character in name)
-    return kept.strip("-") or "model"

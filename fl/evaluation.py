@@ -5,14 +5,14 @@ Here belongs what is computed of logits and labels. How models get logits is `tr
 
 from collections.abc import Sequence
 from dataclasses import dataclass
-from math import sqrt
+from math import nan, sqrt
 from statistics import fmean
 from typing import Any
 
 import numpy as np
 from numpy.typing import NDArray
 
-from .samples import Labels
+from .samples import LabelledData, Labels
 
 MAX_SAMPLE_LOSS = 36.0
 """Nats one sample can lose at most, as in scikit-learn's `log_loss`: one class that a model excludes, or one hostile
@@ -56,6 +56,19 @@ class Evaluation:
         return round(self.loss * MICRONATS)
 
 
+@dataclass(frozen=True, slots=True, kw_only=True)
+class RegressionEvaluation(Evaluation):
+    """The metrics for a numeric target: `loss` is the mean squared error, and `accuracy` is NaN.
+
+    Attributes:
+        rmse: root mean squared error, in the target's units.
+        r2: coefficient of determination; None if all targets are equal.
+    """
+
+    rmse: float
+    r2: float | None
+
+
 @dataclass(frozen=True, slots=True)
 class Means:
     """Means over owners of data.
@@ -74,6 +87,22 @@ class Means:
     baseline: float | None
     samples: int
     owners: int
+
+
+def evaluate_outputs(outputs: NDArray[np.float64], data: LabelledData) -> Evaluation:
+    """The metrics of finite logits (samples, classes), or of predicted values (samples, 1) of a numeric target."""
+    if data.targets is None:
+        return evaluation_of(outputs, data.labels)
+    error, variance = float(sample_losses(outputs, data).mean()), float(data.targets.var(dtype=np.float64))
+    r2 = 1 - error / variance if variance else None
+    return RegressionEvaluation(nan, error, len(data), (), rmse=sqrt(error), r2=r2)
+
+
+def sample_losses(outputs: NDArray[np.float64], data: LabelledData) -> NDArray[np.float64]:
+    """Each sample's bounded log loss, or its squared error if the target is numeric."""
+    if data.targets is not None:
+        return np.asarray((outputs[:, 0] - data.targets) ** 2)
+    return np.asarray(np.minimum(-log_probabilities(outputs)[np.arange(len(data)), data.labels], MAX_SAMPLE_LOSS))
 
 
 def evaluation_of(logits: NDArray[np.float64], labels: Labels, worst: float = MAX_SAMPLE_LOSS) -> Evaluation:

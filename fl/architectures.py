@@ -3,7 +3,7 @@
 An architecture id is `<name>/<channels>x<height>x<width>/<classes>`, for example `mlp/1x8x8/10`. It names
 built-in code and is never code itself. Every architecture is a representation layer, which turns a sample
 into a code, and a decision layer, which turns the code into one logit a class (BFLN 2024, section 3.2).
-`linear` is a decision layer alone: its code is the sample itself.
+`linear` is a decision layer alone: its code is the sample itself. `linear/1x1xD/1` is linear regression.
 
 Here belong the grammar of ids, tensor tables and initial weights. The torch modules are in `networks`.
 A node that doesn't train knows sizes, tables and initial weights from here without importing torch;
@@ -219,7 +219,8 @@ def _refuse_out_of_range(name: str, input_shape: tuple[int, int, int], classes: 
         raise UnknownArchitecture(f"images of {height}x{width} pixels, at most {MAX_SIDE}x{MAX_SIDE} are supported")
     if name == "cnn" and min(height, width) < MIN_SIDE_CNN:
         raise UnknownArchitecture(f"images of {height}x{width} pixels, cnn needs {MIN_SIDE_CNN}x{MIN_SIDE_CNN}")
-    if not 2 <= classes <= MAX_CLASSES:
+    is_regression = is_row and name == "linear" and classes == 1
+    if not 2 <= classes <= MAX_CLASSES and not is_regression:
         raise UnknownArchitecture(f"{classes} classes, between 2 and {MAX_CLASSES} are supported")
 
 

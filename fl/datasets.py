@@ -263,9 +263,11 @@ def _with_split_and_units(shard: Shard, path: Path) -> Shard:
     """Mark the split of a user's own .npz as explicit; a file that `save_shard` wrote keeps its mark and its units."""
     if is_saved_shard(path):
         with suppress(DatasetError):  # the same names with other shapes or types: a user wrote it
-            saved = load_shard(path)
-            train = replace(shard.train, units=saved.train.units, digests=saved.train.digests)
-            test = replace(shard.test, units=saved.test.units, digests=saved.test.digests)
+            saved = load_shard(path, exact=False)
+            train = replace(
+                shard.train, units=saved.train.units, digests=saved.train.digests, targets=saved.train.targets
+            )
+            test = replace(shard.test, units=saved.test.units, digests=saved.test.digests, targets=saved.test.targets)
             return Shard(train, test, unit=saved.unit, split=saved.split)
     return replace(shard, split=EXPLICIT_SPLIT)
 
@@ -385,7 +387,9 @@ def _load_table(path: Path, options: LoadOptions) -> Shard:
     site = load_table(path, options.table, options.progress)
     with naming(path):
         shard = split_off_tests(site.data, options.seed, options.test_share)
-        return replace(shard, schema=site.schema.to_bytes(), answers=site.answers_text, unit=site.unit)
+        return replace(
+            shard, schema=site.schema.to_bytes(), answers=site.answers_text, unit=site.unit, dropped=site.dropped
+        )
 
 
 _LOADERS: Mapping[str, Callable[[Path, LoadOptions], Shard]] = {

@@ -13,7 +13,7 @@ from numpy.typing import NDArray
 
 from .aggregation import rounded
 from .architectures import Architecture
-from .samples import Inputs, LabelledData, Labels, Shard, as_float, numbered_classes
+from .samples import MAX_TARGET, Inputs, LabelledData, Labels, Shard, as_float, numbered_classes
 from .weights import (
     DType,
     InvalidWeights,
@@ -80,7 +80,7 @@ class SampleLimits:
 
     Attributes:
         input_shape: channels, height, width it must have.
-        classes: labels are below it.
+        classes: labels are below it; with 1, the file must have numeric targets.
         max_samples: most samples.
     """
 
@@ -280,9 +280,10 @@ def matrix_of_triangle(triangle: bytes, clients: int) -> CorrelationMatrix:
     return matrix
 
 
-def serialize_samples(inputs: Inputs, labels: Labels) -> bytes:
+def serialize_samples(inputs: Inputs, labels: Labels, targets: NDArray[np.float32] | None = None) -> bytes:
     """Samples as a canonical file (same format as weights): a probe set, a validation set or a published probe."""
-    return serialize({"inputs": as_float(inputs), "labels": labels})
+    tensors: dict[str, Tensor] = {"inputs": as_float(inputs), "labels": labels}
+    return serialize(tensors if targets is None else {**tensors, "targets": targets})
 
 
 def parse_samples(data: bytes | memoryview, limits: SampleLimits) -> LabelledData:
@@ -299,12 +300,14 @@ def parse_samples(data: bytes | memoryview, limits: SampleLimits) -> LabelledDat
         case (
             TensorSpec("inputs", DType.F32, (int(samples), *input_shape)),
             TensorSpec("labels", DType.I64, (int(labelled),)),
-        ) if samples == labelled and tuple(input_shape) == limits.input_shape:
+            *rest,
+        ) if (samples, tuple(input_shape)) == (labelled, limits.input_shape) and rest == _targets(samples, limits):
             pass
         case _:
             raise InvalidWeights(
                 WeightsFault.WRONG_TENSORS,
-                f"expected float32 inputs of {'x'.join(map(str, limits.input_shape))} and as many int64 labels",
+                f"expected float32 inputs of {'x'.join(map(str, limits.input_shape))} and as many int64 labels"
+                + (" and float32 targets" if limits.classes == 1 else ""),
             )
     if not 1 <= samples <= limits.max_samples:
         raise InvalidWeights(WeightsFault.WRONG_TENSORS, f"{samples} samples, 1 to {limits.max_samples} are allowed")
@@ -319,7 +322,14 @@ def parse_samples(data: bytes | memoryview, limits: SampleLimits) -> LabelledDat
     largest = np.abs(inputs).max()
     if largest > MAX_INPUT:
         raise InvalidWeights(WeightsFault.WRONG_TENSORS, f"inputs go up to {largest}, at most {MAX_INPUT} are allowed")
-    return LabelledData(inputs, labels, numbered_classes(limits.classes))
+    targets = np.array(tensors["targets"], dtype=np.float32) if rest else None
+    if targets is not None and np.abs(targets).max() > MAX_TARGET:
+        raise InvalidWeights(WeightsFault.WRONG_TENSORS, f"targets exceed the maximum of {MAX_TARGET}")
+    return LabelledData(inputs, labels, numbered_classes(limits.classes), targets=targets)
+
+
+def _targets(samples: int, limits: SampleLimits) -> list[TensorSpec]:
+    return [TensorSpec("targets", DType.F32, (samples,))] if limits.classes == 1 else []
 
 
 def _samples_size(samples: int, limits: SampleLimits) -> int:
@@ -329,6 +339,7 @@ def _samples_size(samples: int, limits: SampleLimits) -> int:
             (
                 TensorSpec("inputs", DType.F32, (samples, *limits.input_shape)),
                 TensorSpec("labels", DType.I64, (samples,)),
+                *_targets(samples, limits),
             )
         )
     )

@@ -46,8 +46,14 @@ EXPLICIT_SPLIT = b"explicit"
 _SHARD_ARRAYS = ("x_train", "y_train", "x_test", "y_test", "class_names")
 """The arrays of every shard file, in the order in which they are written."""
 
-_RECORD_ARRAYS = ("units_train", "units_test", "digests_train", "digests_test")
-"""Optional arrays of a shard file, with one hash per record."""
+_RECORD_FIELDS = ("units", "digests", "targets", "exact")
+"""Optional arrays of `LabelledData` with one entry per record; a shard file has them as NAME_train and NAME_test."""
+
+EXACT_TARGET, EXACT_TIME = -2, -1
+"""The columns of `LabelledData.exact` that follow the schema's input columns."""
+
+MAX_TARGET = 2.0**64
+"""Largest magnitude in `LabelledData.targets`: sums of their squares stay finite in float64."""
 
 PREPROCESSING_KEY = "preprocessing_manifest"
 """The array of a shard file that holds `Shard.preprocessing`."""
@@ -81,6 +87,10 @@ class LabelledData:
             split and clipped together. None if each row is its own unit.
         digests: (samples,) uint64, the `content_digest` of each record before preprocessing; None if unknown. An
             embedding cannot identify its record: it depends on the encoder, and in its last bits on the batch.
+        targets: (samples,) float32, a numeric target in its original unit; there is one class then. Otherwise None.
+        exact: (samples, schema columns + 2) float64, a table's unclipped values in the schema's units: each column's
+            number or level index, the target's label or number, and the survival time. Missing values are NaN.
+            None for other data, for tables stored without it, and after `load_shard(exact=False)`.
     """
 
     inputs: Inputs
@@ -88,6 +98,8 @@ class LabelledData:
     class_names: tuple[str, ...]
     units: NDArray[np.uint64] | None = field(default=None, kw_only=True)
     digests: NDArray[np.uint64] | None = field(default=None, kw_only=True)
+    targets: NDArray[np.float32] | None = field(default=None, kw_only=True)
+    exact: NDArray[np.float64] | None = field(default=None, kw_only=True)
 
     def __post_init__(self) -> None:
         if self.inputs.ndim != 4 or self.inputs.dtype not in (np.float32, np.uint8):
@@ -106,6 +118,13 @@ class LabelledData:
                     f"{name} are {hashes.dtype} of shape {hashes.shape} for {len(self.inputs)} samples: "
                     "give one uint64 per sample"
                 )
+        if (targets := self.targets) is not None and not (
+            (targets.dtype, targets.shape, self.classes) == (np.float32, self.labels.shape, 1)
+            and (np.abs(targets) <= MAX_TARGET).all()
+        ):
+            raise DatasetError("invalid numeric targets: give one float32 within ±2^64 per sample, and one class name")
+        if (exact := self.exact) is not None and (exact.dtype, exact.shape[:-1]) != (np.float64, self.labels.shape):
+            raise DatasetError(f"exact is {exact.dtype} of shape {exact.shape}: give one row of float64 per sample")
         if not self.class_names or any(not name or len(name) > MAX_CLASS_NAME for name in self.class_names):
             raise DatasetError(f"class names must have 1 to {MAX_CLASS_NAME} characters, got {self.class_names[:5]}")
         if len(self.labels) and not 0 <= self.labels.min() <= self.labels.max() < self.classes:
@@ -143,8 +162,9 @@ class LabelledData:
         parts = {"inputs": self.inputs[indices], "labels": self.labels[indices], "class_names": self.class_names}
         for name, value in parts.items():
             object.__setattr__(taken, name, value)
-        object.__setattr__(taken, "units", None if self.units is None else self.units[indices])
-        object.__setattr__(taken, "digests", None if self.digests is None else self.digests[indices])
+        for name in _RECORD_FIELDS:
+            values = getattr(self, name)
+            object.__setattr__(taken, name, None if values is None else values[indices])
         return taken
 
 
@@ -161,6 +181,7 @@ class Shard:
         split: fingerprint of the key that `splitting.split_by_key` used, or `EXPLICIT_SPLIT`; empty for other splits.
         preprocessing: the encoder and the intensity range that produced the inputs.
         suggested_intensity: a range for a new task, if images of more than 8 bits were read without one; not stored.
+        dropped: the number of a table's rows that were left out because they have no usable target.
     """
 
     train: LabelledData
@@ -171,6 +192,7 @@ class Shard:
     split: bytes = field(default=b"", kw_only=True)
     preprocessing: Preprocessing = field(default=NO_PREPROCESSING, kw_only=True)
     suggested_intensity: tuple[float, float] | None = field(default=None, kw_only=True, compare=False)
+    dropped: int = field(default=0, kw_only=True)
 
     def __post_init__(self) -> None:
         if not len(self.train) or not len(self.test):
@@ -305,7 +327,8 @@ def joined(one: LabelledData, other: LabelledData) -> LabelledData:
 def concatenated(parts: Sequence[LabelledData]) -> LabelledData:
     """The samples of all parts, with the classes of the first; uint8 only if all parts are.
 
-    If only some parts have units, each row of the others gets its position as its unit.
+    If only some parts have units, each row of the others gets its position as its unit. `targets` and `exact` are
+    kept if all parts have them.
     """
     is_mixed = len({part.inputs.dtype for part in parts}) > 1
     inputs = np.concatenate([as_float(part.inputs) if is_mixed else part.inputs for part in parts])
@@ -320,7 +343,16 @@ def concatenated(parts: Sequence[LabelledData]) -> LabelledData:
     if any(part.digests is not None for part in parts):
         digests = np.concatenate([input_digests(one.inputs) if one.digests is None else one.digests for one in parts])
     labels = np.concatenate([part.labels for part in parts])
-    return LabelledData(inputs, labels, parts[0].class_names, units=units, digests=digests)
+    targets, exact = _stacked([part.targets for part in parts]), _stacked([part.exact for part in parts])
+    return LabelledData(
+        inputs, labels, parts[0].class_names, units=units, digests=digests, targets=targets, exact=exact
+    )
+
+
+def _stacked(arrays: Sequence[NDArray[Any] | None]) -> NDArray[Any] | None:
+    present = [array for array in arrays if array is not None]
+    is_complete = len(present) == len(arrays) and len({array.shape[1:] for array in present}) == 1
+    return np.concatenate(present) if is_complete else None
 
 
 def numbered_classes(classes: int) -> tuple[str, ...]:
@@ -365,20 +397,26 @@ def save_shard(path: Path, shard: Shard) -> None:
     if shard.preprocessing:
         texts[PREPROCESSING_KEY] = TaskManifest(preprocessing=shard.preprocessing).to_bytes()
     arrays |= {key: np.frombuffer(text, dtype=np.uint8) for key, text in texts.items() if text}
-    hashes = (shard.train.units, shard.test.units, shard.train.digests, shard.test.digests)
-    arrays |= {key: values for key, values in zip(_RECORD_ARRAYS, hashes, strict=True) if values is not None}
+    for name in _RECORD_FIELDS:
+        parts = {f"{name}_train": getattr(shard.train, name), f"{name}_test": getattr(shard.test, name)}
+        arrays |= {key: values for key, values in parts.items() if values is not None}
+    if shard.dropped:
+        arrays["dropped"] = np.array(shard.dropped, dtype=np.int64)
     with path.open("wb") as file:
         np.savez_compressed(file, **arrays)
 
 
-def load_shard(path: Path) -> Shard:
+def load_shard(path: Path, *, exact: bool = True) -> Shard:
     """Read a shard that `save_shard` wrote.
+
+    `exact=False` skips `LabelledData.exact`, which only analyses and copies of the shard need.
 
     Raises:
         DatasetError: the file is missing or isn't a shard.
     """
     texts = ("schema", "answers", "unit", "split", PREPROCESSING_KEY, FOLDER_KEY)
-    arrays = read_npz(path, (*_SHARD_ARRAYS, *_RECORD_ARRAYS, *texts), is_mapped=True)
+    records = [f"{name}_{part}" for name in _RECORD_FIELDS if exact or name != "exact" for part in ("train", "test")]
+    arrays = read_npz(path, (*_SHARD_ARRAYS, *records, *texts, "dropped"), is_mapped=True)
     if FOLDER_KEY in arrays:
         raise DatasetError(f"{path} refers to a folder that only a recipe can read: choose another dataset")
     missing = [key for key in _SHARD_ARRAYS if key not in arrays]
@@ -388,7 +426,10 @@ def load_shard(path: Path) -> Shard:
         )
     class_names = tuple(str(name) for name in arrays["class_names"].ravel())
     stored = {key: arrays[key].tobytes() if key in arrays else b"" for key in ("schema", "answers", "split")}
+    dropped = arrays.get("dropped", np.array(0))
     with naming(path):
+        if dropped.shape or dropped.dtype.kind != "i" or dropped < 0:
+            raise DatasetError("its count of dropped rows is invalid: add the dataset again")
         return Shard(
             _stored_part(arrays, "train", class_names),
             _stored_part(arrays, "test", class_names),
@@ -397,12 +438,13 @@ def load_shard(path: Path) -> Shard:
             schema=stored["schema"],
             answers=stored["answers"],
             split=stored["split"],
+            dropped=int(dropped),
         )
 
 
 def _stored_part(arrays: Mapping[str, NDArray[Any]], part: str, class_names: tuple[str, ...]) -> LabelledData:
-    units, digests = arrays.get(f"units_{part}"), arrays.get(f"digests_{part}")
-    return LabelledData(arrays[f"x_{part}"], arrays[f"y_{part}"], class_names, units=units, digests=digests)
+    records = {name: arrays.get(f"{name}_{part}") for name in _RECORD_FIELDS}
+    return LabelledData(arrays[f"x_{part}"], arrays[f"y_{part}"], class_names, **records)
 
 
 def _stored_preprocessing(arrays: Mapping[str, NDArray[Any]]) -> Preprocessing:
@@ -419,7 +461,7 @@ def is_saved_shard(path: Path) -> bool:
     with zipfile.ZipFile(path) as archive:
         names = tuple(name.removesuffix(".npy") for name in archive.namelist())
         is_compressed = all(entry.compress_type == zipfile.ZIP_DEFLATED for entry in archive.infolist())
-    marks = {"schema", "split", "units_train", "digests_train", PREPROCESSING_KEY}
+    marks = {"schema", "split", "units_train", "digests_train", "targets_train", "exact_train", PREPROCESSING_KEY}
     return not marks.isdisjoint(names) or (is_compressed and names == _SHARD_ARRAYS)
 
 

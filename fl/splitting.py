@@ -26,7 +26,7 @@ _log = logging.getLogger(__name__)
 def split_by_key(shard: Shard, key: bytes) -> Shard:
     """Pool training and test data, and assign each unit to a side by a keyed hash.
 
-    The hash covers the unit identifier. Without identifiers it covers the row's inputs, its class and its occurrence
+    The hash covers the unit identifier. Without identifiers it covers the row's inputs, its target and its occurrence
     number, so equal rows are assigned independently. A shard for which `is_split_by` holds is returned unchanged.
     An embedding varies with the other records of its batch, so the digest of its raw content takes its place.
     If no unit falls on the test side, a copy of a training row stands in for it and a warning is logged.
@@ -89,8 +89,10 @@ def input_hashes(data: LabelledData, key: bytes) -> NDArray[np.uint64]:
 def _record_hashes(data: LabelledData, inputs: NDArray[np.uint64], key: bytes) -> NDArray[np.uint64]:
     record_key = subkey(key, "split records")
     occurrences, hashes = Counter[str](), []
-    for row, label in zip(inputs.tolist(), data.labels.tolist(), strict=True):
-        record = f"{row} {data.class_names[label]!a}"
+    names = [data.class_names[label] for label in data.labels.tolist()]
+    outcomes = names if data.targets is None else (data.targets + np.float32(0)).tolist()
+    for row, outcome in zip(inputs.tolist(), outcomes, strict=True):
+        record = f"{row} {outcome!a}"
         occurrences[record] += 1
         hashes.append(_hash(f"{occurrences[record]} {record}".encode(), record_key))
     return np.array(hashes, dtype=np.uint64)

@@ -17,7 +17,7 @@ from .answers import NOTHING_ANSWERED, Answers
 from .coding import CodingCheck, target_values
 from .columns import CategoryColumn, NumberColumn, SchemaColumn, comparable
 from .derived import operands
-from .findings import FEWEST, MOST, SHOWN_VALUES, Finding, counts_text, mapping_line
+from .findings import FEWEST, MOST, SHOWN_VALUES, Finding, counts_text, mapping_line, rows_text
 from .losses import unread_cells
 from .number_checks import check_numbers
 from .parsing import ensure_parsed
@@ -75,8 +75,10 @@ def checked(table: Table, schema: Schema, answers: Answers = NOTHING_ANSWERED) -
         counts = np.bincount(labels[labels != NOTHING], minlength=len(rows)).tolist()
         rows = dict(zip(schema.class_names, counts, strict=True))
         unlabelled -= sum(counts)
-        about_values += coding.target(strange, rows)
-    for column in schema.columns:
+        if schema.numeric_target is None:
+            about_values += coding.target(strange, rows)
+        about_values += _check_outcomes(table, schema, answers)
+    for column in (*schema.columns, *schema.outcome_columns):
         found = translated(table, column, answers)
         if found.own is not None:
             is_numeric = isinstance(column, NumberColumn)
@@ -88,6 +90,19 @@ def checked(table: Table, schema: Schema, answers: Answers = NOTHING_ANSWERED) -
     return Checked(tuple(findings), rows, unlabelled)
 
 
+def _check_outcomes(table: Table, schema: Schema, answers: Answers) -> Iterator[Finding]:
+    """Refuse a numeric target or survival time without values, and negative times."""
+    for column in schema.outcome_columns:
+        found = translated(table, column, answers)
+        if found.own is not None and np.isnan(found.values).all():
+            text = f"has no usable number: name the right column with {mapping_line('column', column.name, '…')}"
+            yield Finding(column.name, text, is_serious=True)
+        elif column is schema.time and (negative := int((found.values < 0).sum())):
+            text = f"is a survival time, but is negative in {rows_text(negative)}: correct the values, or list them as"
+            own = answers.column.get(column.name, column.name)
+            yield Finding(column.name, f"{text} {mapping_line('missing', own, ['…'])}", is_serious=True)
+
+
 def _ambiguous_markers(table: Table, name: str, own: Column, answers: Answers) -> Iterator[Finding]:
     if counts := Counter(unread_cells(table, own, answers, ambiguous=True).values()):
         line = mapping_line("value", name, "…", next(iter(counts)))
@@ -97,7 +112,7 @@ def _ambiguous_markers(table: Table, name: str, own: Column, answers: Answers) -
 
 def _idle_answers(schema: Schema, answers: Answers) -> Iterator[Finding]:
     """Answers about columns that the schema doesn't have: typing errors."""
-    names = {schema.target, *(column.name for column in schema.columns)}
+    names = {schema.target, *(column.name for column in (*schema.columns, *schema.outcome_columns))}
     for key in ("column", "factor", "offset", "value"):
         for name in sorted(getattr(answers, key).keys() - names):
             text = f"the mapping {key}.{toml_key(name)} refers to a column that is not in the schema: correct the name"
@@ -106,9 +121,10 @@ def _idle_answers(schema: Schema, answers: Answers) -> Iterator[Finding]:
 
 def _lost_columns(table: Table, schema: Schema, answers: Answers) -> tuple[dict[str, str], tuple[str, ...]]:
     """What columns that aren't found by name are probably called here, or "", and the file's columns that are left."""
-    target = CategoryColumn(name=schema.target, levels=tuple({comparable(value) for value in target_values(schema)}))
+    levels = tuple({comparable(value) for value in target_values(schema)})
+    classes = [CategoryColumn(name=schema.target, levels=levels)] if schema.classes else []
     used, lost = set[str](), list[SchemaColumn]()
-    for column in (target, *schema.columns):
+    for column in (*classes, *schema.outcome_columns, *schema.columns):
         try:
             own = own_column(table, column.name, answers)
         except DatasetError:
@@ -129,10 +145,9 @@ def _about_lost(lost: Mapping[str, str], unused: Sequence[str], schema: Schema) 
         if own:
             is_safe = guessing.name_meaning(own) == guessing.name_meaning(name)
             yield Finding(name, f"is not in the file. Is it {printable(own)}?", (line,), True, is_safe)
-        elif name == schema.target:
-            text = (
-                f"is not in the file, and training needs the target column: write {mapping_line('column', name, '…')}"
-            )
+        elif name == schema.target or (schema.time is not None and name == schema.time.name):
+            need = "training needs the target column" if name == schema.target else "it is the survival time"
+            text = f"is not in the file, and {need}: write {mapping_line('column', name, '…')}"
             yield Finding(name, text, is_serious=True)
         elif unused:
             text = (
@@ -152,7 +167,7 @@ def _without_names(table: Table, schema: Schema, answers: Answers) -> Finding | 
     places = [f"column {place}" for place in range(1, len(table.columns) + 1)]
     if [own.name for own in table.columns] != places or table.has(schema.columns[0].name):
         return None
-    names = [column.name for column in schema.columns]
+    names = [column.name for column in (*schema.columns, schema.time) if column]
     if len(names) + 1 != len(places):
         text = f'The file has no header for its {len(places)} columns: write names = ["{names[0]}", …], one for each'
         return Finding("", text, is_serious=True)

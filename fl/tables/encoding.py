@@ -3,14 +3,14 @@
 import numpy as np
 from numpy.typing import NDArray
 
-from bflnode.fl.samples import LabelledData
+from bflnode.fl.samples import EXACT_TARGET, EXACT_TIME, LabelledData
 
 from .answers import NOTHING_ANSWERED, Answers
-from .columns import CategoryColumn, NumberColumn
+from .columns import CategoryColumn, NumberColumn, SchemaColumn
 from .parsing import ensure_parsed
 from .schema import Schema
 from .table import Table
-from .translation import NOTHING, Translated, translated, translated_labels
+from .translation import NOTHING, translated, translated_labels
 
 PRESENT = 2.0
 """Of a level or an indicator; absent is 0. With 1, short training learns less from categories than from numbers: on the
@@ -18,7 +18,7 @@ four hospitals of the UCI heart disease data the area under the curve is .78, an
 
 
 def encoded(table: Table, schema: Schema, answers: Answers = NOTHING_ANSWERED) -> LabelledData:
-    """The rows that have a class, as samples to learn from.
+    """The rows that have a usable target, as samples to learn from.
 
     Raises:
         DatasetError: a column of the schema isn't there, and no answer says so.
@@ -27,9 +27,18 @@ def encoded(table: Table, schema: Schema, answers: Answers = NOTHING_ANSWERED) -
     labels, _ = translated_labels(table, schema, answers)
     is_labelled = labels != NOTHING
     units = None if table.units is None else table.units[is_labelled]
-    return LabelledData(
-        encoded_inputs(table, schema, answers)[is_labelled], labels[is_labelled], schema.class_names, units=units
-    )
+    labels = labels[is_labelled]
+    inputs = np.zeros((len(labels), 1, 1, schema.features), dtype=np.float32)
+    exact = np.full((len(labels), len(schema.columns) + 2), np.nan)
+    for index, (column, part) in enumerate(zip(schema.columns, schema.parts, strict=True)):
+        values = exact[:, index] = translated(table, column, answers).values[is_labelled]
+        _fill(inputs[:, 0, 0, part], column, values, schema.clip)
+    exact[:, EXACT_TARGET] = labels
+    for index, outcome in ((EXACT_TARGET, schema.numeric_target), (EXACT_TIME, schema.time)):
+        if outcome is not None:
+            exact[:, index] = translated(table, outcome, answers).values[is_labelled]
+    targets = None if schema.numeric_target is None else exact[:, EXACT_TARGET].astype(np.float32)
+    return LabelledData(inputs, labels, schema.class_names, units=units, targets=targets, exact=exact)
 
 
 def encoded_inputs(table: Table, schema: Schema, answers: Answers = NOTHING_ANSWERED) -> NDArray[np.float32]:
@@ -41,13 +50,12 @@ def encoded_inputs(table: Table, schema: Schema, answers: Answers = NOTHING_ANSW
     table = ensure_parsed(table, schema, answers)
     inputs = np.zeros((table.rows, 1, 1, schema.features), dtype=np.float32)
     for column, part in zip(schema.columns, schema.parts, strict=True):
-        _fill(inputs[:, 0, 0, part], translated(table, column, answers), schema.clip)
+        _fill(inputs[:, 0, 0, part], column, translated(table, column, answers).values, schema.clip)
     return inputs
 
 
-def _fill(inputs: NDArray[np.float32], found: Translated, clip: float) -> None:
+def _fill(inputs: NDArray[np.float32], column: SchemaColumn, values: NDArray[np.float64], clip: float) -> None:
     """Write the inputs of one column, (rows, its features), which are 0."""
-    column, values = found.column, found.values
     is_gap = np.isnan(values)
     match column:
         case NumberColumn():

@@ -86,12 +86,14 @@ class SiteData:
         schema: by which.
         answers_text: the site's file of answers; empty if there is none.
         unit: the column that identifies the person; empty if each row is its own privacy unit.
+        dropped: the number of rows without a usable target.
     """
 
     data: LabelledData
     schema: Schema
     answers_text: bytes
     unit: str = ""
+    dropped: int = 0
 
 
 class MisfitError(DatasetError):
@@ -147,7 +149,8 @@ def load_rows(path: Path, schema: Schema, answers: bytes = b"", progress: Progre
         if not column or table.has(column) or can_derive(table, column)
     }
     site = own.after(replace(earlier, column=here))
-    site = replace(site, column={**site.column, schema.target: ""})
+    outcomes = [schema.target, *(column.name for column in schema.outcome_columns)]
+    site = replace(site, column={**site.column, **dict.fromkeys(outcomes, "")})
     # Predictions stay at the site, so guesses that depend on one row need no answer.
     table, _ = parse_table(table, schema, replace(site, leave_out={}))
     # Rows that may be totals or footers get a prediction and a note, but cannot make the table misfit.
@@ -295,7 +298,7 @@ def load_table(path: Path, options: TableOptions, progress: Progress = silent) -
             "%s: %d rows; left out: %d without %s, %d by the column mapping file",
             *(path, len(data), unlabelled, schema.target, site.left_out),
         )
-    return SiteData(data, schema, site.answers_text, site.table.unit)
+    return SiteData(data, schema, site.answers_text, site.table.unit, unlabelled)
 
 
 def read_mapping_file(place: Path, *, is_needed: bool) -> bytes:

@@ -41,6 +41,7 @@ def parse_table(table: Table, schema: Schema, answers: Answers) -> tuple[Table, 
     """
     entries: dict[str, SchemaColumn | tuple[TargetClass, ...]] = {column.name: column for column in schema.columns}
     entries[schema.target] = schema.classes
+    entries |= {column.name: column for column in schema.outcome_columns}
     inference = NotationInference(table, answers.reading)
     parsed, questions = _derive_columns(table, schema, answers, inference)
     parsers, derived = dict[str, CellParser](), {column.name: column for column in parsed.values()}
@@ -65,7 +66,7 @@ def parse_table(table: Table, schema: Schema, answers: Answers) -> tuple[Table, 
             questions += [replace(finding, column=name) for finding in found]
     table = replace(table, columns=(*table.columns, *derived.values()), parsed=parsed)
     questions += close_votes(table, answers)
-    if schema.target in parsed:
+    if schema.target in parsers:
         questions += _doubtful_rows(table, schema, answers, parsers)
     # Several date columns can ask for the same line, which TOML allows only once.
     return table, tuple({finding.answers: finding for finding in questions}.values())
@@ -93,7 +94,7 @@ def _derive_columns(
         cells, codes = own.cells()
         return np.array([number_in(str(cell)) for cell in cells])[codes]
 
-    for column in schema.columns:
+    for column in (*schema.columns, *schema.outcome_columns):
         if isinstance(column, NumberColumn) and not table.has(answers.column.get(column.name, column.name)):
             expression = answers.column.get(column.name, column.source)
             if can_derive(table, expression):

@@ -12,10 +12,12 @@ from itertools import accumulate, pairwise
 from typing import TypeVar
 
 from bflnode.fl.architectures import MAX_ROW
-from bflnode.fl.samples import printable
+from bflnode.fl.samples import MAX_CLASS_NAME, printable
 
 from .columns import (
+    DATE,
     Document,
+    NumberColumn,
     SchemaColumn,
     SchemaError,
     TargetClass,
@@ -45,29 +47,34 @@ class Schema:
 
     Attributes:
         target: the column that is to be predicted.
-        classes: two or more, in the order of labels.
+        classes: two or more, in the order of labels; empty for a numeric target.
         columns: what is predicted from, in the order of inputs.
         clip: scales from the centre, beyond which a number counts no further.
         version: the rules for reading cells. From 2 on, a censored value such as >60 is its limit instead of a missing
             value, a workbook's 40% is 40, and a duration is in days.
+        numeric_target: the target's unit, centre and scale, for regression; its name is `target`.
+        time: the follow-up time of survival data, which is not an input. The second of two classes is the event.
     """
 
     target: str
-    classes: tuple[TargetClass, ...]
+    classes: tuple[TargetClass, ...] = ()
     columns: tuple[SchemaColumn, ...]
     clip: float = STANDARD_CLIP
     version: int = 1
+    numeric_target: NumberColumn | None = None
+    time: NumberColumn | None = None
 
     def __post_init__(self) -> None:
         _check_version(self.version)
         check_name(self.target)
-        if len(self.classes) < 2:
-            raise SchemaError("schema.classes: name two or more, each with its target values")
+        self._check_outcome()
         if not self.columns:
             raise SchemaError("schema.columns: name the columns to predict from")
         if not 0 < self.clip < math.inf:
             raise SchemaError(f"schema.clip is {self.clip}: give a number above 0, such as {text_of(STANDARD_CLIP)}")
-        refuse_twins([self.target, *(column.name for column in self.columns)], "schema.columns has")
+        refuse_twins(
+            [self.target, *(column.name for column in (*self.columns, self.time) if column)], "schema.columns has"
+        )
         refuse_twins([one.name for one in self.classes], "schema.classes has")
         refuse_twins([value for one in self.classes for value in one.values], "schema.classes has the value")
         ranges = sorted((*one.range, one.name) for one in self.classes if not one.values)
@@ -77,10 +84,33 @@ class Schema:
         if self.features > MAX_ROW:
             raise SchemaError(f"schema.columns make {self.features} inputs, at most {MAX_ROW} are possible")
 
+    def _check_outcome(self) -> None:
+        if self.numeric_target is None:
+            if len(self.classes) < 2:
+                raise SchemaError("schema.classes: name two or more, each with its target values")
+        elif self.classes:
+            raise SchemaError("schema has both classes and numeric_target: remove one")
+        elif self.numeric_target.name != self.target or len(self.target) > MAX_CLASS_NAME:
+            raise SchemaError(
+                f"schema.numeric_target: give it the target's name, of at most {MAX_CLASS_NAME} characters"
+            )
+        if self.time is not None and len(self.classes) != 2:
+            raise SchemaError("schema.time needs two classes: list the censored class first and the event second")
+        for key, column in (("numeric_target", self.numeric_target), ("time", self.time)):
+            if column is not None and (column.transform or column.has_indicator):
+                raise SchemaError(f"schema.{key} is not an input: remove transform and indicator")
+            if column is not None and column.unit == DATE:
+                raise SchemaError(f"schema.{key} cannot be a date: use a duration")
+
     @property
     def class_names(self) -> tuple[str, ...]:
-        """In the order of labels."""
-        return tuple(one.name for one in self.classes)
+        """In the order of labels; a numeric target has one class, named after it."""
+        return tuple(one.name for one in self.classes) or (self.target,)
+
+    @property
+    def outcome_columns(self) -> tuple[NumberColumn, ...]:
+        """The numeric columns that are not inputs: the numeric target or the survival time, if there is one."""
+        return tuple(column for column in (self.numeric_target, self.time) if column is not None)
 
     @property
     def feature_names(self) -> tuple[str, ...]:
@@ -104,7 +134,9 @@ class Schema:
             **({"version": self.version} if self.version > 1 else {}),
             "target": self.target,
             "clip": plain_number(self.clip),
-            "classes": {one.name: one.to_document() for one in self.classes},
+            **({"numeric_target": self.numeric_target.to_document()} if self.numeric_target else {}),
+            **({"time": {"column": self.time.name, **self.time.to_document()}} if self.time else {}),
+            **({"classes": {one.name: one.to_document() for one in self.classes}} if self.classes else {}),
             "columns": {column.name: column.to_document() for column in self.columns},
         }
 
@@ -115,7 +147,7 @@ class Schema:
         Raises:
             SchemaError: names the entry that is wrong.
         """
-        known = ("target", "clip", "classes", "columns", "version")
+        known = ("target", "clip", "classes", "columns", "version", "numeric_target", "time")
         if not isinstance(document, Mapping) or any(key not in known for key in document):
             raise SchemaError(f"schema: the only valid keys are {', '.join(known)}")
         target, clip = document.get("target"), document.get("clip", STANDARD_CLIP)
@@ -129,6 +161,8 @@ class Schema:
             classes=_entries(document, "classes", read_class),
             columns=_entries(document, "columns", read_column),
             clip=float(clip),
+            numeric_target=_outcome("numeric_target", target, document.get("numeric_target")),
+            time=_time(document.get("time")),
         )
 
     def to_bytes(self) -> bytes:
@@ -165,6 +199,26 @@ def _check_version(version: object) -> int:
     if isinstance(version, bool) or not isinstance(version, int) or not 1 <= version <= LATEST_VERSION:
         raise SchemaError(f"schema.version: this node reads 1 to {LATEST_VERSION}: correct it, or upgrade bflnode")
     return version
+
+
+def _time(entry: object) -> NumberColumn | None:
+    if entry is None:
+        return None
+    if not isinstance(entry, Mapping) or not isinstance(entry.get("column"), str):
+        raise SchemaError('schema.time: write an entry such as { column = "days", centre = 300, scale = 200 }')
+    return _outcome("time", entry["column"], {key: value for key, value in entry.items() if key != "column"})
+
+
+def _outcome(key: str, name: str, entry: object) -> NumberColumn | None:
+    if entry is None:
+        return None
+    try:
+        column = read_column(name, entry) if isinstance(entry, Mapping) else None
+    except SchemaError as error:
+        raise SchemaError(f"schema.{key} {error}") from error
+    if not isinstance(column, NumberColumn):
+        raise SchemaError(f"schema.{key} describes a numeric column: write {{ centre = 240, scale = 50 }}")
+    return column
 
 
 def _entries(document: Mapping[str, object], key: str, read: Callable[[str, object], _Entry]) -> tuple[_Entry, ...]:

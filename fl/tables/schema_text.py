@@ -31,7 +31,11 @@ def schema_text(schema: Schema, remarks: Mapping[str, str] | None = None) -> str
         "[schema]",
         *(f"{key} = {toml_value(document[key])}" for key in ("version", "target", "clip") if key in document),
     ]
-    for key in ("classes", "columns"):
+    for key, column in (("numeric_target", schema.numeric_target), ("time", schema.time)):
+        if column is not None:
+            remark = f"  # {remarks[column.name]}" if column.name in remarks else ""
+            lines.append(f"{key} = {toml_value(_explicit(document[key]))}{remark}")
+    for key in ("classes", "columns") if schema.classes else ("columns",):
         lines += ["", f"[schema.{key}]"]
         for name, entry in document[key].items():
             remark = f"  # {remarks[name]}" if name in remarks else ""
@@ -43,7 +47,7 @@ def _explicit(entry: Document) -> Document:
     """Spell out a numeric column's centre and scale, which the canonical form omits if they are 0 and 1."""
     if "levels" in entry:
         return entry
-    first: Document = {key: entry[key] for key in ("source", "unit", "low", "high") if key in entry}
+    first: Document = {key: entry[key] for key in ("column", "source", "unit", "low", "high") if key in entry}
     return {**first, "centre": 0, "scale": 1, **entry}
 
 

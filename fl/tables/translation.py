@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 import numpy as np
 from numpy.typing import NDArray
 
-from bflnode.fl.samples import DatasetError, Labels
+from bflnode.fl.samples import MAX_TARGET, DatasetError, Labels
 
 from .answers import Answers
 from .cells import Cell, as_text, is_missing, is_missing_word, plain
@@ -144,6 +144,9 @@ def translated_labels(table: Table, schema: Schema, answers: Answers) -> tuple[L
         raise DatasetError(
             f"{table.path}: training needs the target {schema.target!r}: name its column in the column mapping file"
         )
+    if schema.numeric_target is not None:
+        found = translated(table, schema.numeric_target, answers)
+        return np.where(np.abs(found.values) <= MAX_TARGET, 0, NOTHING), found.strange
     return _places(own, class_finder(schema.classes), answers.value.get(schema.target, {}))
 
 

@@ -14,6 +14,7 @@ from dataclasses import dataclass, field
 from functools import lru_cache
 from pathlib import Path
 from typing import cast
+from zipfile import ZipFile
 
 from bflnode.consensus.blob import manifest_of
 from bflnode.consensus.economy.terms import NO_BLOB, Terms, manifest_id
@@ -261,7 +262,13 @@ def summary(path: Path) -> Summary:
 @lru_cache(maxsize=MAX_REMEMBERED)
 def _summary(path: Path, _written_ns: int, _size_bytes: int) -> Summary:
     folder = stored_folder(path)
-    return summary_of(load_shard(path)) if folder is None else Summary((0, 0, 0), (), (), 0, folder=folder)
+    return summary_of(load_shard(path, exact=False)) if folder is None else Summary((0, 0, 0), (), (), 0, folder=folder)
+
+
+def has_exact_values(path: Path) -> bool:
+    """Whether a readable dataset has the unclipped values that an analysis needs; does not load them."""
+    with ZipFile(path) as archive:
+        return {"exact_train.npy", "exact_test.npy"} <= set(archive.namelist())
 
 
 def summary_of(shard: Shard) -> Summary:

@@ -210,6 +210,61 @@ class Upgrade(Record):
     approvals: Annotated[tuple[Approval, ...], AtMost(MAX_VALIDATORS)]
 
 
+MAX_ACTIONS = 32
+"""Actions of one decision: a person reads all of them before signing."""
+
+MAX_MEMBER_NAME = 64
+
+NO_ACCOUNT = AccountId(bytes(32))
+NO_TASK = Hash(bytes(32))
+
+
+class ActionKind(IntEnum):
+    """The changes that a decision can make, with the fields of `Action` that each uses."""
+
+    ADD_MEMBER = 1
+    """Open `account` if necessary, call it `name`, and set its bonded stake to `amount`, which may be 0."""
+    REMOVE_MEMBER = 2
+    """Bar `account` permanently; its tokens go to the admission pool."""
+    REPLACE_KEY = 3
+    """Bar `account` permanently; the unused key `heir` takes its place."""
+    GRANT = 4
+    """Pay `amount` to `account`."""
+    STOP_TASK = 5
+    """Cancel `task`."""
+    RETIRE_ADMISSION = 6
+    """Refuse ADMIT and BOND from now on."""
+
+
+@dataclass(frozen=True, slots=True)
+class Action(Record):
+    """One change of a decision. Unused fields keep their defaults: optional ones would exceed `encoding.MAX_DEPTH`."""
+
+    kind: ActionKind
+    account: AccountId = NO_ACCOUNT
+    amount: Amount = 0
+    name: Annotated[str, AtMost(MAX_MEMBER_NAME)] = ""
+    heir: AccountId = NO_ACCOUNT
+    task: Hash = NO_TASK
+
+
+@dataclass(frozen=True, slots=True)
+class Decide(Record):
+    """Apply all actions, or none; see `decisions`.
+
+    Attributes:
+        number: the chain's next decision number, from 1.
+        last_height: the last block that may include the decision.
+        actions: the changes.
+        approvals: signatures of `decisions.decision_payload`, ascending by account.
+    """
+
+    number: Unsigned
+    last_height: Unsigned
+    actions: Annotated[tuple[Action, ...], AtMost(MAX_ACTIONS)]
+    approvals: Annotated[tuple[Approval, ...], AtMost(2 * MAX_VALIDATORS)] = ()
+
+
 @dataclass(frozen=True, slots=True)
 class TaskPublish(Record):
     """Order a model: the sender pays all rounds at once, and gets back what isn't earned."""

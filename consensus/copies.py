@@ -3,19 +3,21 @@
 Seen is a base or output model or another client's, of the last `copy_memory_rounds` learning rounds; a client's own
 counts unless it is of a void attempt of the same round. So does what is remembered of another task, unless the client
 trained it there itself from the same base: on few samples that gives the same bytes twice. Of equal models the one
-committed first isn't a copy.
+committed first isn't a copy. That holds across concurrent tasks too: otherwise a quick task could repeat a revealed
+model, and its author would be punished.
 
 What a settled round makes forgotten is in `settlement`.
 """
 
 from collections.abc import Callable
+from dataclasses import replace
 from functools import cache, partial
 from typing import TypeAlias
 
 from .economy.terms import sums_of
 from .economy.turns import task_index
 from .tables import MODELS, SETTLED, SeenModel, all_tasks, model_key, settled_key
-from .task import LearningRound, RoundClient
+from .task import Committed, LearningRound, Phase, RoundClient
 from .types import AccountId, BlobId, Hash
 from .workspace import Workspace
 
@@ -30,9 +32,11 @@ def find_copies(work: Workspace, current: LearningRound) -> frozenset[int]:
     others, trained = _other_tasks(work, current), cache(partial(_trained, work))
     candidates = [position for position, client in enumerate(current.clients) if client.is_candidate]
     revealed = [position for position in candidates if current.clients[position].revealed is not None]
-    for position in sorted(revealed, key=lambda index: _commit_order(current.clients[index])):
+    elsewhere = _revealed_elsewhere(work, current)
+    for position in sorted(revealed, key=lambda index: _committed(current.clients[index]).order):
         model = _model(current.clients[position])
         is_old = any(_is_old(work, other, current.clients[position], trained) for other in others)
+        is_old = is_old or any(_precedes(other, current.clients[position]) for other in elsewhere.get(model, ()))
         if model in found or is_old or _is_seen(work, current, current.clients[position]):
             copies.add(position)
         else:
@@ -47,9 +51,35 @@ def remember_models(work: Workspace, current: LearningRound) -> frozenset[int]:
     copies = find_copies(work, current)
     for position, client in enumerate(current.clients):
         if client.is_candidate and client.revealed is not None and position not in copies:
-            seen = SeenModel(client.account, current.slot.number)
-            MODELS.put(work.view, model_key(current.slot.task, client.revealed.model), seen)
+            seen = SeenModel(client.account, current.slot.number, _committed(client).height)
+            remember_model(work, current.slot.task, client.revealed.model, seen)
     return copies
+
+
+def remember_model(work: Workspace, task: Hash, model: BlobId, seen: SeenModel) -> None:
+    """Record the latest use of a model in a task, with the height of its first."""
+    earlier = MODELS.get(work.view, model_key(task, model)) or seen
+    MODELS.put(work.view, model_key(task, model), replace(seen, height=min(seen.height, earlier.height)))
+
+
+def ordering_height(work: Workspace) -> int:
+    """What a COMMIT or a seen model records of this block; 0 where one round runs at a time."""
+    return work.context.height if work.rules.runs_concurrently else 0
+
+
+def _revealed_elsewhere(work: Workspace, current: LearningRound) -> dict[BlobId, list[RoundClient]]:
+    """Models of other tasks that are public already, but are not remembered until their REVEAL ends."""
+    found: dict[BlobId, list[RoundClient]] = {}
+    for other in work.rounds:
+        for client in other.clients if other.slot != current.slot and other.phase is Phase.REVEAL else ():
+            if client.revealed is not None:
+                found.setdefault(client.revealed.model, []).append(client)
+    return found
+
+
+def _precedes(first: RoundClient, second: RoundClient) -> bool:
+    is_retrained = (first.account, first.base) == (second.account, second.base)
+    return _committed(first).height < _committed(second).height and not is_retrained
 
 
 def _other_tasks(work: Workspace, current: LearningRound) -> tuple[Hash, ...]:
@@ -76,15 +106,16 @@ def _is_old(work: Workspace, task: Hash, client: RoundClient, trained: Callable[
     A model that became a cluster's output is also a base of the round after.
     """
     seen = MODELS.get(work.view, model_key(task, _model(client)))
-    if seen is None:
+    if seen is None or seen.height > _committed(client).height:
         return False
     return all((client.account, client.base, _model(client)) not in trained(task, seen.number - ago) for ago in (0, 1))
 
 
 def _trained(work: Workspace, task: Hash, number: int) -> _Trained:
-    """Who made which model of what in a settled round. A large record, so it is read once for all clients."""
+    """Who made which model of what in a round. A large record, so it is read once for all clients."""
     settled = SETTLED.get(work.view, settled_key(task, number))
-    clients = () if settled is None else settled.clients
+    record = settled or work.round_of(task)
+    clients = () if record is None else record.clients
     return frozenset((entry.account, entry.base, entry.revealed.model) for entry in clients if entry.revealed)
 
 
@@ -93,6 +124,6 @@ def _model(client: RoundClient) -> BlobId:
     return client.revealed.model
 
 
-def _commit_order(client: RoundClient) -> int:
+def _committed(client: RoundClient) -> Committed:
     assert client.committed is not None, "a candidate has committed"
-    return client.committed.order
+    return client.committed

@@ -24,10 +24,10 @@ from .tables import (
     PARTICIPANTS,
     SETTLED,
     TASKS,
-    current_round,
     current_rules,
     current_validators,
     participant_key,
+    running_rounds,
     settled_key,
 )
 from .task import (
@@ -289,8 +289,7 @@ def duties(
         if is_client and _may_register(reader, opened, account):
             owed.append(Register(opened.id, opened.specification, opened.terms))
         owed += _contract_duties(reader, opened, account)
-    current = current_round(reader)
-    if current is not None:
+    for current in running_rounds(reader):
         task = TASKS.get(reader, current.slot.task)
         assert task is not None, "a learning round has a task"
         participant = PARTICIPANTS.get(reader, participant_key(task.id, account))
@@ -426,7 +425,11 @@ def _probe_duty(current: LearningRound, specification: TaskSpecification, accoun
 
 def _train_duty(current: LearningRound, task: Task, participant: Participant | None, account: AccountId) -> list[Duty]:
     position = current.position_of(account)
-    if position is None or current.clients[position].committed is not None:
+    if (
+        position is None
+        or current.clients[position].committed is not None
+        or not current.clients[position].is_candidate
+    ):
         return []
     assert participant is not None, "who is in a learning round has registered"
     base, deadline_ms = current.clients[position].base, current.deadline_header_ms

@@ -18,6 +18,9 @@ from .tables import (
     current_validators,
     is_contract,
     present_validators,
+    round_of,
+    running_rounds,
+    task_beacon,
 )
 from .task import LINE_LENGTH, LearningRound, Phase, ProbeMode, Task
 from .transaction import Slot
@@ -70,12 +73,13 @@ def in_turn(validators: ValidatorSet, turn: int) -> AccountId:
 def current_leader(reader: StateReader, height: int, round_: int) -> AccountId:
     """Who may propose in a round of agreement on the block that follows a state.
 
-    While a contract has its turn, all blocks are led by stake: else a few could lead them by a task of their own. Of
+    While only contracts run, all blocks are led by stake: else a few could lead them by a task of their own. Of
     aggregators that may act the last one leads: those before it have had their chance. One that isn't in the last
     commit is probably gone, and would cost a time-out.
     """
-    learning = current_round(reader)
-    if learning is not None and is_contract(reader, learning.slot.task):
+    running = running_rounds(reader)
+    learning = next((current for current in running if not is_contract(reader, current.slot.task)), None)
+    if running and learning is None:
         return leader((), current_validators(reader), None, height=height, round_=round_)
     acting = None
     if learning is not None and learning.phase is Phase.AGGREGATE:
@@ -145,14 +149,14 @@ def aggregator_line(
 
 def aggregators(reader: StateReader, slot: Slot) -> tuple[AccountId, ...]:
     """The line of aggregators of a learning round: the recorded one while it runs, else what it would be now."""
-    current = current_round(reader)
+    current, task = round_of(reader, slot.task) or current_round(reader), TASKS.get(reader, slot.task)
     if current is not None and current.slot == slot:
         return tuple(member.account for member in current.line)
     earlier = () if current is None else current.committee
     return aggregator_line(
         current_queue(reader),
         current_validators(reader),
-        current_beacon(reader),
+        current_beacon(reader) if task is None else task_beacon(reader, task),
         slot,
         earlier if current_rules(reader).draws_line_by_scale else None,
     )

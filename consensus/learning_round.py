@@ -18,7 +18,7 @@ from typing import assert_never
 from .aggregation import accept_aggregation, line_position
 from .availability import available_models, has_quorum_voted, is_availability_known
 from .bitmaps import is_bitmap
-from .copies import remember_models
+from .copies import ordering_height, remember_models
 from .economy.aggregators import miss_turn
 from .economy.terms import update_bytes
 from .registration import expire_registrations, open_next, tick
@@ -37,6 +37,7 @@ from .tables import (
     current_validators,
     is_away,
     participant_key,
+    task_beacon,
 )
 from .task import (
     Attestation,
@@ -66,7 +67,7 @@ from .transaction import (
     Transaction,
     model_commitment,
 )
-from .types import AccountId, BlobId, TransactionId
+from .types import AccountId, BlobId, Hash, TransactionId
 from .verdict import verdict_on
 from .workspace import EventKind, Workspace
 
@@ -87,8 +88,9 @@ class _Ending:
 def advance(work: Workspace) -> None:
     """Step 1 of a block: move the clocks, by at most `max_step_ms`."""
     tick(work)
-    current = work.round
-    if current is not None:
+    for current in work.rounds:
+        if work.rules.runs_concurrently and (task := work.task(current.slot.task)).beacon is None:
+            work.put_task(replace(task, beacon=current_beacon(work.view)))
         clock_ms = current.clock_ms + step_ms(work, current)
         work.put_round(replace(current, header_ms=work.context.time_ms, clock_ms=clock_ms))
     if not work.rules.takes_before_expiring:
@@ -135,11 +137,17 @@ def close_early(work: Workspace) -> None:
     if work.rules.has_contracts:
         expire_registrations(work)
     while True:
-        current = work.round
-        if current is None:
-            if not open_next(work) and not (work.rules.takes_before_expiring and expire_registrations(work)):
-                return
-        elif PHASES[current.phase].is_complete(work, current):
+        for current in work.rounds:
+            _close_phases(work, current.slot.task)
+        if work.rounds and not work.rules.runs_concurrently:
+            return
+        if not open_next(work) and not (work.rules.takes_before_expiring and expire_registrations(work)):
+            return
+
+
+def _close_phases(work: Workspace, task: Hash) -> None:
+    while (current := work.round_of(task)) is not None:
+        if PHASES[current.phase].is_complete(work, current):
             PHASES[current.phase].close(work, current)
         elif work.rules.takes_before_expiring and current.clock_ms >= current.deadline_ms:
             PHASES[current.phase].expire(work, current)
@@ -166,8 +174,11 @@ def _commit(work: Workspace, sender: AccountId, body: Commit, transaction: Trans
     position = _client_position(current, sender)
     if current.clients[position].committed is not None:
         raise Rejection(Reason.DUPLICATE, sender=sender)
+    if not current.clients[position].is_candidate:
+        raise Rejection(Reason.NOT_PARTICIPANT, sender=sender, fault="it has left the task")
     order = sum(client.committed is not None for client in current.clients)
-    committed = Committed(body.commitment, order, transaction, masking_key(work.task(body.slot.task), current, body))
+    key = masking_key(work.task(body.slot.task), current, body)
+    committed = Committed(body.commitment, order, transaction, key, ordering_height(work))
     if work.rules.waits_by_heads:
         _note_pace(work, current, sender)
     _put_client(work, current, position, replace(current.clients[position], committed=committed))
@@ -188,7 +199,7 @@ def _has_committed(client: RoundClient) -> bool:
 
 
 def _all_committed(work: Workspace, current: LearningRound) -> bool:
-    return all(map(_has_committed, current.clients)) and has_probe(work, current)
+    return all(_has_committed(client) for client in current.clients if client.is_candidate) and has_probe(work, current)
 
 
 def _is_commit_ripe(work: Workspace, current: LearningRound) -> bool:
@@ -251,7 +262,7 @@ def _close_reveal(work: Workspace, current: LearningRound) -> None:
     left = _exclude(current, Exclusion.NO_REVEAL, lambda _, client: not _has_revealed(client))
     copies = remember_models(work, left)
     left = _exclude(left, Exclusion.COPY, lambda position, _: position in copies)
-    seed = salts_hash("probe", current_beacon(work.view), left)
+    seed = salts_hash("probe", task_beacon(work.view, work.task(current.slot.task)), left)
     _go_on(work, replace(left, probe_seed=seed), Phase.AVAILABLE, "revealed a model of their own")
 
 
@@ -355,7 +366,7 @@ def _find_round(work: Workspace, sender: AccountId, body: RoundBody, phase: Phas
     task = TASKS.get(work.view, slot.task)
     if task is None:
         raise Rejection(Reason.UNKNOWN_TASK, task=slot.task)
-    current = work.round
+    current = work.round_of(slot.task)
     if current is None or current.slot != slot:
         kind = Premature if _may_come(work, task, slot, sender, body) else Rejection
         expected = f"{task.round}.{task.slot.attempt}"

@@ -26,6 +26,7 @@ from .block import (
 from .economy import valuation
 from .economy.aggregators import next_end_ms
 from .economy.terms import approval_time_ms, terms_in_force
+from .economy.treasury import sweep_treasury
 from .economy.turns import index_tasks
 from .edition import FIRST_EDITION, rules_of
 from .finality import verify_commit as verify_commit  # as released, importable from here
@@ -59,10 +60,10 @@ from .tables import (
     Tokens,
     Validators,
     current_beacon,
-    current_round,
     current_rules,
     current_validators,
     previous_validators,
+    running_rounds,
 )
 from .task import Task, TaskStatus
 from .transaction import (
@@ -239,10 +240,9 @@ def next_deadline_ms(genesis: Genesis, reader: StateReader) -> int | None:
     A block moves the clocks by at most `max_step_ms`, so a deadline further away than that needs blocks in between:
     then it is the time of the first of them. Long waits for participants need only the heartbeat.
     """
-    current, has_contracts = current_round(reader), current_rules(reader).has_contracts
-    waits = [] if current is None else [(current.header_ms, next_end_ms(reader, current) - current.clock_ms)]
+    waits = [(current.header_ms, next_end_ms(reader, current) - current.clock_ms) for current in running_rounds(reader)]
     due: list[int] = []
-    if current is None or has_contracts:
+    if not waits or current_rules(reader).has_contracts:
         waits += valuation.waits(reader)
         due += registration.block_times_ms(genesis.parameters, reader)
     step_ms = genesis.parameters.max_step_ms
@@ -295,6 +295,7 @@ def _finish(work: Workspace, reader: StateReader) -> Execution:
     close_early(work)
     if work.rules.has_contracts:
         valuation.expire(work)
+    sweep_treasury(work)
     refresh_validators(work)
     voted = VALIDATORS.get(reader)
     assert voted is not None, "every state has validators"

@@ -7,24 +7,23 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
+from .copies import ordering_height, remember_model
 from .economy import valuation
 from .economy.aggregators import draw_places
 from .economy.book import is_barred, note_task
 from .economy.terms import NO_BLOB, sums_of
-from .economy.turns import begin_turn, by_turn, leave_task, open_tasks
+from .economy.turns import begin_turn, by_turn, has_place, leave_task, open_tasks
 from .edition import Rules
 from .genesis import Parameters
 from .rejection import Reason, Rejection
 from .state import StateReader
 from .sums import previous_round, state_after
 from .tables import (
-    MODELS,
     PARTICIPANTS,
     TASKS,
     SeenModel,
     current_rules,
     current_validators,
-    model_key,
     participant_key,
 )
 from .task import (
@@ -100,7 +99,7 @@ def register(work: Workspace, sender: AccountId, body: TaskRegister) -> None:
 
 
 def leave(work: Workspace, sender: AccountId, body: TaskLeave) -> None:
-    """Take a client out from the next learning round on.
+    """Take a client out from the next learning round on; with `Rules.skips_leavers` at once unless it has committed.
 
     Raises:
         Rejection: UNKNOWN_TASK, NOT_PARTICIPANT.
@@ -117,6 +116,13 @@ def leave(work: Workspace, sender: AccountId, body: TaskLeave) -> None:
     # Its time was over long ago, maybe, while it only waited for its turn.
     lacks_client = work.rules.has_contracts and _has_enough(task) and not _has_enough(left)
     work.put_task(waiting_from_now(work, left) if lacks_client else left)
+    current = work.round_of(task.id)
+    if work.rules.skips_leavers and current is not None:
+        clients = (
+            replace(one, exclusion=Exclusion.NO_COMMIT) if one.account == sender and one.committed is None else one
+            for one in current.clients
+        )
+        work.put_round(replace(current, clients=tuple(clients)))
 
 
 def largest_cluster(labels: Sequence[int]) -> int:
@@ -183,10 +189,9 @@ def open_next(work: Workspace) -> bool:
 
     Where there is none, clocks that stood still while another task ran go on from now.
     """
-    assert work.round is None, "one task runs at a time"
     waiting = _waiting(work.view)
     for task in by_turn(work.view, waiting) if work.rules.has_contracts else waiting:
-        if _has_enough(task):
+        if _has_enough(task) and has_place(work, task):
             if work.rules.has_contracts:
                 begin_turn(work, task)
             open_round(work, task)
@@ -257,7 +262,7 @@ def open_round(work: Workspace, task: Task) -> None:
     if len(reliable := [one for one in participants if one.account not in task.sitting_out]) >= task.fewest_clients:
         participants = reliable
     for participant in participants:
-        MODELS.put(work.view, model_key(task.id, participant.base), SeenModel(None, task.round))
+        remember_model(work, task.id, participant.base, SeenModel(None, task.round, ordering_height(work)))
     now_ms = work.context.time_ms
     opened = LearningRound(
         slot=task.slot,
@@ -291,7 +296,7 @@ def end_task(work: Workspace, task: Task, status: TaskStatus) -> None:
 
     What learning rounds have earned by the worth of models is paid once that is known.
     """
-    assert work.round is None or work.round.slot.task != task.id, "its learning round has ended"
+    assert work.round_of(task.id) is None, "its learning round has ended"
     refund = task.escrow - task.reserved
     work.credit(task.requester, refund)
     is_cancelled = task.terms is not None and status is TaskStatus.CANCELLED

@@ -23,9 +23,11 @@ def dismiss(work: Workspace, account: AccountId) -> None:
 
     Committee and clients stay as they were at OPEN: a verdict must not depend on who is punished meanwhile.
     """
-    current = work.round
-    if current is None:
-        return
+    for current in work.rounds:
+        _dismiss_from(work, current, account)
+
+
+def _dismiss_from(work: Workspace, current: LearningRound, account: AccountId) -> None:
     if has_places(work, current):
         give_up_place(work, current, account, "tombstoned")
         return
@@ -86,7 +88,7 @@ def replace_aggregator(work: Workspace, current: LearningRound, why: str) -> Lea
         void(work, current, NO_AGGREGATOR)
         return None
     restart(work, replace(current, acting=current.acting + 1))
-    return work.round
+    return work.round_of(current.slot.task)
 
 
 def has_places(work: Workspace, current: LearningRound) -> bool:

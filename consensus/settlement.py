@@ -6,6 +6,7 @@ The arithmetic of payouts is in `rewards`; when a round ends is decided in `lear
 from collections import Counter
 from dataclasses import replace
 
+from .copies import ordering_height, remember_model
 from .economy.aggregators import packing_queue, put_packing_queue
 from .economy.book import standing
 from .economy.division import Division, Share, divide, divide_alike, is_by_worth
@@ -22,15 +23,16 @@ from .tables import (
     SETTLED,
     Beacon,
     SeenModel,
-    current_beacon,
     current_validators,
     model_key,
     participant_key,
     settled_key,
+    task_beacon,
 )
 from .task import (
     MAX_ATTEMPTS,
     MISSES_BEFORE_LEAVING,
+    RESTART_MS,
     Aggregation,
     Exclusion,
     LearningRound,
@@ -68,6 +70,8 @@ def void(work: Workspace, current: LearningRound, why: str) -> None:
         return
     _end_turn(work, current)
     _score(work, current, ())
+    if work.rules.skips_leavers:
+        task = _count_misses(work, current, task)
     again = retry_without_dropouts(task, current) or replace(task, attempt=task.attempt + 1, sitting_out=())
     if again.attempt < MAX_ATTEMPTS and not task.is_cancelled:
         (wait_for_turn if work.rules.has_contracts else open_round)(work, again)
@@ -104,10 +108,13 @@ def settle(work: Workspace, current: LearningRound) -> None:
     _score(work, current, current.included)
     task = _update_participants(work, current, aggregation, task)
     for output in aggregation.outputs:
-        MODELS.put(work.view, model_key(task.id, output), SeenModel(None, current.slot.number))
+        remember_model(work, task.id, output, SeenModel(None, current.slot.number, ordering_height(work)))
     _forget_models(work, current)
     _update_queue(work, current, aggregation, task)
-    BEACON.put(work.view, Beacon(salts_hash("beacon", current_beacon(work.view), current)))
+    beacon = salts_hash("beacon", task_beacon(work.view, task), current)
+    BEACON.put(work.view, Beacon(beacon))
+    if work.rules.runs_concurrently:
+        task = replace(task, beacon=beacon)
 
     work.note(EventKind.ROUND_SETTLED, current.slot, f"{len(current.included)} models", account=aggregation.aggregator)
     _end_turn(work, current)
@@ -133,7 +140,7 @@ def _end_turn(work: Workspace, current: LearningRound) -> None:
     """End the running learning round; where tasks take turns its requester has used its time."""
     if work.rules.has_contracts:
         charge_turn(work, current)
-    work.drop_round()
+    work.drop_round(current.slot.task)
 
 
 def _divide(work: Workspace, current: LearningRound, aggregation: Aggregation, task: Task) -> Division:
@@ -176,19 +183,29 @@ def _update_participants(work: Workspace, current: LearningRound, aggregation: A
         for position, label in zip(current.included, aggregation.labels, strict=True)
     }
     newcomers = aggregation.outputs[largest_cluster(aggregation.labels)]
+    for key, participant in PARTICIPANTS.scan(work.view, task.id):
+        PARTICIPANTS.put(work.view, key, replace(participant, base=bases.get(participant.account, newcomers)))
+    return _count_misses(work, current, task)
+
+
+def _count_misses(work: Workspace, current: LearningRound, task: Task) -> Task:
+    """Take out who has missed too many attempts in a row, or has broken too many commitments."""
     missed = {client.account: client.exclusion is Exclusion.NO_COMMIT for client in current.clients}
     left = 0
     for key, participant in PARTICIPANTS.scan(work.view, task.id):
-        updated = replace(participant, base=bases.get(participant.account, newcomers))
+        updated = participant
         if participant.account in missed:
-            updated = _count_miss(updated, missed[participant.account])
+            updated = _count_miss(participant, missed[participant.account])
+            if work.rules.skips_leavers:
+                updated = _allow_restart(current, task, participant, updated)
         if task.terms is not None and has_broken_too_often(updated):
             updated = replace(updated, is_leaving=True)
         if updated.is_leaving and not participant.is_leaving:
             left += 1
             why = "no COMMIT three times in a row" if updated.misses else "commitments that it didn't keep"
             work.note(EventKind.CLIENT_LEFT, current.slot, why, account=updated.account)
-        PARTICIPANTS.put(work.view, key, updated)
+        if updated != participant:
+            PARTICIPANTS.put(work.view, key, updated)
     return replace(task, clients=task.clients - left)
 
 
@@ -197,6 +214,15 @@ def _count_miss(participant: Participant, has_missed: bool) -> Participant:
     if misses < MISSES_BEFORE_LEAVING or participant.is_leaving:
         return replace(participant, misses=min(misses, MISSES_BEFORE_LEAVING))
     return replace(participant, misses=misses, is_leaving=True)
+
+
+def _allow_restart(current: LearningRound, task: Task, before: Participant, after: Participant) -> Participant:
+    """Keep a client whose misses span less time than a restart takes. One that has left collects no misses."""
+    if before.is_leaving:
+        return before
+    since_ms = (before.missing_since_ms or current.opened_header_ms) if after.misses else 0
+    is_brief = current.header_ms - since_ms < min(RESTART_MS, task.specification.deadlines.commit_ms)
+    return replace(before if after.is_leaving and is_brief else after, missing_since_ms=since_ms)
 
 
 def _forget_models(work: Workspace, current: LearningRound) -> None:

@@ -130,7 +130,8 @@ def _awaited_until_ms(work: Workspace, current: LearningRound) -> int:
     """When the last client whose COMMIT is missing has had its time, by its own pace and by that of most others."""
     if current.phase is not Phase.COMMIT:
         return 0
-    own_ms = max((client.patience_ms for client in current.clients if client.committed is None), default=0)
+    missing = (client for client in current.clients if client.is_candidate and client.committed is None)
+    own_ms = max((client.patience_ms for client in missing), default=0)
     elapsed_ms = current.clock_ms - current.opened_header_ms
     if have_most_acted(work, current, lambda client: client.committed is not None):
         most_ms = max(SLOWEST * elapsed_ms, work.genesis.parameters.max_step_ms)

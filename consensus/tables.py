@@ -200,6 +200,8 @@ class SeenModel(Record):
 
     owner: AccountId | None
     number: Unsigned
+    height: Unsigned = 0
+    """Of its first COMMIT or use in the task, where rounds run concurrently: see `copies`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -309,8 +311,23 @@ def current_beacon(reader: StateReader) -> Hash:
     return record.value
 
 
+def task_beacon(reader: StateReader, task: Task) -> Hash:
+    """The beacon for a task's draws: its own once it has one, which no other task can influence."""
+    return task.beacon or current_beacon(reader)
+
+
+def running_rounds(reader: StateReader) -> tuple[LearningRound, ...]:
+    """The learning rounds that run, in the order of their tasks' ids."""
+    return tuple(record for _, record in ROUNDS.scan(reader))
+
+
+def round_of(reader: StateReader, task: Hash) -> LearningRound | None:
+    """The running learning round of a task."""
+    return ROUNDS.get(reader, task)
+
+
 def current_round(reader: StateReader) -> LearningRound | None:
-    """The learning round that runs; only one task runs at a time."""
+    """The first of `running_rounds`, and the only one without `Rules.runs_concurrently`."""
     return next((record for _, record in ROUNDS.scan(reader)), None)
 
 

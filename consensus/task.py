@@ -68,6 +68,9 @@ places, and a month in all of them costs as much as a day."""
 MISSES_BEFORE_LEAVING = 3
 """Learning rounds in a row without a COMMIT after which a client leaves the task."""
 
+RESTART_MS = 300_000
+"""How long a client may miss quick rounds without leaving, if the task allows as long for training: time to reboot."""
+
 MOST_MEDIAN_SAMPLES = 4
 """A client's samples count as at most so many times the median: one of ten that claims any number weighs 4 of 13."""
 
@@ -152,6 +155,8 @@ class Task(Record):
     """Masked attempts at this learning round that were repeated with fewer clients; they do not count as VOID."""
     sitting_out: Annotated[tuple[AccountId, ...], AtMost(MAX_CLIENTS)] = ()
     """The clients that caused those retries, and that the next attempt omits."""
+    beacon: Hash | None = None
+    """Where rounds run concurrently: the chain's beacon at its first round, then that of its own last settled one."""
 
     @classmethod
     def begin(
@@ -233,6 +238,8 @@ class Participant(Record):
     """How long after OPEN its last COMMIT came, in header time; 0 before the first since it registered."""
     included: Unsigned = 0
     """Learning rounds whose aggregation has a model of its; counted in contracts."""
+    missing_since_ms: Milliseconds = 0
+    """Header time at which the first of its `misses` opened, where `Rules.skips_leavers` holds."""
 
 
 class Exclusion(IntEnum):
@@ -265,6 +272,8 @@ class Committed(Record):
     transaction: TransactionId
     key: Hash | None = None
     """The client's X25519 public key in a masked task."""
+    height: Unsigned = 0
+    """Of the block with the COMMIT, where rounds run concurrently: it orders the COMMITs of different tasks."""
 
 
 def class_bitmap(histogram: tuple[int, ...]) -> bytes:
@@ -346,7 +355,7 @@ class Attestation(Record):
 
 @dataclass(frozen=True, slots=True)
 class LearningRound(Record):
-    """The learning round that runs now."""
+    """A learning round that runs now."""
 
     slot: Slot
     phase: Phase

@@ -21,8 +21,8 @@ from .tables import (
     Queue,
     Stake,
     current_queue,
-    current_round,
     current_rules,
+    running_rounds,
 )
 from .task import LearningRound, Task
 from .transaction import Slot
@@ -76,19 +76,21 @@ class Event:
 class Workspace:
     """A state with changes on top, on which one block is executed.
 
-    Callers check everything before they change anything, so a rejected transaction leaves nothing behind. The running
-    learning round is kept decoded and written once, in `changes`: it is the one large record, and most transactions of
-    a block change it.
+    Callers check everything before they change anything, so a rejected transaction leaves nothing behind. Running
+    learning rounds are kept decoded and written once, in `changes`: they are the large records, and most transactions
+    of a block change one.
 
     Attributes:
         genesis: the chain's parameters.
         context: of the block.
         rules: the corrected rules that the block follows.
-        view: the state with the changes so far, but those of the running learning round.
+        view: the state with the changes so far, but those of running learning rounds.
         events: what happened so far, in order.
         changed_stakes: whose stake changed since `staking` chose the validators.
         ended_committee: of the learning round that ended last in this block; empty if none did.
-        parent_clock_ms: the running learning round's clock as the parent left it; 0 if none ran.
+        ended_committees: the same for each task.
+        parent_clocks_ms: the clock of each task's learning round as the parent left it.
+        parent_clock_ms: the first of those; 0 if none ran.
     """
 
     def __init__(self, genesis: Genesis, context: BlockContext, reader: StateReader) -> None:
@@ -99,40 +101,49 @@ class Workspace:
         self.events: list[Event] = []
         self.changed_stakes: set[AccountId] = set()
         self.ended_committee: tuple[Validator, ...] = ()
-        self._round = current_round(reader)
-        self.parent_clock_ms = 0 if self._round is None else self._round.clock_ms
-        self._is_round_changed = False
+        self.ended_committees: dict[Hash, tuple[Validator, ...]] = {}
+        self._rounds = {current.slot.task: current for current in running_rounds(reader)}
+        self.parent_clocks_ms = {task: current.clock_ms for task, current in self._rounds.items()}
+        self.parent_clock_ms = next(iter(self.parent_clocks_ms.values()), 0)
+        self._changed_rounds: set[Hash] = set()
+
+    @property
+    def rounds(self) -> tuple[LearningRound, ...]:
+        """The learning rounds that run, in the order of their tasks' ids."""
+        return tuple(self._rounds[task] for task in sorted(self._rounds))
 
     @property
     def round(self) -> LearningRound | None:
-        """The learning round that runs."""
-        return self._round
+        """The first of `rounds`, and the only one without `Rules.runs_concurrently`."""
+        return next(iter(self.rounds), None)
+
+    def round_of(self, task: Hash) -> LearningRound | None:
+        """The running learning round of a task."""
+        return self._rounds.get(task)
 
     def put_round(self, current: LearningRound) -> None:
-        """Record the running learning round's new state."""
-        assert self._round is None or self._round.slot.task == current.slot.task, "one task runs at a time"
-        self._round = current
-        self._is_round_changed = True
+        """Record a running learning round's new state."""
+        assert self.rules.runs_concurrently or self._rounds.keys() <= {current.slot.task}, "one task runs at a time"
+        self._rounds[current.slot.task] = current
+        self._changed_rounds.add(current.slot.task)
 
     @property
     def are_stakes_changed(self) -> bool:
         """Whether a stake changed since `staking` chose the validators."""
         return bool(self.changed_stakes)
 
-    def drop_round(self) -> None:
-        """End the running learning round."""
-        assert self._round is not None
-        ROUNDS.delete(self.view, self._round.slot.task)
-        self.ended_committee = self._round.committee
-        self._round = None
-        self._is_round_changed = False
+    def drop_round(self, task: Hash | None = None) -> None:
+        """End the running learning round of a task, by default `round`."""
+        task = task or min(self._rounds)
+        ROUNDS.delete(self.view, task)
+        self.ended_committee = self.ended_committees[task] = self._rounds.pop(task).committee
+        self._changed_rounds.discard(task)
 
     def changes(self) -> Changes:
-        """All changes so far, the running learning round's among them."""
-        if self._is_round_changed:
-            assert self._round is not None
-            ROUNDS.put(self.view, self._round.slot.task, self._round)
-            self._is_round_changed = False
+        """All changes so far, those of running learning rounds among them."""
+        for task in sorted(self._changed_rounds):
+            ROUNDS.put(self.view, task, self._rounds[task])
+        self._changed_rounds.clear()
         return self.view.changes
 
     def task(self, task: Hash) -> Task:

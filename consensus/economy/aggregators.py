@@ -18,10 +18,10 @@ from bflnode.consensus.tables import (
     QUEUE,
     TASKS,
     Queue,
-    current_beacon,
     current_queue,
     current_rules,
     current_validators,
+    task_beacon,
 )
 from bflnode.consensus.task import MAX_PLACES, LearningRound, Phase, Task
 from bflnode.consensus.types import AccountId
@@ -66,8 +66,9 @@ def draw_places(work: Workspace, task: Task, *, without: AccountId | None = None
         without: who gets no place.
     """
     members = tuple(entry for entry in current_validators(work.view).validators if entry.account != without)
-    validators, beacon = ValidatorSet(members), current_beacon(work.view)
-    earlier = work.ended_committee if work.rules.draws_line_by_scale else None
+    validators, beacon = ValidatorSet(members), task_beacon(work.view, task)
+    ended = work.ended_committees.get(task.id, ()) if work.rules.runs_concurrently else work.ended_committee
+    earlier = ended if work.rules.draws_line_by_scale else None
     if task.terms is None or task.terms.election is Election.CACC:
         return aggregator_line(packing_queue(work.view, task), validators, beacon, task.slot, earlier)
     if task.terms.election is Election.STAKE:
@@ -93,7 +94,10 @@ def require_place(work: Workspace, current: LearningRound, sender: AccountId, st
     place = places.index(sender)
     if current.aggregation is not None and place >= places.index(current.aggregation.aggregator):
         raise Rejection(Reason.DUPLICATE, sender=sender)
-    wait_ms = current.opened_ms + place * start_ms - max(work.parent_clock_ms, current.opened_ms)
+    parent_ms = (
+        work.parent_clocks_ms.get(current.slot.task, 0) if work.rules.runs_concurrently else work.parent_clock_ms
+    )
+    wait_ms = current.opened_ms + place * start_ms - max(parent_ms, current.opened_ms)
     if wait_ms > 0:
         raise Premature(Reason.NOT_AGGREGATOR, sender=sender, place=place, wait_ms=wait_ms)
 

@@ -9,11 +9,12 @@ than a third of the stake is honest and has them, so the requester may go offlin
 
 from dataclasses import replace
 
+from bflnode.consensus.edition import Rules
 from bflnode.consensus.quorum import ValidatorSet
 from bflnode.consensus.registration import end_task, waiting_from_now
 from bflnode.consensus.rejection import Reason, Rejection
 from bflnode.consensus.state import StateReader
-from bflnode.consensus.tables import ADMISSION_POOL, TASKS, Tokens, current_validators
+from bflnode.consensus.tables import ADMISSION_POOL, TASKS, Tokens, current_rules, current_validators
 from bflnode.consensus.task import Task, TaskStatus
 from bflnode.consensus.transaction import TaskAccept, TaskCancel, TaskPublish
 from bflnode.consensus.types import MAX_VALIDATORS, TOKEN, AccountId, Amount, Hash, TransactionId
@@ -32,15 +33,24 @@ PUBLISHING_PRICE = TOKEN // 10
 DOUBLES_EVERY = 8
 """So many open contracts double the price: to hold all places costs 204 tokens, and not 6."""
 
+ROUNDS_PER_PRICE = 200
+"""Rounds that one publishing price pays for. The state archives each for ever: 2 kB with five clients."""
 
-def publishing_price(reader: StateReader) -> Amount:
+
+def publishing_price(reader: StateReader, rounds: int = 1) -> Amount:
     """What publishing a task costs now, beside its reward."""
-    return PUBLISHING_PRICE << len(_open_contracts(reader)) // DOUBLES_EVERY
+    price = PUBLISHING_PRICE << len(_open_contracts(reader)) // DOUBLES_EVERY
+    return price * price_factor(current_rules(reader), rounds)
+
+
+def price_factor(rules: Rules, rounds: int) -> int:
+    """How many times a task with so many rounds pays the publishing price."""
+    return -(-rounds // ROUNDS_PER_PRICE) if rules.prices_state else 1
 
 
 def cost(reader: StateReader, body: TaskPublish) -> Amount:
     """What a requester pays in all: the reward of all learning rounds, and the price of publishing."""
-    return body.specification.rounds * body.specification.reward + publishing_price(reader)
+    return body.specification.rounds * body.specification.reward + publishing_price(reader, body.specification.rounds)
 
 
 def check_publish(work: Workspace, sender: AccountId, body: TaskPublish) -> None:
@@ -69,7 +79,7 @@ def publish(work: Workspace, sender: AccountId, body: TaskPublish, transaction: 
     """Take a task that has been checked and paid: it waits for validators to accept it. Its id is the transaction's."""
     pool = ADMISSION_POOL.get(work.view)
     assert pool is not None, "every state has an admission pool"
-    ADMISSION_POOL.put(work.view, Tokens(pool.amount + publishing_price(work.view)))
+    ADMISSION_POOL.put(work.view, Tokens(pool.amount + publishing_price(work.view, body.specification.rounds)))
     task = Task.begin(
         Hash(transaction),
         task_index(work.view).published,

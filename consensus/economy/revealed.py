@@ -33,7 +33,7 @@ def aggregate_again(work: Workspace, current: LearningRound, task: Task) -> None
         current: the attempt that failed.
         task: the contract, with the number of the next attempt.
     """
-    work.drop_round()
+    work.drop_round(task.id)
     work.put_task(task)
     again = replace(
         current.with_places(draw_places(work, task)),

@@ -1,7 +1,7 @@
 """Which tasks are open, and whose turn is next where all of them take turns.
 
-One learning round runs at a time. The next one is of the requester whose tasks have used the least time so far: by
-waiting time alone, somebody with many slow tasks would keep the others waiting.
+A limited number of learning rounds run at a time. The next one is of the requester whose tasks have used the least time
+so far: by waiting time alone, somebody with many slow tasks would keep the others waiting.
 
 What belongs here: the index of open tasks, and the time that requesters have used. How a task opens and ends is in
 `registration`.
@@ -20,6 +20,12 @@ from .tables import MAX_REMEMBERED_TASKS, OPEN_TASKS, REQUESTERS, TASK_QUEUES, O
 
 ENDED = frozenset({TaskStatus.DONE, TaskStatus.CANCELLED})
 """What becomes of every task."""
+
+MAX_RUNNING = 16
+"""Learning rounds that run at once: every block writes each of them."""
+
+MAX_RUNNING_OF_REQUESTER = 2
+"""Those of one requester: a quick task can pass its slow one, and it takes eight requesters to fill all places."""
 
 NO_REQUESTER = Requester(used_ms=0, ended=0)
 
@@ -65,6 +71,16 @@ def leave_task(work: Workspace, task: Task) -> None:
     left = tuple(other for other in index.open if other != task.id)
     OPEN_TASKS.put(work.view, replace(index, open=left, ended=(*index.ended, task.id)[-MAX_REMEMBERED_TASKS:]))
     TASK_QUEUES.delete(work.view, task.id)
+
+
+def has_place(work: Workspace, task: Task) -> bool:
+    """Whether a task may open a round beside those that run. Tasks without terms share the packing queue: one runs."""
+    running = [work.task(current.slot.task) for current in work.rounds]
+    return (
+        len(running) < (MAX_RUNNING if work.rules.runs_concurrently else 1)
+        and sum(other.requester == task.requester for other in running) < MAX_RUNNING_OF_REQUESTER
+        and (task.terms is not None or all(other.terms is not None for other in running))
+    )
 
 
 def begin_turn(work: Workspace, task: Task) -> None:

@@ -27,9 +27,9 @@ from bflnode.consensus.tables import (
     SETTLED,
     TASKS,
     Tokens,
-    current_beacon,
     current_validators,
     settled_key,
+    task_beacon,
 )
 from bflnode.consensus.task import SettledRound, Task, TaskStatus
 from bflnode.consensus.transaction import TaskJudge, TaskUnseal, TaskValue, Transaction
@@ -166,7 +166,7 @@ def _unseal(work: Workspace, sender: AccountId, body: TaskUnseal) -> None:
         )
     valuation = _in_stage(work, task, Stage.UNSEAL, is_awaited=sender == task.requester)
     validators = current_validators(work.view)
-    stand_ins = aggregator_line((), validators, current_beacon(work.view), task.slot, ())
+    stand_ins = aggregator_line((), validators, task_beacon(work.view, task), task.slot, ())
     named = (account for account in _terms(task).centres if ACCOUNTS.get(work.view, account) is not None)
     centres = list(dict.fromkeys((*named, *stand_ins)))
     if is_valued_by_recipe(task.specification, task.terms):  # a centre without the recipe costs a whole time-out

@@ -26,7 +26,7 @@ from typing import TypeAlias
 import trio
 
 from bflnode.consensus.duties import last_settled
-from bflnode.consensus.economy.terms import Pay, task_files
+from bflnode.consensus.economy.terms import Pay, is_analysis, task_files
 from bflnode.consensus.economy.turns import ENDED, open_tasks, task_index
 from bflnode.consensus.state import StateReader
 from bflnode.consensus.tables import (
@@ -36,6 +36,7 @@ from bflnode.consensus.tables import (
     current_attendance,
     current_round,
     model_key,
+    running_rounds,
     settled_key,
 )
 from bflnode.consensus.task import Aggregation, RoundClient, SettledClient, Task
@@ -182,10 +183,11 @@ class Retention:
             for number in sorted({*kept, *_valued_later(task)}):
                 settled = SETTLED.get(self._reader, settled_key(task.id, number))
                 if settled is not None:
+                    yield settled.state
                     yield from _of_clients(settled.clients)
                     yield from _of_aggregation(settled.aggregation)
-        current = current_round(self._reader)
-        if current is not None:
+        for current in running_rounds(self._reader):
+            yield current.state
             yield from _of_clients(current.clients)
             yield from _of_aggregation(current.aggregation)
 
@@ -208,6 +210,8 @@ def _files_of(task: Task) -> Collection[BlobId]:
 def _is_forgotten(reader: StateReader, task: Task) -> bool:
     """Whether nobody needs a contract's files any more."""
     if task.terms is None or task.status not in ENDED:
+        return False
+    if is_analysis(task.terms) and last_settled(reader, task):  # its result is small, and may be cited for years
         return False
     return last_settled(reader, task) == 0 or task.id not in task_index(reader).ended
 

@@ -47,6 +47,7 @@ from bflnode.consensus.tables import (
     current_validators,
     is_contract,
     participant_key,
+    round_of,
     settled_key,
     stake_of,
 )
@@ -178,14 +179,14 @@ class Harness:
     @property
     def round(self) -> LearningRound:
         """The learning round that runs."""
-        current = current_round(self.tree)
+        current = round_of(self.tree, self.task_id) or current_round(self.tree)
         assert current is not None, "no learning round runs"
         return current
 
     @property
     def phase(self) -> Phase | None:
         """The phase of the learning round that runs, if one does."""
-        current = current_round(self.tree)
+        current = round_of(self.tree, self.task_id) or current_round(self.tree)
         return None if current is None else current.phase
 
     @property
@@ -513,7 +514,7 @@ class Harness:
         """Make a block in which these actors, by default all, answer their duties; one registration at a time."""
         answers: list[Transaction] = []
         for actor in range(len(self.keys)) if actors is None else actors:
-            duties = self.duties(actor)
+            duties = [one for one in self.duties(actor) if not hasattr(one, "slot") or one.slot == self.round.slot]
             registrations = [duty for duty in duties if isinstance(duty, owed.Register)]
             answers += [self.answer(actor, duty) for duty in duties if duty not in registrations[1:]]
         return self.block(*answers, after_ms=after_ms)
@@ -539,7 +540,7 @@ class Harness:
         while SETTLED.get(self.tree, settled_key(self.task_id, number)) is None:
             before = (self.round.slot, self.round.phase, self.round.acting, self.round.is_extended)
             self.step(chosen)
-            current = current_round(self.tree)
+            current = round_of(self.tree, self.task_id) or current_round(self.tree)
             if current is not None and before == (current.slot, current.phase, current.acting, current.is_extended):
                 self.wait_until_due()
         return self.settled(number)

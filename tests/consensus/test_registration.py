@@ -46,7 +46,7 @@ def test_from_the_extension_on_the_fewest_clients_are_enough() -> None:
 
 
 def test_later_rounds_do_not_wait_for_all_that_were_expected() -> None:
-    harness = opened(actors=3, clients_min=2, clients_start=3)
+    harness = opened(actors=3, clients_min=2, clients_start=3, edition=3)
     harness.registers = False
     harness.block(harness.leave(1), harness.leave(2))
     harness.play_round()
@@ -167,7 +167,7 @@ def test_client_trains_next_from_its_own_clusters_output() -> None:
 
 
 def test_client_that_leaves_plays_the_current_round_and_not_the_next() -> None:
-    harness = opened()
+    harness = opened(edition=3)
     harness.block(harness.leave(3))
     assert len(harness.round.clients) == 4
     settled = harness.play_round((0, 1, 2, 3))
@@ -175,7 +175,7 @@ def test_client_that_leaves_plays_the_current_round_and_not_the_next() -> None:
 
 
 def test_task_waits_when_too_few_participants_are_left_and_goes_on_when_one_returns() -> None:
-    harness = opened(actors=2)
+    harness = opened(actors=2, edition=3)
     harness.registers = False
     harness.block(harness.leave(1))
     harness.play_round()
@@ -188,7 +188,7 @@ def test_task_waits_when_too_few_participants_are_left_and_goes_on_when_one_retu
 
 def test_task_that_waits_in_vain_for_participants_is_cancelled_and_refunded() -> None:
     """All clients gone must not wedge the chain."""
-    harness = opened(actors=2)
+    harness = opened(actors=2, edition=3)
     harness.registers = False
     harness.block(harness.leave(0), harness.leave(1))
     harness.play_round()
@@ -199,7 +199,7 @@ def test_task_that_waits_in_vain_for_participants_is_cancelled_and_refunded() ->
 
 def test_client_that_comes_back_registers_again_and_keeps_its_reputation() -> None:
     """a node that comes back registers again by itself."""
-    harness = opened(rounds=6)
+    harness = opened(rounds=6, edition=3)
     harness.play_round((0, 1, 2, 3))
     for _ in range(3):
         harness.play_round((0, 1, 2))

@@ -152,7 +152,7 @@ def test_fault_in_a_void_attempt_costs_reputation_too() -> None:
 
 def test_void_is_retried_three_times_then_the_task_is_cancelled_and_refunded() -> None:
     """nobody paid, retried up to 3 times, then cancelled and refunded."""
-    harness = opened()
+    harness = opened(edition=3)
     for attempt in range(4):
         assert harness.slot.attempt == attempt
         harness.wait_until_due()
@@ -163,7 +163,7 @@ def test_void_is_retried_three_times_then_the_task_is_cancelled_and_refunded() -
 
 
 def test_nothing_is_allowed_in_a_cancelled_task() -> None:
-    harness = opened()
+    harness = opened(edition=3)
     for _ in range(4):
         harness.wait_until_due()
     assert harness.refusal(harness.commit(0)) == (Rejection, Reason.WRONG_ROUND)

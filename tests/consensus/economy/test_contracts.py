@@ -286,7 +286,7 @@ def test_an_aggregation_attested_as_bad_passes_the_job_on() -> None:
 
 
 def test_tasks_take_turns_by_the_time_that_their_requesters_have_used() -> None:
-    harness = network(actors=6)
+    harness = network(actors=6, edition=3)
     harness.registers = False
     tasks = [publish(harness, actor=actor, rounds=3) for actor in (4, 4, 5)]
     for task in tasks:

@@ -15,7 +15,7 @@ FIRST, SECOND = 4, 5
 
 
 def quiet_network() -> Harness:
-    harness = network(actors=6)
+    harness = network(actors=6, edition=3)
     harness.registers = False
     return harness
 

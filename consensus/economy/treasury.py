@@ -1,0 +1,25 @@
+"""The founding task's requester is an account without a key. Whatever reaches it moves on to the admission pool."""
+
+from dataclasses import replace
+
+from bflnode.consensus.hashing import tagged_hash
+from bflnode.consensus.tables import ACCOUNTS, ADMISSION_POOL, Tokens, current_rules
+from bflnode.consensus.types import AccountId, Hash
+from bflnode.consensus.workspace import Workspace
+
+
+def treasury_account(genesis_beacon: Hash) -> AccountId:
+    """The requester of a founding task."""
+    return AccountId(tagged_hash("treasury", genesis_beacon))
+
+
+def sweep_treasury(work: Workspace) -> None:
+    """At the end of a block, the one with the upgrade included, move the account's balance to the pool."""
+    treasury = treasury_account(work.genesis.beacon)
+    account = ACCOUNTS.get(work.view, treasury)
+    if account is None or not account.balance or not current_rules(work.view).refunds_to_pool:
+        return
+    pool = ADMISSION_POOL.get(work.view)
+    assert pool is not None, "every state has an admission pool"
+    ADMISSION_POOL.put(work.view, Tokens(pool.amount + account.balance))
+    ACCOUNTS.put(work.view, treasury, replace(account, balance=0))

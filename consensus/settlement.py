@@ -32,7 +32,6 @@ from .tables import (
 from .task import (
     MAX_ATTEMPTS,
     MISSES_BEFORE_LEAVING,
-    RESTART_MS,
     Aggregation,
     Exclusion,
     LearningRound,
@@ -194,10 +193,9 @@ def _count_misses(work: Workspace, current: LearningRound, task: Task) -> Task:
     left = 0
     for key, participant in PARTICIPANTS.scan(work.view, task.id):
         updated = participant
-        if participant.account in missed:
+        # A third miss would make a client that has left by itself register again.
+        if participant.account in missed and not (work.rules.skips_leavers and participant.is_leaving):
             updated = _count_miss(participant, missed[participant.account])
-            if work.rules.skips_leavers:
-                updated = _allow_restart(current, task, participant, updated)
         if task.terms is not None and has_broken_too_often(updated):
             updated = replace(updated, is_leaving=True)
         if updated.is_leaving and not participant.is_leaving:
@@ -214,15 +212,6 @@ def _count_miss(participant: Participant, has_missed: bool) -> Participant:
     if misses < MISSES_BEFORE_LEAVING or participant.is_leaving:
         return replace(participant, misses=min(misses, MISSES_BEFORE_LEAVING))
     return replace(participant, misses=misses, is_leaving=True)
-
-
-def _allow_restart(current: LearningRound, task: Task, before: Participant, after: Participant) -> Participant:
-    """Keep a client whose misses span less time than a restart takes. One that has left collects no misses."""
-    if before.is_leaving:
-        return before
-    since_ms = (before.missing_since_ms or current.opened_header_ms) if after.misses else 0
-    is_brief = current.header_ms - since_ms < min(RESTART_MS, task.specification.deadlines.commit_ms)
-    return replace(before if after.is_leaving and is_brief else after, missing_since_ms=since_ms)
 
 
 def _forget_models(work: Workspace, current: LearningRound) -> None:

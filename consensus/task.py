@@ -68,9 +68,6 @@ places, and a month in all of them costs as much as a day."""
 MISSES_BEFORE_LEAVING = 3
 """Learning rounds in a row without a COMMIT after which a client leaves the task."""
 
-RESTART_MS = 300_000
-"""How long a client may miss quick rounds without leaving, if the task allows as long for training: time to reboot."""
-
 MOST_MEDIAN_SAMPLES = 4
 """A client's samples count as at most so many times the median: one of ten that claims any number weighs 4 of 13."""
 
@@ -238,8 +235,6 @@ class Participant(Record):
     """How long after OPEN its last COMMIT came, in header time; 0 before the first since it registered."""
     included: Unsigned = 0
     """Learning rounds whose aggregation has a model of its; counted in contracts."""
-    missing_since_ms: Milliseconds = 0
-    """Header time at which the first of its `misses` opened, where `Rules.skips_leavers` holds."""
 
 
 class Exclusion(IntEnum):

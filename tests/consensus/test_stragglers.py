@@ -103,7 +103,7 @@ def test_a_client_that_got_slower_is_paid_again_once_it_has_registered_anew() ->
     learn(harness, [10] * 6, rounds=1)
     learn(harness, [10] * 5 + [45], rounds=7)
     paid = [len(harness.settled(number).included) for number in range(1, 9)]
-    assert paid == [6, 5, 5, 5, 5, 5, 6, 6]
+    assert paid == [6, 5, 5, 5, 5, 6, 6, 6]
 
 
 def test_who_never_came_costs_thirty_times_what_most_needed_and_then_a_grace_period() -> None:

@@ -115,15 +115,15 @@ def test_void_attempts_count_as_misses_so_the_task_waits_instead_of_failing():
     assert harness.play_round().included == (0, 1, 2)
 
 
-def test_quick_rounds_cost_a_registration_only_after_the_time_of_a_restart():
-    harness = ordered(clients=(0, 1, 2, 3), rounds=50, deadlines=replace(DEADLINES, commit_ms=60_000))
+def test_a_client_that_missed_quick_rounds_comes_back_by_itself_with_its_reputation():
+    harness = ordered(clients=(0, 1, 2, 3), rounds=9)
     harness.play_round()
-    gone_ms = harness.now_ms
-    while not harness.participant(3).is_leaving:
-        assert harness.now_ms < gone_ms + 60_000
+    for _ in range(3):
         harness.play_round((0, 1, 2))
-    assert harness.now_ms >= gone_ms + 60_000
-    assert harness.task.round > 5
+    assert harness.participant(3).is_leaving
+    harness.registers = True
+    harness.play_round()
+    assert (harness.play_round().included, harness.participant(3).reputation) == ((0, 1, 2, 3), 2)
 
 
 @pytest.mark.parametrize("waits", [True, False])

@@ -56,6 +56,14 @@ class PrivacyTold(TypedDict):
     right_picks: float
 
 
+class SharedNoise(TypedDict):
+    """An epsilon holds unless more than `colluders` of these members collude; the unconditional one holds always."""
+
+    members: list[str]
+    colluders: int
+    unconditional_epsilon: float
+
+
 class PrivacyBudget(PrivacyTold):
     """The same for a node's own account, with what it may still tell."""
 
@@ -63,6 +71,7 @@ class PrivacyBudget(PrivacyTold):
     left_epsilon: float | None
     tasks_without_noise: NotRequired[list[str]]
     """Ids of tasks that used data of this budget without differential privacy; the epsilons do not cover them."""
+    shared_noise: NotRequired[SharedNoise]
 
 
 class PendingTask(TypedDict):
@@ -84,6 +93,10 @@ class PendingTask(TypedDict):
     """Why the policy or the budget forbids the task; empty if it can be approved."""
     model_label: NotRequired[str]
     """The encoder and head, the recipe, or the architecture id."""
+    is_exact: NotRequired[bool]
+    members: NotRequired[list[str]]
+    """Names of the sites that have registered for a masked task."""
+    shared_noise: NotRequired[SharedNoise]
 
 
 class PrivacyStatus(TypedDict):

@@ -15,7 +15,7 @@ from pathlib import Path
 from bflnode.consensus.blob import manifest_of
 from bflnode.consensus.economy.contribution import TOLERANCE, Coalition, agree, coalitions, packed, unpacked
 from bflnode.consensus.economy.tables import Valuation
-from bflnode.consensus.economy.terms import NO_BLOB
+from bflnode.consensus.economy.terms import NO_BLOB, Terms
 from bflnode.consensus.economy.valuation import players
 from bflnode.consensus.keys import account_text
 from bflnode.consensus.task import Aggregation, ProbeMode, SettledClient, SettledRound, TaskSpecification
@@ -30,6 +30,7 @@ from bflnode.node.workers.aggregation_jobs import (
     without_unsettled,
 )
 from bflnode.node.workers.coalition_jobs import UnusableError, coalitions_job, open_samples, round_files
+from bflnode.node.workers.sum_jobs import sum_files, sum_task
 from bflnode.node.workers.worker_protocol import (
     CoalitionsResult,
     Job,
@@ -200,7 +201,7 @@ class RoundAudit(_Audit):
             job = aggregate_job(self.specification, self._clients(), triangle, labels, files, self._manifest_content())
             self._run(job, Path(folder))
             for label, (output, claimed) in enumerate(zip(outputs, self.aggregation.outputs, strict=True)):
-                computed = _blob_id(Path(output))
+                computed = file_id(Path(output))
                 if computed != claimed:
                     subject = f"{self._name()}, output of cluster {label}"
                     raise self._found(Check.OUTPUT, "level-2", subject, computed.hex(), claimed.hex())
@@ -261,6 +262,7 @@ class ValueAudit(_Audit):
 
     valuation: Valuation
     rounds: tuple[SettledRound, ...]
+    terms: Terms | None = None
 
     def run(self) -> int:
         """Find the losses again of all learning rounds whose models are here; returns how many.
@@ -303,10 +305,12 @@ class ValueAudit(_Audit):
         wanted = [coalition for coalition, _ in claimed]
         needed = round_files(self.rounds, wanted[0].round)
         paths, missing = self._find(needed)
-        if missing:
+        terms = self.terms if self.terms is not None and self.terms.sums is not None else None
+        if missing or (terms is not None and self._find(sum_files(terms))[1]):
             return 0
+        sums = None if terms is None else sum_task(self.specification, terms, self.blobs.get)
         files = dict(zip(needed, paths, strict=True))
-        job = coalitions_job(self.specification, self.rounds, wanted, files, data, time_s=inf)
+        job = coalitions_job(self.specification, self.rounds, wanted, files, data, time_s=inf, sums=sums)
         result = self._run(job, data)
         assert isinstance(result, CoalitionsResult), result
         for (coalition, loss), computed in zip(claimed, result.losses, strict=True):
@@ -346,6 +350,7 @@ def _entries(triangle: bytes) -> tuple[int, ...]:
     return struct.unpack(f">{len(triangle) // 2}h", triangle)
 
 
-def _blob_id(path: Path) -> BlobId:
+def file_id(path: Path) -> BlobId:
+    """The blob id of a file's content."""
     with path.open("rb") as file:
         return manifest_of(iter(lambda: file.read(COPY_BYTES), b"")).id

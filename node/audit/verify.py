@@ -35,6 +35,7 @@ from .reexecution import COPY_BYTES as COPY_BYTES  # as released, importable fro
 from .reexecution import ChainFault as ChainFault
 from .reexecution import Check as Check
 from .reexecution import FaultError, RoundAudit, ValueAudit, fault_at
+from .sum_audit import SumAudit
 
 Progress = Callable[[int, int], None]
 """Called with the height that was checked last, and the tip's."""
@@ -280,15 +281,19 @@ class _Walk:
                 if settled.aggregation is None:
                     continue
                 task = self._task(settled.slot.task)
-                manifest = manifest_id(task.terms)
-                audit = RoundAudit(height, task.specification, blobs, settled, settled.aggregation, manifest=manifest)
+                subject = (height, task.specification, blobs, settled, settled.aggregation)
+                audit = RoundAudit(*subject, manifest=manifest_id(task.terms))
+                if task.terms is not None and task.terms.sums is not None:
+                    audit = SumAudit(*subject, task.terms)
                 self._rounds_of(settled.slot.task).missing[settled.slot.number] = audit.run()
             elif key.startswith(VALUATIONS.prefix):
                 valuation = VALUATIONS.get(self._tree, key[len(VALUATIONS.prefix) :])
                 assert valuation is not None, "a valuation is never deleted"
                 if valuation.stage is Stage.DONE and valuation.value is not None:
                     task = self._task(valuation.task)
-                    check = ValueAudit(height, task.specification, blobs, valuation, valued_rounds(self._tree, task))
+                    check = ValueAudit(
+                        height, task.specification, blobs, valuation, valued_rounds(self._tree, task), task.terms
+                    )
                     found = self._rounds_of(task.id)
                     found.losses, found.recomputed = len(valuation.losses) // LOSS_BYTES, check.run()
 

@@ -17,6 +17,7 @@ import trio
 
 from bflnode.consensus.duties import JudgeLosses, ValueModels
 from bflnode.consensus.economy.contribution import Coalition, agree, coalitions, is_complete, packed, unpacked
+from bflnode.consensus.economy.terms import sums_of
 from bflnode.consensus.economy.valuation import players
 from bflnode.consensus.rejection import Rejection
 from bflnode.consensus.task import SettledRound
@@ -26,12 +27,13 @@ from bflnode.fl.task_model import manifest_bytes
 from bflnode.node.data.datasets import MAX_SAMPLE_FILES_BYTES
 from bflnode.node.keys.async_signing import asked
 from bflnode.node.workers.coalition_jobs import UnusableError, all_files, coalitions_job, open_validation, round_files
+from bflnode.node.workers.sum_jobs import max_state_bytes
 from bflnode.storage.errors import from_os_error
 
 from .acceptance import check_model
 from .context import Tools
 from .errors import CannotFulfilError
-from .models import approved_recipe, fetch_task_model
+from .models import approved_recipe, fetch_sum_task, fetch_task_model
 
 _log = logging.getLogger(__name__)
 
@@ -63,7 +65,7 @@ class Valuer:
         try:
             async with self._opened(duty) as data:
                 for blob in all_files(rounds):
-                    await self._tools.exchange.fetch(blob, max_bytes=duty.specification.model_bytes)
+                    await self._tools.exchange.fetch(blob, max_bytes=_max_file_bytes(duty))
                 while not is_complete(clients, losses):
                     wanted = coalitions(clients, losses)
                     found: dict[Coalition, int] = {}
@@ -100,7 +102,7 @@ class Valuer:
         """Whether this node finds the same losses, as far as it has time and models."""
         with trio.move_on_at(end_s):
             for blob in all_files(rounds):
-                await self._tools.exchange.attempt(blob, max_bytes=duty.specification.model_bytes)
+                await self._tools.exchange.attempt(blob, max_bytes=_max_file_bytes(duty))
         complete = {
             index for index in range(len(rounds)) if all(map(self._tools.blobs.has, round_files(rounds, index)))
         }
@@ -168,9 +170,18 @@ class Valuer:
         chosen = tuple(dict.fromkeys(one for one in wanted if one.round == wanted[0].round))
         blobs = round_files(rounds, wanted[0].round)
         paths = {blob: str(await trio.to_thread.run_sync(self._tools.blobs.path, blob)) for blob in blobs}
-        job = coalitions_job(duty.specification, rounds, chosen, paths, data, time_s=JOB_S)
+        sums = None
+        if duty.terms is not None and duty.terms.sums is not None:
+            sums = await fetch_sum_task(self._tools, duty.specification, duty.terms)
+        job = coalitions_job(duty.specification, rounds, chosen, paths, data, time_s=JOB_S, sums=sums)
         model = await fetch_task_model(self._tools, duty.specification, duty.terms)
         job = replace(job, manifest=manifest_bytes(model), recipe=await approved_recipe(self._tools, duty.task, model))
         found = dict(zip(chosen, (await self._tools.trainer.run(job)).losses, strict=False))
         known.update(found)
         return found
+
+
+def _max_file_bytes(duty: ValueModels | JudgeLosses) -> int:
+    """Bound on any of a round's files."""
+    sums = sums_of(duty.terms)
+    return duty.specification.model_bytes + (0 if sums is None else max_state_bytes(sums))

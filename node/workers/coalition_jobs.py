@@ -7,6 +7,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 
 from bflnode.consensus.economy.contribution import Coalition
+from bflnode.consensus.economy.terms import NO_BLOB
 from bflnode.consensus.specification import PERMILLE, TaskSpecification
 from bflnode.consensus.task import SettledRound
 from bflnode.consensus.types import BlobId, Hash
@@ -14,10 +15,11 @@ from bflnode.fl.architectures import Architecture
 from bflnode.fl.momentum import share_of_last_round
 from bflnode.fl.prototypes import SampleLimits, parse_samples
 from bflnode.fl.recipes.validation import validation_arrays
+from bflnode.fl.sums.task import SumTask
 from bflnode.fl.task_model import TaskModel
 from bflnode.node.keys.sealing import open_sealed
 
-from .worker_protocol import CoalitionsJob, LookAhead, ValuedClient
+from .worker_protocol import CoalitionsJob, LookAhead, SumRound, ValuedClient
 
 
 class UnusableError(ValueError):
@@ -58,6 +60,7 @@ def coalitions_job(
     data: Path,
     *,
     time_s: float,
+    sums: SumTask | None = None,
 ) -> CoalitionsJob:
     """The job that finds losses of coalitions.
 
@@ -68,6 +71,7 @@ def coalitions_job(
         paths: where the files of `round_files` are.
         data: the opened validation set.
         time_s: after which no further loss is begun.
+        sums: the task, if its clients sent vectors.
     """
     index = wanted[0].round
     number = rounds[index].slot.number
@@ -78,13 +82,14 @@ def coalitions_job(
     )
     size = (len(clients) + 7) // 8
     masks = tuple(one.members.to_bytes(size, "little") for one in wanted)
-    return CoalitionsJob(specification.architecture, clients, str(data), masks, time_s)
+    current = None if sums is None else SumRound(sums, number, clients[0].base_path, paths.get(rounds[index].state, ""))
+    return CoalitionsJob(specification.architecture, clients, str(data), masks, time_s, sums=current)
 
 
 def round_files(rounds: Sequence[SettledRound], index: int) -> tuple[BlobId, ...]:
     """What valuing one of the rounds takes: what clients sent and had received, also for the round before."""
-    clients = _round_clients(rounds, index)
-    return tuple(dict.fromkeys(blob for client in clients for blob in client if blob is not None))
+    blobs = [blob for client in _round_clients(rounds, index) for blob in client if blob is not None]
+    return tuple(dict.fromkeys(blobs if rounds[index].state == NO_BLOB else [*blobs, rounds[index].state]))
 
 
 def all_files(rounds: Sequence[SettledRound]) -> dict[BlobId, None]:

@@ -1,7 +1,8 @@
-"""The validators' job in a task on sums: add the vectors, and derive the next model and solver state."""
+"""The validators' jobs in a task on sums: derive the next model and solver state, and evaluate contributions."""
 
 from collections.abc import Callable
 from pathlib import Path
+from time import monotonic
 
 from bflnode.consensus.economy.sum_terms import Method, SumTerms
 from bflnode.consensus.economy.terms import NO_BLOB, Terms
@@ -15,8 +16,8 @@ from bflnode.fl.sums.task import SumTask
 from bflnode.fl.task_model import task_model
 from bflnode.fl.weights import parse, serialize
 
-from .job_files import mapped_models, write_result
-from .worker_protocol import SumJob, SumResult, SumRound
+from .job_files import mapped_models, read_samples, write_result
+from .worker_protocol import CoalitionsJob, CoalitionsResult, SumJob, SumResult, SumRound
 
 
 def sum_task(specification: TaskSpecification, terms: Terms, read: Callable[[BlobId], bytes]) -> SumTask:
@@ -66,3 +67,18 @@ def run_sum(job: SumJob) -> SumResult:
     if result.state:
         write_result(Path(job.state_path), result.state)
     return SumResult(int(SumOutcome.FINISHED if result.is_final else SumOutcome.CONTINUES), bool(result.state))
+
+
+def run_sum_coalitions(job: CoalitionsJob, current: SumRound) -> CoalitionsResult:
+    """Do a `CoalitionsJob` whose clients sent the vectors of Newton's method."""
+    from bflnode.fl.sums.contribution import newton_coalitions, validation_loss
+
+    data = read_samples(Path(job.data_path), task_model(job.architecture_id))
+    vectors = [Path(client.model_path).read_bytes() for client in job.clients]
+    coalitions, end_s = newton_coalitions(current.task, round_start(current), vectors), monotonic() + job.time_s
+    losses = []
+    for members in job.coalitions:
+        losses.append(validation_loss(coalitions.model(int.from_bytes(members, "little")), data))
+        if monotonic() >= end_s:
+            break
+    return CoalitionsResult(tuple(losses))

@@ -1,0 +1,40 @@
+"""Contribution evaluation for Newton's method: each site's own step takes the place of its model update."""
+
+from collections.abc import Sequence
+
+import numpy as np
+
+from bflnode.fl.coalitions import Coalitions
+from bflnode.fl.evaluation import MICRONATS
+from bflnode.fl.samples import LabelledData
+from bflnode.fl.weights import Tensors
+
+from .engine import RoundStart
+from .newton import newton_engine
+from .ring import SpoiltSumError, total
+from .scoring import linear_outputs
+from .task import SumTask
+
+WORST_LOSS = 8.0
+"""Bound on one row's loss. The bound of `fl.coalitions` would cut every case of a rare outcome, and reward sites for
+predicting that there are none."""
+
+
+def newton_coalitions(task: SumTask, start: RoundStart, vectors: Sequence[bytes]) -> Coalitions:
+    """The coalitions of a round, from the sites' encoded vectors. In a spoilt round nobody has contributed."""
+    engine, started = newton_engine(task), [start.model] * len(vectors)
+    try:
+        own = [total([vector], engine.length).values for vector in vectors]
+        return Coalitions(started, engine.site_models(start, total(vectors, engine.length), own))
+    except SpoiltSumError:
+        return Coalitions(started, started)
+
+
+def validation_loss(model: Tensors, data: LabelledData) -> int:
+    """The mean bounded loss in micro-nats: log loss, or half the squared error in the targets' standard deviations."""
+    outputs = linear_outputs(model, data.inputs)
+    if data.targets is None:
+        losses = np.logaddexp.reduce(outputs, axis=1) - outputs[np.arange(len(outputs)), data.labels]
+    else:
+        losses = np.square((outputs[:, 0] - data.targets) / (data.targets.std(dtype=np.float64) or 1.0)) / 2
+    return round(float(np.minimum(losses, WORST_LOSS).mean()) * MICRONATS)

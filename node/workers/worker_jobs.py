@@ -27,7 +27,7 @@ from .job_files import combined_model, mapped_models, read_prior, read_samples, 
 from .learners import DEVICES as DEVICES
 from .learners import Report as Report
 from .learners import learner_for
-from .sum_jobs import run_sum
+from .sum_jobs import run_sum, run_sum_coalitions
 from .worker_protocol import (
     MAX_PREDICTIONS,
     AggregateJob,
@@ -102,7 +102,7 @@ def run_job(job: Job, report: Report, threads: int) -> Result:
             runtime.set_threads(threads)
             return WarmUpResult()
         case CoalitionsJob():
-            return _coalitions(job, report)
+            return _coalitions(job, report) if job.sums is None else run_sum_coalitions(job, job.sums)
         case unknown:
             assert_never(unknown)
 

@@ -155,6 +155,12 @@ class RoundProgress(TypedDict):
     """Members of the committee that have judged the aggregation."""
 
 
+class RunningRoundLine(RoundProgress):
+    """One of the learning rounds that run concurrently."""
+
+    task_name: str
+
+
 class ChainStatus(RoundProgress):
     """Where a chain is, and this node's account in it."""
 
@@ -176,6 +182,8 @@ class ChainStatus(RoundProgress):
     """Validators that have been in no block's commit for a minute."""
     base: int
     """The height that the chain starts from here; 0 for the genesis."""
+    running_rounds: list[RunningRoundLine]
+    """The keys of `RoundProgress` describe the first of these."""
     settled_rounds: int
     """Of all tasks."""
     verification: str

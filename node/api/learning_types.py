@@ -24,6 +24,40 @@ class Evaluation(TypedDict):
     baseline: float | None
 
 
+class CalibrationBin(TypedDict):
+    """The mean prediction and the mean outcome of test rows with similar predictions."""
+
+    predicted: float
+    observed: float
+    rows: int
+
+
+class Score(TypedDict):
+    """One model's test metrics. `loss` is the log loss, or the mean squared error of a numeric target."""
+
+    loss: float
+    auc: float | None
+    accuracy: float | None
+    rmse: float | None
+    r2: float | None
+    calibration: Sequence[CalibrationBin]
+
+
+class Comparison(TypedDict):
+    """Three models of a tabular task on the same test rows; see docs/how-to/models.md."""
+
+    rows: int
+    calibrated: str
+    """The quantity in the calibration bins, such as `probability of ill`."""
+    global_model: Score
+    fine_tuned: Score | None
+    local_only: Score | None
+    better_alone: Sequence[Literal["auc", "loss", "rmse"]]
+    """The metrics by which the local-only baseline beats both other models."""
+    is_significant: bool
+    """Whether the losses of the baseline and of the better other model differ at the 5 % level."""
+
+
 class Measured(TypedDict):
     """The metrics of a learning round; None if not measured."""
 
@@ -54,6 +88,8 @@ class JournalEntry(Measured):
     control: Evaluation | None
     metrics: dict[str, dict[str, float]]
     """Test metrics by name, under `received`, `post` and `control`; empty where nothing was measured."""
+    comparison: Comparison | None
+    """For a tabular task, the evaluation of the model that this round produced."""
 
 
 # Tasks
@@ -77,6 +113,10 @@ class TaskLine(TypedDict):
     model_label: str
     """The model for people: the architecture with its encoder, or the recipe's name."""
     rule: str
+    method: str
+    """`gradient`, `newton`, or the name of an analysis."""
+    is_analysis: bool
+    secure_aggregation: bool
     clients: int
     round: int
     rounds: int
@@ -145,6 +185,8 @@ class TaskDetails(TaskLine):
     acceptance: Acceptance | None
     closes_ms: int | None
     """When a task that waits for validators or participants gives up, in header time."""
+    cohort: list[str]
+    """The accounts to which a task with secure aggregation and without noise is pinned; otherwise empty."""
     is_cancelled: bool
     reserved: int
     valuing: str | None
@@ -196,6 +238,8 @@ class RoundLine(TypedDict):
     number: int
     attempt: int
     status: str
+    is_spoilt: bool
+    """The round was settled, but its sum was invalid and changed nothing."""
     height: int
     opened_ms: int
     settled_ms: int
@@ -254,7 +298,7 @@ class RoundDetails(TypedDict):
     rule: str
     attempt: int
     problem: str
-    """Why it ended without an aggregation; else empty."""
+    """Why it ended without a result; else empty."""
     opened_height: int
     opened_ms: int
     clients: list[RoundClient]
@@ -309,6 +353,7 @@ class Clusters(TypedDict):
     labels: list[int]
     clusters: list[Cluster]
     similarities: list[list[int]]
+    """Empty where several clients' vectors were summed."""
     aggregator: str
     aggregate: str
 
@@ -352,6 +397,14 @@ class ClientReward(Payout):
     """Contribution payout for the whole task."""
 
 
+class ContributionPayout(TypedDict):
+    """An account's contribution to a whole task and its payout, as in `ClientReward`."""
+
+    account: str
+    worth: int | None
+    worth_income: int
+
+
 class Rewards(TypedDict):
     """The payouts of a settled learning round."""
 
@@ -369,6 +422,8 @@ class Rewards(TypedDict):
     aggregator_income: int
     paid: int
     clients: list[ClientReward]
+    other_clients: list[ContributionPayout]
+    """The task's contribution payouts to accounts that were not clients of this round."""
 
 
 class Place(TypedDict):
@@ -561,6 +616,8 @@ class Model(TypedDict):
     """Content id of the task's manifest; empty if it has none."""
     manifest_path: str | None
     model_label: str
+    method: str
+    """As in `TaskLine`."""
     origin: str
     has_prior: bool
     is_private: bool

@@ -4,8 +4,9 @@ from typing import TYPE_CHECKING
 
 import click
 
-from bflnode.node.api.named_metrics import has_custom_metrics
+from bflnode.node.api.named_metrics import has_custom_metrics, metric_names
 
+from .comparison import comparison_facts
 from .measures import metric_facts
 from .options import examples, reading, reading_options, require_valid, task_option
 from .output import duration, emit, facts, moment, percent, short, table
@@ -227,14 +228,17 @@ def _render_round(answer: "learning_types.Round") -> None:
     else:
         lines.append(("settled", f"block {answer['height']}, after {duration(answer['duration_ms'])}"))
     if answer.get("problem"):  # older nodes don't say it
-        lines.append(("void because", answer["problem"]))
+        lines.append(("void because" if answer["status"] == "void" else "problem", answer["problem"]))
     good = sum(vote["fault"] == "none" for vote in answer["attestations"])
     lines += [
         ("aggregate", answer["aggregate"]),
         ("attested", f"{good} good, {len(answer['attestations']) - good} bad"),
     ]
     for entry in answer["own"]:
-        if has_custom_metrics(entry):
+        if comparison := entry.get("comparison"):
+            lines += comparison_facts(comparison)
+            continue
+        if has_custom_metrics(entry) or not metric_names([entry]):
             lines += [(f"local {name}", text) for name, text in metric_facts(entry)]
             continue
         measured = f"received {percent(entry['received_accuracy'])}, after training {percent(entry['post_accuracy'])}"
@@ -275,7 +279,7 @@ def _render_rounds(rounds: "list[learning_types.RoundLine]") -> None:
         [
             (
                 entry["number"],
-                entry["status"],
+                "spoilt" if entry.get("is_spoilt") else entry["status"],
                 entry["attempt"] + 1,
                 entry["height"],
                 duration(entry["duration_ms"]),

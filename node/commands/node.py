@@ -7,8 +7,6 @@ import subprocess
 import sys
 import time
 from dataclasses import dataclass
-from itertools import groupby
-from operator import itemgetter
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -16,6 +14,7 @@ import click
 
 from bflnode.node.api.named_metrics import has_custom_metrics, metric_names, stage_values
 
+from .comparison import comparison_facts, print_comparison, print_rounds
 from .event_files import event_files, tensorboard_option
 from .measures import beside_accuracy, metric_facts
 from .options import (
@@ -347,19 +346,22 @@ def _render_status(answer: "chain_types.Status", home: "Home") -> None:
         ),
         ("head", answer["head"]),
         ("state root", answer["state_root"]),
-        ("learning round", _round_text(answer)),
+        *(("learning round", text) for text in _round_texts(answer)),
         ("verification", answer["verification"]),
     ]
     if answer["running"]:
         lines += [
             ("peers", answer["peers"]),
-            ("activity", ", ".join(answer["activity"]) or "nothing to do"),
+            ("activity", ", ".join(answer["activity"]) or _idle_text(answer)),
             ("trainer", f"{trainer['job']} {percent(trainer['fraction'])}" if trainer and trainer["job"] else "idle"),
             ("mempool", f"{answer['mempool']} transactions"),
             ("RPC", answer["rpc"]),
             *(("listening", address) for address in answer["addresses"]),
         ]
-    if accuracy and has_custom_metrics(accuracy):
+    if accuracy and (comparison := accuracy.get("comparison")):
+        scope = f"task {short(accuracy['task'])}, round {accuracy['number']}, {comparison['rows']} local test rows"
+        lines += [("evaluation", scope), *comparison_facts(comparison)]
+    elif accuracy and has_custom_metrics(accuracy):
         lines += [(f"test {name}", f"round {accuracy['number']}: {text}") for name, text in metric_facts(accuracy)]
     elif accuracy and metric_names([accuracy]):
         measured = (
@@ -378,9 +380,19 @@ def _render_status(answer: "chain_types.Status", home: "Home") -> None:
     facts([*lines, *pending_facts(home, answer)])
 
 
-def _round_text(answer: "chain_types.Status") -> str:
+def _idle_text(answer: "chain_types.Status") -> str:
+    waiting = len(answer.get("pending_tasks", ()))
+    return f"waiting for your decision on {waiting} task{'s' * (waiting > 1)}" if waiting else "nothing to do"
+
+
+def _round_texts(answer: "chain_types.Status") -> list[str]:
     if answer["round"] is None:
-        return f"none running, {answer['settled_rounds']} settled"
+        return [f"none running, {answer['settled_rounds']} settled"]
+    running = [f"{_round_text(one)}; task {one['task_name']}" for one in answer.get("running_rounds", ())]
+    return running or [_round_text(answer)]  # nodes before version 0.3 send no list
+
+
+def _round_text(answer: "chain_types.RoundProgress") -> str:
     return (
         f"{answer['round']} of {answer['rounds']} by {answer['rule']}, phase {answer['phase']}: "
         f"{answer['clients']} clients, {answer['committed']} committed, {answer['revealed']} revealed, "
@@ -432,28 +444,36 @@ def _how_to_start(home: "Home") -> str:
 @tensorboard_option
 @reading_options
 def journal(home: "Home", as_json: bool, tensorboard: Path | None) -> None:
-    """Show this node's metrics for each learning round.
+    """Show this node's metrics for each learning round, oldest first.
 
     Accuracy on the local test set is shown before local training (received), after it (post) and for the local-only
     baseline (local only); global is the accuracy on the global test set. AUC and log loss are measured after local
     training. The last columns are the training loss and time. A recipe task has a row for each of its own metrics.
+
+    A tabular task also compares its global model, the fine-tuned model and the local-only baseline.
     """
     with reading(home) as reader:
         answer = reader.journal()
     with event_files(tensorboard) as update:
-        for task, entries in groupby(answer, key=itemgetter("task")):
-            update(f"task-{short(task)}", entries)
+        for task in dict.fromkeys(entry["task"] for entry in answer):
+            update(f"task-{short(task)}", [entry for entry in answer if entry["task"] == task])
     emit(answer, as_json, _render_journal)
 
 
 def _render_journal(entries: "list[learning_types.JournalEntry]") -> None:
-    recipes = {entry["task"] for entry in entries if has_custom_metrics(entry)}
-    classifiers = [entry for entry in entries if entry["task"] not in recipes]
-    if classifiers or not recipes:
+    compared = {entry["task"]: entry for entry in entries if entry.get("comparison")}
+    newton = compared.keys() - {entry["task"] for entry in entries if entry["loss"] is not None}  # no training loss
+    recipes = dict.fromkeys(one["task"] for one in entries if has_custom_metrics(one) and one["task"] not in newton)
+    classifiers = [entry for entry in entries if entry["task"] not in recipes and entry["task"] not in newton]
+    if classifiers or not entries:
         _render_accuracies(classifiers)
-    for task in sorted(recipes):
+    for task in recipes:
         click.echo(f"task {short(task)}")
         _render_metrics([entry for entry in entries if entry["task"] == task])
+    print_rounds([entry for entry in entries if entry["task"] in newton])
+    for task, last in compared.items():
+        assert last["comparison"] is not None, "the entry was chosen for it"
+        print_comparison(last["comparison"], f"task {short(task)}, round {last['number']}")
 
 
 def _render_metrics(entries: "list[learning_types.JournalEntry]") -> None:
@@ -472,10 +492,12 @@ def _training_time(entry: "learning_types.JournalEntry") -> str:
 
 
 def _render_accuracies(entries: "list[learning_types.JournalEntry]") -> None:
+    accuracies = ("received", "post", "local only", "global")
     table(
-        ["round", "attempt", "received", "post", "local only", "global", "AUC", "log loss", "loss", "training"],
+        ["task", "round", "attempt", *accuracies, "AUC", "log loss", "loss", "training"],
         [
             (
+                short(entry["task"]),
                 entry["number"],
                 entry["attempt"],
                 percent(entry["received_accuracy"]),

@@ -5,9 +5,11 @@ from typing import Any
 
 import click
 
+from bflnode.node.api.comparison_text import METRICS, main_metrics, metric_text
 from bflnode.node.api.named_metrics import metric_names, stage_values
 from bflnode.node.formatting import plain_tokens
 
+from .comparison import print_sites
 from .measures import MEASURES, baseline, measures
 from .output import percent, printable, short, table
 
@@ -21,14 +23,18 @@ def print_report(report: dict[str, Any]) -> None:
         f"{options['dataset']}, alpha {options['alpha']}, strategy {options['rule']} ({options['combination']}), "
         f"clusters {options['clusters']}, seed {options['seed']}"
     )
+    if chain.get("strategy"):
+        learnt = f"{options['dataset']}, alpha {options['alpha']}, seed {options['seed']}"
     if options.get("sites"):
         learnt = f"sites from {printable(options['sites'])}"
     click.echo(f"{chain['nodes']} nodes, {learnt}; chain {short(chain['id'])} at height {chain['height']}")
-    if chain.get("model"):
+    if chain.get("strategy"):
+        click.echo(f"Method: {chain['strategy']}.")
+    if chain.get("model") and not chain.get("is_analysis"):
         click.echo(f"Model: {printable(chain['model'])}.")
     if privacy := chain.get("privacy") or chain.get("privacy_note"):
         click.echo(f"Privacy: {privacy.removesuffix('.')}.")
-    (_print_recipe_rounds if chain.get("is_recipe") else _print_classifier_rounds)(report["rounds"])
+    _print_learning(report)
     _print_balances(report["balances"])
     for check in report["checks"]:
         click.echo(f"{mark(check['ok'])} {check['title']}: {printable(check['detail'])}")
@@ -47,6 +53,36 @@ def mark(is_ok: bool) -> str:
     return "✓" if is_ok else "✗"
 
 
+def _print_learning(report: dict[str, Any]) -> None:
+    chain, rounds = report["chain"], report["rounds"]
+    if chain.get("method", "gradient") != "gradient":
+        _print_sum_rounds(rounds)
+    else:
+        (_print_recipe_rounds if chain.get("is_recipe") else _print_classifier_rounds)(rounds)
+    if report.get("comparison"):
+        print_sites(report["comparison"], report["sites"])
+    else:
+        _print_worth([line["measured"] for line in rounds if line["measured"].get("post")][-1:])
+
+
+def _print_sum_rounds(rounds: list[dict[str, Any]]) -> None:
+    metrics = next((main_metrics(line["comparison"]) for line in rounds if line["comparison"]), ())
+    table(
+        (*_ROUND_HEADINGS[:-1], "status", *(f"global {METRICS[name]}" for name in metrics), "seconds", "reward"),
+        (
+            (
+                *_round_cells(line)[:-1],
+                "spoilt" if line["is_spoilt"] else "settled" if line["clusters"] else "void",
+                *(metric_text(line["comparison"] and line["comparison"]["global_model"], name) for name in metrics),
+                f"{line['seconds']:.1f}",
+                plain_tokens(line["reward"]),
+            )
+            for line in rounds
+        ),
+        empty="no learning round was settled",
+    )
+
+
 def _print_classifier_rounds(rounds: list[dict[str, Any]]) -> None:
     _print_rounds(rounds)
     click.echo("Accuracies are means over nodes: received = before a client's local training, post = after it,")
@@ -54,7 +90,6 @@ def _print_classifier_rounds(rounds: list[dict[str, Any]]) -> None:
         "local only = the local-only baseline, all on the client's test set; global = the client's aggregated model "
         "on the global test set."
     )
-    _print_worth([line["measured"] for line in rounds if line["measured"].get("post")][-1:])
 
 
 def _print_recipe_rounds(rounds: list[dict[str, Any]]) -> None:
@@ -81,7 +116,8 @@ def _print_recipe_rounds(rounds: list[dict[str, Any]]) -> None:
 
 def _round_cells(line: dict[str, Any]) -> tuple[object, ...]:
     number = f"{line['number']} (attempt {line['attempt'] + 1})" if line["attempt"] else line["number"]
-    return number, line["aggregator"], line["packer"], line["clients"], "+".join(map(str, line["clusters"])) or "void"
+    clusters = "spoilt" if line.get("is_spoilt") else "+".join(map(str, line["clusters"])) or "void"
+    return number, line["aggregator"], line["packer"], line["clients"], clusters
 
 
 def _print_rounds(rounds: list[dict[str, Any]]) -> None:

@@ -33,7 +33,7 @@ def reward_show(number: str, home: "Home", as_json: bool, task: str) -> None:
 
 
 def _render_rewards(answer: "learning_types.Rewards") -> None:
-    from bflnode.node.formatting import plain_tokens, tokens_text
+    from bflnode.node.formatting import tokens_text
 
     is_by_worth = answer.get("pay") == "shapley"
     aggregator = f"{short(answer['aggregator'])} received {tokens_text(answer['aggregator_income'])}"
@@ -46,8 +46,19 @@ def _render_rewards(answer: "learning_types.Rewards") -> None:
         lines.append(("reserved", f"{tokens_text(answer['reserved'])} for the task's contribution pool"))
     facts(lines)
     if is_by_worth:
-        _render_worth(answer["clients"])
-        return
+        _render_worth(answer["clients"], answer.get("other_clients", []))
+    else:
+        _render_clusters(answer)
+    if any(client["exclusion"] == "no_commit" for client in answer["clients"]):
+        from bflnode.consensus.task import Exclusion
+        from bflnode.node.queries.rewards import REASONS
+
+        click.echo(f"no commit: {REASONS[Exclusion.NO_COMMIT]}")
+
+
+def _render_clusters(answer: "learning_types.Rewards") -> None:
+    from bflnode.node.formatting import plain_tokens
+
     table(
         ["client", "cluster", "gross", "fee", "net", "as aggregator", "balance before", "after", "excluded"],
         [
@@ -67,7 +78,9 @@ def _render_rewards(answer: "learning_types.Rewards") -> None:
     )
 
 
-def _render_worth(clients: "list[learning_types.ClientReward]") -> None:
+def _render_worth(
+    clients: "list[learning_types.ClientReward]", others: "list[learning_types.ContributionPayout]"
+) -> None:
     """Clients that are paid by reputation in each round, and by worth once for the whole task."""
     from bflnode.node.formatting import plain_tokens
 
@@ -79,13 +92,22 @@ def _render_worth(clients: "list[learning_types.ClientReward]") -> None:
                 None if client["standing"] is None else f"{client['standing']:.3f}",
                 plain_tokens(client["net"]),
                 plain_tokens(client["aggregator_income"]),
-                None if client["worth"] is None else f"{client['worth'] / 10**6:.4f}",
+                _nats(client["worth"]),
                 "pending" if client["worth_income"] is None else plain_tokens(client["worth_income"]),
                 _left_out(client),
             )
             for client in clients
         ],
     )
+    if others:
+        table(
+            ["client of other rounds", "contribution (nats)", "task payout"],
+            [(short(one["account"]), _nats(one["worth"]), plain_tokens(one["worth_income"])) for one in others],
+        )
+
+
+def _nats(micronats: int | None) -> str | None:
+    return None if micronats is None else f"{micronats / 10**6:.4f}"
 
 
 def _left_out(client: "learning_types.ClientReward") -> str:

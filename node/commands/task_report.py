@@ -38,6 +38,9 @@ STATUSES = {
 
 SHOWN_CANDIDATES = 10
 
+SUM_SETTINGS = ("name", "rounds", "reward", "clients_min", "clients_start", "clients_max")
+"""The fields of a specification that apply to Newton's method and to analyses."""
+
 CAUTIONS = (
     "Sybil attack: several accounts of one owner count as several participants; admission must prevent that",
     "validators may approve results without verifying them, which is harmless below a third of the stake",
@@ -136,13 +139,16 @@ def render_task(answer: learning_types.Task) -> None:
     """A task with its participants."""
     specification = dict(answer["specification"])
     deadlines = specification.pop("deadlines")
+    if answer.get("method", "gradient") != "gradient":
+        specification = {name: value for name, value in specification.items() if name in SUM_SETTINGS}
     status = STATUSES.get(answer["status"], answer["status"])
     facts(
         [
             ("task", answer["id"]),
             ("status", f"{status}, round {answer['round']} of {answer['rounds']}"),
             *([("reason", answer["status_reason"])] if answer.get("status_reason") else []),
-            ("model", answer.get("model_label", answer["architecture"])),
+            *([] if answer.get("is_analysis") else [("model", answer.get("model_label", answer["architecture"]))]),
+            *_method_facts(answer),
             ("requester", answer["requester"]),
             ("escrow", f"{answer['escrow']} micro-tokens"),
             *_contract_facts(answer),
@@ -174,6 +180,21 @@ def render_task(answer: learning_types.Task) -> None:
         ],
         empty="no participant has registered yet",
     )
+
+
+def _method_facts(answer: learning_types.Task) -> list[tuple[str, object]]:
+    is_gradient = answer.get("method", "gradient") == "gradient"
+    found: list[tuple[str, object]] = [("method", "gradient steps" if is_gradient else answer["rule"])]
+    if not answer.get("secure_aggregation") or answer["terms"] is None:
+        return [*found, ("secure aggregation", "no: members can read each client's update")]
+    sums = answer["terms"]["sums"]
+    noise = "; sites may share the noise" if sums.get("shares_noise") else ""
+    unpinned = "the clients of each round" if answer["terms"].get("epsilon_milli") else "pinned by the first round"
+    return [
+        *found,
+        ("secure aggregation", f"yes: members see only the sum; collusion threshold {sums.get('colluders', 1)}{noise}"),
+        ("cohort", ", ".join(map(short, answer["cohort"])) or unpinned),
+    ]
 
 
 def epsilon_heading(clients: Sequence[learning_types.TaskParticipant | learning_types.RoundClient]) -> list[str]:

@@ -5,6 +5,7 @@ from dataclasses import dataclass
 from math import ceil, floor, log10
 from typing import Literal
 
+from bflnode.node.api.comparison_text import METRICS
 from bflnode.node.api.learning_types import JournalEntry
 from bflnode.node.api.named_metrics import format_metric, stage_metrics
 
@@ -81,7 +82,7 @@ def chart(journal: Sequence[JournalEntry], metric: str = "accuracy") -> Chart | 
         return None
     values = [value for entry in measured for field, _, _ in LINES if (value := value_of(entry, field)) is not None]
     is_percentage = metric == "accuracy" and 0 <= min(values) <= max(values) <= 1
-    axis = _percentage_axis(min(values)) if is_percentage else _value_axis(min(values), max(values))
+    axis = _percentage_axis(min(values)) if is_percentage else value_axis(min(values), max(values))
     lowest, highest = min(axis), max(axis)
     left = max(LEFT, 8 + _CHARACTER_WIDTH * max(map(len, axis.values())))
 
@@ -106,7 +107,7 @@ def chart(journal: Sequence[JournalEntry], metric: str = "accuracy") -> Chart | 
         for field, name, style in LINES
     )
     ticks = tuple(Point(left, height(value), text) for value, text in axis.items())
-    title = metric.capitalize() if metric in ("accuracy", "loss") else metric
+    title = metric.capitalize() if metric in ("accuracy", "loss") else METRICS.get(metric, metric)
     return Chart(lines, ticks, measured[0]["number"], measured[-1]["number"], left=left, title=title)
 
 
@@ -116,7 +117,7 @@ def _percentage_axis(lowest: float) -> dict[float, str]:
     return {tenth / 10: f"{tenth / 10:.0%}" for tenth in range(min(int(lowest * 10) // step * step, 9), 11, step)}
 
 
-def _value_axis(lowest: float, highest: float) -> dict[float, str]:
+def value_axis(lowest: float, highest: float) -> dict[float, str]:
     """Two to six ticks at round numbers that enclose a range, with their labels."""
     least = max(highest - lowest, abs(highest) / 1000, 1 / _LARGEST) / 4 if lowest or highest else 1.0
     power = 10.0 ** floor(log10(least))

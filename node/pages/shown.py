@@ -7,6 +7,7 @@ from typing import Any
 from markupsafe import Markup, escape
 
 from bflnode.fl.evaluation import Evaluation, margin
+from bflnode.node.api.comparison_text import verdict
 from bflnode.node.api.learning_types import OPEN, Clusters, JournalEntry, TaskLine
 from bflnode.node.api.named_metrics import has_custom_metrics, metric_names, stage_values
 from bflnode.node.formatting import duration, percent, plain_tokens, short
@@ -41,6 +42,8 @@ def tokens(amount: int | None) -> str:
 
 def worth(journal: Sequence[JournalEntry]) -> str:
     """What the last measured round says about joining; empty where nothing was measured."""
+    if compared := [found for entry in journal if (found := entry.get("comparison"))]:
+        return verdict(compared[-1])
     if recipe_entries := [entry for entry in journal if has_custom_metrics(entry)]:
         return _recipe_summary(recipe_entries)
     known = [
@@ -57,8 +60,8 @@ def worth(journal: Sequence[JournalEntry]) -> str:
         return f"No clear difference yet: {compared}{samples} (within the 95 % confidence interval)."
     if joined == alone:
         return f"No clear difference yet: {compared}{samples}."
-    verdict = "Federated learning is better" if joined > alone else "Local-only training is better so far"
-    return f"{verdict}: {compared}{samples}."
+    winner = "Federated learning is better" if joined > alone else "Local-only training is better so far"
+    return f"{winner}: {compared}{samples}."
 
 
 def _recipe_summary(journal: Sequence[JournalEntry]) -> str:

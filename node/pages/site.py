@@ -15,18 +15,22 @@ import re
 from collections.abc import Awaitable, Callable, Mapping
 from pathlib import Path
 from typing import Any, TypeVar
+from urllib.parse import quote
 
 from jinja2 import DictLoader, Environment, StrictUndefined
 from starlette.requests import Request
 from starlette.responses import RedirectResponse, Response
 
 from bflnode.fl.manifest import is_recipe
+from bflnode.node.api import comparison_text
 from bflnode.node.api.errors import InspectionError, ParameterError
+from bflnode.node.api.learning_types import JournalEntry
 from bflnode.node.api.methods import Questions
 from bflnode.node.api.named_metrics import has_custom_metrics, metric_names, stage_values
 from bflnode.node.config.account_names import with_names
 
 from . import contribution, shown
+from .calibration import calibration_plot
 from .chart import chart
 
 Call = Callable[[str, dict[str, Any]], Awaitable[Any]]
@@ -98,6 +102,7 @@ class Pages:
         )
         self._templates.filters |= {**shown.FILTERS, "said": self._said}
         self._templates.globals.update(contribution=contribution, is_recipe=is_recipe, stage_values=stage_values)
+        self._templates.globals.update(comparison_text=comparison_text, calibration_plot=calibration_plot)
         self._pages: dict[str, Callable[[Request], Awaitable[Context]]] = {
             "/": self._home,
             "/me": self._me,
@@ -115,6 +120,7 @@ class Pages:
     def routes(self) -> dict[str, Callable[[Request], Awaitable[Response]]]:
         """What answers each path."""
         answers = {path: self._answering(path, context) for path, context in self._pages.items()}
+        answers |= {f"{path}/": _without_trailing_slash for path in self._pages if path != "/"}
         return {**answers, "/search": self._search, **{f"/{name}": self._file(name) for name in FILES}}
 
     def _answering(
@@ -133,8 +139,10 @@ class Pages:
 
     async def _page(self, template: str, request: Request, context: Context, status: int = 200) -> Response:
         now = context["status"] if "status" in context else await self._ask(Questions.status)
+        path = request.url.path
+        root = "/".join([".."] * (path.count("/") - 1)) or "."  # relative links also work under a proxy's path prefix
         page = self._templates.get_template(template).render(
-            {"status": now, "own": now["account"], "path": request.url.path, "task": "", **context}
+            {"status": now, "own": now["account"], "path": path, "root": root, "task": "", **context}
         )
         return Response(page, status, HEADERS, "text/html; charset=utf-8")
 
@@ -184,13 +192,18 @@ class Pages:
         journal = [entry for entry in found if entry["task"] == latest["task"]] if latest else []
         learned = next((task for task in tasks if latest and task["id"] == latest["task"]), None)
         custom = metric_names(journal) if any(map(has_custom_metrics, journal)) else []
-        charts = [chart(journal, name) for name in custom[:SHOWN_CHARTS] or ["accuracy"]]
+        compared = _last_compared(journal)
+        plotted = custom[:SHOWN_CHARTS] or ["accuracy"]
+        if compared and compared["comparison"]:
+            plotted = list(comparison_text.main_metrics(compared["comparison"]))
+        charts = [chart(journal, name) for name in plotted]
         return {
             "status": now,
             "tasks": tasks,
             "learned": learned,
             "charts": [one for one in charts if one is not None],
             "custom_metrics": custom,
+            "compared": compared,
             "worth": shown.worth(journal),
             "journal": journal[::-1],
         }
@@ -224,7 +237,9 @@ class Pages:
             "absent": [client for client in registered if client["account"] not in listed],
             "task": found["task"],
             "similarities": (
-                shown.heat_map(clusters, self._said) if clusters and len(clusters["clients"]) <= LARGEST_MAP else None
+                shown.heat_map(clusters, self._said)
+                if clusters and 0 < len(clusters["similarities"]) <= LARGEST_MAP
+                else None
             ),
             "payments": {one["account"]: one for one in rewards["clients"]} if rewards else {},
             "reward": await self._maybe(lambda node: node.reward(number, client, task)),
@@ -236,7 +251,9 @@ class Pages:
 
     async def _task(self, request: Request) -> Context:
         found = await self._ask(lambda node: node.task(request.path_params["task"]))
+        journal = await self._ask(lambda node: node.journal(count=MEASURED_ROUNDS))
         return {
+            "compared": _last_compared([entry for entry in journal if entry["task"] == found["id"]]),
             "found": found,
             "task": found["id"],
             "rounds": (await self._maybe(lambda node: node.rounds(found["id"], count=SHOWN_ROUNDS)) or [])[::-1],
@@ -270,7 +287,7 @@ class Pages:
             known = "a block height, an ID or ID prefix, or the name of a task or account"
             fault = f"No results for {wanted[:100]!r}: enter {known}."
             return await self._page("missing.html", request, {"fault": fault}, status=404)
-        return RedirectResponse(found, 303, HEADERS)
+        return RedirectResponse(f".{found}", 303, HEADERS)
 
     async def _found(self, wanted: str) -> str | None:
         wanted = self._account_called(wanted)
@@ -285,6 +302,16 @@ class Pages:
         if transaction := await self._maybe(lambda node: node.tx(wanted)):
             return f"/tx/{transaction['id']}"
         return its_page
+
+
+async def _without_trailing_slash(request: Request) -> Response:
+    """Starlette's own redirect is absolute, and would leave a proxy's path prefix."""
+    name, query = quote(request.scope["path"].split("/")[-2], safe=""), request.url.query
+    return RedirectResponse(f"../{name}?{query}" if query else f"../{name}", 307, HEADERS)
+
+
+def _last_compared(journal: list[JournalEntry]) -> JournalEntry | None:
+    return next((entry for entry in reversed(journal) if entry.get("comparison")), None)
 
 
 def _before(request: Request) -> int | None:

@@ -13,6 +13,7 @@ from dataclasses import dataclass, replace
 from bflnode.consensus.block import Block
 from bflnode.consensus.duties import last_part
 from bflnode.consensus.economy.book import settled_rounds
+from bflnode.consensus.economy.terms import is_analysis, sums_of
 from bflnode.consensus.keys import account_text, parse_account
 from bflnode.consensus.proof_file import describe_result
 from bflnode.consensus.record_json import record_to_json
@@ -32,6 +33,7 @@ from bflnode.consensus.tables import (
     current_round,
     current_validators,
     participant_key,
+    round_of,
     settled_key,
     stake_of,
 )
@@ -44,7 +46,7 @@ from bflnode.node.config.home import Home, HomeError
 from bflnode.node.privacy.guarantee import Exposure, epsilons_told, exposure, public_json
 from bflnode.node.runtime.standing_advice import advice
 from bflnode.node.state.journal import Journal
-from bflnode.node.state.served_task import served_task
+from bflnode.node.state.served_task import last_successful_round, served_task
 from bflnode.storage.blob_store import BlobStore
 from bflnode.storage.chain_store import ChainStore
 
@@ -55,7 +57,16 @@ from .contribution import prospect_json
 from .manifests import manifest_json
 from .references import MIN_PREFIX as MIN_PREFIX  # as released, importable from here
 from .references import by_prefix, digest, find_task
-from .tasks import latest_entry, participation, publishing, rounds_ended, status_reason, task_json, task_line
+from .tasks import (
+    in_time_order,
+    latest_entry,
+    participation,
+    publishing,
+    rounds_ended,
+    status_reason,
+    task_json,
+    task_line,
+)
 from .transactions import transaction_details as transaction_details
 from .transactions import transaction_line as transaction_line
 from .validators import offences_json, validator_json, validators_away, validators_json
@@ -138,6 +149,7 @@ class Inspector:
             "away": [account_text(account) for account in validators_away(self._state)],
             "base": self._store.base,
             **inspection_rounds.running_json(self._state),
+            "running_rounds": inspection_rounds.all_running_json(self._state),
             "settled_rounds": sum(rounds_ended(self._state, task) for task in all_tasks(self._state)),
             "verification": inspection_rounds.verification_text(len(validators)),
             "accuracy": None if latest is None else inspection_rounds.entry_json(latest),
@@ -345,12 +357,13 @@ class Inspector:
             InspectionError: there is none.
         """
         owner = self.result_task(task)
-        name, last = owner.specification.name, settled_rounds(self._state, owner)
+        name, last = owner.specification.name, last_successful_round(self._state, owner)
         if reason := status_reason(self._state, owner):
             raise InspectionError(f"task {name} has no result: {reason}")
         if last == 0:
             remedy = f"see `bflnode task show {owner.number}`"
-            raise InspectionError(f"no learning round of task {name} is settled yet: {remedy}")
+            lacking = "has a result" if settled_rounds(self._state, owner) else "is settled yet"
+            raise InspectionError(f"no learning round of task {name} {lacking}: {remedy}")
         settled, _ = self.find_round(number or str(last), owner.id.hex())
         if isinstance(settled, LearningRound):
             raise InspectionError(f"learning round {number} of task {name} is still running: {last} are settled")
@@ -390,6 +403,8 @@ class Inspector:
             served = served_task(self._store.genesis, self._state, self.account_id, self._sources.home)
         except HomeError as error:
             raise InspectionError(str(error)) from error
+        if served is None and all(is_analysis(task.terms) for task in all_tasks(self._state)):
+            raise InspectionError("this chain has only analyses, which train no model: see `bflnode task result TASK`")
         if served is None:
             raise InspectionError("you have published or approved no task: choose one with `bflnode model use TASK`")
         return served
@@ -505,9 +520,7 @@ class Inspector:
             InspectionError: there is none with this number.
         """
         owner = self.resolve_task(task)
-        current = current_round(self._state)
-        if current is not None and current.slot.task != owner.id:
-            current = None
+        current = round_of(self._state, owner.id)
         last = self._last_settled(owner)
         if reference == "current" and current is not None:
             return current, owner
@@ -529,7 +542,7 @@ class Inspector:
 
     def _last_settled(self, owner: Task) -> int:
         """The number of a task's last settled learning round; 0 before the first."""
-        if owner.status is TaskStatus.CANCELLED and SETTLED.get(self._state, settled_key(owner.id, owner.round)):
+        if SETTLED.get(self._state, settled_key(owner.id, owner.round)):
             return owner.round
         return rounds_ended(self._state, owner)
 
@@ -539,8 +552,7 @@ class Inspector:
         """The models and sample files of a task, in all rounds or in one, and whether they are here."""
         owner = self.model_task(task)
         settled = [record for _, record in SETTLED.scan(self._state, owner.id)]
-        current = current_round(self._state)
-        running = current if current is not None and current.slot.task == owner.id else None
+        running = round_of(self._state, owner.id)
         rounds: list[LearningRound | SettledRound] = [*settled, *([running] if running else [])]
         if number:
             rounds = [self.find_round(number, owner.id.hex())[0]]
@@ -560,8 +572,15 @@ class Inspector:
         if identifier:
             owner, line = self._model_by_id(identifier.lower(), task)
             found, origin, made_in = line["id"], line["origin"], line["round"] or 0
+            if line["kind"] in inspection_models.NOT_MODELS:
+                raise InspectionError(f"{found[:12]} is the {origin}, not a model: see `bflnode model list`")
         elif client or cluster is not None:
             record, owner = self.find_round(number or "latest", self.model_task(task).id.hex())
+            if sums_of(owner.terms) is not None and (client or cluster):
+                raise InspectionError(
+                    f"task {owner.specification.name} sums its clients' vectors, so a round has only the global model: "
+                    "choose cluster 0"
+                )
             account = self.resolve_account(client) if client else None
             chosen = inspection_models.choose(record, account, cluster)
             if chosen is None:
@@ -576,6 +595,11 @@ class Inspector:
             made_in = inspection_models.output_round(self._state, owner, base)
             last = last_part(self._state, owner, self.account_id)
             remembered = None if last is None or last.revealed is None else last.revealed.model
+        if is_analysis(owner.terms):
+            raise InspectionError(
+                f"task {owner.specification.name} is an analysis and has no model: `bflnode task result "
+                f"{owner.number}` shows its result"
+            )
         return inspection_models.model_json(self._sources.blobs, owner, found, origin, remembered, number=made_in)
 
     def _model_by_id(self, prefix: str, task: str) -> tuple[Task, learning_types.ModelLine]:
@@ -593,7 +617,8 @@ class Inspector:
 
     def journal(self, count: int | None = None) -> list[learning_types.JournalEntry]:
         """What this node measured in each learning round, or in so many last ones, oldest first."""
-        return [inspection_rounds.entry_json(entry) for entry in self._sources.journal.entries(count)]
+        entries = in_time_order(self._state, self._sources.journal.entries(count))
+        return [inspection_rounds.entry_json(entry) for entry in entries]
 
 
 def _is_of(task: str, number: int, found: LearningRound | SettledRound) -> bool:

@@ -2,20 +2,26 @@
 
 from collections.abc import Iterable
 
-from bflnode.consensus.economy.terms import INITIAL_MODEL, manifest_id, task_files
+from bflnode.consensus.economy.terms import INITIAL_MODEL, is_analysis, manifest_id, sums_of, task_files
 from bflnode.consensus.economy.terms import NO_BLOB as NO_BLOB  # as released, importable from here
 from bflnode.consensus.keys import account_text
 from bflnode.consensus.state import StateReader
+from bflnode.consensus.sums import has_failed, state_among
 from bflnode.consensus.tables import SETTLED, settled_key
 from bflnode.consensus.task import LearningRound, SettledRound, Task
 from bflnode.consensus.types import AccountId, BlobId
 from bflnode.fl.interpolation import MEMORY
+from bflnode.fl.sums.task import NEWTON
 from bflnode.node.api.learning_types import Memory, Model, ModelLine
 from bflnode.node.privacy.guarantee import epsilon_asked
 from bflnode.node.workers.aggregation_jobs import has_prior
 from bflnode.storage.blob_store import BlobStore
 
 from .manifests import known_model, model_label, stored_manifest, task_class_names
+from .sum_tasks import method_name
+
+NOT_MODELS = ("vector", "solver-state")
+"""Kinds of files that only tasks on sums have."""
 
 
 def models_json(
@@ -28,7 +34,7 @@ def models_json(
             kind = "initial" if name == INITIAL_MODEL else name.replace(" ", "-")
             rows.append(_row(blobs, kind, blob, f"{kind.replace('-', ' ')} of task {task.specification.name}"))
     for found in rounds:
-        rows += _round_rows(blobs, found)
+        rows += _round_rows(blobs, found) if sums_of(task.terms) is None else _sum_rows(blobs, task, found)
     return rows
 
 
@@ -64,7 +70,7 @@ def output_round(state: StateReader, task: Task, model: BlobId) -> int:
     """The last learning round that has a model among its outputs; 0 for the initial model."""
     for number in range(task.round, 0, -1):
         settled = SETTLED.get(state, settled_key(task.id, number))
-        if settled is not None and settled.aggregation is not None and model in settled.aggregation.outputs:
+        if settled and settled.aggregation and not has_failed(settled) and model in settled.aggregation.outputs:
             return number
     return 0
 
@@ -90,7 +96,7 @@ def model_json(
     blob = BlobId(bytes.fromhex(identifier))
     manifest, model = manifest_id(task.terms), known_model(blobs, task)
     memory: Memory | None = None
-    if remembered is not None and not is_private and blobs.has(remembered):
+    if remembered is not None and not is_private and sums_of(task.terms) is None and blobs.has(remembered):
         memory = {"path": str(blobs.path(remembered).absolute()), "share": MEMORY}
     found: Model = {
         "id": identifier,
@@ -104,9 +110,10 @@ def model_json(
         "manifest": "" if manifest == NO_BLOB else manifest.hex(),
         "manifest_path": str(blobs.path(manifest).absolute()) if stored_manifest(blobs, task) else None,
         "model_label": model_label(task, model),
+        "method": method_name(task),
         "origin": origin,
         "is_initial": blob == task.specification.initial_model,
-        "has_prior": is_private or has_prior(task.specification),
+        "has_prior": is_private or has_prior(task.specification) or method_name(task) == NEWTON,
         "is_private": is_private,
         "memory": memory,
         "is_stored": False,
@@ -141,6 +148,23 @@ def _round_rows(blobs: BlobStore, found: LearningRound | SettledRound) -> list[M
     if found.aggregation.opening is not None:
         samples = found.aggregation.opening.samples
         rows.append({**_row(blobs, "probe", samples, f"aggregator's probe of round {number}"), "round": number})
+    return rows
+
+
+def _sum_rows(blobs: BlobStore, task: Task, found: LearningRound | SettledRound) -> list[ModelLine]:
+    number = found.slot.number
+    rows: list[ModelLine] = []
+    for client in found.clients:
+        if client.revealed is not None:
+            account = account_text(client.account)
+            row = _row(blobs, "vector", client.revealed.model, f"vector of client {account} in round {number}")
+            rows.append({**row, "round": number, "client": account})
+    outputs = () if found.aggregation is None else found.aggregation.outputs
+    if (state := state_among(outputs)) != NO_BLOB:
+        rows.append({**_row(blobs, "solver-state", state, f"solver state of round {number}"), "round": number})
+    if outputs and not is_analysis(task.terms):
+        row = _row(blobs, "cluster", outputs[0], f"global model of round {number}")
+        rows.append({**row, "round": number, "cluster": 0})
     return rows
 
 

@@ -16,6 +16,7 @@ from bflnode.consensus.economy.tables import WORTH
 from bflnode.consensus.keys import account_text
 from bflnode.consensus.rewards import Payout, Ratio, bfln_payout
 from bflnode.consensus.state import StateReader, StateTree
+from bflnode.consensus.tables import PARTICIPANTS
 from bflnode.consensus.task import (
     Exclusion,
     LearningRound,
@@ -27,7 +28,7 @@ from bflnode.consensus.task import (
 )
 from bflnode.consensus.transaction import Available, Fault
 from bflnode.consensus.types import TOKEN, AccountId, BlobId, TransactionId
-from bflnode.node.api.learning_types import ClientReward, Place, Reward, Rewards, RewardTransactions
+from bflnode.node.api.learning_types import ClientReward, ContributionPayout, Place, Reward, Rewards, RewardTransactions
 from bflnode.node.formatting import listed, plain_tokens
 from bflnode.storage.chain_store import ChainStore
 
@@ -42,7 +43,8 @@ NO_STATE = StateTree()
 REASONS = {
     Exclusion.NO_COMMIT: (
         "The client sent no COMMIT before the phase closed: it was offline, its training failed, or it was a "
-        "straggler after clients with more than two thirds of the samples had committed."
+        "straggler. Once enough clients have committed, the others get a grace period, or a multiple of their last "
+        "training time if that is longer. A task with `wait_for_all = true` waits until the commit deadline."
     ),
     Exclusion.NO_REVEAL: (
         "The client sent a COMMIT but no valid REVEAL before the phase closed; that costs a reputation point."
@@ -78,7 +80,16 @@ def rewards_json(settled: SettledRound, task: Task, state: StateReader = NO_STAT
         "aggregator_income": settled.aggregator_income,
         "paid": sum(row["net"] for row in rows) + settled.aggregator_income,
         "clients": rows,
+        "other_clients": list(_other_contributors(settled, task, state)),
     }
+
+
+def _other_contributors(settled: SettledRound, task: Task, state: StateReader) -> Iterator[ContributionPayout]:
+    worths, present = found_worths(state, task.id) or {}, {client.account for client in settled.clients}
+    for _, participant in PARTICIPANTS.scan(state, task.id):
+        account = participant.account
+        if account not in present and (paid := WORTH.get(state, task.id + account)) is not None:
+            yield {"account": account_text(account), "worth": worths.get(account), "worth_income": paid.amount}
 
 
 def _client_rewards(settled: SettledRound, task: Task, state: StateReader) -> Iterator[ClientReward]:

@@ -10,9 +10,11 @@ from dataclasses import asdict
 from typing import cast
 
 from bflnode.consensus.clustering import matrix_from_triangle
+from bflnode.consensus.economy.terms import is_masked
 from bflnode.consensus.keys import account_text
 from bflnode.consensus.state import StateReader
-from bflnode.consensus.tables import TASKS, current_round
+from bflnode.consensus.sums import has_failed
+from bflnode.consensus.tables import TASKS, current_round, running_rounds
 from bflnode.consensus.task import (
     Aggregation,
     Exclusion,
@@ -25,16 +27,16 @@ from bflnode.consensus.task import (
 )
 from bflnode.consensus.types import AccountId
 from bflnode.node.api import learning_types
-from bflnode.node.api.chain_types import RoundProgress
+from bflnode.node.api.chain_types import RoundProgress, RunningRoundLine
 from bflnode.node.api.named_metrics import STAGES
 from bflnode.node.state.journal import RoundEntry
-from bflnode.node.workers.aggregation_jobs import rule_text
 
 from .rewards import MAX_BLOCKS_SEARCHED as MAX_BLOCKS_SEARCHED  # as released, importable from here
 from .rewards import REASONS as REASONS
 from .rewards import explain as explain
 from .rewards import rewards_json as rewards_json
 from .rewards import round_status
+from .sum_tasks import SPOILT, strategy_text
 
 LOST = {
     Exclusion.NO_COMMIT: "did not commit a model in time",
@@ -71,18 +73,30 @@ def verification_text(validators: int) -> str:
 
 
 def running_json(state: StateReader) -> RoundProgress:
-    """The learning round that runs, in short."""
+    """The first of the running learning rounds, in short."""
     current = current_round(state)
-    if current is None:
-        return NO_ROUND
+    return NO_ROUND if current is None else _progress(current, _task_of(state, current))
+
+
+def all_running_json(state: StateReader) -> list[RunningRoundLine]:
+    """Every running learning round, in short."""
+    running = ((current, _task_of(state, current)) for current in running_rounds(state))
+    return [{**_progress(current, task), "task_name": task.specification.name} for current, task in running]
+
+
+def _task_of(state: StateReader, current: LearningRound) -> Task:
     task = TASKS.get(state, current.slot.task)
     assert task is not None, "a learning round has a task"
+    return task
+
+
+def _progress(current: LearningRound, task: Task) -> RoundProgress:
     return {
         "task": task.id.hex(),
         "round": current.slot.number,
         "attempt": current.slot.attempt,
         "rounds": task.specification.rounds,
-        "rule": rule_text(task.specification),
+        "rule": strategy_text(task),
         "phase": current.phase.name.lower(),
         "phase_deadline_ms": current.deadline_header_ms,
         "aggregator": account_text(current.aggregator),
@@ -112,9 +126,9 @@ def round_json(
         "task_name": task.specification.name,
         "number": found.slot.number,
         "rounds": task.specification.rounds,
-        "rule": rule_text(task.specification),
+        "rule": strategy_text(task),
         "attempt": found.slot.attempt,
-        "problem": "" if isinstance(found, LearningRound) else why_void(found, task.specification.clients_min),
+        "problem": "" if isinstance(found, LearningRound) else _problem(found, task),
         "opened_height": found.opened_height,
         "opened_ms": found.opened_header_ms,
         "clients": [_client_json(found, position, told or {}) for position in range(len(found.clients))],
@@ -159,6 +173,13 @@ def round_json(
     }
 
 
+def _problem(settled: SettledRound, task: Task) -> str:
+    if settled.aggregation is not None:
+        return SPOILT if has_failed(settled) else ""
+    masked = sum(client.committed is not None for client in settled.clients) if is_masked(task.terms) else 0
+    return why_void(settled, max(task.fewest_clients, masked))
+
+
 def why_void(settled: SettledRound, needed: int) -> str:
     """Why no attempt at a learning round ended with an aggregation; empty for one that has one.
 
@@ -196,6 +217,7 @@ def round_line(settled: SettledRound) -> learning_types.RoundLine:
         "number": settled.slot.number,
         "attempt": settled.slot.attempt,
         "status": round_status(settled),
+        "is_spoilt": aggregation is not None and has_failed(settled),
         "height": settled.height,
         "opened_ms": settled.opened_header_ms,
         "settled_ms": settled.settled_header_ms,
@@ -212,8 +234,9 @@ def round_line(settled: SettledRound) -> learning_types.RoundLine:
 
 
 def clusters_json(found: LearningRound | SettledRound, aggregation: Aggregation) -> learning_types.Clusters:
-    """Clusters with their members, and the similarity matrix in units of 1e-4."""
+    """Clusters with their members, and the similarity matrix in units of 1e-4; summed vectors have none."""
     accounts = [account_text(found.clients[position].account) for position in found.included]
+    is_compared = bool(aggregation.triangle) or len(accounts) == 1
     return {
         "task": found.slot.task.hex(),
         "number": found.slot.number,
@@ -221,7 +244,7 @@ def clusters_json(found: LearningRound | SettledRound, aggregation: Aggregation)
         "clients": accounts,
         "labels": list(aggregation.labels),
         "clusters": _clusters(found, aggregation),
-        "similarities": matrix_from_triangle(aggregation.triangle, len(accounts)).tolist(),
+        "similarities": matrix_from_triangle(aggregation.triangle, len(accounts)).tolist() if is_compared else [],
         "aggregator": account_text(aggregation.aggregator),
         "aggregate": aggregation.transaction.hex(),
     }

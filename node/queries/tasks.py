@@ -11,7 +11,7 @@ from typing import cast
 from bflnode.consensus.economy.book import POINT, settled_rounds, standing
 from bflnode.consensus.economy.contracts import MAX_TASKS_OF_REQUESTER, can_open, is_accepted, publishing_price
 from bflnode.consensus.economy.tables import MAX_OPEN_TASKS, VALUATIONS
-from bflnode.consensus.economy.terms import is_valued_by_recipe
+from bflnode.consensus.economy.terms import is_analysis, is_masked, is_valued_by_recipe
 from bflnode.consensus.economy.turns import open_tasks
 from bflnode.consensus.keys import account_text
 from bflnode.consensus.record_json import record_to_json
@@ -25,10 +25,10 @@ from bflnode.node.api import chain_types, learning_types
 from bflnode.node.formatting import plain_tokens
 from bflnode.node.privacy.guarantee import epsilons_told, privacy_text
 from bflnode.node.state.journal import RoundEntry
-from bflnode.node.workers.aggregation_jobs import rule_text
 from bflnode.storage.blob_store import BlobStore
 
 from .manifests import known_model, model_label, task_class_names
+from .sum_tasks import method_name, strategy_text
 
 RECIPE_APPROVAL = (
     "pay by contribution needs validators with more than two thirds of the stake, and a computing centre if the task "
@@ -53,7 +53,10 @@ def task_line(task: Task, blobs: BlobStore | None = None) -> learning_types.Task
         "status": task.status.name.lower(),
         "architecture": specification.architecture,
         "model_label": model_label(task, known_model(blobs, task)),
-        "rule": rule_text(specification),
+        "rule": strategy_text(task),
+        "method": method_name(task),
+        "is_analysis": is_analysis(task.terms),
+        "secure_aggregation": is_masked(task.terms),
         "clients": task.clients,
         "round": task.round,
         "rounds": specification.rounds,
@@ -84,6 +87,7 @@ def task_json(state: StateReader, task: Task, blobs: BlobStore | None = None) ->
         "terms": None if task.terms is None else record_to_json(task.terms),
         "acceptance": None if task.terms is None else _acceptance(state, task),
         "closes_ms": task.header_ms + task.registration_deadline_ms - task.clock_ms if is_waiting else None,
+        "cohort": [account_text(account) for account in task.cohort],
         "is_cancelled": task.is_cancelled,
         "reserved": task.reserved,
         "valuing": None if valuation is None else valuation.stage.name.lower(),
@@ -138,7 +142,11 @@ def participation(task: Task, entry: Participant) -> chain_types.Participation:
 
 def latest_entry(state: StateReader, entries: Iterable[RoundEntry]) -> RoundEntry | None:
     """What this node measured last: tasks take turns, and journals are in order of task."""
-    by_task = {entry.task: entry for entry in entries}
+    by_task: dict[str, RoundEntry] = {}
+    for entry in entries:  # a round of Newton's method gets its metrics only after it is settled
+        before = by_task.get(entry.task)
+        if before is None or before.comparison is None or entry.metrics:
+            by_task[entry.task] = entry
     last = {Hash(bytes.fromhex(task)): entry for task, entry in by_task.items()}
 
     def settled_ms(task: Hash) -> float:
@@ -147,6 +155,16 @@ def latest_entry(state: StateReader, entries: Iterable[RoundEntry]) -> RoundEntr
 
     known = [task for task in last if TASKS.get(state, task) is not None]
     return last[max(known, key=settled_ms)] if known else None
+
+
+def in_time_order(state: StateReader, entries: Sequence[RoundEntry]) -> Sequence[RoundEntry]:
+    """A journal's entries, which come sorted by task, in the order in which their learning rounds ended."""
+
+    def height(entry: RoundEntry) -> float:
+        settled = SETTLED.get(state, settled_key(Hash(bytes.fromhex(entry.task)), entry.number))
+        return math.inf if settled is None else settled.height
+
+    return sorted(entries, key=height) if entries and entries[0].task != entries[-1].task else entries
 
 
 def publishing(

@@ -16,6 +16,7 @@ from typing import get_type_hints
 from pydantic import FiniteFloat, TypeAdapter, ValidationError
 
 from bflnode.consensus.transaction import Slot
+from bflnode.fl.comparison import Comparison
 from bflnode.fl.evaluation import Evaluation
 from bflnode.fl.metrics import Metrics, metrics_of
 from bflnode.storage.durable import write_durably
@@ -44,7 +45,8 @@ class RoundEntry:
         received: all that was measured of what `received_accuracy` is of.
         post: the same for `post_accuracy`.
         control: the same for `control_accuracy`.
-        reported: the metrics that a recipe reported, by stage; None for other models. Read them through `metrics`.
+        reported: the metrics of a recipe or a numeric target by stage; None for classifiers. Read them by `metrics`.
+        comparison: for a tabular task, the evaluation of the model that this round produced.
     """
 
     task: str
@@ -63,6 +65,7 @@ class RoundEntry:
     post: Evaluation | None = None
     control: Evaluation | None = None
     reported: dict[str, Metrics] | None = None
+    comparison: Comparison | None = None
 
     @property
     def metrics(self) -> dict[str, Metrics]:
@@ -80,6 +83,7 @@ EVALUATIONS = ("received", "post", "control")
 
 _EVALUATION = TypeAdapter(Evaluation)
 _REPORTED: TypeAdapter[dict[str, Metrics] | None] = TypeAdapter(dict[str, dict[str, FiniteFloat]] | None)
+_COMPARISON: TypeAdapter[Comparison | None] = TypeAdapter(Comparison | None)
 _TYPES = get_type_hints(RoundEntry)
 
 
@@ -170,13 +174,14 @@ def _parse(data: bytes) -> RoundEntry:
     if not isinstance(content, dict) or not {"task", "number", "attempt"} <= content.keys() <= _TYPES.keys():
         raise ValueError("unexpected fields in a journal entry")
     reported = _REPORTED.validate_python(content.pop("reported", None))
+    comparison = _COMPARISON.validate_python(content.pop("comparison", None))
     for field in fields(RoundEntry):
         expected = _TYPES[field.name]
         if field.name in content and not isinstance(content[field.name], expected):
             raise ValueError(f"{field.name} is {content[field.name]!r}")
     for name in ("model", "base"):
         bytes.fromhex(content.get(name) or "")
-    return RoundEntry(**content, reported=reported)
+    return RoundEntry(**content, reported=reported, comparison=comparison)
 
 
 def _evaluation(content: object) -> Evaluation:

@@ -4,9 +4,11 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from bflnode.consensus.economy.book import settled_rounds
+from bflnode.consensus.economy.terms import is_analysis
 from bflnode.consensus.genesis import Genesis
 from bflnode.consensus.state import StateReader
-from bflnode.consensus.tables import all_tasks
+from bflnode.consensus.sums import has_failed
+from bflnode.consensus.tables import SETTLED, all_tasks, settled_key
 from bflnode.consensus.task import Task, TaskStatus
 from bflnode.consensus.types import AccountId
 from bflnode.node.config.home import Home, HomeError
@@ -74,6 +76,14 @@ def served_task(genesis: Genesis, state: StateReader, account: AccountId, home: 
                 "`bflnode model use` with a task or --clear"
             )
         return chosen
-    trusted = trusted_tasks(genesis, tasks, account, home)
-    trained = [task for task in trusted if settled_rounds(state, task)]
+    trusted = [task for task in trusted_tasks(genesis, tasks, account, home) if not is_analysis(task.terms)]
+    trained = [task for task in trusted if last_successful_round(state, task)]
     return trained[-1] if trained else min(trusted, key=lambda task: task.status is TaskStatus.CANCELLED, default=None)
+
+
+def last_successful_round(state: StateReader, task: Task) -> int:
+    """The number of the last learning round that has a result; 0 if none has."""
+    number = settled_rounds(state, task)
+    while number and has_failed(SETTLED.get(state, settled_key(task.id, number))):
+        number -= 1
+    return number

@@ -19,18 +19,21 @@ from bflnode.consensus.economy.audit import (
     stated_round,
     stated_values,
 )
+from bflnode.consensus.economy.book import settled_rounds
 from bflnode.consensus.economy.division import Share, expected_division
 from bflnode.consensus.economy.tables import VALUATIONS, Stage
-from bflnode.consensus.economy.terms import Terms
+from bflnode.consensus.economy.terms import Terms, is_analysis, sums_of
 from bflnode.consensus.keys import account_text
 from bflnode.consensus.ledger import genesis_state, validate_block
 from bflnode.consensus.rejection import Rejection
 from bflnode.consensus.state import StateReader, StateTree
+from bflnode.consensus.sums import has_failed
 from bflnode.consensus.supply import money
 from bflnode.consensus.tables import SETTLED, TASKS, all_tasks, stake_of
 from bflnode.consensus.task import SettledClient, SettledRound, Task, TaskSpecification, TaskStatus
 from bflnode.consensus.transaction import model_commitment
 from bflnode.consensus.types import AccountId, Amount, BlobId
+from bflnode.fl.comparison import Comparison, mean_comparison
 from bflnode.fl.evaluation import Means, means_of
 from bflnode.fl.manifest import is_recipe
 from bflnode.fl.metrics import Metrics
@@ -38,6 +41,7 @@ from bflnode.node.audit.verify import verify_chain
 from bflnode.node.config.home import Home
 from bflnode.node.privacy.guarantee import founding_privacy_text
 from bflnode.node.queries.manifests import known_model
+from bflnode.node.queries.sum_tasks import method_name, strategy_text
 from bflnode.node.state.journal import EVALUATIONS, Journal, RoundEntry
 from bflnode.node.state.stored_chain import open_store
 from bflnode.node.tasks.notes import privacy_note
@@ -107,6 +111,8 @@ class RoundLine:
         payments: one a client.
         measured: all that nodes measured on their own test data, as means: `received`, `post`, `control`.
         metrics: for the same stages, the unweighted mean of each named metric over the nodes that report it.
+        is_spoilt: the round's sum was invalid and changed nothing.
+        comparison: the mean of the nodes' evaluations of the model that the round produced, where they have any.
     """
 
     number: int
@@ -128,6 +134,8 @@ class RoundLine:
     payments: tuple[Payment, ...]
     measured: Mapping[str, Means | None] = field(default_factory=dict)
     metrics: Mapping[str, Metrics] = field(default_factory=dict)
+    is_spoilt: bool = False
+    comparison: Comparison | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -168,6 +176,8 @@ class Report:
         checks: in the order in which people read them.
         rounds: the settled ones.
         balances: one a node.
+        sites: for a tabular task, each node's evaluation of its final model.
+        comparison: the mean over `sites`; None if there are none.
     """
 
     directory: str
@@ -176,6 +186,8 @@ class Report:
     checks: tuple[Check, ...]
     rounds: tuple[RoundLine, ...]
     balances: tuple[BalanceLine, ...]
+    sites: Mapping[str, Comparison] = field(default_factory=dict)
+    comparison: Comparison | None = None
 
     @property
     def passed(self) -> bool:
@@ -261,6 +273,7 @@ class _Reporter:
     def report(self) -> Report:
         header = self._reference.header(self._height)
         transactions, supply = self._check_supply()
+        sites = self._final_comparisons()
         return Report(
             directory=str(self._testnet.directory),
             chain={
@@ -286,6 +299,8 @@ class _Reporter:
             ),
             rounds=tuple(self._round(record) for record in self._settled),
             balances=tuple(self._balance(node) for node in self._nodes),
+            sites=sites,
+            comparison=mean_comparison(list(sites.values())),
         )
 
     # Checks
@@ -300,6 +315,8 @@ class _Reporter:
                     return Check("rounds", title, False, f"{node.name}: task {task.specification.name} {fault}")
         void = sum(record.slot.attempt for record in self._settled)
         detail = f"{len(self._settled)} rounds" + (f", {void} void attempts" if void else "")
+        if failed := sum(map(has_failed, self._settled)):
+            return Check("rounds", "every task finished, at every node", True, f"{detail}, {failed} without a result")
         return Check("rounds", title, True, detail)
 
     def _check_heads(self) -> Check:
@@ -411,8 +428,21 @@ class _Reporter:
         model = next(filter(None, (known_model(node.blobs, first) for node in self._nodes)), None)
         return {
             "model": first.specification.architecture if model is None else model.label,
+            "method": method_name(first),
+            "strategy": "" if sums_of(first.terms) is None else strategy_text(first),
+            "is_analysis": is_analysis(first.terms),
             "is_recipe": is_recipe(first.specification.architecture),
             "privacy_note": "" if model is None else privacy_note(first.terms, model.manifest),
+        }
+
+    def _final_comparisons(self) -> dict[str, Comparison]:
+        first = all_tasks(self._state)[0]
+        last = first.id.hex(), settled_rounds(self._state, first)
+        return {
+            node.name: entry.comparison
+            for node in self._nodes
+            for entry in node.journal.entries()
+            if entry.comparison is not None and (entry.task, entry.number) == last
         }
 
     def _packer(self, record: SettledRound) -> str:
@@ -444,6 +474,8 @@ class _Reporter:
             payments=tuple(self._payment(client) for client in record.clients),
             measured={name: means_of([*filter(None, (getattr(own, name) for own in entries))]) for name in EVALUATIONS},
             metrics={stage: means for stage in EVALUATIONS if (means := _mean_metrics(entries, stage))},
+            is_spoilt=aggregation is not None and has_failed(record),
+            comparison=mean_comparison([entry.comparison for entry in entries if entry.comparison is not None]),
         )
 
     def _payment(self, client: SettledClient) -> Payment:
@@ -510,10 +542,10 @@ def _first_difference(due: Numbers, stated: Numbers) -> str:
 
 
 def _unfinished(state: StateReader, task: Task) -> str:
-    """What a task lacks; nothing when all its learning rounds are settled with an aggregation."""
+    """What a task lacks; nothing when it is done. A task on sums may end early, or outlast a failed round."""
     settled = [record for _, record in SETTLED.scan(state, task.id)]
     done = sum(record.aggregation is not None for record in settled)
-    if task.status is TaskStatus.DONE and done == task.specification.rounds:
+    if task.status is TaskStatus.DONE and (done == task.specification.rounds or sums_of(task.terms) is not None):
         return ""
     return f"is {task.status.name.lower()} with {done} of {task.specification.rounds} rounds aggregated"
 

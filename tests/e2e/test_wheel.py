@@ -71,7 +71,7 @@ def test_the_nodes_run_from_the_installation(installed_wheel, network):
 def test_every_dashboard_route_is_served(http, network):
     status = network.status("node0")
     blocks = (http.get(f"/blocks/{height}").raise_for_status().text for height in range(1, status["height"] + 1))
-    transaction = next(link for page in blocks for link in re.findall(r'href="/tx/(\w+)"', page))
+    transaction = next(link for page in blocks for link in re.findall(r'href="\.\./tx/(\w+)"', page))
     values = {"number": 1, "task": 0, "account": status["account"], "block": 1, "transaction": transaction}
     paths = [route.format(**values) for route in Pages(call=None).routes()]
 

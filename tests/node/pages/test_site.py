@@ -4,8 +4,10 @@ import re
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import replace
+from html import unescape
 from pathlib import Path
 from typing import Any
+from urllib.parse import urljoin
 
 import pytest
 from starlette.applications import Starlette
@@ -85,8 +87,9 @@ def test_every_page_that_a_page_leads_to_answers_and_is_for_everybody(browser: T
             assert HOSTILE not in answer.text
             assert str(home.root) not in answer.text
             found = re.findall(r'(?:href|src)="([^"]+)"', answer.text)
-            assert all(link.startswith(("/", "?", "data:,")) for link in found)
-            waiting += [link.replace("&amp;", "&") for link in found if link.startswith("/") and link != "/model"]
+            behind_proxy = [urljoin(f"/node{address}", unescape(link)) for link in found if link != "data:,"]
+            assert all(link.startswith("/node/") for link in behind_proxy)
+            waiting += [link.removeprefix("/node") for link in behind_proxy if link != "/node/model"]
     assert {"/", "/me", "/rounds/N?task=N", "/tasks/N", "/validators", "/accounts/N", "/blocks/N", "/tx/N"} <= seen
 
 
@@ -112,12 +115,16 @@ def test_what_is_not_there_is_said(browser: TestClient, address: str) -> None:
 
 def test_a_search_leads_to_a_record_by_number_and_by_the_first_digits_of_an_id(browser: TestClient) -> None:
     account = browser.get("/search", params={"q": "2"}, follow_redirects=False)
-    assert account.headers["location"] == "/blocks/2"
+    assert account.headers["location"] == "./blocks/2"
 
-    whole = re.search(r'href="(/accounts/([0-9a-f]+))"', browser.get("/me").text)
+    whole = re.search(r'href="(\./accounts/([0-9a-f]+))"', browser.get("/me").text)
     assert whole is not None
     found = browser.get("/search", params={"q": whole[2][:8]}, follow_redirects=False)
     assert found.headers["location"] == whole[1]
+
+
+def test_the_redirect_for_a_trailing_slash_is_relative(browser: TestClient) -> None:
+    assert browser.get("/rounds/1/?task=0", follow_redirects=False).headers["location"] == "../1?task=0"
 
 
 def entry(number: int, post: float | None, alone: float | None, samples: int = 0) -> dict[str, Any]:
@@ -200,7 +207,7 @@ def test_what_was_measured_in_other_tasks_is_not_mixed_in(tmp_path: Path) -> Non
 def test_accounts_have_their_names_and_files_no_folders(browser: TestClient) -> None:
     assert "alice" in browser.get("/rounds/1").text
     found = browser.get("/search", params={"q": "alice"}, follow_redirects=False)
-    assert found.headers["location"].startswith("/accounts/")
+    assert found.headers["location"].startswith("./accounts/")
     assert "my set.npz is slow" in browser.get("/").text
 
 

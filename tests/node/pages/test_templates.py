@@ -10,6 +10,7 @@ from starlette.applications import Starlette
 from starlette.routing import Route
 from starlette.testclient import TestClient
 
+from bflnode.node.api.learning_types import CalibrationBin
 from bflnode.node.api.methods import Questions
 from bflnode.node.pages import shown, site
 
@@ -24,6 +25,8 @@ class Record(dict[str, Any]):
 def made(kind: Any) -> Any:
     """An answer of a type: each key that it may have, and lists with something in them."""
     origin, arguments = get_origin(kind), [one for one in get_args(kind) if one is not NoneType]
+    if kind is CalibrationBin:
+        return {"predicted": 0.5, "observed": 0.5, "rows": 1}
     if is_typeddict(kind):
         return {name: made(hint) for name, hint in get_type_hints(kind).items()}
     if origin is UnionType and all(map(is_typeddict, arguments)):

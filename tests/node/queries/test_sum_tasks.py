@@ -1,0 +1,65 @@
+"""Queries, commands and pages for tasks whose clients send vectors."""
+
+import pytest
+
+from bflnode.consensus.economy.sum_terms import Method
+from bflnode.consensus.transaction import SumOutcome
+from bflnode.node.api.errors import InspectionError
+from bflnode.node.commands.task_report import render_task
+from bflnode.node.queries.reader import open_reader
+from bflnode.node.queries.sum_tasks import SPOILT
+from tests.consensus.economy.contract_harness import REQUESTER
+from tests.consensus.harness import blob
+from tests.consensus.test_sums import ALL, masked, settle
+from tests.node.pages.test_site import visitor
+from tests.node.stored_homes import home_of
+
+
+@pytest.fixture(scope="module")
+def home(tmp_path_factory):
+    harness = masked()
+    settle(harness)
+    settle(harness, SumOutcome.SPOILT)
+    return home_of(tmp_path_factory.mktemp("sums") / "home", harness, REQUESTER)
+
+
+def test_a_spoilt_round_is_explained_and_does_not_count_as_the_result(home):
+    with open_reader(home) as reader:
+        assert [line["is_spoilt"] for line in reader.rounds()] == [False, True]
+        assert reader.round("2")["problem"] == SPOILT
+        for found in reader.result(), reader.model():
+            assert (found["id"], found["round"], found["method"]) == (blob("model", 1).hex(), 1, "newton")
+
+
+def test_vectors_and_solver_states_are_listed_but_are_not_models(home):
+    with open_reader(home) as reader:
+        lines = reader.models(number="1")
+        assert [line["kind"] for line in lines] == [*["vector"] * 4, "solver-state", "cluster"]
+        assert reader.clusters("1")["similarities"] == []
+        for choice in {"client": lines[0]["client"]}, {"cluster": 1}:
+            with pytest.raises(InspectionError, match="only the global model"):
+                reader.model(**choice)
+        with pytest.raises(InspectionError, match="solver state of round 1, not a model"):
+            reader.model(identifier=lines[4]["id"])
+
+
+def test_pages_show_sum_rounds(home):
+    with visitor(home) as browser:
+        assert "<td>spoilt</td>" in browser.get("/").text
+        assert "similarity matrix" not in browser.get("/rounds/1").raise_for_status().text
+        assert "method with secure aggregation" in browser.get("/tasks/order").text
+
+
+def test_an_analysis_shows_its_cohort_and_is_never_served(tmp_path, capsys):
+    harness = masked(Method.LOGISTIC, 0)
+    settle(harness, SumOutcome.FINISHED)
+    with open_reader(home_of(tmp_path / "home", harness, REQUESTER)) as reader:
+        render_task(reader.task())
+        assert reader.status()["settled_rounds"] == 1
+        with pytest.raises(InspectionError, match="only analyses"):
+            reader.model()
+        with pytest.raises(InspectionError, match="is an analysis and has no model"):
+            reader.model(task="order")
+    shown = " ".join(capsys.readouterr().out.split())
+    assert "method exact logistic regression" in shown
+    assert f"cohort {', '.join(harness.account(actor).hex()[:12] for actor in ALL)}" in shown

@@ -15,12 +15,12 @@ from .economy.turns import open_tasks
 from .economy.valuation import deadline_header_ms
 from .genesis import Genesis
 from .leaders import acting_aggregators
+from .membership import admission_obstacle, is_removed
 from .quorum import ValidatorSet
 from .registration import has_broken_too_often
 from .state import StateReader
 from .tables import (
     ACCOUNTS,
-    ADMISSION_POOL,
     PARTICIPANTS,
     SETTLED,
     TASKS,
@@ -283,7 +283,8 @@ def duties(
         is_client: whether it wants to take part in tasks; what it owes as a validator it owes anyway.
     """
     if ACCOUNTS.get(reader, account) is None:
-        return (Admit(),) if has_credential and _can_admit(genesis, reader) else ()
+        may_enter = has_credential and not is_removed(reader, account) and admission_obstacle(genesis, reader) is None
+        return (Admit(),) if may_enter else ()
     owed: list[Duty] = []
     for opened in open_tasks(reader):
         if is_client and _may_register(reader, opened, account):
@@ -313,12 +314,6 @@ def last_part(reader: StateReader, task: Task, account: AccountId) -> SettledCli
     settled = SETTLED.get(reader, settled_key(task.id, last_settled(reader, task)))
     clients = () if settled is None or settled.aggregation is None else settled.clients
     return next((client for client in clients if client.account == account), None)
-
-
-def _can_admit(genesis: Genesis, reader: StateReader) -> bool:
-    pool = ADMISSION_POOL.get(reader)
-    assert pool is not None, "every state has an admission pool"
-    return pool.amount >= genesis.parameters.admission_amount
 
 
 def _may_register(reader: StateReader, task: Task, account: AccountId) -> bool:

@@ -14,7 +14,7 @@ from typing import Annotated, TypedDict
 from .block import Validator
 from .economy.terms import Terms, contract_faults, unsupported_term
 from .edition import FIRST_EDITION, LATEST_EDITION, rules_of
-from .encoding import encode
+from .encoding import MAX_ITEMS, encode
 from .hashing import tagged_hash
 from .record_json import RecordJsonError, format_record, parse_record
 from .records import Record
@@ -39,9 +39,11 @@ from .types import (
     AtMost,
     Between,
     BlobId,
+    BlockId,
     ChainId,
     Hash,
     HeaderTime,
+    Unsigned,
 )
 from .types import MAX_SUPPLY as MAX_SUPPLY  # released under this module
 
@@ -159,6 +161,39 @@ class GenesisTask(Record):
     """What makes it a contract, where `Rules.has_contracts` holds."""
 
 
+@dataclass(frozen=True, slots=True)
+class Origin(Record):
+    """The last final block of the chain that a genesis continues."""
+
+    chain_id: ChainId
+    height: Unsigned
+    block: BlockId
+    first_edition: Annotated[int, Between(FIRST_EDITION, LATEST_EDITION)]
+    """The edition that the consortium was founded with, which fixes the delta of its members' privacy limits."""
+
+
+@dataclass(frozen=True, slots=True)
+class PastClient(Record):
+    """A registration on an earlier chain."""
+
+    account: AccountId
+    samples: Unsigned
+    data_commitment: Hash
+    revealed: Annotated[bytes, AtMost(MAX_GENESIS_BYTES)]
+    """Bit i says that round i of a private task is charged to the client."""
+
+
+@dataclass(frozen=True, slots=True)
+class PastTask(Record):
+    """A task of an earlier chain. No consensus rule reads it: it carries spent privacy to a continued network."""
+
+    id: Hash
+    specification: TaskSpecification
+    terms: Terms | None
+    requester: AccountId
+    clients: Annotated[tuple[PastClient, ...], AtMost(MAX_GENESIS_ACCOUNTS)]
+
+
 @dataclass(frozen=True)
 class Genesis(Record):
     """The start of a chain. Accounts and validators ascend by key."""
@@ -176,6 +211,9 @@ class Genesis(Record):
     beacon: Hash
     edition: Annotated[int, Between(FIRST_EDITION, LATEST_EDITION)] = FIRST_EDITION
     """Which corrected rules the chain begins with; see `edition`."""
+    origin: Origin | None = None
+    """Set by `found --continue`, as is the next."""
+    past_tasks: Annotated[tuple[PastTask, ...], AtMost(MAX_ITEMS)] = ()
 
     @cached_property
     def chain_id(self) -> ChainId:
@@ -184,7 +222,7 @@ class Genesis(Record):
 
     @cached_property
     def supply(self) -> int:
-        """All micro-tokens there ever are: free, bonded, in the pool and in escrow."""
+        """All micro-tokens at the start: free, bonded, in the pool and in escrow."""
         free = sum(entry.balance for entry in self.accounts)
         bonded = sum(validator.stake for validator in self.validators)
         return free + bonded + self.admission_pool + sum(task.escrow for task in self.tasks)
@@ -231,6 +269,19 @@ def validate_genesis(genesis: Genesis) -> None:
         "parameters.heartbeat_ms",
         f"{parameters.heartbeat_ms} is not above block_interval_ms, {parameters.block_interval_ms}",
         "raise it: it is the maximum time between two blocks, and the interval is the minimum",
+    )
+    has_decisions = rules_of(genesis.edition).has_decisions
+    _require(
+        parameters.block_interval_ms < parameters.propose_timeout_ms or not has_decisions,  # released ones must open
+        "parameters.propose_timeout_ms",
+        f"{parameters.propose_timeout_ms} is not above block_interval_ms, {parameters.block_interval_ms}",
+        "raise it: validators would give up on a proposer that is still waiting for the interval to pass",
+    )
+    _require(
+        has_decisions or (genesis.origin is None and not genesis.past_tasks),
+        "origin",
+        f"is not supported by edition {genesis.edition}",
+        "make the file again with `bflnode found --continue`",
     )
     _require(
         parameters.missed_to_jail <= parameters.attendance_window,

@@ -31,8 +31,8 @@ MAX_REMEMBERED_BYTES = 1024
 def signed_message(kind: str, chain_id: ChainId, payload: bytes) -> bytes:
     """The bytes that are signed: domain, kind of message and chain come first, so no signature serves twice.
 
-    `kind` is one of tx, proposal, vote, hello, admit, upgrade, member. For a member, who founds a chain, the hash of
-    what founders agreed on stands for the chain's id.
+    `kind` is one of tx, proposal, vote, hello, admit, upgrade, decide, continue, member. For a member, who founds a
+    chain, the hash of what founders agreed on stands for the chain's id.
     """
     return DOMAIN + kind.encode("ascii") + b"\0" + chain_id + payload
 

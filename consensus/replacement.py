@@ -18,18 +18,18 @@ from .workspace import EventKind, Workspace
 NO_AGGREGATOR = "no aggregator is left in line"
 
 
-def dismiss(work: Workspace, account: AccountId) -> None:
+def dismiss(work: Workspace, account: AccountId, why: str = "tombstoned") -> None:
     """Take a tombstoned account out of the line of aggregators; an aggregation that is there is judged as it is.
 
     Committee and clients stay as they were at OPEN: a verdict must not depend on who is punished meanwhile.
     """
     for current in work.rounds:
-        _dismiss_from(work, current, account)
+        _dismiss_from(work, current, account, why)
 
 
-def _dismiss_from(work: Workspace, current: LearningRound, account: AccountId) -> None:
+def _dismiss_from(work: Workspace, current: LearningRound, account: AccountId, why: str) -> None:
     if has_places(work, current):
-        give_up_place(work, current, account, "tombstoned")
+        give_up_place(work, current, account, why)
         return
     is_done = current.aggregation is not None  # also where this very block brought it
     turn = current.acting + is_done
@@ -40,7 +40,7 @@ def _dismiss_from(work: Workspace, current: LearningRound, account: AccountId) -
     if current.phase is not Phase.COMMIT and not _is_probe_public(work, current):
         # It is too late to promise a probe, and who comes first now has to have one.
         left = tuple(dropwhile(lambda member: member.probe is None, left))
-    work.note(EventKind.AGGREGATOR_REPLACED, current.slot, "tombstoned", account=account)
+    work.note(EventKind.AGGREGATOR_REPLACED, current.slot, why, account=account)
     if not left and not is_done:
         remember_models(work, current)
         void(work, current, NO_AGGREGATOR)

@@ -18,7 +18,7 @@ and fees are in `transaction_effects`.
 """
 
 from collections import Counter
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import replace
 from enum import StrEnum
 from fractions import Fraction
@@ -26,6 +26,7 @@ from fractions import Fraction
 from .block import BlockCommit, Validator
 from .edition import rules_of
 from .genesis import Genesis, Parameters
+from .membership import GOVERNANCE, REMOVED, Governance, current_key, governance
 from .quorum import ValidatorSet
 from .rejection import Premature, Reason, Rejection
 from .state import StateReader, StateView
@@ -92,7 +93,9 @@ def standing(reader: StateReader, account: AccountId) -> Standing:
 
 
 def genesis_stakes(view: StateView, genesis: Genesis) -> None:
-    """Put the first validators' stake into a state."""
+    """Put the first validators' stake into a state. A continued network begins with bonding retired."""
+    if genesis.origin is not None:
+        GOVERNANCE.put(view, Governance(is_retired=True))
     for validator in genesis.validators:
         STAKES.put(view, validator.account, Stake(validator.stake, (), None, False))
     members = tuple(Attended(validator.account, b"") for validator in genesis.validators)
@@ -112,19 +115,18 @@ def begin_block(work: Workspace, last_commit: BlockCommit) -> None:
     refresh_validators(work)
 
 
+def choose_validators(stakes: Iterable[tuple[bytes, Stake]], parameters: Parameters) -> ValidatorSet:
+    """The validators that these stakes give; there may be none."""
+    eligible = [Validator(AccountId(key), stake.bonded) for key, stake in stakes if is_eligible(stake, parameters)]
+    return ValidatorSet(tuple(sorted(eligible, key=lambda entry: (-entry.stake, entry.account))[:MAX_VALIDATORS]))
+
+
 def refresh_validators(work: Workspace) -> None:
     """Choose the validators again if a stake has changed; who is none any more leaves the packing queue."""
     if not work.are_stakes_changed:
         return
     work.changed_stakes.clear()
-    parameters = work.genesis.parameters
-    eligible = [
-        Validator(AccountId(account), stake.bonded)
-        for account, stake in STAKES.scan(work.view)
-        if is_eligible(stake, parameters)
-    ]
-    chosen = sorted(eligible, key=lambda validator: (-validator.stake, validator.account))[:MAX_VALIDATORS]
-    validators = ValidatorSet(tuple(chosen))
+    validators = choose_validators(STAKES.scan(work.view), work.genesis.parameters)
     assert len(validators), "every change of a stake leaves a validator"
     VALIDATORS.put(work.view, Validators(validators.validators))
     queue = current_queue(work.view)
@@ -134,7 +136,9 @@ def refresh_validators(work: Workspace) -> None:
 
 
 def check_bond(work: Workspace, sender: AccountId) -> None:
-    """Check that an account may bond; raises `Rejection`: TOMBSTONED."""
+    """Check that an account may bond; raises `Rejection`: BARRED (bonding is retired), TOMBSTONED."""
+    if governance(work.view).is_retired:
+        raise Rejection(Reason.BARRED, fault="bonding is retired: ask for `bflnode decision draft --add-member`")
     if stake_of(work.view, sender).is_tombstoned:
         raise Rejection(Reason.TOMBSTONED, account=sender)
 
@@ -155,7 +159,7 @@ def check_unbond(work: Workspace, sender: AccountId, amount: int) -> None:
     stake = stake_of(work.view, sender)
     if stake.bonded < amount:
         raise Rejection(Reason.INSUFFICIENT_STAKE, bonded=stake.bonded, needed=amount)
-    if len(stake.unbonding) >= MAX_UNBONDING:
+    if len(stake.unbonding) >= MAX_UNBONDING and not work.rules.has_decisions:
         raise Rejection(Reason.LIMIT, unbonding=len(stake.unbonding), until_ms=stake.unbonding[0].release_ms)
     if not _leaves_validators(work, sender, replace(stake, bonded=stake.bonded - amount)):
         raise Rejection(Reason.LAST_VALIDATOR, account=sender, minimum=work.genesis.parameters.minimum_stake)
@@ -163,13 +167,32 @@ def check_unbond(work: Workspace, sender: AccountId, amount: int) -> None:
 
 
 def unbond(work: Workspace, sender: AccountId, amount: int) -> None:
-    """Begin to free a part of a stake."""
+    """Begin to free a part of a stake.
+
+    Where the list of unbonding amounts is full, its newest joins this one: tiny amounts must not block the rest.
+    """
     stake = stake_of(work.view, sender)
     release_ms = work.context.time_ms + work.genesis.parameters.unbonding_ms
-    entry = Unbonding(amount, release_ms)
-    work.put_stake(sender, replace(stake, bonded=stake.bonded - amount, unbonding=(*stake.unbonding, entry)))
+    kept, merged = stake.unbonding[: MAX_UNBONDING - 1], stake.unbonding[MAX_UNBONDING - 1 :]
+    entry = Unbonding(amount + sum(newest.amount for newest in merged), release_ms)
+    work.put_stake(sender, replace(stake, bonded=stake.bonded - amount, unbonding=(*kept, entry)))
     if NEXT_RELEASE.get(work.view) is None:
         NEXT_RELEASE.put(work.view, Time(release_ms))
+
+
+def set_stake(work: Workspace, account: AccountId, amount: int) -> None:
+    """Set the bonded stake. A reduction unbonds. An increase rebonds unbonding tokens; the caller pays the rest."""
+    stake = stake_of(work.view, account)
+    if amount < stake.bonded:
+        unbond(work, account, stake.bonded - amount)
+        return
+    missing, left = amount - stake.bonded, []
+    for entry in stake.unbonding:
+        taken = min(missing, entry.amount)
+        missing -= taken
+        if taken < entry.amount:
+            left.append(replace(entry, amount=entry.amount - taken))
+    work.put_stake(account, replace(stake, bonded=amount, unbonding=tuple(left)))
 
 
 def check_unjail(work: Workspace, sender: AccountId) -> None:
@@ -199,36 +222,49 @@ def check_tombstone(work: Workspace, offender: AccountId) -> None:
 
     Raises:
         Premature: LAST_VALIDATOR, nobody else could make blocks.
-        Rejection: TOMBSTONED (it was punished before), INSUFFICIENT_STAKE (it has nothing at stake).
+        Rejection: TOMBSTONED (it was punished before), INSUFFICIENT_STAKE (it has nothing at stake), EXPIRED (the key
+            was removed more than an unbonding period ago).
     """
     stake = stake_of(work.view, offender)
     if stake.is_tombstoned:
         raise Rejection(Reason.TOMBSTONED, account=offender)
+    removal = REMOVED.get(work.view, offender)
+    if removal is not None and work.context.time_ms >= removal.liable_until_ms:
+        raise Rejection(Reason.EXPIRED, account=offender, liable_until_ms=removal.liable_until_ms)
+    liable = current_key(work.view, offender)
+    stake = stake_of(work.view, liable)
     if not stake.total:
         raise Rejection(Reason.INSUFFICIENT_STAKE, account=offender, bonded=0, unbonding=0)
-    if not _leaves_validators(work, offender, replace(stake, is_tombstoned=True)):
+    punished = replace(stake, is_tombstoned=True) if liable == offender else _halved(stake)
+    if not _leaves_validators(work, liable, punished):
         raise Premature(Reason.LAST_VALIDATOR, account=offender)
 
 
 def tombstone(work: Workspace, offender: AccountId, evidence: TransactionId) -> None:
-    """Punish a double signature, once and for ever: slash, and take the account out of agreement and queue."""
-    stake = stake_of(work.view, offender)
-    _slash(work, offender, replace(stake, is_tombstoned=True), Offence(OffenceKind.DOUBLE_SIGN, 0, 0, evidence))
+    """Punish a double signature, once and for ever: slash, and take the account out of agreement and queue.
+
+    The heir of a replaced key is slashed but not tombstoned, since a thief can sign anything with the old key.
+    """
+    work.put_stake(offender, replace(stake_of(work.view, offender), is_tombstoned=True))
+    _slash(work, offender, Offence(OffenceKind.DOUBLE_SIGN, 0, 0, evidence))
     work.note(EventKind.TOMBSTONED, account=offender)
 
 
 def slash_aggregator(work: Workspace, aggregator: AccountId, aggregate: TransactionId) -> None:
     """Punish an exact fault of an aggregator. The last validator isn't punished below what keeps it one."""
-    stake = stake_of(work.view, aggregator)
-    if stake.total and _leaves_validators(work, aggregator, _halved(stake)):
-        _slash(work, aggregator, stake, Offence(OffenceKind.WRONG_OUTPUT, 0, 0, aggregate))
+    liable = current_key(work.view, aggregator)
+    stake = stake_of(work.view, liable)
+    if stake.total and _leaves_validators(work, liable, _halved(stake)):
+        _slash(work, aggregator, Offence(OffenceKind.WRONG_OUTPUT, 0, 0, aggregate))
 
 
-def _slash(work: Workspace, account: AccountId, stake: Stake, offence: Offence) -> None:
+def _slash(work: Workspace, account: AccountId, offence: Offence) -> None:
     """Move half of what is bonded and unbonding into the admission pool: no token is lost, and nobody gains one."""
+    liable = current_key(work.view, account)
+    stake = stake_of(work.view, liable)
     left = _halved(stake)
     slashed = stake.total - left.total
-    work.put_stake(account, left)
+    work.put_stake(liable, left)
     refresh_validators(work)
     pool = ADMISSION_POOL.get(work.view)
     assert pool is not None, "every state has an admission pool"

@@ -1,6 +1,7 @@
-"""Where all tokens are, and that nothing but the genesis makes any."""
+"""Where all tokens are, and that only the genesis and decisions make any."""
 
 from .genesis import Genesis
+from .membership import governance
 from .state import Changes, StateReader
 from .tables import ACCOUNTS, ADMISSION_POOL, STAKES, SUPPLY, TASKS, all_tasks
 
@@ -10,7 +11,8 @@ def assert_supply(genesis: Genesis, reader: StateReader) -> None:
     supply = SUPPLY.get(reader)
     assert supply is not None, "every state has a supply"
     found = money(reader)
-    assert sum(found.values()) == supply.amount == genesis.supply, (found, supply.amount, genesis.supply)
+    issued = genesis.supply + governance(reader).minted
+    assert sum(found.values()) == supply.amount == issued, (found, supply.amount, issued)
 
 
 def money(reader: StateReader) -> dict[str, int]:
@@ -29,7 +31,7 @@ def money(reader: StateReader) -> dict[str, int]:
 
 
 def money_under(reader: StateReader, changes: Changes) -> int:
-    """Micro-tokens under the changed keys: if these keep their sum, the supply does."""
+    """Micro-tokens under the changed keys, less the supply if it is among them: no block may change this sum."""
     total = 0
     for key in changes:
         if key.startswith(ACCOUNTS.prefix):
@@ -41,6 +43,9 @@ def money_under(reader: StateReader, changes: Changes) -> int:
         elif key == ADMISSION_POOL.key:
             pool = ADMISSION_POOL.get(reader)
             total += 0 if pool is None else pool.amount
+        elif key == SUPPLY.key:
+            supply = SUPPLY.get(reader)
+            total -= 0 if supply is None else supply.amount
         elif key.startswith(STAKES.prefix):
             stake = STAKES.get(reader, key[len(STAKES.prefix) :])
             total += 0 if stake is None else stake.total

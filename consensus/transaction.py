@@ -81,6 +81,7 @@ class Kind(IntEnum):
     TASK_JUDGE = 21
     MASKED_COMMIT = 22
     SUM_AGGREGATE = 23
+    DECIDE = 24
 
 
 class Fault(IntEnum):
@@ -189,7 +190,7 @@ class Evidence(Record):
 
 @dataclass(frozen=True, slots=True)
 class Approval(Record):
-    """A validator's signature that it wants an upgrade; see `upgrade.upgrade_payload`."""
+    """An account's signature of `upgrade.upgrade_payload` or `decisions.decision_payload`."""
 
     account: AccountId
     signature: Signature
@@ -428,7 +429,7 @@ StakeBody: TypeAlias = Bond | Unbond | Unjail
 RoundBody: TypeAlias = Probe | Commit | Reveal | Available | AggregateBody | Attest
 ContractBody: TypeAlias = TaskPublish | TaskAccept | TaskCancel | TaskUnseal | TaskValue | TaskJudge
 Body: TypeAlias = (
-    Transfer | AdmitBody | TaskRegister | TaskLeave | StakeBody | Evidence | RoundBody | Upgrade | ContractBody
+    Transfer | AdmitBody | TaskRegister | TaskLeave | StakeBody | Evidence | RoundBody | Upgrade | ContractBody | Decide
 )
 
 BODIES: dict[Kind, type[Body]] = {
@@ -455,6 +456,7 @@ BODIES: dict[Kind, type[Body]] = {
     Kind.TASK_JUDGE: TaskJudge,
     Kind.MASKED_COMMIT: MaskedCommit,
     Kind.SUM_AGGREGATE: SumAggregate,
+    Kind.DECIDE: Decide,
 }
 KINDS = {body: kind for kind, body in BODIES.items()}
 ROUND_KINDS = frozenset(
@@ -476,7 +478,7 @@ CONTRACT_KINDS = frozenset(
 )
 """Kinds of contracts, which a chain takes where `Rules.has_contracts` holds."""
 
-FREE_KINDS = (ROUND_KINDS | CONTRACT_KINDS | {Kind.ADMIT, Kind.EVIDENCE, Kind.UPGRADE}) - {
+FREE_KINDS = (ROUND_KINDS | CONTRACT_KINDS | {Kind.ADMIT, Kind.EVIDENCE, Kind.UPGRADE, Kind.DECIDE}) - {
     Kind.TASK_PUBLISH,
     Kind.TASK_CANCEL,
 }

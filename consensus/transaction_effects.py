@@ -7,15 +7,17 @@ from dataclasses import replace
 from typing import assert_never
 
 from . import registration
+from .decisions import decide
 from .economy import valuation
 from .economy.contracts import accept, cancel, check_publish, cost, publish
 from .evidence import verify_evidence
 from .keys import admission_payload, verify
 from .learning_round import apply
+from .membership import add_to_pool, admission_obstacle, is_removed
 from .rejection import Premature, Reason, Rejection
 from .replacement import dismiss
 from .staking import bond, check_bond, check_tombstone, check_unbond, check_unjail, tombstone, unbond, unjail
-from .tables import ACCOUNTS, ADMISSION_POOL, Account, Tokens, current_edition
+from .tables import ACCOUNTS, Account, current_edition
 from .transaction import (
     MAX_AGGREGATE_BYTES,
     MAX_TRANSACTION_BYTES,
@@ -23,6 +25,7 @@ from .transaction import (
     AggregateBody,
     Bond,
     ContractBody,
+    Decide,
     Evidence,
     StakeBody,
     TaskAccept,
@@ -51,6 +54,8 @@ def apply_transaction(work: Workspace, transaction: Transaction) -> None:
     if len(transaction.encoded) > limit:
         raise Rejection(Reason.TOO_LARGE, size_bytes=len(transaction.encoded), limit=limit)
     transaction.verify_signature(work.genesis.chain_id)
+    if is_removed(work.view, transaction.sender):
+        raise Rejection(Reason.BARRED, account=transaction.sender, fault="a decision has removed or replaced this key")
     match body:
         case AdmitBody():
             _admit(work, transaction.sender, body.credential)
@@ -73,6 +78,10 @@ def apply_transaction(work: Workspace, transaction: Transaction) -> None:
             dismiss(work, body.offender)
         case Upgrade():
             upgrade(work, body)
+        case Decide():
+            if ACCOUNTS.get(work.view, transaction.sender) is None:
+                raise Rejection(Reason.UNKNOWN_ACCOUNT, account=transaction.sender)
+            decide(work, body, transaction.id)
         case TaskPublish() | TaskAccept() | TaskCancel() | TaskUnseal() | TaskValue() | TaskJudge():
             _change_contract(work, transaction, body)
         case _:
@@ -82,18 +91,16 @@ def apply_transaction(work: Workspace, transaction: Transaction) -> None:
 def _admit(work: Workspace, sender: AccountId, credential: Signature) -> None:
     if ACCOUNTS.get(work.view, sender) is not None:
         raise Rejection(Reason.ACCOUNT_EXISTS, account=sender)
-    pool = ADMISSION_POOL.get(work.view)
-    assert pool is not None, "every state has an admission pool"
     amount = work.genesis.parameters.admission_amount
-    if pool.amount < amount:
-        raise Rejection(Reason.POOL_EMPTY, left=pool.amount, needed=amount)
+    if (obstacle := admission_obstacle(work.genesis, work.view)) is not None:
+        raise obstacle
     verify(work.genesis.admission_key, "admit", work.genesis.chain_id, admission_payload(sender), credential)
-    ADMISSION_POOL.put(work.view, Tokens(pool.amount - amount))
+    add_to_pool(work.view, -amount)
     ACCOUNTS.put(work.view, sender, Account(amount, 0))
 
 
 def _transfer(work: Workspace, transaction: Transaction, body: Transfer) -> None:
-    """Move tokens to an account that exists: opening one is ADMIT's job alone, and can't be spoiled by a gift."""
+    """Move tokens to an account that exists: a gift must not open one, which would spoil its ADMIT."""
     _require_payment(work, transaction, body.amount)
     if ACCOUNTS.get(work.view, body.to) is None:
         raise Rejection(Reason.UNKNOWN_ACCOUNT, account=body.to)

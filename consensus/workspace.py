@@ -9,6 +9,7 @@ from enum import StrEnum
 
 from .block import Validator
 from .genesis import Genesis
+from .membership import add_to_pool, current_key, is_removed
 from .state import Changes, StateReader, StateView
 from .tables import (
     ACCOUNTS,
@@ -61,6 +62,7 @@ class EventKind(StrEnum):
     SLASHED = "slashed"
     TOMBSTONED = "tombstoned"
     UPGRADED = "upgraded"
+    DECIDED = "decided"
 
 
 @dataclass(frozen=True, slots=True)
@@ -162,8 +164,15 @@ class Workspace:
         return 0 if record is None else record.balance
 
     def credit(self, account: AccountId, amount: Amount) -> None:
-        """Add to the free balance of an account, which is opened if there is none."""
+        """Add to the free balance of an account, which is opened if there is none.
+
+        Payments to a removed key go to its heir, or to the admission pool if it has none.
+        """
         assert amount >= 0, amount
+        account = current_key(self.view, account)
+        if is_removed(self.view, account):
+            add_to_pool(self.view, amount)
+            return
         record = ACCOUNTS.get(self.view, account) or Account(0, 0)
         ACCOUNTS.put(self.view, account, replace(record, balance=record.balance + amount))
 

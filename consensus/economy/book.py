@@ -13,6 +13,7 @@ from collections.abc import Mapping
 from dataclasses import replace
 from enum import Enum
 
+from bflnode.consensus.membership import current_key, lineage
 from bflnode.consensus.state import StateReader
 from bflnode.consensus.tables import PARTICIPANTS, SETTLED, settled_key
 from bflnode.consensus.task import Participant, Task
@@ -69,6 +70,7 @@ def advanced(entry: BookEntry) -> int:
 
 def present_entry(reader: StateReader, requester: AccountId, account: AccountId) -> BookEntry:
     """An account's entry as it counts now."""
+    requester, account = current_key(reader, requester), current_key(reader, account)
     entry = BOOK.get(reader, book_key(requester, account)) or NEW
     return entry_at(entry, requester_of(reader, requester).ended)
 
@@ -123,7 +125,14 @@ def shown_by(reader: StateReader, task: Task, worths: Mapping[AccountId, int] | 
     """
     rounds = settled_rounds(reader, task)
     entries = (entry for _, entry in PARTICIPANTS.scan(reader, task.id) if entry.included or entry.reputation)
-    return {entry.account: _shown_of(entry, rounds, worths) for entry in entries}
+    merged: dict[AccountId, Participant] = {}
+    for entry in entries:  # a replaced key and its heir are one client
+        key = current_key(reader, entry.account)
+        own = merged.get(key, replace(entry, account=key, included=0, reputation=0))
+        merged[key] = replace(own, included=own.included + entry.included, reputation=own.reputation + entry.reputation)
+    if worths is not None:
+        worths = {key: sum(worths.get(earlier, 0) for earlier in lineage(reader, key)) for key in merged}
+    return {key: _shown_of(entry, rounds, worths) for key, entry in merged.items()}
 
 
 def _shown_of(participant: Participant, rounds: int, worths: Mapping[AccountId, int] | None) -> Shown:

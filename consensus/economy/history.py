@@ -6,6 +6,7 @@ A book keeps sums. Here their parts are found again in what is kept of every tas
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
+from bflnode.consensus.membership import current_key, lineage
 from bflnode.consensus.state import StateReader
 from bflnode.consensus.tables import all_tasks
 from bflnode.consensus.task import Task
@@ -38,7 +39,8 @@ def noted_tasks(reader: StateReader, requester: AccountId) -> tuple[NotedTask, .
     """
     index = OPEN_TASKS.get(reader)
     places = {} if index is None else {task: place for place, task in enumerate(index.ended)}
-    contracts = (task for task in all_tasks(reader) if task.terms is not None and task.requester == requester)
+    keys = lineage(reader, current_key(reader, requester))
+    contracts = (task for task in all_tasks(reader) if task.terms is not None and task.requester in keys)
     ended = sorted(
         (task for task in contracts if task.status in ENDED), key=lambda task: (places.get(task.id, -1), task.number)
     )
@@ -72,7 +74,7 @@ def entry_behind(reader: StateReader, task: Task, account: AccountId, standing: 
     known any more.
     """
     entries = [NEW]
-    for step in steps(noted_tasks(reader, task.requester), account):
+    for step in steps(noted_tasks(reader, task.requester), current_key(reader, account)):
         if step.task.id == task.id:
             break
         entries.append(step.entry)

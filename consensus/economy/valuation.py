@@ -114,6 +114,22 @@ def expire(work: Workspace) -> None:
                 raise AssertionError("a finished evaluation has no deadline")
 
 
+def renew_committee(work: Workspace, task: Hash, removed: AccountId) -> None:
+    """Go on without a removed key, as a judge and as a computing centre that has not handed in its losses."""
+    valuation, validators = VALUATIONS.get(work.view, task), current_validators(work.view)
+    if valuation is None or valuation.stage not in (Stage.VALUE, Stage.JUDGE):
+        return
+    acting, *others = valuation.centres
+    valuation = replace(valuation, centres=(acting, *(centre for centre in others if centre != removed)))
+    if any(member.account == removed for member in valuation.committee):
+        judgements = tuple(vote for vote in valuation.judgements if vote.account in validators)
+        valuation = replace(valuation, committee=validators.validators, judgements=judgements)
+    VALUATIONS.put(work.view, task, valuation)
+    committee, good, bad = _weigh(valuation)
+    if committee.is_quorum(good) or committee.exceeds_third(bad) or (acting == removed and valuation.value is None):
+        _set_deadline(work, task, 0)
+
+
 def waits(reader: StateReader) -> tuple[tuple[int, int], ...]:
     """For each valuing the header time that its clock was moved at last, and how far off its deadline was then."""
     valuing = VALUING.get(reader)

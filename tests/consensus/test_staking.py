@@ -158,8 +158,15 @@ def test_more_than_the_stake_cannot_be_unbonded() -> None:
     assert harness.refusal(harness.unbond(4, 1)) == (Rejection, Reason.INSUFFICIENT_STAKE)
 
 
-def test_so_many_amounts_unbond_at_once() -> None:
+def test_tiny_unbonding_amounts_do_not_block_the_rest() -> None:
     harness = chain(stakes=(100, 10, 10, 10))
+    harness.block(*(harness.unbond(0, 1, nonce=nonce) for nonce in range(MAX_UNBONDING)))
+    harness.block(harness.unbond(0, 84))
+    assert harness.stake(0).unbonding[MAX_UNBONDING - 1 :] == (Unbonding(85, harness.now_ms + UNBONDING_MS),)
+
+
+def test_so_many_amounts_unbond_at_once_before_edition_4() -> None:
+    harness = chain(stakes=(100, 10, 10, 10), edition=3)
     harness.block(*(harness.unbond(0, 1, nonce=nonce) for nonce in range(MAX_UNBONDING)))
     assert harness.refusal(harness.unbond(0, 1)) == (Rejection, Reason.LIMIT)
     harness.wait(UNBONDING_MS)

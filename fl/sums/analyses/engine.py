@@ -1,0 +1,102 @@
+"""Runs an analysis as a method on sums. The first round only counts, and nothing else leaves until the counts pass."""
+
+from dataclasses import replace
+from typing import TypeAlias
+
+import numpy as np
+
+from bflnode.fl.samples import DatasetError, Shard
+from bflnode.fl.sums.engine import RoundResult, RoundStart, Statistic, UnsupportedTaskError
+from bflnode.fl.sums.ring import SpoiltSumError, Total
+from bflnode.fl.sums.task import ANALYSES, SumTask
+
+from .description import Description
+from .evaluation import ModelEvaluation
+from .layout import Parts, as_counts, pack, packed_length, unpack
+from .limits import MIN_ROUNDS, ROUNDS
+from .regression import Regression
+from .state import AnalysisError, State, Status
+
+Analysis: TypeAlias = Description | Regression | ModelEvaluation
+
+_KINDS: dict[str, type[Analysis]] = {"describe": Description, "evaluate": ModelEvaluation}
+
+LAYOUTS = 3
+"""No later round sums more than one of the first three."""
+
+
+class AnalysisEngine:
+    """The `Engine` of every analysis. It never changes the model."""
+
+    def __init__(self, task: SumTask) -> None:
+        if task.method not in ANALYSES:
+            raise UnsupportedTaskError(f"there is no analysis {task.method!r}: choose from {', '.join(ANALYSES)}")
+        if task.is_private:
+            raise UnsupportedTaskError("an analysis uses exact sums, which have no epsilon: remove it")
+        if task.rounds < MIN_ROUNDS[task.method]:
+            raise UnsupportedTaskError(
+                f"the analysis {task.method} needs at least {MIN_ROUNDS[task.method]} rounds: allow "
+                f"{ROUNDS[task.method]}, it ends as soon as it has a result"
+            )
+        self.task = task
+        self.analysis = _KINDS.get(task.method, Regression)(task)
+        self.length = max(packed_length(self.analysis.layout(rounds)) for rounds in range(LAYOUTS))
+
+    def budget_share(self, number: int) -> float:
+        """Equal parts, although exact sums have no privacy budget."""
+        del number
+        return 1 / self.task.rounds
+
+    def statistic(self, start: RoundStart, shard: Shard) -> Statistic:
+        """The site's vector. The site repeats the disclosure checks instead of relying on the validators' verdict.
+
+        Raises:
+            DatasetError: the dataset cannot be used, or the state is malformed or fails the checks.
+        """
+        try:
+            with np.errstate(all="ignore"):  # the ring refuses values that are not finite
+                state = State.from_bytes(start.state)
+                parts = self._checked_parts(state, start, shard) if state.rounds else self.analysis.counts(shard)
+                return Statistic(pack(self.analysis.layout(state.rounds), parts, self.length))
+        except DatasetError:
+            raise
+        except AnalysisError as error:
+            raise DatasetError(f"the analysis must not continue ({error}), so this site sends nothing") from error
+        except (ValueError, LookupError, ArithmeticError) as error:
+            raise DatasetError("the solver state does not fit the analysis: run `bflnode chain verify`") from error
+
+    def _checked_parts(self, state: State, start: RoundStart, shard: Shard) -> Parts:
+        if state.status is not Status.RUNNING:
+            raise AnalysisError(state.status)
+        self.analysis.check(state)
+        own_rows = len(shard.test) + (0 if self.task.method == "evaluate" else len(shard.train))
+        if state.number("rows") + state.number("dropped") < own_rows:
+            raise DatasetError("the pooled counts do not include this dataset's rows: publish the analysis again")
+        return self.analysis.statistic(state, start.model, shard)
+
+    def advance(self, start: RoundStart, total: Total) -> RoundResult:
+        """The next state. A failed analysis ends like a finished one, and its state says why.
+
+        Raises:
+            SpoiltSumError: no rows can give this sum.
+        """
+        try:
+            with np.errstate(all="ignore"):  # a state refuses values that are not finite
+                state = replace(State.from_bytes(start.state), sites=total.sites)
+                state = self._next_state(state, total, is_last=start.number >= self.task.rounds)
+        except (ValueError, LookupError, ArithmeticError) as error:
+            # A member can make the sum anything, such as a mean of no rows. That must not stop the validators.
+            raise SpoiltSumError(f"the sum contradicts itself: {error}") from error
+        state = replace(state, rounds=state.rounds + 1)
+        return RoundResult(start.model, state.to_bytes(), state.status is not Status.RUNNING)
+
+    def _next_state(self, state: State, total: Total, *, is_last: bool) -> State:
+        sums = unpack(self.analysis.layout(state.rounds), total.values)
+        try:
+            if state.rounds == 0:
+                state = state.updated({name: as_counts(values) for name, values in sums.items()})
+                self.analysis.check(state)
+            state = self.analysis.advance(state, sums, is_last=is_last)
+        except AnalysisError as error:
+            return state.ended({"terms": error.terms}, error.status)
+        return state.ended({"terms": ()}, Status.OUT_OF_ROUNDS) if is_last and state.status is Status.RUNNING else state

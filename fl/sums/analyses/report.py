@@ -1,0 +1,216 @@
+"""Derives the reported result from a solver state: names, ratios, intervals and p-values. Not part of consensus."""
+
+import math
+from itertools import pairwise
+from statistics import NormalDist
+
+from bflnode.fl.sums.task import SumTask
+from bflnode.fl.tables.columns import CategoryColumn, SchemaColumn
+
+from .cells import SUPPRESSED
+from .description import Description
+from .design import fitted_terms, reference_levels
+from .engine import AnalysisEngine
+from .evaluation import ModelEvaluation
+from .failures import failure_message
+from .limits import MIN_CELL
+from .regression import Regression
+from .results import (
+    Bin,
+    Coefficient,
+    Curve,
+    CurvePoint,
+    Findings,
+    LevelCount,
+    ReferenceLevel,
+    RiskGroup,
+    Variable,
+    no_findings,
+)
+from .state import State, Status
+
+UPPER_QUANTILE = 0.975
+"""Of a two-sided 95 % interval."""
+
+NORMAL_QUANTILE = NormalDist().inv_cdf(UPPER_QUANTILE)
+
+MAX_EXPONENT = 700
+"""The exponential function overflows a little above this."""
+
+EVENTS_PER_TERM = 10
+"""The usual rule of thumb for logistic and Cox regression."""
+
+_METRICS = {
+    **{name: name for name in ("auc", "log_loss", "accuracy", "rmse", "mae", "mean_error", "r_squared")},
+    **{name: name for name in ("residual_sd", "degrees_of_freedom")},
+    "likelihood": "log_likelihood",
+    "null_likelihood": "null_log_likelihood",
+}
+"""The reported name of each single number that a final state may hold."""
+
+
+def findings(task: SumTask, state_bytes: bytes) -> Findings:
+    """The result that a state holds.
+
+    Raises:
+        ValueError: the task cannot run, or the state does not belong to it.
+    """
+    try:
+        return _findings(task, State.from_bytes(state_bytes))
+    except (LookupError, ArithmeticError) as error:
+        raise ValueError("the solver state does not fit the analysis") from error
+
+
+def _findings(task: SumTask, state: State) -> Findings:
+    analysis, found = AnalysisEngine(task).analysis, no_findings(task.method, site_effects=task.has_site_effects)
+    if (schema := analysis.schema) is not None:
+        found["target"], found["time"] = schema.target, schema.time.name if schema.time else None
+        found["event"] = schema.class_names[1] if len(schema.classes) == 2 else None
+    if state.rounds:
+        found["sites"] = state.sites
+        found["rows_used"], found["rows_dropped"] = int(state.number("rows")), int(state.number("dropped"))
+    if state.status is Status.RUNNING:
+        return found
+    if state.status is not Status.FINISHED:
+        found["status"], found["failure"] = "failed", state.status.value
+        found["message"] = failure_message(task, state, analysis.terms if isinstance(analysis, Regression) else ())
+        return found
+    found["status"] = "finished"
+    found["events"] = int(state.number("events")) if "events" in state.arrays else None
+    found["metrics"] = {shown: state.number(name) for name, shown in _METRICS.items() if name in state.arrays}
+    if isinstance(analysis, ModelEvaluation):
+        _add_evaluation(found, analysis, state)
+        return found
+    found["curves"] = _curves(analysis, state)
+    if isinstance(analysis, Regression):
+        _add_coefficients(found, analysis, state)
+        found["notes"] = _regression_notes(found, analysis, state)
+    else:
+        found["variables"] = [_variable(column, index, state) for index, column in enumerate(analysis.variables)]
+        if withheld := ", ".join(one["name"] for one in found["variables"] if one["is_withheld"]):
+            reason = f"fewer than {MIN_CELL} rows vary within sites, or fewer than {task.min_sites} sites have values"
+            found["notes"].append(f"Withheld because {reason}: {withheld}.")
+    return found
+
+
+def _add_coefficients(found: Findings, regression: Regression, state: State) -> None:
+    terms, counts = regression.terms, state["counts"]
+    references, freedom = reference_levels(terms, counts), found["metrics"].get("degrees_of_freedom")
+    for column, index in references.items():
+        found["references"].append(
+            ReferenceLevel(column=column, level=str(terms[index].level), rows=int(counts[index]))
+        )
+    fitted = zip(fitted_terms(terms, counts), state["estimates"].tolist(), state["errors"].tolist(), strict=True)
+    for index, estimate, error in sorted(fitted, key=lambda one: terms[one[0]].position is None):
+        term = terms[index]
+        value = estimate + (regression.offset(state) if term.position is None else 0)
+        quantile, p_value = _wald_test(abs(value / error), freedom)
+        low, high = value - quantile * error, value + quantile * error
+        has_ratio = freedom is None and high < MAX_EXPONENT
+        found["coefficients"].append(
+            Coefficient(
+                term=term.name,
+                column=term.column,
+                level=term.level,
+                reference=None if term.level is None else terms[references[term.column]].level,
+                unit=term.unit,
+                rows=int(counts[index]),
+                coef=value,
+                se=error,
+                coef_low=low,
+                coef_high=high,
+                p=p_value,
+                ratio=math.exp(value) if has_ratio else None,
+                ratio_low=math.exp(low) if has_ratio else None,
+                ratio_high=math.exp(high) if has_ratio else None,
+            )
+        )
+
+
+def _wald_test(statistic: float, freedom: float | None) -> tuple[float, float]:
+    """The critical value and the two-sided p-value: by Student's t with degrees of freedom, else normal."""
+    if freedom is None:
+        return NORMAL_QUANTILE, math.erfc(statistic / math.sqrt(2))
+    from scipy.special import stdtr, stdtrit
+
+    return float(stdtrit(freedom, UPPER_QUANTILE)), 2 * float(stdtr(freedom, -statistic))
+
+
+def _regression_notes(found: Findings, regression: Regression, state: State) -> list[str]:
+    notes = []
+    if empty := [term.name for term, count in zip(regression.terms, state["counts"], strict=True) if not count]:
+        notes.append(f"Levels without rows are left out: {', '.join(empty)}.")
+    if idle := state.sites - int(state.number("informative_sites")):
+        reason = "they have no complete rows, or their outcome does not vary"
+        notes.append(f"{idle} of {state.sites} sites do not affect the estimates: {reason}.")
+    if (events := found["events"]) is not None:
+        rarer = events if found["analysis"] == "cox" else min(events, found["rows_used"] - events)
+        if rarer < EVENTS_PER_TERM * len(found["coefficients"]):
+            notes.append(f"With fewer than {EVENTS_PER_TERM} events per term, the intervals may be unreliable.")
+    return notes
+
+
+def _curves(analysis: Regression | Description, state: State) -> list[Curve]:
+    curves = []
+    for index, group in enumerate(analysis.survival.groups if analysis.survival else ()):
+        if f"curve {index}" in state.arrays:
+            points = [_point(*row) for row in state[f"curve {index}"].reshape(-1, 5).tolist()]
+            curve = Curve(column=None, level=None, points=points)
+            if group is not None and isinstance(column := analysis.selection.columns[group[0]], CategoryColumn):
+                curve["column"], curve["level"] = column.name, column.levels[group[1]]
+            curves.append(curve)
+    return curves
+
+
+def _point(time: float, at_risk: float, events: float, survival: float, greenwood: float) -> CurvePoint:
+    """With Greenwood's interval on the log(-log) scale."""
+    power = math.exp(NORMAL_QUANTILE * math.sqrt(greenwood) / -math.log(survival)) if 0 < survival < 1 else 1.0
+    low, high = survival**power, survival ** (1 / power)
+    return CurvePoint(time=time, at_risk=int(at_risk), events=int(events), survival=survival, low=low, high=high)
+
+
+def _variable(column: SchemaColumn, index: int, state: State) -> Variable:
+    present = int(state["present"][index])
+    levels, moments = state.arrays.get(f"levels {index}"), state.arrays.get(f"moments {index}")
+    variable = Variable(
+        name=column.name,
+        unit="" if isinstance(column, CategoryColumn) else column.unit,
+        rows=present,
+        missing=int(state.number("rows")) - present,
+        is_withheld=levels is None and moments is None,
+        mean=None,
+        sd=None,
+        centre=None,
+        scale=None,
+        levels=[],
+        histogram=[],
+    )
+    if isinstance(column, CategoryColumn) and levels is not None:
+        for level, count in zip(column.levels, levels, strict=True):
+            variable["levels"].append(LevelCount(level=level, rows=None if count == SUPPRESSED else int(count)))
+    if moments is not None:
+        mean, deviation = variable["mean"], variable["sd"] = moments.tolist()
+        if deviation > 0:
+            decimals = 1 - math.floor(math.log10(deviation))
+            variable["centre"], variable["scale"] = round(mean, decimals), round(deviation, decimals)
+        bins = zip(pairwise([None, *state[f"edges {index}"].tolist(), None]), state[f"histogram {index}"], strict=True)
+        variable["histogram"] = [Bin(low=low, high=high, rows=int(count)) for (low, high), count in bins]
+    return variable
+
+
+def _add_evaluation(found: Findings, evaluation: ModelEvaluation, state: State) -> None:
+    metrics, rows, persons = found["metrics"], found["rows_used"], int(state.number("persons"))
+    if persons < rows:
+        found["notes"].append(f"The rows belong to {persons:,} persons. Each row counts once, so no interval is given.")
+    elif "auc_se" in state.arrays:
+        margin = NORMAL_QUANTILE * state.number("auc_se")
+        metrics |= {"auc_low": max(0.0, metrics["auc"] - margin), "auc_high": min(1.0, metrics["auc"] + margin)}
+    if "calibration" in state.arrays:
+        groups = state["calibration"].reshape(3, -1)
+        found["event"] = evaluation.class_names[1] if evaluation.class_names else None
+        metrics |= {"mean_risk": math.fsum(groups[2]) / rows, "observed_rate": math.fsum(groups[1]) / rows}
+        for count, cases, risks in groups.T.tolist():
+            found["calibration"].append(RiskGroup(rows=int(count), predicted=risks / count, observed=cases / count))
+    elif "auc" in metrics:
+        scored = f"{int(state.number('scored_classes'))} classes with at least {MIN_CELL} persons"
+        found["notes"].append(f"The AUC is the mean one-versus-rest AUC of the {scored}.")

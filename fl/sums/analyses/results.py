@@ -1,0 +1,137 @@
+"""The result of an analysis as JSON, in original units. Intervals have 95 % confidence. Light to import."""
+
+from typing import TypedDict
+
+
+class Coefficient(TypedDict):
+    """A term of a regression. `ratio` is the odds or hazard ratio, and None in a linear model or if it overflows."""
+
+    term: str
+    column: str
+    level: str | None
+    reference: str | None
+    unit: str
+    rows: int
+    coef: float
+    se: float
+    coef_low: float
+    coef_high: float
+    p: float
+    ratio: float | None
+    ratio_low: float | None
+    ratio_high: float | None
+
+
+class ReferenceLevel(TypedDict):
+    """The level with which a categorical column's other levels are compared."""
+
+    column: str
+    level: str
+    rows: int
+
+
+class LevelCount(TypedDict):
+    """The rows with one level; None if the count is suppressed."""
+
+    level: str
+    rows: int | None
+
+
+class Bin(TypedDict):
+    """The rows with low <= value < high; None is an open end."""
+
+    low: float | None
+    high: float | None
+    rows: int
+
+
+class Variable(TypedDict):
+    """A column's summary. `centre` and `scale` are its rounded mean and deviation, to be copied into a schema."""
+
+    name: str
+    unit: str
+    rows: int
+    missing: int
+    is_withheld: bool
+    mean: float | None
+    sd: float | None
+    centre: float | None
+    scale: float | None
+    levels: list[LevelCount]
+    histogram: list[Bin]
+
+
+class CurvePoint(TypedDict):
+    """Survival at `time`. `at_risk` and `events` refer to the interval that ends there."""
+
+    time: float
+    at_risk: int
+    events: int
+    survival: float
+    low: float
+    high: float
+
+
+class Curve(TypedDict):
+    """A Kaplan-Meier curve; `column` and `level` are None for all rows."""
+
+    column: str | None
+    level: str | None
+    points: list[CurvePoint]
+
+
+class RiskGroup(TypedDict):
+    """The mean predicted risk and the observed rate among rows of similar risk."""
+
+    rows: int
+    predicted: float
+    observed: float
+
+
+class Findings(TypedDict):
+    """What an analysis found. `status` is "running", "finished" or "failed"; lists that do not apply are empty."""
+
+    analysis: str
+    status: str
+    failure: str | None
+    message: str
+    target: str | None
+    event: str | None
+    time: str | None
+    site_effects: bool
+    sites: int
+    rows_used: int
+    rows_dropped: int
+    events: int | None
+    coefficients: list[Coefficient]
+    references: list[ReferenceLevel]
+    metrics: dict[str, float]
+    variables: list[Variable]
+    curves: list[Curve]
+    calibration: list[RiskGroup]
+    notes: list[str]
+
+
+def no_findings(analysis: str, *, site_effects: bool) -> Findings:
+    """The findings before the first round."""
+    return Findings(
+        analysis=analysis,
+        status="running",
+        failure=None,
+        message="",
+        target=None,
+        event=None,
+        time=None,
+        site_effects=site_effects,
+        sites=0,
+        rows_used=0,
+        rows_dropped=0,
+        events=None,
+        coefficients=[],
+        references=[],
+        metrics={},
+        variables=[],
+        curves=[],
+        calibration=[],
+        notes=[],
+    )

@@ -1,0 +1,102 @@
+"""The solver state of an analysis, as canonical JSON.
+
+A final state goes to outsiders inside a proof, so it holds only reported numbers. A failure is stored as a code, which
+keeps the wording of messages out of consensus.
+"""
+
+import json
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass, field, replace
+from enum import StrEnum
+
+import numpy as np
+from numpy.typing import ArrayLike
+
+from bflnode.fl.sums.ring import SpoiltSumError, Vector
+
+
+class Status(StrEnum):
+    """Whether an analysis needs another round, has a result, or why it has none."""
+
+    RUNNING = "running"
+    FINISHED = "finished"
+    FEW_ROWS = "few_rows"
+    FEW_SITES = "few_sites"
+    RARE_OUTCOME = "rare_outcome"
+    RARE_LEVEL = "rare_level"
+    NO_VARIATION = "no_variation"
+    COLLINEAR = "collinear"
+    PERFECT_FIT = "perfect_fit"
+    SEPARATION = "separation"
+    NOT_CONVERGED = "not_converged"
+    OUT_OF_ROUNDS = "out_of_rounds"
+
+
+class AnalysisError(Exception):
+    """The sums show that there can be no result. `terms` are positions among the design's terms."""
+
+    def __init__(self, status: Status, terms: Iterable[int] = ()) -> None:
+        super().__init__(status.value)
+        self.status, self.terms = status, [int(term) for term in terms]
+
+
+@dataclass(frozen=True, slots=True)
+class State:
+    """Named arrays of pooled numbers.
+
+    Attributes:
+        rounds: successful rounds so far.
+        sites: the size of the cohort.
+    """
+
+    status: Status = Status.RUNNING
+    rounds: int = 0
+    sites: int = 0
+    arrays: Mapping[str, Vector] = field(default_factory=dict)
+
+    def __getitem__(self, name: str) -> Vector:
+        return self.arrays[name]
+
+    def number(self, name: str) -> float:
+        """The value of an array of length 1."""
+        return float(self.arrays[name][0])
+
+    def updated(self, arrays: Mapping[str, ArrayLike]) -> "State":
+        """The state with these arrays added or replaced."""
+        added = {name: np.asarray(values, np.float64).ravel() for name, values in arrays.items()}
+        return replace(self, arrays={**self.arrays, **added})
+
+    def ended(self, arrays: Mapping[str, ArrayLike], status: Status = Status.FINISHED) -> "State":
+        """The final state, which holds only these arrays and the numbers of rows."""
+        return replace(self, status=status, arrays={name: self[name] for name in ("rows", "dropped")}).updated(arrays)
+
+    def to_bytes(self) -> bytes:
+        """The canonical bytes. Python writes each float as the shortest text that reads back exactly.
+
+        Raises:
+            SpoiltSumError: a number is not finite.
+        """
+        if not all(np.isfinite(values).all() for values in self.arrays.values()):
+            raise SpoiltSumError("the sum gives a number that is not finite")
+        arrays = {name: values.tolist() for name, values in self.arrays.items()}
+        document = {"status": self.status.value, "rounds": self.rounds, "sites": self.sites, "arrays": arrays}
+        return json.dumps(document, sort_keys=True, separators=(",", ":")).encode()
+
+    @staticmethod
+    def from_bytes(data: bytes) -> "State":
+        """Read canonical bytes; empty ones are the state before the first round.
+
+        Raises:
+            ValueError: the bytes are not a state.
+        """
+        if not data:
+            return State()
+        try:
+            document = json.loads(data)
+            state = State(Status(document["status"]), int(document["rounds"]), int(document["sites"]))
+            state = state.updated(document["arrays"])
+        except (KeyError, TypeError, AttributeError, OverflowError, RecursionError) as error:
+            raise ValueError("the solver state is malformed") from error
+        if state.to_bytes() != data:
+            raise ValueError("the solver state is not canonical")
+        return state

@@ -20,6 +20,7 @@ class SumTask:
         has_site_effects: an analysis fits an intercept, or a baseline hazard, for each site.
         columns: positions of the schema's columns that an analysis uses; empty for all.
         server_step: the factor on the mean update.
+        min_sites: the fewest sites whose rows a sum must contain to hide each of them.
     """
 
     method: str
@@ -31,3 +32,4 @@ class SumTask:
     has_site_effects: bool = True
     columns: tuple[int, ...] = ()
     server_step: float = 1.0
+    min_sites: int = 3

@@ -34,6 +34,7 @@ def sum_task(specification: TaskSpecification, terms: Terms, read: Callable[[Blo
         has_site_effects=sums.has_site_effects,
         columns=sums.columns,
         server_step=specification.step_permille / PERMILLE,
+        min_sites=sums.min_cohort,
     )
 
 

@@ -93,9 +93,8 @@ def parse_record(record_type: type[RecordType], text: str, name: str) -> RecordT
     Raises:
         RecordJsonError: with the path, the fault and the remedy.
     """
-    value = _from_json(record_type, _parse(text, name), name)
     try:
-        return record_type.from_value(value, name)
+        return record_type.from_value(_from_json(record_type, _parse(text, name), name), name)
     except Rejection as rejection:
         raise _out_of_bounds(rejection, name) from rejection
 
@@ -151,7 +150,7 @@ def _to_json(kind: Any, value: Any) -> Json:
 
 
 def _from_json(kind: Any, node: object, path: str) -> Value:
-    kind, origin = _unwrapped(kind)
+    is_bounded, (kind, origin) = get_origin(kind) is Annotated, _unwrapped(kind)
     if kind in _SCALARS:
         json_type, wanted = _SCALARS[kind]
         _require(type(node) is json_type, node, path, wanted)
@@ -161,6 +160,9 @@ def _from_json(kind: Any, node: object, path: str) -> Value:
         return _identifier(kind, node, path)
     if origin is tuple:
         return tuple(_from_json(_item(kind), item, f"{path}[{index}]") for index, item in enumerate(_items(node, path)))
+    if origin is types.UnionType and is_bounded:
+        embedded: type[Record] = _inner(kind)
+        return b"" if node is None else embedded.from_value(_fields(embedded, node, path), path).to_bytes()
     if origin in (Union, types.UnionType):
         return () if node is None else (_from_json(_inner(kind), node, path),)
     if issubclass(kind, IntEnum):

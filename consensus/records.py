@@ -8,6 +8,7 @@ annotations, so each format is declared in exactly one place and every bound is 
     bytes                   `Annotated[bytes, AtMost(n)]`, or a NewType of fixed size (`types.FIXED_SIZES`)
     an IntEnum              one of its values
     X | None                an array of zero or one item
+                            `Annotated[X | None, AtMost(n)]`: a record's bytes or none, which adds no nesting
     tuple[X, ...]           `Annotated[tuple[X, ...], AtMost(n)]`
     tuple[X, Y]             an array of exactly those
     another record          its array
@@ -114,6 +115,8 @@ def _bounded(inner: Any, bound: Between | AtMost) -> tuple[Writer, Reader]:
         return _same, _bytes_reader(0, bound.size)
     if inner is str:
         return _same, _str_reader(bound.size)
+    if get_origin(inner) is types.UnionType:
+        return _embedded(get_args(inner)[0], bound.size)
     item, ellipsis = get_args(inner)
     assert (get_origin(inner), ellipsis) == (tuple, Ellipsis), f"AtMost does not bound {inner}"
     return _sequence(item, bound.size)
@@ -196,6 +199,19 @@ def _optional(part: Any) -> tuple[Writer, Reader]:
     def read(value: Value, path: str) -> Any:
         items = _array(value, 0, 1, path)
         return reader(items[0], path) if items else None
+
+    return write, read
+
+
+def _embedded(kind: type[Record], most: int) -> tuple[Writer, Reader]:
+    read_bytes = _bytes_reader(0, most)
+
+    def write(record: Record | None) -> Value:
+        return b"" if record is None else record.to_bytes()
+
+    def read(value: Value, path: str) -> Record | None:
+        content = read_bytes(value, path)
+        return kind.from_value(decode(content, max_bytes=most), path) if content else None
 
     return write, read
 

@@ -17,6 +17,9 @@ MAX_COHORT = 64
 MAX_SELECTED_COLUMNS = 256
 """Columns that an analysis can select by position; they are part of the task's record."""
 
+MAX_SUM_TERMS_BYTES = 1024
+"""Three bytes for each selected column, and the other fields."""
+
 
 class Method(IntEnum):
     """What the vectors hold, and what is derived from their sum."""

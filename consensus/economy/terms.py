@@ -25,7 +25,7 @@ from bflnode.consensus.specification import (
 )
 from bflnode.consensus.types import AccountId, AtMost, Between, BlobId, Hash
 
-from .sum_terms import MAX_COHORT, Method, SumTerms
+from .sum_terms import MAX_COHORT, MAX_SUM_TERMS_BYTES, Method, SumTerms
 
 WHOLE = 10_000
 """A whole in basis points, the unit in which a reward is split."""
@@ -131,8 +131,9 @@ class Terms(Record):
     """How long the first learning round waits for `clients_min` before the task is cancelled; 0 for the default."""
     manifest: BlobId = NO_BLOB
     """The file that names the task's encoder or recipe, its classes and its preprocessing. Consensus never reads it."""
-    sums: SumTerms | None = None
-    """Set where clients send vectors that are summed, instead of models."""
+    sums: Annotated[SumTerms | None, AtMost(MAX_SUM_TERMS_BYTES)] = None
+    """Set where clients send vectors that are summed, instead of models. Encoded as bytes: in a proposal, terms are
+    one level above `encoding.MAX_DEPTH`."""
     waits_for_all: bool = False
     """Whether COMMIT and REVEAL wait for every client until their deadline, however fast the others are."""
 

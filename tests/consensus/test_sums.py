@@ -8,6 +8,8 @@ from bflnode.consensus.duties import MaskUpdate, ReleaseUpdate
 from bflnode.consensus.economy.audit import due_round, first_wrong, stated_round
 from bflnode.consensus.economy.sum_terms import Method, SumTerms
 from bflnode.consensus.economy.terms import Election, contract_faults
+from bflnode.consensus.encoding import encode
+from bflnode.consensus.record_json import format_record, parse_record
 from bflnode.consensus.rejection import Reason, Rejection
 from bflnode.consensus.sums import sum_outputs
 from bflnode.consensus.task import MAX_ATTEMPTS, Combination, Phase, Similarity, TaskStatus, Weighting
@@ -186,6 +188,13 @@ def test_aggregations_of_the_wrong_form_are_refused():
 )
 def test_contradictory_terms_are_named(chosen, changes, field):
     assert [fault.field for fault in contract_faults(replace(ORDER, **SHAPE | changes), chosen)] == [field]
+
+
+def test_terms_fit_into_a_proposal_and_a_genesis_file():
+    harness, chosen = network(), terms(Method.COX, 0, columns=tuple(range(1_000, 1_256)))
+    publish(harness, chosen, **SHAPE)
+    assert chosen.sums.to_bytes() in encode((harness.blocks[-1].to_value(),))
+    assert harness.task.terms == chosen == parse_record(type(chosen), format_record(chosen), "terms")
 
 
 def test_edition_3_has_no_sums():

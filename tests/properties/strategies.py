@@ -67,6 +67,8 @@ def values(kind: Any) -> st.SearchStrategy[Any]:
 def _bounded(inner: Any, bound: Between | AtMost) -> st.SearchStrategy[Any]:
     if isinstance(bound, Between):
         return st.integers(bound.low, bound.high) | st.sampled_from([bound.low, bound.high])
+    if get_origin(inner) is types.UnionType:
+        return values(inner)
     most = min(bound.size, MOST_ITEMS)
     if inner is bytes:
         return st.binary(max_size=most)

@@ -43,33 +43,54 @@ def task_pending(home: "Home", as_json: bool) -> None:
     emit(status.get("pending_tasks", []), as_json, lambda _: facts(lines))
 
 
-@click.command("approve", epilog=examples("bflnode task approve 3", "bflnode task approve study --data consented"))
+@click.command(
+    "approve",
+    epilog=examples(
+        "bflnode task approve 3", "bflnode task approve study --data consented", "bflnode task approve odds --exact"
+    ),
+)
 @click.argument("reference", metavar="TASK")
 @click.option("--data", "name", default="", metavar="NAME", help="The dataset to use; needed if several are usable.")
+@click.option(
+    "--exact", is_flag=True, help="Consent to an exact analysis, which gives up differential privacy for the dataset."
+)
+@click.option(
+    "--allow-differencing",
+    is_flag=True,
+    help="With --exact: allow other rows, values or sites than earlier analyses had. Members can then subtract the "
+    "results, which can expose single records or this site's totals.",
+)
 @local_options
-def task_approve(reference: str, name: str, home: "Home", as_json: bool) -> None:
+def task_approve(
+    reference: str, name: str, home: "Home", as_json: bool, *, exact: bool = False, allow_differencing: bool = False
+) -> None:
     """Let a task use one dataset, and reserve its privacy cost.
 
     The node registers as soon as it runs and the task is open. Approval never overrides a dataset's policy or budget.
     """
-    from bflnode.node.privacy.enrolment import approve, usable_datasets
+    from bflnode.node.privacy.enrolment import Consent, approve, usable_datasets
     from bflnode.node.privacy.overview import offer
 
+    if allow_differencing and not exact:
+        raise click.UsageError("--allow-differencing needs --exact.")
+    consent = Consent.DIFFERENCING if allow_differencing else Consent.EXACT if exact else Consent.NONE
     with reading(home) as reader:
         gate, context = open_gate(home, reader)
         task, is_running = _open_task(reader, context, reference), reader.is_running
+    if exact and not task.is_analysis:
+        raise CommandError(f"task {printable(task.specification.name)} is not an exact analysis: omit --exact")
     with refusals(f"cannot approve task {task.specification.name}"):
         _require_room(context, task)
         binding = gate.ledger.binding(task.key)
         name = name or (binding.dataset if binding else "")
         if not name and task.takes_part:
             raise CommandError("this node is registered for the task: give the registered dataset with --data NAME")
-        usable = [name] if name else usable_datasets(gate, context, task)
+        usable = [name] if name else usable_datasets(gate, context, task, consent)
         if len(usable) > 1:
             raise CommandError(f"the datasets {', '.join(usable)} all fit the task: choose one with --data NAME")
         require_dataset(gate, usable[0])
         answer = offer(gate, context, task, usable[0])
-        approve(gate, context, task, usable[0])
+        approve(gate, context, task, usable[0], consent)
     when = "the node takes part from the next round" if is_running else f"the node is stopped: {home.how_to_start}"
     emit(answer, as_json, lambda _: facts([("approved", offer_text(home, answer)), ("next", when)]))
 
@@ -153,7 +174,7 @@ def offer_text(home: "Home", offer: "chain_types.PendingTask") -> str:
         f"dataset {offer['dataset'] or '(none)'}, "
         f"{cost_text(offer)}, net pay about {tokens_text(offer['net_pay'])}"
     )
-    if "model_label" in offer:
+    if "model_label" in offer and not offer.get("is_exact"):
         text += f", model {offer['model_label']}"
     return (
         f"{text}. {'Not allowed' if offer['dataset'] else 'Not ready'}: {offer['obstacle']}"

@@ -18,7 +18,7 @@ if TYPE_CHECKING:
     from bflnode.node.privacy.gate import Gate
     from bflnode.node.privacy.policy import Policy
 
-POLICY_OPTIONS = ("privacy", "requesters", "disjoint", "budget")
+POLICY_OPTIONS = ("privacy", "requesters", "disjoint", "budget", "exact", "peers", "min_colluders")
 
 
 def policy_options(function: Function) -> Function:
@@ -38,7 +38,23 @@ def policy_options(function: Function) -> Function:
         help="Declare that the dataset's people are in no other dataset, which gives it a separate privacy budget.",
     )
     budget = click.option("--budget", metavar="DATASET", help="Share the privacy budget of DATASET.")
-    return privacy(requesters(disjoint(budget(function))))
+    exact = click.option(
+        "--exact/--no-exact",
+        default=None,
+        help="Allow exact analyses, which are not differentially private, without separate consent to each.",
+    )
+    peers = click.option(
+        "--peers",
+        metavar="NAME,NAME|none",
+        help="The members with whom noise may be shared under secure aggregation. Also limits exact analyses to them.",
+    )
+    min_colluders = click.option(
+        "--min-colluders",
+        type=click.IntRange(min=0),
+        metavar="N",
+        help="How many colluding sites shared noise and exact analyses must withstand; 1 by default.",
+    )
+    return privacy(requesters(disjoint(budget(exact(peers(min_colluders(function)))))))
 
 
 def changed_policy(
@@ -49,19 +65,26 @@ def changed_policy(
     requesters: str | None = None,
     disjoint: bool = False,
     budget: str | None = None,
+    exact: bool | None = None,
+    peers: str | None = None,
+    min_colluders: int | None = None,
 ) -> "Policy":
     """A dataset's policy with the given options applied."""
+    from bflnode.consensus.economy.sum_terms import MAX_COHORT
     from bflnode.node.privacy.policy import load_policies
     from bflnode.node.privacy.store import DatasetStore
 
     store, changes = DatasetStore.of(home), dict[str, Any]()
     if disjoint and budget is not None:
         raise click.UsageError("give --disjoint or --budget, not both.")
-    if privacy is not None:
-        changes["privacy"] = privacy
-    if requesters is not None:
-        named = () if requesters == "any" else re.split(r"\s*,\s*", requesters.strip())
-        changes["requesters"] = tuple(dict.fromkeys(_account(home, one) for one in named))
+    if min_colluders is not None and min_colluders > MAX_COHORT - 2:
+        raise click.BadParameter(f"use at most {MAX_COHORT - 2}", param_hint="--min-colluders")
+    given = {"privacy": privacy, "exact": exact, "min_colluders": min_colluders}
+    changes |= {field: value for field, value in given.items() if value is not None}
+    for field, text, empty in (("requesters", requesters, "any"), ("peers", peers, "none")):
+        if text is not None:
+            named = () if text == empty else re.split(r"\s*,\s*", text.strip())
+            changes[field] = tuple(dict.fromkeys(_account(home, one, f"--{field}") for one in named))
     if disjoint:
         changes["budget"] = name
     elif budget is not None:
@@ -93,7 +116,7 @@ def inherited_policy(
     return policy
 
 
-def _account(home: "Home", text: str) -> str:
+def _account(home: "Home", text: str, option: str) -> str:
     from bflnode.consensus.keys import account_text, parse_account
     from bflnode.node.config.account_names import Names
 
@@ -102,7 +125,7 @@ def _account(home: "Home", text: str) -> str:
         return known.get(text) or account_text(parse_account(text))
     except ValueError as error:
         names = f", or one of {', '.join(sorted(known))}" if known else ""
-        raise click.BadParameter(f"{error}: give a full account id{names}", param_hint="--requesters") from error
+        raise click.BadParameter(f"{error}: give a full account id{names}", param_hint=option) from error
 
 
 @click.command(
@@ -111,6 +134,7 @@ def _account(home: "Home", text: str) -> str:
         "bflnode data policy shard",
         "bflnode data policy shard --privacy required --requesters north,south",
         "bflnode data policy march --disjoint",
+        "bflnode data policy shard --peers north,south,east --min-colluders 1",
     ),
 )
 @click.argument("name", default=FIRST)
@@ -125,7 +149,7 @@ def data_policy(name: str, home: "Home", as_json: bool, **given: Any) -> None:
     from bflnode.node.privacy.overview import budget_json
     from bflnode.node.privacy.report import policy_json
 
-    is_changing = any(value not in (None, False) for value in given.values())
+    is_changing = given["disjoint"] or any(value is not None for key, value in given.items() if key != "disjoint")
     with reading(home) as reader:
         gate, context = open_gate(home, reader, is_writing=is_changing)
     require_dataset(gate, name)
@@ -167,11 +191,17 @@ def policy_facts(home: "Home", policy: dict[str, Any]) -> list[tuple[str, object
         False: "tasks may train without noise",
         None: "the dataset is removed or unreadable",
     }[policy["requires_privacy"]]
-    requesters = with_names(", ".join(map(short, policy["requesters"])), Names(home.names_file).accounts())
+    names = Names(home.names_file).accounts()
+    requesters, peers = (
+        with_names(", ".join(map(short, policy.get(key, ()))), names) for key in ("requesters", "peers")
+    )
+    threshold = f"collusion threshold at least {policy.get('min_colluders', 1)}"
     budget = f"separate ({policy['budget']})" if policy["budget"] else "shared by the home's datasets"
     return [
         ("policy", rule + (" (default)" if policy["is_default"] and policy["requires_privacy"] is not None else "")),
         ("requesters", requesters or "any member"),
+        ("exact sums", "allowed, without differential privacy" if policy.get("exact") else "only with your consent"),
+        ("peers", f"{peers or 'none, so this site adds all noise itself'}; {threshold}"),
         ("privacy unit", f"one person, by {policy['unit']}" if policy["unit"] else "one row"),
         ("budget", f"{budget}: {budget_text(policy['privacy'])}" if "privacy" in policy else budget),
     ]

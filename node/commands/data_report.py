@@ -105,10 +105,20 @@ def _render(home: "Home", remark: str, document: dict[str, Any]) -> None:
         ],
         empty="no dataset has been used",
     )
-    facts([("signature", document["signature"]), ("", remark)])
+    cohorts = [
+        ("cohort", f"task {short(use['task'])}: {with_names(', '.join(map(short, use['cohort'])), names)}")
+        for use in report["uses"]
+        if use.get("cohort")
+    ]
+    facts([*cohorts, ("signature", document["signature"]), ("", remark)])
 
 
 def _loss(use: dict[str, Any]) -> str:
+    if use["without_noise"] and use.get("is_exact"):
+        return "EXACT SUMS" + (", differencing accepted" if use["differencing_accepted"] else "")
+    if shared := use.get("shared_noise"):
+        worst = f"{shared['unconditional_epsilon']:.3g} if all peers collude"
+        return f"epsilon {use['epsilon']:.3g} ({worst}), delta {use['delta'] or 0:.2g}"
     if use["without_noise"]:
         return "WITHOUT NOISE" + (f", {use['probes']} probes of raw samples" if use["probes"] else "")
     return f"epsilon {use['epsilon']:.3g}, delta {use['delta']:.2g}" if use["delta"] else "none"

@@ -23,6 +23,7 @@ from bflnode.fl.privacy import noise_of
 from bflnode.fl.task_model import manifest_bytes
 from bflnode.node.data.datasets import recipe_input
 from bflnode.node.privacy.enrolment import register_by_node, registered_dataset
+from bflnode.node.privacy.gate import Plan
 from bflnode.node.privacy.guarantee import epsilon_asked
 from bflnode.node.state.journal import RoundEntry
 from bflnode.node.state.privacy_ledger import Event
@@ -145,14 +146,31 @@ class ClientWork(Work):
 
     async def _train_anew(self, duty: Train, last: SettledClient | None) -> BlobId:
         """Train; the model is durable and in the journal before anybody hears of it."""
+        output = self._tools.scratch_file("trained", duty.slot)
+        plan, measured = await self._run_training(duty, last, output)
+        _, task = self._task(duty.slot.task, duty.specification, duty.terms)
+        model = await self._release(task, plan, output)
+        self._tools.journal.update(
+            duty.slot, base=duty.base.hex(), model=model.hex(), exposure=plan.entry.cost, **measured
+        )
+        return model
+
+    async def _plan(self, duty: Train) -> Plan:
+        """The gate's plan for a round: its dataset, its noise and its ledger entry."""
+        context, task = self._task(duty.slot.task, duty.specification, duty.terms)
+        prepare = partial(self._gate.plan_model, context, task, duty.slot.number)
+        plan = await self._look_at_data(duty.specification, prepare)
+        return replace(plan, entry=replace(plan.entry, base=duty.base.hex()))
+
+    async def _run_training(
+        self, duty: Train, last: SettledClient | None, output: Path
+    ) -> tuple[Plan, dict[str, object]]:
+        """Train into a file that is not released yet; returns the plan and the journal's `MEASURED` fields."""
         tools, slot = self._tools, duty.slot
         await tools.exchange.fetch(duty.base, max_bytes=duty.specification.model_bytes)
-        output = tools.scratch_file("trained", slot)
         _log.info("learning round %d: training from %s", slot.number, duty.base.hex()[:12])
         base, ahead = await self._path(duty.base), await self._ahead(duty, last)
-        context, task = self._task(slot.task, duty.specification, duty.terms)
-        plan = await self._look_at_data(duty.specification, partial(self._gate.plan_model, context, task, slot.number))
-        plan = replace(plan, entry=replace(plan.entry, base=duty.base.hex()))
+        plan = await self._plan(duty)
         job = training_job(duty.specification, tools, base=base, output=output, slot=slot, data=plan.path)
         job = replace(job, ahead=ahead, noise=plan.noise)
         if plan.noise is None and has_prior(duty.specification):
@@ -161,23 +179,17 @@ class ClientWork(Work):
         job = await self._with_model(job, duty, plan.entry.dataset)
         result = await tools.trainer.run(job)
         before, after = dict(result.received_metrics), dict(result.post_metrics)
-        model = await self._release(task, plan, output)
-        tools.journal.update(
-            slot,
-            base=duty.base.hex(),
-            model=model.hex(),
-            received_accuracy=result.received_accuracy,
-            post_accuracy=result.post_accuracy,
-            loss=result.loss,
-            training_s=result.seconds,
-            exposure=plan.entry.cost,
-            received=result.received,
-            post=result.post,
-            reported=None if job.recipe is None else {"received": before, "post": after},
-        )
         changes = "".join(f", {name} {before[name]:.3f} -> {after[name]:.3f}" for name in after if name in before)
         _log.info("learning round %d: trained in %.1f s%s", slot.number, result.seconds, changes)
-        return model
+        return plan, {
+            "received_accuracy": result.received_accuracy,
+            "post_accuracy": result.post_accuracy,
+            "loss": result.loss,
+            "training_s": result.seconds,
+            "received": result.received,
+            "post": result.post,
+            "reported": None if job.recipe is None else {"received": before, "post": after},
+        }
 
     async def _with_model(self, job: TrainJob, duty: Train, dataset: str) -> TrainJob:
         """Complete a job with the task's manifest, and with its recipe if it has one."""

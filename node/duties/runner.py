@@ -23,8 +23,10 @@ from bflnode.consensus.duties import (
     Duty,
     FetchAndVote,
     JudgeLosses,
+    MaskUpdate,
     PostProbe,
     Register,
+    ReleaseUpdate,
     RevealModel,
     Train,
     UnsealData,
@@ -33,9 +35,11 @@ from bflnode.consensus.duties import (
     last_part,
 )
 from bflnode.consensus.economy.tables import VALUATIONS
+from bflnode.consensus.economy.terms import is_masked
+from bflnode.consensus.economy.turns import open_tasks
 from bflnode.consensus.economy.valuation import valued_rounds
 from bflnode.consensus.rejection import Rejection
-from bflnode.consensus.tables import ACCOUNTS, TASKS, current_validators
+from bflnode.consensus.tables import ACCOUNTS, TASKS, all_tasks, current_validators
 from bflnode.consensus.task import SettledRound
 from bflnode.consensus.transaction import FREE_KINDS, Body, Transaction, sign_transaction
 from bflnode.consensus.types import Hash, Signature
@@ -46,7 +50,7 @@ from bflnode.node.config.settings import Tasks
 from bflnode.node.keys.async_signing import asked
 from bflnode.node.keys.signer_messages import SignerError
 from bflnode.node.privacy.context import Context, ContextReader
-from bflnode.node.privacy.guarantee import epsilon_asked
+from bflnode.node.privacy.guarantee import epsilon_asked, sends_statistics
 from bflnode.node.privacy.history import import_history
 from bflnode.node.state.chain import Chain
 from bflnode.node.tasks.policy import TaskPolicy
@@ -167,6 +171,8 @@ class DutyRunner:
                 is_fetching = isinstance(duty, AcceptTask)
                 missing = missing_files(self._blobs, duty.specification, duty.terms) if is_fetching else ""
                 return self._obstacles.get(duty) or (missing and f"not available yet: {missing}")
+            if isinstance(duty, ReleaseUpdate) and duty.task == task and duty in self._obstacles:
+                return self._obstacles[duty]
         return self._policy.reasons.get(task) or self._unusable.get(task, "")
 
     async def run(self) -> None:
@@ -175,6 +181,7 @@ class DutyRunner:
         async with trio.open_nursery() as nursery:
             if self._controls is not None:
                 nursery.start_soon(self._controls.run)
+            nursery.start_soon(self._discard_held_files)
             has_data = bool(self._work.data.state())
             if (self.is_client and has_data) or self._key.account in current_validators(self._chain.tree):
                 nursery.start_soon(self._warm_up)
@@ -196,12 +203,25 @@ class DutyRunner:
                 with trio.move_on_after(DECISION_POLL_S if self._policy.reasons else math.inf):
                     await changed.wait()
 
+    async def _discard_held_files(self) -> None:
+        """Delete keys and unreleased updates whenever a learning round or a task ends."""
+        done = None
+        while True:
+            changed, rounds = self._chain.changed, [(task.id, task.round) for task in open_tasks(self._chain.tree)]
+            if rounds != done:
+                done = rounds
+                await self._work.discard_finished()
+            await changed.wait()
+
     async def _warm_up(self) -> None:
         """Have the trainer import torch before anything with a deadline needs it.
 
         A duty that ends in the middle takes the trainer with it: on a slow machine each round would begin the import
-        anew and none would finish it.
+        anew and none would finish it. A network whose tasks only sum statistics needs no torch.
         """
+        if any(sends_statistics(task.terms) for task in all_tasks(self._chain.tree)):
+            while all(sends_statistics(task.terms) for task in open_tasks(self._chain.tree)):
+                await self._chain.changed.wait()
         try:
             await self._trainer.run(WarmUpJob())
         except TrainerError as error:
@@ -247,7 +267,7 @@ class DutyRunner:
             await trio.sleep(LOOK_AGAIN_S)  # in which a duty that the last block has ended is cancelled
 
     async def _do(self, duty: Duty) -> Body:
-        if isinstance(duty, (Register, Train)) and epsilon_asked(duty.terms):
+        if isinstance(duty, (Register, Train, MaskUpdate)) and (epsilon_asked(duty.terms) or is_masked(duty.terms)):
             await self._catch_up()
         match duty:
             case Admit():
@@ -266,6 +286,13 @@ class DutyRunner:
                 return await self._train(duty)
             case RevealModel():
                 return await self._work.reveal(duty)
+            case MaskUpdate():
+                return await self._mask(duty)
+            case ReleaseUpdate():
+                await self._catch_up()
+                await self._work.release(duty)
+                self._obstacles.pop(duty, None)
+                return await trio.sleep_forever()  # it has no transaction, and ends with the round
             case FetchAndVote():
                 return await self._work.fetch_and_vote(duty)
             case Aggregate():
@@ -286,21 +313,31 @@ class DutyRunner:
         assert record is not None, "what is valued is a task"
         return valued_rounds(self._chain.tree, record)
 
+    async def _mask(self, duty: MaskUpdate) -> bodies.Reveal:
+        try:
+            body = await self._work.mask(duty)
+        except CannotFulfilError as error:
+            self._unusable[duty.slot.task] = str(error)
+            raise
+        self._unusable.pop(duty.slot.task, None)
+        return body
+
     async def _train(self, duty: Train) -> bodies.Commit:
         task = TASKS.get(self._chain.tree, duty.slot.task)
         assert task is not None, "a learning round has a task"
         has_recipe = is_recipe(duty.specification.architecture)
         try:
             body = await self._work.train(duty, last_part(self._chain.tree, task, self._key.account))
-        except DatasetUnusableError as error:
+        except CannotFulfilError as error:
             self._unusable[task.id] = str(error)
             raise
         except JobError as error:
-            if has_recipe:  # its message names the log with the traceback, and quotes no data
+            if has_recipe or sends_statistics(duty.terms):  # their messages quote no data
                 self._unusable[task.id] = f"learning round {duty.slot.number} failed: {error.explanation}"
             raise
         self._unusable.pop(task.id, None)
-        if self._controls is not None and not has_recipe:  # a second copy of a large model may not fit in memory
+        # A second copy of a recipe's large model may not fit in memory.
+        if self._controls is not None and not has_recipe and not sends_statistics(duty.terms):
             data, is_private = await self._work.data_of(duty), epsilon_asked(duty.terms) > 0
             self._controls.note(Trained(duty.slot, duty.base, duty.specification, data, is_private, duty.terms))
         return body

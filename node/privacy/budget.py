@@ -116,6 +116,23 @@ def models_cost(task: TaskView, entries: Sequence[Entry]) -> float:
     return _recorded(entries) + recovered_cost(task, entries)
 
 
+def round_cost(entries: Sequence[Entry], number: int) -> float:
+    """The privacy loss that one round's updates were charged, given the task's entries."""
+    return sum(entry.cost or 0.0 for entry in entries if (entry.event, entry.round) == (Event.MODEL, number))
+
+
+def shared_cost(task: TaskView, entries: Sequence[Entry]) -> float:
+    """The further privacy loss of a task with shared noise if all other sites collude, given its entries.
+
+    A release that only the chain knows counts as shared among everybody who was ever in the cohort.
+    """
+    if task.sums is None or not task.sums.shares_noise or task.participant is None:
+        return 0.0
+    unknown = set(task.revealed) - {entry.round for entry in entries if entry.event is Event.MASKED}
+    others = max(0, min(len(task.cohort), task.specification.clients_max) - task.sums.colluders - 1)
+    return sum(entry.shared_cost for entry in entries) + others * task.cost(0).models * task.share(unknown)
+
+
 def missing_rounds(task: TaskView, entries: Sequence[Entry]) -> list[int]:
     """The rounds in which the chain has a model of this account, and the task's entries have none."""
     return sorted(set(task.revealed) - {entry.round for entry in entries if entry.event in MODELS})
@@ -127,7 +144,7 @@ def recovered_cost(task: TaskView, entries: Sequence[Entry]) -> float:
     if task.participant is None or not missing:
         return 0.0
     whole = task.cost(task.participant.samples).models
-    return min(whole * len(missing) / task.specification.rounds, max(0.0, whole - _recorded(entries)))
+    return min(whole * task.share(missing), max(0.0, whole - _recorded(entries)))
 
 
 def unrecorded_cost(task: TaskView, entries: Sequence[Entry]) -> float:

@@ -4,12 +4,15 @@ The node reads the snapshot from its state and commands fetch it over RPC, so bo
 """
 
 import json
-from dataclasses import dataclass
+from collections.abc import Collection
+from dataclasses import dataclass, replace
 from typing import Annotated, Any, Self
 
-from bflnode.consensus.economy.terms import Terms
+from bflnode.consensus.economy.sum_terms import SumTerms
+from bflnode.consensus.economy.terms import Terms, is_analysis, is_masked, sums_of
 from bflnode.consensus.edition import rules_of
 from bflnode.consensus.genesis import Genesis
+from bflnode.consensus.membership import lineage
 from bflnode.consensus.record_json import parse_record, record_to_json
 from bflnode.consensus.records import Record
 from bflnode.consensus.state import StateReader
@@ -18,19 +21,19 @@ from bflnode.consensus.tables import (
     PARTICIPANTS,
     SETTLED,
     all_tasks,
-    current_round,
     current_rules,
     participant_key,
+    round_of,
     settled_key,
 )
 from bflnode.consensus.task import LearningRound, Participant, SettledRound, Task, TaskSpecification, TaskStatus
-from bflnode.consensus.types import AccountId, AtMost, Hash, Unsigned
+from bflnode.consensus.types import MAX_CLIENTS, AccountId, AtMost, Hash, Unsigned
 from bflnode.fl.manifest import is_recipe
 from bflnode.fl.privacy import TaskCost, task_cost
 from bflnode.node.api import chain_types
 from bflnode.node.config.settings import Configuration
 
-from .guarantee import epsilon_asked, has_fixed_delta
+from .guarantee import epsilon_asked, has_fixed_delta, rounds_share, summed_cohort
 
 NO_TASK = Hash(bytes(32))
 """Stands for the id of a founding task before there is a genesis."""
@@ -56,6 +59,10 @@ class TaskView(Record):
     participant: Participant | None = None
     revealed: Annotated[tuple[Unsigned, ...], AtMost(1_000_000)] = ()
     """Rounds of a private task in which this account has, or may have, revealed a model."""
+    members: Annotated[tuple[AccountId, ...], AtMost(MAX_CLIENTS)] = ()
+    """The present participants of an open masked task."""
+    cohort: Annotated[tuple[AccountId, ...], AtMost(1_000_000)] = ()
+    """The accounts of all masked sums that contain, or may contain, an update of this account."""
 
     @property
     def key(self) -> str:
@@ -68,6 +75,21 @@ class TaskView(Record):
         return epsilon_asked(self.terms) > 0
 
     @property
+    def sums(self) -> SumTerms | None:
+        """How the task sums vectors; None if its clients send models."""
+        return sums_of(self.terms)
+
+    @property
+    def is_masked(self) -> bool:
+        """Whether the task uses secure aggregation."""
+        return is_masked(self.terms)
+
+    @property
+    def is_analysis(self) -> bool:
+        """Whether the task computes exact statistics."""
+        return is_analysis(self.terms)
+
+    @property
     def has_recipe(self) -> bool:
         """Whether the task trains with code that the owner has to install."""
         return is_recipe(self.specification.architecture)
@@ -76,6 +98,10 @@ class TaskView(Record):
     def takes_part(self) -> bool:
         """Whether this account is registered and has not left."""
         return self.participant is not None and not self.participant.is_leaving
+
+    def share(self, numbers: Collection[int]) -> float:
+        """The part of the models' privacy loss that these rounds take."""
+        return rounds_share(self.terms, self.specification.rounds, numbers)
 
     def cost(self, count: int) -> TaskCost:
         """The privacy loss of the whole task at a site with this published count."""
@@ -129,15 +155,22 @@ class Context:
 
 
 class ContextReader:
-    """Takes snapshots for one account. It reads each settled round only once."""
+    """Takes snapshots for one account, which inherits the history of the keys that it replaced.
+
+    It reads each settled round only once.
+    """
 
     def __init__(self, genesis: Genesis, account: AccountId) -> None:
         self._genesis = genesis
         self._account = account
+        self._keys: tuple[AccountId, ...] = (account,)
         self._settled: dict[Hash, list[bool]] = {}
+        self._cohorts: dict[Hash, set[AccountId]] = {}
 
     def read(self, state: StateReader, settings: Configuration | None = None) -> Context:
         """The snapshot after the last block; without settings there is no limit."""
+        if (keys := lineage(state, self._account)) != self._keys:
+            self._keys, self._settled, self._cohorts = keys, {}, {}
         return Context(
             tasks=tuple(self._view(state, task) for task in all_tasks(state)),
             limit=0.0 if settings is None else settings.training.epsilon,
@@ -149,8 +182,9 @@ class ContextReader:
         )
 
     def _view(self, state: StateReader, task: Task) -> TaskView:
-        participant = PARTICIPANTS.get(state, participant_key(task.id, self._account))
-        return TaskView(
+        records = (PARTICIPANTS.get(state, participant_key(task.id, key)) for key in self._keys)
+        participant = next(filter(None, records), None)
+        view = TaskView(
             id=task.id,
             specification=task.specification,
             terms=task.terms,
@@ -160,8 +194,31 @@ class ContextReader:
             round=task.round,
             clients=task.clients,
             participant=participant,
-            revealed=self._revealed(state, task) if participant is not None and epsilon_asked(task.terms) else (),
         )
+        if view.is_masked:
+            return self._masked_view(state, view)
+        return replace(view, revealed=self._revealed(state, task)) if participant and view.is_private else view
+
+    def _masked_view(self, state: StateReader, view: TaskView) -> TaskView:
+        """A failed masked attempt releases nothing, so the last attempt of each round tells everything."""
+        if view.is_open:
+            participants = PARTICIPANTS.scan(state, view.id)
+            view = replace(view, members=tuple(one.account for _, one in participants if not one.is_leaving))
+        if view.participant is None:
+            return view
+        flags, accounts = self._settled.setdefault(view.id, []), self._cohorts.setdefault(view.id, set())
+
+        def is_summed(learning: LearningRound | SettledRound) -> bool:
+            cohort = summed_cohort(learning) if self._has_revealed(learning) else ()
+            accounts.update(cohort)
+            return bool(cohort)
+
+        while (settled := SETTLED.get(state, settled_key(view.id, len(flags) + 1))) is not None:
+            flags.append(is_summed(settled))
+        rounds = [number for number, flag in enumerate(flags, 1) if flag]
+        if (current := round_of(state, view.id)) is not None and is_summed(current):
+            rounds.append(current.slot.number)
+        return replace(view, revealed=tuple(rounds) if view.is_private else (), cohort=tuple(sorted(accounts)))
 
     def _revealed(self, state: StateReader, task: Task) -> tuple[int, ...]:
         flags = self._settled.setdefault(task.id, [])
@@ -169,13 +226,13 @@ class ContextReader:
             # The state keeps only the last attempt of a settled round, so a repeated round counts for every client.
             flags.append(settled.slot.attempt > 0 or self._has_revealed(settled))
         rounds = {number for number, has_revealed in enumerate(flags, 1) if has_revealed}
-        current = current_round(state)
-        if current is not None and current.slot.task == task.id and self._has_revealed(current):
+        current = round_of(state, task.id)
+        if current is not None and self._has_revealed(current):
             rounds.add(current.slot.number)
         if len(flags) < task.round and (task.attempt or task.status not in OPEN):
             # Copy detection remembers the models of the void attempts of an unsettled round.
-            rounds.update(seen.number for _, seen in MODELS.scan(state, task.id) if seen.owner == self._account)
+            rounds.update(seen.number for _, seen in MODELS.scan(state, task.id) if seen.owner in self._keys)
         return tuple(sorted(rounds))
 
     def _has_revealed(self, learning: LearningRound | SettledRound) -> bool:
-        return any(client.account == self._account and client.revealed is not None for client in learning.clients)
+        return any(client.account in self._keys and client.revealed is not None for client in learning.clients)

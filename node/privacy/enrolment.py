@@ -7,6 +7,7 @@ the methods of `Gate` do.
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import replace
+from enum import IntEnum
 
 from bflnode.consensus.economy.terms import NO_BLOB, manifest_id
 from bflnode.consensus.transaction import TaskRegister
@@ -18,6 +19,7 @@ from bflnode.node.state.privacy_ledger import Approval, Entry, Event
 
 from .budget import balance, last_registration, models_cost, unrecorded_count_cost
 from .context import Context, TaskView
+from .exact import footprint_of, other_analyses
 from .gate import Gate
 from .guarantee import has_fixed_delta
 from .policy import PolicyError, load_policies
@@ -26,23 +28,32 @@ from .recovery import recover
 from .store import FIRST
 
 
-def candidates(gate: Gate, context: Context, task: TaskView) -> dict[str, str]:
+class Consent(IntEnum):
+    """The risks of an exact analysis that an approval accepts."""
+
+    NONE = 0
+    EXACT = 1
+    DIFFERENCING = 2
+    """Exact sums, even though their rows or cohort differ from those of the analyses so far."""
+
+
+def candidates(gate: Gate, context: Context, task: TaskView, consent: Consent = Consent.NONE) -> dict[str, str]:
     """The datasets that fit a task, each with the reason why it may not be used, or an empty text."""
     found = {}
     for name in gate.store.names():
         with suppress(DatasetError):
             if not summary(gate.store.path(name)).misfit(task.specification, task.terms):
                 try:
-                    gate.check(context, task, approval_entry(gate, context, task, name))
+                    gate.check(context, task, approval_entry(gate, context, task, name, consent))
                     found[name] = ""
                 except PolicyError as refusal:
                     found[name] = str(refusal)
     return found
 
 
-def usable_datasets(gate: Gate, context: Context, task: TaskView) -> list[str]:
+def usable_datasets(gate: Gate, context: Context, task: TaskView, consent: Consent = Consent.NONE) -> list[str]:
     """The datasets that fit a task and whose policy and budget allow it; raises with the reasons if there is none."""
-    found = candidates(gate, context, task)
+    found = candidates(gate, context, task, consent)
     usable = [name for name, reason in found.items() if not reason]
     if not found and manifest_id(task.terms) != NO_BLOB:
         raise DatasetError(missing_dataset_text(gate.store.home, task))
@@ -52,13 +63,16 @@ def usable_datasets(gate: Gate, context: Context, task: TaskView) -> list[str]:
     return usable
 
 
-def approval_entry(gate: Gate, context: Context, task: TaskView, name: str) -> Entry:
+def approval_entry(gate: Gate, context: Context, task: TaskView, name: str, consent: Consent = Consent.NONE) -> Entry:
     """The entry that approves a task for a dataset and reserves its cost.
 
     Others see whether a node takes part, so the cost is estimated from published counts alone.
     """
     _require_fit(gate, task, name)
     entry = replace(gate.store.describe(Event.APPROVED, name), task=task.key, approval=Approval.MANUAL)
+    if task.is_analysis and consent:
+        others = other_analyses(gate.store, context, task, entry.budget) if consent is Consent.DIFFERENCING else ()
+        return replace(entry, is_exact=True, overrides=tuple(other.key for other in others))
     if not task.is_private:
         return entry
     count = _registered_count(gate, task, name) or gate.published_count(task, entry)
@@ -69,15 +83,15 @@ def approval_entry(gate: Gate, context: Context, task: TaskView, name: str) -> E
     return _within_limit(gate, context, task, entry, counting)
 
 
-def approve(gate: Gate, context: Context, task: TaskView, name: str) -> None:
+def approve(gate: Gate, context: Context, task: TaskView, name: str, consent: Consent = Consent.NONE) -> None:
     """Approve a task for a dataset; the running node then registers. A task that has lost its binding resumes."""
     binding = gate.ledger.binding(task.key)
     if task.takes_part and binding is not None and binding.dataset not in ("", name):
         raise PolicyError(
             f"it is bound to dataset {binding.dataset}: leave it with `bflnode task leave` before you register another"
         )
-    entry = approval_entry(gate, context, task, name)
-    if task.takes_part:
+    entry = approval_entry(gate, context, task, name, consent)
+    if task.takes_part and not task.is_analysis:  # which has no reservation, and resumes once it has the consent
         _resume(gate, context, task, name, Approval.MANUAL)
     gate.release(context, task, replace(entry, event=Event.APPROVED))
 
@@ -93,16 +107,20 @@ def reject(gate: Gate, task: TaskView, reason: str) -> None:
 def register(gate: Gate, context: Context, task: TaskView, name: str, approval: Approval) -> TaskRegister:
     """Bind a task to a dataset, reserve its cost, and release the registration.
 
-    A private task gets the noisy count, spread evenly over the classes. A recipe task has one class. Other tasks get
-    the class histogram.
+    A private task gets the noisy count, spread evenly over the classes. A recipe task has one class. An analysis gets
+    a constant, and other masked tasks get the count without its classes. The rest get the class histogram.
     """
     gate.check(context, task, replace(approval_entry(gate, context, task, name), approval=approval))
     classes = task.specification.classes
     if task.is_private:
         count = _registered_count(gate, task, name) or gate.release_count(context, task, name)
         histogram = uniform_histogram(count, classes)
+    elif task.is_analysis:
+        histogram = (1,) * classes
     elif task.has_recipe:
         histogram = (RecipeStore(gate.store.home).samples(task.specification.architecture, name),)
+    elif task.is_masked:
+        histogram = uniform_histogram(sum(summary(gate.store.path(name)).histogram), classes)
     else:
         histogram = summary(gate.store.path(name)).histogram
         histogram += (0,) * (classes - len(histogram))
@@ -183,6 +201,8 @@ def _resume(gate: Gate, context: Context, task: TaskView, name: str, approval: A
 
 def _registration_entry(gate: Gate, task: TaskView, name: str, count: int, approval: Approval) -> Entry:
     entry = replace(gate.store.describe(Event.REGISTRATION, name), task=task.key, count=count, approval=approval)
+    if task.is_analysis:
+        entry = replace(entry, footprint=tuple(footprint_of(gate.store, task, name).items()))
     if not task.is_private:
         return replace(entry, cost=None)
     is_unrecorded = task.participant is not None and last_registration(gate.ledger.entries(task.key)) is None

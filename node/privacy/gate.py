@@ -23,12 +23,14 @@ from bflnode.node.data.recipes import RecipeStore
 from bflnode.node.state.privacy_ledger import RELEASES, Approval, Entry, Event
 from bflnode.node.workers.worker_protocol import Noise
 
-from .budget import TOLERANCE, balance, last_registration, models_cost
+from .budget import TOLERANCE, balance, last_registration, models_cost, round_cost
+from .cohorts import check_masked
 from .context import NO_TASK, Context, TaskView
-from .guarantee import is_of_table
+from .exact import check_analysis
+from .guarantee import is_of_table, sends_statistics
 from .policy import PolicyError
 from .recovery import recover
-from .store import FIRST, DatasetStore, budget_name
+from .store import FIRST, DatasetStore, budget_name, version_of
 
 MIN_ROUND_SHARE = 0.01
 """With less than this share of a round's privacy budget a model would be mere noise, and none is trained."""
@@ -47,6 +49,11 @@ class Plan:
     path: Path
     entry: Entry
     noise: Noise | None = None
+
+    def require_unchanged(self) -> None:
+        """Raise `PolicyError` if the dataset was replaced during the computation."""
+        if version_of(self.path) != self.entry.version:
+            raise PolicyError(f"dataset {self.entry.dataset} was replaced during the round: trying again")
 
 
 class Gate:
@@ -77,6 +84,8 @@ class Gate:
         """Refuse what `release` would refuse, without recording anything."""
         entry = replace(entry, task=task.key)
         self._check_policy(context, task, entry)
+        if task.is_masked:
+            check_masked(self.store, task, entry)
         if entry.event is Event.MODEL:
             self._check_task_budget(task, entry)
         if not entry.cost and not entry.reserved:
@@ -122,13 +131,15 @@ class Gate:
                 fits = not found.misfit(task.specification, task.terms)
             if task.is_founding and task.is_private and (fits or not is_of_table(task.terms)):
                 return True
-            if task.participant is not None:
+            if task.participant is not None and not task.is_analysis:
                 used = self._dataset_of(task) or (FIRST if task.is_founding else "")
                 if used == name:
                     uses.append(task.is_private)
                 elif not used and fits:
                     unattributed.append(task.is_private)
-        uses += [one.cost is not None for one in self.ledger.entries() if one.dataset == name and one.event in RELEASES]
+        analyses = {task.key for task in context.tasks if task.is_analysis}  # consent to those covers nothing else
+        releases = (one for one in self.ledger.entries() if one.event in RELEASES and one.task not in analyses)
+        uses += [one.cost is not None for one in releases if one.dataset == name]
         return uses[0] if uses else any(unattributed)
 
     def _dataset_of(self, task: TaskView) -> str:
@@ -171,13 +182,16 @@ class Gate:
         plan = Plan(path, replace(self.store.describe(Event.MODEL, name, path), round=number, cost=None))
         if task.is_private:
             # A lost model is trained again with new noise and charged again; the later rounds share what remains.
-            usual = registration.reserved / specification.rounds
-            remaining = registration.reserved - models_cost(task, entries)
-            cost = min(usual, remaining / max(1, specification.rounds - number + 1))
+            # Under masks only one update of a round ever leaves, so a lost one is replaced for free.
+            charged, share = round_cost(entries, number) if task.is_masked else 0.0, task.share([number])
+            usual, remaining = registration.reserved * share, registration.reserved - models_cost(task, entries)
+            ahead = max(share, task.share(range(number, specification.rounds + 1)))
+            cost = charged or min(usual, remaining * share / ahead)
             if cost <= usual * MIN_ROUND_SHARE:
                 raise PolicyError("the task's epsilon is used up, because a lost model had to be trained again")
-            noise = Noise(sqrt(specification.epochs / cost), secrets.token_bytes(32), count=registration.count)
-            plan = Plan(path, replace(plan.entry, cost=cost), noise)
+            steps = 1 if sends_statistics(task.terms) else specification.epochs
+            noise = Noise(sqrt(steps / cost), secrets.token_bytes(32), count=registration.count)
+            plan = Plan(path, replace(plan.entry, cost=cost - charged), noise)
         self.check(context, task, plan.entry)
         return plan
 
@@ -198,11 +212,11 @@ class Gate:
     def allows_metrics(self, context: Context, key: str) -> bool:
         """Whether others may read the local metrics of a task. They have no noise, so no budget can pay for them.
 
-        A recipe can report anything as a metric, so its metrics stay with the owner.
+        A recipe can report anything as a metric, so its metrics stay with the owner. So do those of a masked task.
         """
         try:
             entries, task = self.ledger.entries(key), context.task(key)
-            if task is not None and task.has_recipe:
+            if task is not None and (task.has_recipe or task.is_masked):
                 return False
             names = {entry.dataset for entry in entries} - {""} or self.store.names()
             is_private = task.is_private if task else any(entry.cost for entry in entries)
@@ -222,7 +236,9 @@ class Gate:
         if policy.unit and entry.version and not entry.unit and task.is_private:
             raise PolicyError(f"dataset {name} has lost its privacy unit: add it again with --unit {policy.unit}")
         has_noise = entry.cost is not None and (entry.cost > 0 or task.is_private)
-        if not has_noise and self.requires_privacy(context, name):
+        if task.is_analysis and entry.event is not Event.PROBE:
+            check_analysis(self.store, context, task, entry)
+        elif not has_noise and self.requires_privacy(context, name):
             fault = "publishes raw samples" if entry.event is Event.PROBE else "trains without noise"
             raise PolicyError(
                 f"dataset {name} requires differential privacy, and the task {fault}: ask for a task with an "

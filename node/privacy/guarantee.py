@@ -4,19 +4,22 @@ The chain says who revealed a model in which round, and a task's terms say what 
 The node's own accounting, which enforces the limit, is in `privacy.budget`.
 """
 
-from collections import Counter
-from collections.abc import Iterable, Mapping
+from collections import Counter, defaultdict
+from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass
+from functools import partial
 from math import ceil, floor
 
-from bflnode.consensus.economy.terms import NO_BLOB, Terms, terms_in_force
+from bflnode.consensus.economy.sum_terms import MAX_COHORT, Method
+from bflnode.consensus.economy.terms import NO_BLOB, Terms, is_analysis, is_masked, sums_of, terms_in_force
 from bflnode.consensus.edition import rules_of
 from bflnode.consensus.genesis import Genesis
 from bflnode.consensus.state import StateReader
-from bflnode.consensus.tables import PARTICIPANTS, SETTLED, all_tasks, current_round, participant_key
+from bflnode.consensus.tables import PARTICIPANTS, SETTLED, all_tasks, participant_key, round_of
 from bflnode.consensus.task import LearningRound, SettledRound, Task, TaskStatus
 from bflnode.consensus.types import AccountId, Hash
 from bflnode.fl.privacy import LEAST_COUNTED, cost_at, delta_for, epsilon_at, right_picks, task_cost
+from bflnode.fl.sums.newton_budget import budget_share
 from bflnode.node.api.chain_types import PendingTask, PrivacyBudget, PrivacyTold
 from bflnode.node.config.settings import Training
 from bflnode.node.state.journal import RoundEntry
@@ -75,6 +78,32 @@ def task_delta(terms: Terms | None, samples: int) -> float:
     return delta_for(samples, is_fixed=has_fixed_delta(terms))
 
 
+def sends_statistics(terms: Terms | None) -> bool:
+    """Whether a task's clients compute sums over their rows, instead of training a model."""
+    sums = sums_of(terms)
+    return sums is not None and sums.method is not Method.MEAN
+
+
+def rounds_share(terms: Terms | None, rounds: int, numbers: Collection[int]) -> float:
+    """The part of the models' privacy loss that some of a task's rounds take. Newton's rounds are unequal."""
+    if sends_statistics(terms):
+        return sum(budget_share(number, rounds) for number in numbers)
+    return len(numbers) / rounds
+
+
+def summed_cohort(learning: LearningRound | SettledRound) -> tuple[AccountId, ...]:
+    """The cohort of a masked round whose sum counts as published, because all have revealed; otherwise empty."""
+    cohort = [client for client in learning.clients if client.committed]
+    return tuple(client.account for client in cohort) if all(client.revealed for client in cohort) else ()
+
+
+def unconditional_epsilon(terms: Terms, clients: int, samples: int = LEAST_COUNTED) -> float:
+    """A task's epsilon at a site that shares noise in a cohort of this size, if all other sites collude."""
+    assert terms.sums is not None, "only sums share noise"
+    cost = task_cost(epsilon_asked(terms), samples, is_fixed=has_fixed_delta(terms))
+    return epsilon_at(cost.count + cost.models * max(1, clients - terms.sums.colluders), cost.delta)
+
+
 def _loss(terms: Terms | None, samples: int, share: float) -> float:
     """The part of a task's epsilon, as mu², that a site has spent after this share of the rounds."""
     cost = task_cost(epsilon_asked(terms), samples, is_fixed=has_fixed_delta(terms))
@@ -89,8 +118,8 @@ def is_of_table(terms: Terms | None) -> bool:
 def told_in_public(reader: StateReader, task: Task, until: int | None = None) -> dict[AccountId, float]:
     """The most exposure that each participant's models of a task have, as anybody can find it on the chain.
 
-    Every learning round in which a client revealed a model tells the same part of what the task allows. Of a round that
-    was tried again the chain keeps the last attempt alone, so it counts for everybody.
+    Every learning round in which a client revealed a model takes its share of the task's privacy loss. Of a round that
+    was tried again the chain keeps the last attempt alone, so without masks it counts for everybody.
 
     Args:
         reader: the state after the last block.
@@ -99,21 +128,23 @@ def told_in_public(reader: StateReader, task: Task, until: int | None = None) ->
     """
     if not epsilon_asked(task.terms):
         return {}
-    current = current_round(reader)
     begun: list[LearningRound | SettledRound] = [settled for _, settled in SETTLED.scan(reader, task.id)]
-    if current is not None and current.slot.task == task.id:
+    if (current := round_of(reader, task.id)) is not None:
         begun.append(current)
-    known = [one for one in begun if until is None or one.slot.number <= until]
-    revealed = Counter(
-        client.account for one in known if not one.slot.attempt for client in one.clients if client.revealed
-    )
-    tried_again = {one.slot.number for one in known if one.slot.attempt}
-    if task.attempt and until is None:
-        tried_again.add(task.round)  # its next attempt may not have begun
+    revealed: dict[AccountId, set[int]] = defaultdict(set)
+    tried_again = {task.round} if task.attempt and until is None else set()  # its next attempt may not have begun
+    for one in begun:
+        if until is None or one.slot.number <= until:
+            senders = [client.account for client in one.clients if client.revealed]
+            for account in summed_cohort(one) if is_masked(task.terms) else senders:
+                revealed[account].add(one.slot.number)
+            if one.slot.attempt:
+                tried_again.add(one.slot.number)
+    if is_masked(task.terms):
+        tried_again.clear()
+    share = partial(rounds_share, task.terms, task.specification.rounds)
     return {
-        entry.account: _loss(
-            task.terms, entry.samples, (revealed[entry.account] + len(tried_again)) / task.specification.rounds
-        )
+        entry.account: _loss(task.terms, entry.samples, share(revealed[entry.account] | tried_again))
         for _, entry in PARTICIPANTS.scan(reader, task.id)
     }
 
@@ -195,23 +226,54 @@ MECHANISM = "DP-SGD with the Gaussian mechanism, for adding or removing one row 
 """Mechanism, neighbouring relation and unit, stated with every epsilon."""
 
 
-def privacy_text(terms: Terms | None) -> str:
+SUM_MECHANISM = "the Gaussian mechanism on clipped sums, for adding or removing one row (with --unit, one person)"
+"""The same for Newton's method."""
+
+EXACT = (
+    "NO DIFFERENTIAL PRIVACY: the analysis publishes exact sums over all sites. Disclosure checks refuse small groups, "
+    "but rare combinations of values can still identify a person"
+)
+
+
+def privacy_text(terms: Terms | None, clients: int = 0) -> str:
     """What members find out from the models of a task, for who is asked to take part.
 
-    Empty where nobody has promised anything, and data are no tables.
+    Empty where nobody has promised anything, and data are no tables. `clients` is the largest cohort, if known.
     """
-    epsilon = epsilon_asked(terms)
+    return ". ".join(filter(None, (_noise_text(terms), _masking_text(terms, clients or MAX_COHORT))))
+
+
+def _masking_text(terms: Terms | None, clients: int) -> str:
+    if terms is None or terms.sums is None or not terms.sums.is_masked:
+        return ""
+    colluders = terms.sums.colluders
+    text = f"Secure aggregation: members see only the sum over at least {terms.sums.min_cohort} sites"
+    if not terms.sums.shares_noise:
+        return text
+    return (
+        f"{text}. Where a dataset's policy allows shared noise, epsilon is {epsilon_asked(terms):g} unless more than "
+        f"{colluders} of the sites collude or omit their noise; if all others of {clients} do, it is "
+        f"{unconditional_epsilon(terms, clients):.3g}"
+    )
+
+
+def _noise_text(terms: Terms | None) -> str:
+    if is_analysis(terms):
+        return EXACT
+    epsilon, mechanism = epsilon_asked(terms), SUM_MECHANISM if sends_statistics(terms) else MECHANISM
     if not epsilon:
         return WITHOUT_PRIVACY if is_of_table(terms) else ""
     delta = task_delta(terms, LEAST_COUNTED)
     stated = f"{delta:.2g} or less" + ("" if has_fixed_delta(terms) else " (n^-1.1 for n > 100 rows)")
     picks = picks_text(right_picks(cost_at(epsilon, delta)))
-    return f"epsilon {epsilon:g} over all rounds, at delta {stated}; {MECHANISM}. {picks.capitalize()}"
+    return f"epsilon {epsilon:g} over all rounds, at delta {stated}; {mechanism}. {picks.capitalize()}"
 
 
 def founding_privacy_text(genesis: Genesis) -> str:
     """`privacy_text` for the first task of a genesis."""
-    return next((privacy_text(terms_in_force(task.terms, rules_of(genesis.edition))) for task in genesis.tasks), "")
+    rules = rules_of(genesis.edition)
+    texts = (privacy_text(terms_in_force(task.terms, rules), task.specification.clients_max) for task in genesis.tasks)
+    return next(texts, "")
 
 
 def picks_text(right: float) -> str:
@@ -224,7 +286,7 @@ def limit_agreed(terms: Terms | None) -> float | None:
     """`training.epsilon` of an owner who has agreed to a task; None where any owner's allows it."""
     epsilon = epsilon_asked(terms)
     if not epsilon:
-        return 0.0 if is_of_table(terms) else None
+        return 0.0 if is_of_table(terms) and not is_analysis(terms) else None
     return epsilon if epsilon > Training().epsilon else None
 
 
@@ -263,6 +325,12 @@ def budget_text(found: PrivacyBudget) -> str:
         left = floor(HUNDRED * (found["left_epsilon"] or 0) + 1e-9) / HUNDRED
         limit = f"the limit is {found['limit']:g}, another task may ask for {left:g}"
     text = f"{told_text(found)}; {limit}. {MECHANISM}"
+    if shared := found.get("shared_noise"):
+        text += (
+            f". Noise is shared with {', '.join(shared['members'])}: these figures hold unless more than "
+            f"{shared['colluders']} of them collude or omit their noise; if all do, epsilon "
+            f"{shared['unconditional_epsilon']:.3g} is spent"
+        )
     if unprotected := len(found.get("tasks_without_noise", ())):
         tasks = "1 task" if unprotected == 1 else f"{unprotected} tasks"
         return f"NO GUARANTEE for the data that {tasks} used without noise (`bflnode data report`). Other tasks: {text}"
@@ -286,8 +354,21 @@ def limit_text(limit: float | None, delta: float) -> str:
 
 def cost_text(offer: PendingTask) -> str:
     """The privacy cost of a pending task."""
+    text = _epsilon_text(offer)
+    if "members" in offer:
+        text += f", under secure aggregation (registered so far: {', '.join(offer['members']) or 'nobody'})"
+    if shared := offer.get("shared_noise"):
+        text += (
+            f", with noise shared among {', '.join(shared['members'])}: epsilon rises if more than "
+            f"{shared['colluders']} of them collude or omit their noise, to "
+            f"{shared['unconditional_epsilon']:.3g} if all do"
+        )
+    return text
+
+
+def _epsilon_text(offer: PendingTask) -> str:
     if offer["epsilon"] is None:
-        return "trains WITHOUT NOISE"
+        return "publishes EXACT SUMS without differential privacy" if offer.get("is_exact") else "trains WITHOUT NOISE"
     limit = f" of {offer['limit']:g}" if offer["limit"] else ""
     return (
         f"epsilon {offer['epsilon']:g} at delta {offer['delta']:.2g} (then {offer['epsilon_after']:.3g}{limit} spent)"

@@ -1,5 +1,6 @@
 """The privacy budgets and the tasks that wait for approval, as `status`, the dashboard and the metrics show them."""
 
+from collections.abc import Iterable
 from contextlib import suppress
 from math import floor
 
@@ -12,11 +13,12 @@ from bflnode.node.api import chain_types
 from bflnode.node.config.home import HomeError
 from bflnode.node.state.privacy_ledger import Entry, Event
 
-from .budget import balance
+from .budget import balance, last_registration, shared_cost
+from .cohorts import member_names, released_cohort, relies_on_peers
 from .context import Context, TaskView
 from .enrolment import approval_entry, candidates
 from .gate import Gate
-from .guarantee import epsilon_asked
+from .guarantee import epsilon_asked, unconditional_epsilon
 from .policy import load_policies
 from .preparation import manifest_model, missing_dataset_text
 
@@ -33,7 +35,8 @@ def privacy_status(gate: Gate, context: Context) -> chain_types.PrivacyStatus:
     try:
         shared = budget_json(gate, context, "")
         names = sorted({policy.budget for policy in load_policies(gate.store.home).values()} - {""})
-        status["privacy"] = shared if shared["agreed_epsilon"] else None
+        has_analysis = any(task.is_analysis and task.key in shared["tasks_without_noise"] for task in context.tasks)
+        status["privacy"] = shared if shared["agreed_epsilon"] or has_analysis else None
         status["separate_budgets"] = {name: budget_json(gate, context, name) for name in names}
         status["pending_tasks"] = pending_tasks(gate, context)
     except HomeError as error:
@@ -45,7 +48,7 @@ def budget_json(gate: Gate, context: Context, budget: str) -> chain_types.Privac
     """One budget. `left_epsilon` is at the delta of a new task, and rounded down so that such a task is accepted."""
     found = balance(gate.store, context, budget)
     left = epsilon_at(found.left, delta_for(found.count, is_fixed=context.has_fixed_delta))
-    return {
+    answer: chain_types.PrivacyBudget = {
         "epsilon": found.epsilon(found.spent),
         "agreed_epsilon": found.epsilon(found.committed),
         "delta": found.delta,
@@ -54,22 +57,44 @@ def budget_json(gate: Gate, context: Context, budget: str) -> chain_types.Privac
         "left_epsilon": floor(1000 * left + 1e-9) / 1000 if context.limit else None,
         "tasks_without_noise": list(found.unprotected),
     }
+    registrations = ((task, last_registration(gate.ledger.entries(task.key))) for task in context.tasks)
+    tasks = (task for task, entry in registrations if entry is None or entry.budget == budget)
+    if shared := shared_noise_json(gate, tasks, found.spent, found.delta):
+        answer["shared_noise"] = shared
+    return answer
+
+
+def shared_noise_json(
+    gate: Gate, tasks: Iterable[TaskView], spent: float, delta: float
+) -> chain_types.SharedNoise | None:
+    """The condition under which these tasks' privacy loss is `spent`; None if they relied on no other site's noise."""
+    accounts, thresholds = set[str](), []
+    for task in tasks:
+        if task.sums and task.participant and (cost := shared_cost(task, gate.ledger.entries(task.key))):
+            spent += cost
+            thresholds.append(task.sums.colluders)
+            cohort = released_cohort(gate.store, task).union(map(account_text, task.cohort))
+            accounts |= cohort - {account_text(task.participant.account)}
+    if not thresholds:
+        return None
+    members = member_names(gate.store.home, accounts)
+    return {"members": members, "colluders": min(thresholds), "unconditional_epsilon": epsilon_at(spent, delta)}
 
 
 def pending_tasks(gate: Gate, context: Context) -> list[chain_types.PendingTask]:
-    """Open tasks that wait for the owner: for a decision, a recipe's approval, or a dataset made for their manifest."""
+    """Open tasks that wait for the owner: for a decision, consent to a recipe or to exact sums, or a dataset."""
     if not context.is_client:
         return []
     pending = []
     for task in context.tasks:
         decision, has_manifest = gate.ledger.decision(task.key), manifest_id(task.terms) != NO_BLOB
         needs_decision = decision is None and not context.is_automatic
-        may_wait = needs_decision or (has_manifest and decision is not Event.REJECTED)
+        may_wait = needs_decision or ((has_manifest or task.is_analysis) and decision is not Event.REJECTED)
         if not (may_wait and task.is_open and task.participant is None):
             continue
         with suppress(UnknownArchitecture):
             found = candidates(gate, context, task)
-            if found and (needs_decision or (task.has_recipe and all(found.values()))):
+            if found and (needs_decision or ((task.has_recipe or task.is_analysis) and all(found.values()))):
                 folders = gate.store.folders() if task.has_recipe else {}
                 name = min(found, key=lambda name: (bool(found[name]), name not in folders))
                 pending.append(offer(gate, context, task, name, found[name]))
@@ -87,7 +112,7 @@ def offer(gate: Gate, context: Context, task: TaskView, name: str, obstacle: str
         entry = Entry(event=Event.APPROVED, task=task.key, reserved=whole)
     model = manifest_model(gate.store.home, task)
     after = balance(gate.store, context, entry.budget, entry)
-    return {
+    answer: chain_types.PendingTask = {
         "task": task.key,
         "name": task.specification.name,
         "requester": account_text(task.requester),
@@ -100,6 +125,19 @@ def offer(gate: Gate, context: Context, task: TaskView, name: str, obstacle: str
         "obstacle": obstacle,
         "model_label": task.specification.architecture if model is None else model.label,
     }
+    if task.terms is not None and task.sums is not None and task.is_masked:
+        policy = gate.store.policy(name)
+        answer["is_exact"] = task.is_analysis
+        answer["members"] = member_names(gate.store.home, map(account_text, task.members))
+        if relies_on_peers(policy, task, ()):
+            peers = set(policy.peers) - {account_text(gate.store.home.load_account())}
+            clients = min(len(peers) + 1, task.specification.clients_max)
+            answer["shared_noise"] = {
+                "members": member_names(gate.store.home, peers),
+                "colluders": task.sums.colluders,
+                "unconditional_epsilon": unconditional_epsilon(task.terms, clients, entry.count or after.count),
+            }
+    return answer
 
 
 def net_pay(task: TaskView) -> int:

@@ -9,12 +9,15 @@ from typing import Annotated, Literal
 import tomli_w
 from pydantic import AfterValidator, ConfigDict, Field
 
+from bflnode.consensus.economy.sum_terms import MAX_COHORT
 from bflnode.consensus.keys import account_text, parse_account
 from bflnode.node.config.dataset_names import NAME_PATTERN
 from bflnode.node.config.home import KEY_MODE, Home, HomeError
 from bflnode.node.config.toml_file import Table, parse_toml, read_bytes
 from bflnode.storage.durable import write_durably
 from bflnode.storage.errors import disk_errors
+
+_Account = Annotated[str, AfterValidator(lambda text: account_text(parse_account(text)))]
 
 
 class PolicyError(HomeError):
@@ -28,12 +31,18 @@ class Policy(Table):
 
     privacy: Literal["required", "optional", "default"] = "default"
     """Whether every release needs differential privacy; `Gate.requires_privacy` resolves the default."""
-    requesters: tuple[Annotated[str, AfterValidator(lambda text: account_text(parse_account(text)))], ...] = ()
+    requesters: tuple[_Account, ...] = ()
     """Accounts whose published tasks may use the dataset; any account when empty."""
     budget: Annotated[str, Field(pattern=f"^({NAME_PATTERN})?$")] = ""
     """Name of a separate privacy budget, for people who are in no dataset outside it; empty for the home's budget."""
     unit: str = ""
     """The column that identifies a person. It is kept here so that replacing or restoring a dataset cannot drop it."""
+    exact: bool = False
+    """Consent to exact analyses, which are not differentially private. Without it, each needs its own consent."""
+    peers: tuple[_Account, ...] = ()
+    """Accounts with which noise may be shared. If there are any, exact analyses are limited to them as well."""
+    min_colluders: Annotated[int, Field(ge=0, le=MAX_COHORT - 2)] = 1
+    """How many colluding sites shared noise and exact analyses must withstand."""
 
 
 class _PolicyFile(Table):

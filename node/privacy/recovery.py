@@ -49,7 +49,8 @@ def _missing_entries(store: DatasetStore, task: TaskView) -> list[Entry]:
     if now is not None and (before is None or before.budget == now.budget):
         charge = replace(charge, dataset=now.dataset, budget=now.budget)
     rounds, cost = missing_rounds(task, known), recovered_cost(task, known)
-    found += [replace(charge, round=number, cost=cost / len(rounds)) for number in rounds]
+    share = task.share(rounds)
+    found += [replace(charge, round=number, cost=cost * task.share([number]) / share) for number in rounds]
     if before is None and now is not None and whole and not task.is_open:
         found.append(replace(charge, cost=max(0.0, whole - models_cost(task, known))))
     return found

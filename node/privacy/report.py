@@ -21,10 +21,11 @@ from bflnode.node.data.datasets import summary
 from bflnode.node.state.privacy_ledger import Entry, Event
 
 from .budget import last_registration, recovered_cost, unrecorded_cost
+from .cohorts import released_cohort
 from .context import NO_TASK, Context, TaskView
 from .gate import Gate
 from .guarantee import MECHANISM, epsilon_asked, task_delta
-from .overview import budget_json
+from .overview import budget_json, shared_noise_json
 
 KIND = "report"
 
@@ -73,6 +74,9 @@ def policy_json(gate: Gate, context: Context, name: str) -> Json:
         "requesters": list(policy.requesters),
         "budget": policy.budget,
         "unit": unit,
+        "exact": policy.exact,
+        "peers": list(policy.peers),
+        "min_colluders": policy.min_colluders,
     }
 
 
@@ -101,13 +105,14 @@ def _uses(gate: Gate, context: Context, entries: Sequence[Entry]) -> list[Json]:
 def _use(gate: Gate, task: TaskView | None, entries: Sequence[Entry]) -> Json:
     first, times = entries[0], [entry.time_ms for entry in entries if entry.time_ms]
     cost = sum(entry.cost or 0.0 for entry in entries)
-    models = sum(entry.event is Event.MODEL for entry in entries)
+    sent = Event.MASKED if task is not None and task.is_masked else Event.MODEL
+    models = sum(entry.event is sent for entry in entries)
     known = gate.ledger.entries(first.task)
     if task is not None and task.participant is not None:
         if last_registration(known) in entries:
             cost += recovered_cost(task, known)
         if last_registration(known) in (None, *entries):  # the ledger lacks pruned and restored rounds
-            models += max(0, task.participant.included - sum(entry.event is Event.MODEL for entry in known))
+            models += max(0, task.participant.included - sum(entry.event is sent for entry in known))
     count = next((entry.count for entry in reversed(entries) if entry.count), 0)
     delta = DELTA if task is None else task_delta(task.terms, count)
     without_noise = any(entry.cost is None for entry in entries)
@@ -121,13 +126,17 @@ def _use(gate: Gate, task: TaskView | None, entries: Sequence[Entry]) -> Json:
         "versions": list(dict.fromkeys(entry.version for entry in entries if entry.version)),
         "approval": decisions[-1].value if decisions else None,
         "rows": max(entry.rows for entry in entries) or None,
-        "published_count": count or None,
+        "published_count": None if task is not None and task.is_analysis else count or None,
         "models": models,
         "probes": sum(entry.event is Event.PROBE for entry in entries),
         "without_noise": without_noise,
         "task_epsilon": (epsilon_asked(task.terms) or None) if task else None,
         "epsilon": None if without_noise else epsilon_at(cost, delta),
         "delta": None if without_noise or not cost else delta,
+        "is_exact": task is not None and task.is_analysis,
+        "cohort": [] if task is None else sorted(released_cohort(gate.store, task)),
+        "differencing_accepted": sorted({key for entry in entries for key in entry.overrides}),
+        "shared_noise": None if task is None else shared_noise_json(gate, [task], cost, delta),
         "first_ms": min(times, default=None),
         "last_ms": max(times, default=None),
     }

@@ -1,13 +1,16 @@
 """Privacy in a home whose node has not started yet: the count in a member file, and the approval mode."""
 
 import logging
+from collections.abc import Iterable
 from dataclasses import replace
 
 from bflnode.consensus.economy.terms import terms_in_force
 from bflnode.consensus.edition import LATEST_EDITION, rules_of
 from bflnode.consensus.genesis import Genesis
+from bflnode.consensus.keys import account_text
 from bflnode.consensus.ledger import genesis_state
 from bflnode.consensus.transaction import TaskPublish
+from bflnode.consensus.types import AccountId
 from bflnode.fl.datasets import TEST_SHARE
 from bflnode.node.config.home import Home
 from bflnode.node.config.settings import Training, change_settings, load_configuration
@@ -34,6 +37,8 @@ def founding_context(founding: TaskPublish) -> Context:
 def member_rows(home: Home, founding: TaskPublish) -> int:
     """The dataset size for a founder's member file: for a private task, an estimate from the noisy count."""
     gate, [task] = Gate(DatasetStore(home)), founding_context(founding).tasks
+    if task.is_analysis:
+        return 1  # says only that the site has data
     if task.is_private:
         return round(gate.release_count(Context(), task, FIRST) / (1 - TEST_SHARE))
     entry = gate.store.describe(Event.COUNT, FIRST)
@@ -42,6 +47,20 @@ def member_rows(home: Home, founding: TaskPublish) -> int:
     )  # the size of a folder dataset is unknown, and 0 means no data
     gate.release(Context(), task, replace(entry, cost=None, count=rows))
     return rows
+
+
+def consent_to_sums(
+    home: Home, *, exact: bool = False, peers: Iterable[AccountId] = (), min_colluders: int | None = None
+) -> None:
+    """Add consent to exact analyses, or to sharing noise with these peers, to the first dataset's policy."""
+    store = DatasetStore.of(home)
+    policy = store.policy(FIRST)
+    changes = {
+        "exact": exact or policy.exact,
+        "peers": tuple(map(account_text, peers)) or policy.peers,
+        "min_colluders": policy.min_colluders if min_colluders is None else min_colluders,
+    }
+    store.set_policy(FIRST, policy.model_copy(update=changes))
 
 
 def set_approval(home: Home, approval: Approval) -> None:

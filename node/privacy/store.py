@@ -157,7 +157,7 @@ class DatasetStore:
         if stored.folder is not None or (stored.input_shape != shard.input_shape and not has_digests):
             return False
         key = secrets.token_bytes(32)
-        return shared_records(fingerprints(shard, key), fingerprints(load_shard(self.path(name)), key)) > 0
+        return shared_records(fingerprints(shard, key), fingerprints(load_shard(self.path(name), exact=False), key)) > 0
 
     def used_budget(self, name: str) -> str | None:
         """The budget under which a dataset of this name was registered; None if it never was."""
@@ -169,6 +169,11 @@ class DatasetStore:
         self._ensure_key()
         content = self._secret("content", task, bytes.fromhex(entry.version))
         return Hash(content[:-TAG_BYTES] + self._tag(task, entry.dataset, entry.budget))
+
+    def commits_to(self, task: Hash, commitment: Hash, version: str) -> bool:
+        """Whether a commitment of this home is to this content, under any dataset name."""
+        has_key = self.home.data_key_file.exists()
+        return has_key and self._secret("content", task, bytes.fromhex(version))[:-TAG_BYTES] == commitment[:-TAG_BYTES]
 
     def recognise(self, task: Hash, commitment: Hash) -> tuple[str, str] | None:
         """The dataset name and budget behind a commitment of this home; None if it cannot tell."""
@@ -208,6 +213,10 @@ class DatasetStore:
         if policy != before:
             save_policy(self.home, name, policy)
             note = f"privacy {policy.privacy}; requesters: {', '.join(policy.requesters) or 'any'}"
+            if policy.exact:
+                note += "; exact analyses allowed"
+            if policy.peers or policy.min_colluders != Policy().min_colluders:
+                note += f"; peers: {', '.join(policy.peers) or 'none'}; min_colluders {policy.min_colluders}"
             self.ledger.append(Entry(event=Event.POLICY, dataset=name, budget=policy.budget, note=note))
 
     def _is_used(self, name: str) -> bool:
@@ -223,7 +232,11 @@ class DatasetStore:
         """Refuse records that are, or were when it was used, in a dataset of another budget."""
         key = self._secret("fingerprints")
         known = [
-            (f"dataset {other}", self.policy(other).budget, fingerprints(load_shard(self.path(other)), key))
+            (
+                f"dataset {other}",
+                self.policy(other).budget,
+                fingerprints(load_shard(self.path(other), exact=False), key),
+            )
             for other in self.names()
             if other != name and self.policy(other).budget != budget and not stored_folder(self.path(other))
         ]
@@ -247,7 +260,7 @@ class DatasetStore:
         if not self.path(name).exists() or not self._is_used(name):
             return
         try:
-            own = fingerprints(load_shard(self.path(name)), self._secret("fingerprints"))
+            own = fingerprints(load_shard(self.path(name), exact=False), self._secret("fingerprints"))
         except DatasetError:
             return  # a damaged file must stay replaceable
         path = self.ledger.path.with_name(f"used-{self.policy(name).budget}.fingerprints")

@@ -42,9 +42,11 @@ class Event(StrEnum):
     PROBE = "probe"
     RECOVERED = "recovered"
     """A charge for a model that the chain knows and the ledger had lost."""
+    MASKED = "masked"
+    """A masked update was released. Its round was charged before, with a `MODEL` entry that names no blob."""
 
 
-RELEASES = frozenset({Event.COUNT, Event.REGISTRATION, Event.MODEL, Event.PROBE})
+RELEASES = frozenset({Event.COUNT, Event.REGISTRATION, Event.MODEL, Event.PROBE, Event.MASKED})
 """Events with which something derived from a dataset leaves the node."""
 
 
@@ -76,6 +78,11 @@ class Entry:
         round: learning round of a model or probe.
         blob: hexadecimal id of a model or probe.
         base: hexadecimal id of the model that training started from.
+        cohort: the accounts with whose updates a masked update is summed.
+        shared_cost: the further mu² of a masked update if the noise of all other sites is known.
+        is_exact: an approval that consents to an exact analysis.
+        overrides: ids of the analyses whose differencing with this one the owner has accepted.
+        footprint: digests of the rows and values that an analysis uses.
     """
 
     event: Event
@@ -96,6 +103,11 @@ class Entry:
     blob: str = ""
     base: str = ""
     note: str = ""
+    cohort: tuple[str, ...] = ()
+    shared_cost: float = 0.0
+    is_exact: bool = False
+    overrides: tuple[str, ...] = ()
+    footprint: tuple[tuple[str, str], ...] = ()
 
 
 _ENTRY = TypeAdapter(Entry)

@@ -22,7 +22,7 @@ PARTIAL_SUFFIX = ".partial"
 
 def read_prior(path: str) -> LabelledData | None:
     """The data whose label prior predicts, where there is one."""
-    return load_shard(Path(path)).train if path else None
+    return load_shard(Path(path), exact=False).train if path else None
 
 
 def read_samples(path: Path, chosen: TaskModel, **bounds: int) -> LabelledData:

@@ -92,7 +92,9 @@ class BuiltInLearner:
         def report_epoch(epoch: int, epochs: int, loss: float) -> None:
             report(epoch / epochs, f"epoch {epoch} of {epochs}, loss {loss:.4f}")
 
-        chosen, shard = self.model, load_shard(Path(job.shard_path))
+        chosen, shard = self.model, load_shard(Path(job.shard_path), exact=False)
+        if shard.train.targets is not None:
+            raise ValueError('gradient training cannot fit a numeric target: ask for a task with solver = "newton"')
         predicts_with_start = job.ahead is None and job.memory is None
         with (
             combined_model(job.base_path, job.ahead, chosen) as start,
@@ -132,7 +134,7 @@ class BuiltInLearner:
         path = Path(job.data_path)
         with path.open("rb") as file:
             is_shard = file.read(len(_ZIP_MAGIC)) == _ZIP_MAGIC
-        data = load_shard(path).test if is_shard else read_samples(path, self.model)
+        data = load_shard(path, exact=False).test if is_shard else read_samples(path, self.model)
         with combined_model(job.model_path, job.memory, self.model) as weights:
             found = evaluate(self.model.network, weights, data, read_prior(job.prior_path), is_fitted=job.is_fitted)
         return EvaluateResult(found.accuracy, found.loss, found.samples, found, tuple(metrics_of(found).items()))

@@ -42,6 +42,8 @@ from .worker_protocol import (
     RefusalReason,
     Result,
     RunJob,
+    StatisticJob,
+    StatisticResult,
     SumJob,
     SumResult,
     TrainJob,
@@ -169,6 +171,8 @@ class Trainer:
 
     @overload
     async def run(self, job: TrainJob, on_progress: OnProgress | None = None) -> TrainResult: ...
+    @overload
+    async def run(self, job: StatisticJob, on_progress: OnProgress | None = None) -> StatisticResult: ...
     @overload
     async def run(self, job: AggregateJob, on_progress: OnProgress | None = None) -> AggregateResult: ...
     @overload

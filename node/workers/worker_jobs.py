@@ -27,6 +27,7 @@ from .job_files import combined_model, mapped_models, read_prior, read_samples, 
 from .learners import DEVICES as DEVICES
 from .learners import Report as Report
 from .learners import learner_for
+from .statistic_jobs import run_statistic
 from .sum_jobs import run_sum, run_sum_coalitions
 from .worker_protocol import (
     MAX_PREDICTIONS,
@@ -48,6 +49,7 @@ from .worker_protocol import (
     PublicProbe,
     Result,
     RuleSettings,
+    StatisticJob,
     SumJob,
     TrainJob,
     UnsettledJob,
@@ -78,6 +80,8 @@ def run_job(job: Job, report: Report, threads: int) -> Result:
     match job:
         case TrainJob():
             return learner_for(job).train(job, report, threads)
+        case StatisticJob():
+            return run_statistic(job)
         case AggregateJob():
             return _aggregate(job, report)
         case SumJob():
@@ -262,7 +266,7 @@ def _sent_and_received(
 def _own_probe(job: OwnProbeJob) -> OwnProbeResult:
     from bflnode.fl.prototypes import own_probe, serialize_samples
 
-    probe = own_probe(load_shard(Path(job.shard_path)), job.seed, job.psi)
+    probe = own_probe(load_shard(Path(job.shard_path), exact=False), job.seed, job.psi)
     return OwnProbeResult(write_result(Path(job.output_path), serialize_samples(probe.inputs, probe.labels)))
 
 

@@ -193,6 +193,22 @@ class AggregateResult:
 
 
 @dataclass(frozen=True, slots=True)
+class StatisticJob:
+    """Write a site's vector without noise or masks. The input is the dataset, or for FedAvg the trained model."""
+
+    round: SumRound
+    input_path: str
+    output_path: str
+
+
+@dataclass(frozen=True, slots=True)
+class StatisticResult:
+    """How long the computation took."""
+
+    seconds: float
+
+
+@dataclass(frozen=True, slots=True)
 class SumJob:
     """Sum the clients' vectors, and write the next model and solver state; nothing if the sum is spoilt."""
 
@@ -427,6 +443,7 @@ Job = (
     | EvaluateJob
     | PredictJob
     | InitialModelJob
+    | StatisticJob
     | WarmUpJob
     | CoalitionsJob
     | SumJob
@@ -440,6 +457,7 @@ Result = (
     | EvaluateResult
     | PredictResult
     | InitialModelResult
+    | StatisticResult
     | WarmUpResult
     | CoalitionsResult
     | SumResult
@@ -511,5 +529,5 @@ WORKER_MESSAGES: ProcessMessages[WorkerMessage] = ProcessMessages(
     *(InitialModelJob, TrainResult, AggregateResult, MatrixResult, OwnProbeResult, EvaluateResult, PredictResult),
     *(InitialModelResult, WarmUpJob, WarmUpResult, Hello, RunJob, Progress, JobDone, JobRefused),
     *(ValuedClient, CoalitionsJob, CoalitionsResult, Evaluation, RecipeRun, Installation),
-    *(SumTask, SumRound, SumJob, SumResult),
+    *(SumTask, SumRound, SumJob, SumResult, StatisticJob, StatisticResult),
 )

@@ -24,6 +24,8 @@ from .sites import founded
 NEEDS = {
     Kind.TASK_REGISTER: Event.REGISTRATION,
     Kind.COMMIT: Event.MODEL,
+    Kind.MASKED_COMMIT: Event.MODEL,
+    Kind.SUM_AGGREGATE: Event.MODEL,
     Kind.REVEAL: Event.MODEL,
     Kind.PROBE: Event.PROBE,
     Kind.AGGREGATE: Event.MODEL,
@@ -35,9 +37,9 @@ WITHOUT_DATA = (
 )
 
 BLOB_WRITERS = {
-    "through the gate": "context._release",
+    "through the gate": "context._release sum_client.release",
     "received from peers": "bundles._store exchange._fetch_whole state_sync._keep",
-    "aggregates of revealed models": "context._keep validator._combine",
+    "aggregates of revealed models": "context._keep validator._combine sum_validator.aggregate_sum",
     "task files that a person publishes": "homes._make_genesis initialisation._write joining.join "
     "network_file.kept_copy tasks._keep_files",
     "other objects with such a method": "peers._welcome pool.__init__ message_filter._receive_late message_filter.end "

@@ -1,0 +1,44 @@
+"""A site's vector before it is sent: its private file, and the ring arithmetic of masks."""
+
+from collections.abc import Callable, Sequence
+
+import numpy as np
+
+from .engine import Statistic
+from .ring import LIMIT, OutOfRangeError, Words
+
+PIECE_WORDS = 32_768
+"""Masks are generated in pieces of 256 KiB, which stay in the CPU cache."""
+
+MaskStream = Callable[[int, int], bytes]
+"""A piece of a mask, given its index and its size in bytes."""
+
+
+def serialize_statistic(statistic: Statistic, max_weight: float = 1.0) -> bytes:
+    """The number of rows (8 bytes), then the values and any sensitivities as rows of little-endian float64.
+
+    Raises:
+        OutOfRangeError: with a weight up to `max_weight`, the values would not fit into the ring.
+    """
+    if not np.abs(statistic.values).max(initial=0.0) * max_weight < LIMIT:
+        raise OutOfRangeError("a value to be summed is too large or not finite: check input scales and learning rate")
+    rows = [row for row in (statistic.values, statistic.sensitivity) if row is not None]
+    return b"".join([len(rows).to_bytes(8, "little"), *(np.asarray(row, "<f8").tobytes() for row in rows)])
+
+
+def parse_statistic(data: bytes, weight: float = 1.0) -> Statistic:
+    """The inverse of `serialize_statistic`, times a weight; raises `ValueError` for a damaged file."""
+    rows = np.frombuffer(data, "<f8", offset=8).reshape(int.from_bytes(data[:8], "little"), -1) * weight
+    return Statistic(rows[0], rows[1] if len(rows) > 1 else None)
+
+
+def with_masks(words: Words, added: Sequence[MaskStream], subtracted: Sequence[MaskStream]) -> bytes:
+    """The words plus some masks and minus others, modulo 2^64."""
+    masked = words.copy()
+    for index, start in enumerate(range(0, len(masked), PIECE_WORDS)):
+        piece = masked[start : start + PIECE_WORDS]
+        for stream in added:
+            piece += np.frombuffer(stream(index, piece.nbytes), "<u8")
+        for stream in subtracted:
+            piece -= np.frombuffer(stream(index, piece.nbytes), "<u8")
+    return masked.tobytes()

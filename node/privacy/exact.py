@@ -1,0 +1,128 @@
+"""The gate's rules for exact analyses: the owner's consent, and protection against differencing between tasks.
+
+Two exact sums that differ in a few rows, or in one site, expose that difference. So all analyses under one privacy
+budget must have the same cohort, rows and values, whatever their datasets are called, unless the owner overrides that.
+"""
+
+from collections.abc import Iterator, Mapping
+from contextlib import suppress
+from functools import lru_cache
+from pathlib import Path
+
+from bflnode.consensus.economy.terms import NO_BLOB, Terms
+from bflnode.consensus.keys import account_text
+from bflnode.consensus.specification import TaskSpecification
+from bflnode.fl.samples import DatasetError, load_shard
+from bflnode.node.data.datasets import MAX_REMEMBERED, OTHER_SCHEMA, summary
+from bflnode.node.state.privacy_ledger import Entry, Event
+from bflnode.node.workers.sum_jobs import sum_task
+
+from .budget import last_registration
+from .cohorts import has_registered_content, names_text, released_cohort, strangers
+from .context import Context, TaskView
+from .policy import PolicyError
+from .store import DatasetStore, version_of
+
+
+def check_analysis(store: DatasetStore, context: Context, task: TaskView, entry: Entry) -> None:
+    """Raise `PolicyError` unless a dataset may take this step of an exact analysis."""
+    name, policy, approval = entry.dataset, store.policy(entry.dataset), _approval(store, task, entry)
+    approve = f"bflnode task approve {task.key[:12]} --exact"
+    if not policy.exact and (policy.privacy == "required" or approval is None):
+        remedy = f"bflnode data policy {name} --exact" if policy.privacy == "required" else approve
+        raise PolicyError(f"exact sums are not differentially private, and need your consent: run `{remedy}`")
+    if task.specification.clients_min < policy.min_colluders + 2:
+        raise PolicyError(
+            f"it may run with {task.specification.clients_min} sites, and dataset {name} needs "
+            f"{policy.min_colluders + 2}: ask for a task with more, or see `bflnode data policy {name} --min-colluders`"
+        )
+    cohort = set(entry.cohort or map(account_text, task.members))
+    if policy.peers and (unknown := strangers(policy, task, cohort)):
+        raise PolicyError(
+            f"the peers of dataset {name} do not include {names_text(store.home, unknown)}: see "
+            f"`bflnode data policy {name} --peers`"
+        )
+    own = footprint_of(store, task, name)
+    for other in other_analyses(store, context, task, entry.budget):
+        is_overridden = approval is not None and approval.version == entry.version and other.key in approval.overrides
+        is_later = any(task.key in one.overrides for one in store.ledger.entries(other.key))
+        if is_overridden or (is_later and task.takes_part):
+            continue
+        if found := [*_row_differences(store, other, entry, own), *_cohort_differences(store, task, other, entry)]:
+            raise PolicyError(
+                f"compared with the analysis {other.specification.name!r} ({other.key[:12]}), {'; '.join(found)}. "
+                "Subtracting their exact sums can expose single records or this site's totals (a differencing "
+                f"attack): to accept that risk, run `{approve} --allow-differencing`"
+            )
+
+
+def other_analyses(store: DatasetStore, context: Context, task: TaskView, budget: str) -> Iterator[TaskView]:
+    """The analyses that have got sums from a budget's datasets, or still may. An unattributed one counts for all."""
+    for other in context.tasks:
+        if other.id == task.id or not other.is_analysis:
+            continue
+        registration = last_registration(store.ledger.entries(other.key))
+        is_registered = other.takes_part or (other.participant is None and registration is not None)
+        is_coming = other.is_open and is_registered and store.ledger.decision(other.key) is not Event.REJECTED
+        if (is_coming or released_cohort(store, other)) and (registration is None or registration.budget == budget):
+            yield other
+
+
+def footprint_of(store: DatasetStore, task: TaskView, name: str) -> Mapping[str, str]:
+    """Digests of the rows and values that an analysis uses; raises `PolicyError` if it cannot use the dataset."""
+    assert task.terms is not None, "an analysis has terms"
+    path = store.path(name)
+    if task.terms.schema not in (NO_BLOB, summary(path).schema):
+        raise PolicyError(f"dataset {name} {OTHER_SCHEMA}")
+    found = _footprint(path, version_of(path), task.specification, task.terms)
+    if isinstance(found, str):
+        raise PolicyError(f"dataset {name} cannot be analysed: {found}")
+    return found
+
+
+@lru_cache(maxsize=MAX_REMEMBERED)
+def _footprint(path: Path, _version: str, specification: TaskSpecification, terms: Terms) -> Mapping[str, str] | str:
+    """The footprint, or the reason why there is none: each status asks again, and must not load the dataset."""
+    from bflnode.fl.sums.analyses.footprint import footprint
+
+    shard = load_shard(path)
+    try:
+        return footprint(
+            sum_task(specification, terms, lambda blob: shard.schema if blob == terms.schema else b""), shard
+        )
+    except (DatasetError, ValueError) as error:
+        return str(error)
+
+
+def _approval(store: DatasetStore, task: TaskView, entry: Entry) -> Entry | None:
+    """The owner's latest consent to this task for this dataset, unless a rejection followed it."""
+    for known in (entry, *reversed(store.ledger.entries(task.key))):
+        if known.event is Event.REJECTED:
+            break
+        if known.is_exact and known.dataset == entry.dataset:
+            return known
+    return None
+
+
+def _row_differences(store: DatasetStore, other: TaskView, entry: Entry, own: Mapping[str, str]) -> list[str]:
+    from bflnode.fl.sums.analyses.footprint import conflicts
+
+    registration = last_registration(store.ledger.entries(other.key))
+    pinned = dict(registration.footprint) if registration else {}
+    if not pinned and has_registered_content(store, other, entry):  # the ledger was restored from a backup
+        with suppress(PolicyError):
+            pinned = dict(footprint_of(store, other, entry.dataset))
+    return conflicts(pinned, dict(own)) if pinned else ["the data is not known to be the same"]
+
+
+def _cohort_differences(store: DatasetStore, task: TaskView, other: TaskView, entry: Entry) -> Iterator[str]:
+    """Until the cohort is known the registered sites stand for it, so that a refusal comes before the COMMIT."""
+    pinned, cohort = released_cohort(store, other), set(entry.cohort or map(account_text, task.members))
+    if not pinned:
+        return
+    if added := cohort - pinned:
+        yield f"the cohort also has {names_text(store.home, added)}"
+    if task.specification.clients_max < len(pinned):
+        yield f"the cohort has at most {task.specification.clients_max} sites instead of {len(pinned)}"
+    elif entry.event in (Event.MODEL, Event.MASKED) and (missing := pinned - cohort):
+        yield f"the cohort lacks {names_text(store.home, missing)}"

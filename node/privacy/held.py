@@ -1,0 +1,81 @@
+"""The files of running rounds that no peer may fetch. They are outside the blob store, and end with their round.
+
+data/privacy/held/TASK-ROUND-NAME   updates without masks, masking keys, masked updates before their release
+data/privacy/own/TASK.safetensors   the last model trained in a masked task, which stays for its owner
+"""
+
+from pathlib import Path
+
+from bflnode.consensus.types import Hash
+from bflnode.node.config.home import KEY_MODE, Home
+from bflnode.node.keys.private_files import make_private_folder
+from bflnode.storage.durable import sync_folder, write_durably
+from bflnode.storage.errors import disk_errors
+
+from .context import Context
+
+
+def own_model_path(home: Home, task: Hash) -> Path:
+    """The file of the last model that this node trained in a masked task; it may be missing."""
+    return home.privacy_ledger.parent / "own" / f"{task.hex()}.safetensors"
+
+
+def ensure_folder(folder: Path) -> None:
+    """Create a folder durably, for its owner alone; raises `StorageError`."""
+    if not folder.is_dir():
+        with disk_errors(folder, "making a folder"):
+            make_private_folder(folder)
+            sync_folder(folder.parent)
+
+
+class HeldFiles:
+    """The held files of one home. Changes are durable on return; methods raise `StorageError`."""
+
+    def __init__(self, home: Home) -> None:
+        self.folder = home.privacy_ledger.parent / "held"
+
+    def path(self, task: Hash, number: int, name: str) -> Path:
+        """The place of one of a round's files."""
+        ensure_folder(self.folder)
+        return self.folder / f"{task.hex()}-{number}-{name}"
+
+    def find(self, task: Hash, number: int, suffix: str) -> list[Path]:
+        """A round's files with this suffix."""
+        return sorted(self.folder.glob(f"{task.hex()}-{number}-*{suffix}"))
+
+    def read(self, path: Path) -> bytes:
+        """The content of a file; empty if it is missing."""
+        with disk_errors(path, "reading a held file"):
+            try:
+                return path.read_bytes()
+            except FileNotFoundError:
+                return b""
+
+    def write(self, path: Path, data: bytes) -> None:
+        """Create or replace a file."""
+        with disk_errors(path, "writing a held file"):
+            write_durably(path, data, mode=KEY_MODE)
+
+    def move(self, source: Path, target: Path) -> None:
+        """Rename a file."""
+        with disk_errors(target, "renaming a held file"):
+            source.replace(target)
+            sync_folder(self.folder)
+
+    def delete(self, *paths: Path) -> None:
+        """Remove files, if they exist."""
+        with disk_errors(self.folder, "removing held files"):
+            for path in paths:
+                path.unlink(missing_ok=True)
+            if paths:
+                sync_folder(self.folder)
+
+    def discard_finished(self, context: Context) -> None:
+        """Remove the files of rounds that are over. A task that the chain does not know yet keeps its files."""
+        finished = []
+        for path in self.folder.glob("*-*-*"):
+            key, number, _ = path.name.split("-", 2)
+            task = context.task(key)
+            if task is not None and (not task.is_open or (number.isdecimal() and int(number) < task.round)):
+                finished.append(path)
+        self.delete(*finished)

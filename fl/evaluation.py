@@ -89,10 +89,10 @@ class Means:
     owners: int
 
 
-def evaluate_outputs(outputs: NDArray[np.float64], data: LabelledData) -> Evaluation:
+def evaluate_outputs(outputs: NDArray[np.float64], data: LabelledData, worst: float = MAX_SAMPLE_LOSS) -> Evaluation:
     """The metrics of finite logits (samples, classes), or of predicted values (samples, 1) of a numeric target."""
     if data.targets is None:
-        return evaluation_of(outputs, data.labels)
+        return evaluation_of(outputs, data.labels, worst)
     error, variance = float(sample_losses(outputs, data).mean()), float(data.targets.var(dtype=np.float64))
     r2 = 1 - error / variance if variance else None
     return RegressionEvaluation(nan, error, len(data), (), rmse=sqrt(error), r2=r2)

@@ -12,8 +12,10 @@ import torch
 from torch import nn
 
 from .architectures import Architecture
+from .decision_rule import Threshold, predicted_labels
 from .encoders import load_encoder
 from .image_intensity import to_uint8
+from .inference import finite
 from .manifest import NO_PREPROCESSING, Preprocessing
 from .samples import as_float
 from .tables.schema import Schema
@@ -28,10 +30,12 @@ _LOGGED_ROWS = 10
 class LoadedModel(nn.Module):
     """Gives logits (samples, classes) for images (samples, channels, height, width), or for rows that `read` encodes.
 
+    For a numeric target it gives the predicted values (samples, 1), in the target's units.
+
     Attributes:
         classifier: the model as it was trained, for inputs from 0 to 1.
         input_shape: channels, height, width.
-        class_names: in the order of the logits.
+        class_names: in the order of the logits; for a numeric target, only its name.
         id: what the network calls these weights, in hexadecimal.
         schema: what a table's columns mean to it; None for a model of images.
         preprocessing: the task's intensity range and frozen encoder. With an encoder, `classifier` is only the head,
@@ -73,6 +77,26 @@ class LoadedModel(nn.Module):
             raise ValueError(f"inputs have the shape {tuple(inputs.shape)}, this model takes (samples, {wanted})")
         logits: torch.Tensor = self.classifier(inputs / 255 if inputs.dtype == torch.uint8 else inputs)
         return logits
+
+    def predict(
+        self, inputs: torch.Tensor | str | Sequence[str], *, threshold: float | None = None, positive: str = ""
+    ) -> torch.Tensor:
+        """Each sample's index into `class_names`, or its value of a numeric target: (samples,).
+
+        Args:
+            inputs: as for `forward`.
+            threshold: predict the positive class from this probability on, instead of the most probable class.
+            positive: the name of that class; by default the second of two.
+
+        Raises:
+            ValueError: the inputs, the threshold or the class do not fit the model.
+        """
+        rule = Threshold.of(threshold, positive, self.class_names)
+        with torch.no_grad():
+            outputs: torch.Tensor = self(inputs)
+        if len(self.class_names) == 1:
+            return outputs[:, 0]
+        return torch.from_numpy(predicted_labels(finite(outputs.numpy(force=True)), rule)).to(outputs.device)
 
     def read(self, file: str | Path, *, text: str = "") -> torch.Tensor:
         """The inputs in an image of any size, a folder of images, a table, or an .npz whose array `inputs` has samples.

@@ -21,6 +21,9 @@ IMAGES = "float32 (samples, channels, height, width), 0 to 1: bytes are divided 
 ROWS = "float32 (rows, 1, 1, features), made of a table by the schema"
 """What the two kinds of models take."""
 
+VALUES = "float32 (rows, 1): the predicted value of the target, in its original units"
+"""The output of a regression model."""
+
 _DTYPES = {"F64": "<f8", "F32": "<f4", "F16": "<f2", "BF16": "<u2", "BOOL": "?"} | {
     f"{kind}{8 * size}": f"<{kind.lower()}{size}" for kind in "IU" for size in (1, 2, 4, 8)
 }
@@ -60,6 +63,7 @@ def described_header(header: bytes, description: ModelDescription) -> bytes:
         "architecture": description.architecture,
         "class_names": json.dumps(description.class_names),
         "inputs": _inputs(description),
+        **({"outputs": VALUES} if description.schema and len(description.class_names) == 1 else {}),
         **({"schema": description.schema} if description.schema else {}),
         **({"manifest": description.manifest} if description.manifest else {}),
     }

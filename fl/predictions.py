@@ -13,10 +13,10 @@ from typing import Any
 
 import numpy as np
 
+from bflnode.fl.decision_rule import Prediction
 from bflnode.fl.tables.columns import NumberColumn, text_of
 from bflnode.fl.tables.table import Column
 from bflnode.fl.tables.translation import Translated
-from bflnode.fl.training import Prediction
 from bflnode.fl.unlabelled import Unlabelled
 
 from .text_file import atomic_text
@@ -57,19 +57,23 @@ class Predictions:
 
     def records(self) -> Iterator[dict[str, Any]]:
         """One a sample, in their order."""
-        prediction, kept = self.prediction, [(column.name, column.verbatim()) for column in self.kept]
-        for place, (sample, label) in enumerate(zip(self.samples.names, prediction.labels.tolist(), strict=True)):
-            probabilities = prediction.probabilities[place].tolist()
+        kept = [(column.name, column.verbatim()) for column in self.kept]
+        for place, sample in enumerate(self.samples.names):
             yield {
                 "sample": sample,
                 "kept": {name: texts[place] for name, texts in kept},
-                "label": label,
-                "name": self.class_names[label],
-                "probability": probabilities[label],
-                "probabilities": probabilities,
+                **self._outcome(place),
                 "reasons": self._reasons(place),
                 "notes": self._notes(place),
             }
+
+    def _outcome(self, index: int) -> dict[str, Any]:
+        prediction = self.prediction
+        if prediction.values is not None:
+            return {"target": self.class_names[0], "value": float(prediction.values[index])}
+        label, probabilities = int(prediction.labels[index]), prediction.probabilities[index].tolist()
+        named = {"label": label, "name": self.class_names[label]}
+        return {**named, "probability": probabilities[label], "probabilities": probabilities}
 
     def write(self, path: Path) -> None:
         """Write all of them to a file that ends in one of `SUFFIXES`.
@@ -101,33 +105,49 @@ class Predictions:
 
     def _cells(self) -> Iterator[list[object]]:
         names = [column.name for column in self.kept]
-        probabilities = [f"probability of {name}" for name in self.class_names]
-        yield [_inert(name) for name in (self.samples.kind, *names, "class", *probabilities, "what speaks for it")]
+        is_numeric = self.prediction.values is not None
+        outcome = ["class", *(f"probability of {name}" for name in self.class_names), "what speaks for it"]
+        if is_numeric:
+            outcome = [f"predicted {self.class_names[0]}", "largest effects"]
+        yield [_inert(name) for name in (self.samples.kind, *names, *outcome)]
         for record in self.records():
-            shares = [f"{share:.4f}" for share in record["probabilities"]]
-            texts = (record["sample"], *record["kept"].values(), record["name"])
+            shares = [f"{share:.4f}" for share in record.get("probabilities", ())]
+            predicted = rounded_text(record["value"], 7) if is_numeric else record["name"]
+            texts = (record["sample"], *record["kept"].values(), predicted)
             yield [*map(_inert, texts), *shares, _inert(reasons_text(record["reasons"]))]
 
     def _reasons(self, place: int) -> list[dict[str, Any]]:
-        """The columns that speak most for a sample's class, the strongest first."""
+        """The columns that speak most for a sample's class, or move its value most, the strongest first."""
         found, rows = self.prediction.reasons, self.samples.rows
         if found is None or rows is None:
             return []
-        strongest = np.argsort(-found[place], kind="stable")[:MAX_REASONS].tolist()
+        is_numeric = self.prediction.values is not None
+        strengths = np.abs(found[place]) if is_numeric else np.where(found[place] >= LEAST_REASON, found[place], 0)
         return [
             {
                 "column": rows.columns[column].column.name,
                 "value": _value(rows.columns[column], place),
-                "log_odds": float(found[place, column]),
+                "effect" if is_numeric else "log_odds": float(found[place, column]),
             }
-            for column in strongest
-            if found[place, column] >= LEAST_REASON
+            for column in np.argsort(-strengths, kind="stable")[:MAX_REASONS].tolist()
+            if strengths[column]
         ]
 
 
 def reasons_text(reasons: Sequence[Mapping[str, Any]]) -> str:
-    """Reasons in a line: each with how many times higher it makes the odds."""
-    return ", ".join(f"{one['column']} {one['value']} (x{np.exp(min(one['log_odds'], 20)):.1f})" for one in reasons)
+    """Reasons in a line: each with how many times higher it makes the odds, or with what it adds to the value."""
+    return ", ".join(f"{one['column']} {one['value']} ({_effect_text(one)})" for one in reasons)
+
+
+def rounded_text(value: float, digits: int) -> str:
+    """A number with so many significant digits."""
+    return text_of(float(f"{value:.{digits}g}"))
+
+
+def _effect_text(reason: Mapping[str, Any]) -> str:
+    if "effect" in reason:
+        return ("+" if reason["effect"] > 0 else "") + rounded_text(reason["effect"], 3)
+    return f"x{np.exp(min(reason['log_odds'], 20)):.1f}"
 
 
 def _value(found: Translated, place: int) -> str:
@@ -136,7 +156,7 @@ def _value(found: Translated, place: int) -> str:
     if np.isnan(value):
         return "missing"
     if isinstance(found.column, NumberColumn):
-        return text_of(float(f"{value:.6g}"))
+        return rounded_text(value, 6)
     return found.column.levels[int(value)]
 
 

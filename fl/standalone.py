@@ -86,12 +86,14 @@ class FromRows(nn.Module):
     """Gives probabilities (rows, classes) for the values of a table, float32 (rows, columns).
 
     Columns are those of the schema, in its order and units. A category is the place of its level, from 0. NaN is a gap.
+    For a numeric target it gives the predicted values (rows, 1).
     """
 
     def __init__(self, classifier: nn.Module, schema: Schema) -> None:
         super().__init__()
         self.classifier = classifier
         self.clip = schema.clip
+        self.is_numeric = schema.numeric_target is not None
         self.example = torch.zeros((_EXAMPLES, len(schema.columns)))
         places, traits, codes = zip(
             *(
@@ -117,8 +119,8 @@ class FromRows(nn.Module):
         number = torch.where(self.is_asinh, standardised.asinh(), standardised).clamp(-self.clip, self.clip)
         known = torch.where(level < 0, number, torch.where(found == level, present, absent))
         inputs = torch.where(is_gap, gap, torch.where(gap > 0, torch.zeros_like(known), known))
-        probabilities: torch.Tensor = self.classifier(inputs[:, None, None, :]).softmax(dim=1)
-        return probabilities
+        outputs: torch.Tensor = self.classifier(inputs[:, None, None, :])
+        return outputs if self.is_numeric else outputs.softmax(dim=1)
 
 
 def program_file(module: FromImages | FromRows | FromTokens, form: str, about: dict[str, Any]) -> bytes:
@@ -142,6 +144,7 @@ def program_file(module: FromImages | FromRows | FromTokens, form: str, about: d
         examples, names = (module.example,), ["input"]
     if isinstance(module, FromImages) and module.size is not None:
         axes = {0: free, 2: free, 3: free}
+    output = "predictions" if isinstance(module, FromRows) and module.is_numeric else "probabilities"
     with warnings.catch_warnings(action="ignore"):
         program = torch.export.export(module, examples, dynamic_shapes=(axes,) * len(examples))
         for step in program.graph.nodes:
@@ -151,9 +154,7 @@ def program_file(module: FromImages | FromRows | FromTokens, form: str, about: d
             torch.export.save(program, file, extra_files=extras)
             return file.getvalue()
         try:
-            graph = torch.onnx.export(
-                program, dynamo=True, input_names=names, output_names=["probabilities"], verbose=False
-            )
+            graph = torch.onnx.export(program, dynamo=True, input_names=names, output_names=[output], verbose=False)
         except ImportError as error:
             raise DatasetError("ONNX files need more packages: install bflnode[onnx]") from error
     assert graph is not None

@@ -9,21 +9,22 @@ import copy
 import logging
 from collections.abc import Sequence
 from dataclasses import dataclass
-from functools import cache
+from functools import cache, partial
 from math import prod
 from time import perf_counter
 from typing import Literal
 
 import numpy as np
 import torch
-from numpy.typing import NDArray
 from torch import nn
 
 from .architectures import Architecture
+from .decision_rule import Prediction as Prediction
+from .decision_rule import prediction_of
 from .evaluation import MAX_SAMPLE_LOSS as MAX_SAMPLE_LOSS  # as released, importable from here
 from .evaluation import MICRONATS as MICRONATS
 from .evaluation import Evaluation as Evaluation
-from .evaluation import evaluation_of, evaluations_of, log_probabilities
+from .evaluation import evaluate_outputs, evaluations_of
 from .fitting import DOUBT as DOUBT
 from .fitting import Fit, Losses, Work, diverged, doubting, together
 from .fitting import Objective as Objective
@@ -36,7 +37,7 @@ from .inference import INFERENCE_BATCH, finite, logits, repeatable_torch
 from .networks import Classifier, interpolated
 from .own_model import own_model
 from .prior import WithPrior, with_prior
-from .samples import Inputs, LabelledData, Labels, Shard, as_float
+from .samples import Inputs, LabelledData, Shard, as_float
 from .stacked import Stack, dense_parameters
 from .weights import InvalidWeights, parse, serialize
 
@@ -71,22 +72,6 @@ class TrainingResult:
     seconds: float
     received: Evaluation | None = None
     post: Evaluation | None = None
-
-
-@dataclass(frozen=True, slots=True)
-class Prediction:
-    """What a model says about some inputs.
-
-    Attributes:
-        labels: (samples,) int64, the most probable class; of equal ones the lowest.
-        probabilities: (samples, classes) float64, rows sum to 1.
-        reasons: (samples, parts) float64, how much each part of the input speaks for that class, in log-odds: what
-            would be lost if it was 0. None where parts weren't asked for.
-    """
-
-    labels: Labels
-    probabilities: NDArray[np.float64]
-    reasons: NDArray[np.float64] | None = None
 
 
 def train(
@@ -224,31 +209,7 @@ def predict(
         )
     with repeatable_torch(threads=1):
         module = predicting(architecture, model, prior, is_fitted=is_fitted)
-        values = logits(module, inputs)
-        labels = np.argmax(values, axis=1).astype(np.int64)
-        reasons = _reasons(module, inputs, _log_odds(values, labels), labels, parts) if parts else None
-    return Prediction(labels, np.exp(log_probabilities(values)), reasons)
-
-
-def _reasons(
-    module: nn.Module, inputs: Inputs, odds: NDArray[np.float64], labels: Labels, parts: Sequence[slice]
-) -> NDArray[np.float64]:
-    """See `Prediction.reasons`."""
-    changed, reasons = inputs.copy(), np.empty((len(inputs), len(parts)))
-    for place, part in enumerate(parts):
-        changed[..., part] = 0
-        reasons[:, place] = odds - _log_odds(logits(module, changed), labels)
-        changed[..., part] = inputs[..., part]
-    return reasons
-
-
-def _log_odds(values: NDArray[np.float64], labels: Labels) -> NDArray[np.float64]:
-    """Of a class against all others, for each sample's logits."""
-    rows, others = np.arange(len(values)), values.copy()
-    others[rows, labels] = -np.inf
-    highest = others.max(axis=1)
-    result: NDArray[np.float64] = values[rows, labels] - highest - np.log(np.exp(others.T - highest).sum(axis=0))
-    return result
+        return prediction_of(partial(logits, module), inputs, parts)
 
 
 def choose_device(wanted: Literal["auto", "cpu", "cuda"]) -> torch.device:
@@ -314,7 +275,7 @@ def learning(
 
 def measure(module: nn.Module, data: LabelledData, worst: float = MAX_SAMPLE_LOSS) -> Evaluation:
     """Accuracy and loss of a module's logits, within `inference.repeatable_torch`; `worst` as in `evaluate`."""
-    return evaluation_of(logits(module, data.inputs), data.labels, worst)
+    return evaluate_outputs(logits(module, data.inputs), data, worst)
 
 
 def measure_all(modules: Sequence[nn.Module], data: Sequence[LabelledData]) -> list[Evaluation]:

@@ -1,6 +1,7 @@
 """Which model a person means, and what this node adds to it: for the verbs that measure models and predict."""
 
 import time
+from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -15,6 +16,7 @@ if TYPE_CHECKING:
     from bflnode.fl.model_file import ModelDescription
     from bflnode.node.api import learning_types
     from bflnode.node.config.home import Home
+    from bflnode.node.queries.reader import Reader
     from bflnode.node.workers.worker_protocol import Memory
 
 UNTRAINED = "still has its initial model, which no learning round has changed: it guesses, unless it was pretrained"
@@ -67,6 +69,7 @@ def find_model(home: "Home", **choice: Any) -> "learning_types.Model":
         while (found := reader.model(**choice))["path"] is None:
             if not (is_next and reader.is_running) or time.monotonic() > deadline:
                 break
+            ask_peers(reader, found)
             time.sleep(POLL_S)
     path_of(found)
     if found.get("is_initial"):  # nodes of version 0.1 don't say
@@ -74,13 +77,23 @@ def find_model(home: "Home", **choice: Any) -> "learning_types.Model":
     return found
 
 
+def ask_peers(reader: "Reader", found: "learning_types.Model") -> None:
+    """Have a running node fetch a model from its peers. `path_of` reports a failure."""
+    from bflnode.node.api.client import fetch_model
+    from bflnode.node.api.errors import InspectionError
+
+    if url := reader.status()["rpc"]:
+        with suppress(InspectionError):
+            fetch_model(url, identifier=found["id"], task=found["task"])
+
+
 def path_of(found: "learning_types.Model") -> str:
     """The file of a model; it must be on this disk."""
     if found["path"] is None:
         raise CommandError(
             f"the {found['origin']} ({found['id']}) is not on this disk: it was never fetched or has been pruned; "
-            f"`bflnode model list` shows the stored models, `bflnode task result {found['task'][:12]}` fetches the "
-            "task's result"
+            "`bflnode model list` shows the stored models; a running node fetches its current model from its peers, "
+            f"and `bflnode task result {found['task'][:12]}` fetches the task's result"
         )
     return found["path"]
 
@@ -142,7 +155,7 @@ def class_names(path: Path) -> dict[int, str]:
     from bflnode.fl.samples import DatasetError, load_shard
 
     try:
-        return dict(enumerate(load_shard(path).train.class_names))
+        return dict(enumerate(load_shard(path, exact=False).train.class_names))
     except DatasetError:
         return {}
 

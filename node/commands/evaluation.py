@@ -1,6 +1,7 @@
 """The command `model eval`."""
 
 from dataclasses import asdict, replace
+from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -15,7 +16,9 @@ from .chosen_model import (
     memory_of,
     model_task_option,
     own_data,
+    path_of,
 )
+from .comparison import print_comparison
 from .measures import area, recalls
 from .options import CommandError, examples, home_option, json_option
 from .output import emit, facts, percent, printable, reading_bar
@@ -23,6 +26,7 @@ from .predictor import Predictor, choose_predictor, require_fit
 from .tables import show_findings, table_of_task
 
 if TYPE_CHECKING:
+    from bflnode.fl.comparison import Comparison, Outputs
     from bflnode.fl.samples import LabelledData
     from bflnode.node.api import learning_types
     from bflnode.node.config.home import Home
@@ -57,8 +61,8 @@ if TYPE_CHECKING:
 @click.option(
     "--prior/--no-prior",
     default=None,
-    help="Adjust the logits with the local label prior; for a differentially private task, fine-tune on the local "
-    "dataset. Default: on if the task's clients use the prior, except with --on global.",
+    help="Adjust the logits with the local label prior; with Newton's method or differential privacy, fine-tune on "
+    "the local dataset. Default: on if the task's clients use the prior, except with --on global.",
 )
 @click.option(
     "--memory/--no-memory",
@@ -84,6 +88,9 @@ def model_eval(
 
     By default this measures the same personalised model that `model predict` applies. For a recipe task it runs the
     approved recipe, and shows the recipe's own metrics.
+
+    For a table it also compares the global model, the fine-tuned model and the local-only baseline by AUC and log loss
+    (RMSE and R² for a numeric target), and plots their calibration.
     """
     from bflnode.fl.manifest import is_recipe
     from bflnode.fl.tables.loading import MisfitError
@@ -111,7 +118,7 @@ def model_eval(
             predictor = choose_predictor(home, found, False if data == "global" else prior, memory)
             if source:
                 _warn_of_differences(predictor, source)
-            measured = _measure(predictor, samples)
+            measured = _measure(home, found, predictor, samples)
     except MisfitError as error:
         show_findings([asdict(finding) for finding in error.findings], is_error=True)
         raise CommandError(str(error)) from error
@@ -132,7 +139,7 @@ def _test_set(home: "Home", found: "learning_types.Model", data: str) -> "Labell
             else "global test set (`bflnode init --test-set`)"
         )
         raise CommandError(f"this home has no {what}: {path} is missing; --data evaluates on a file")
-    return require_fit(load_shard(path), path, found).test
+    return require_fit(load_shard(path, exact=False), path, found).test
 
 
 def _read_labelled(home: "Home", found: "learning_types.Model", source: str, text: str, target: str) -> "LabelledData":
@@ -173,16 +180,47 @@ def _warn_of_differences(predictor: Predictor, source: str) -> None:
         )
 
 
-def _measure(predictor: Predictor, samples: "LabelledData") -> dict[str, Any]:
-    from bflnode.fl.evaluation import margin
+def _measure(
+    home: "Home", found: "learning_types.Model", predictor: Predictor, samples: "LabelledData"
+) -> dict[str, Any]:
+    from bflnode.fl.evaluation import evaluate_outputs, margin
     from bflnode.fl.metrics import metrics_of
-    from bflnode.fl.training import evaluate
 
-    result = evaluate(
-        predictor.model.network, predictor.weights, samples, predictor.prior, is_fitted=predictor.is_fitted
-    )
-    named = {"margin": margin([result]), "class_names": list(samples.class_names), "metrics": metrics_of(result)}
-    return {**predictor.to_json(), **asdict(result), **named}
+    predictor.require_inputs(samples.inputs)
+    if samples.classes != predictor.model.classes:
+        raise CommandError(f"the data has {samples.classes} classes, but the model has {predictor.model.classes}")
+    outputs = predictor.function()(samples.inputs)
+    result = evaluate_outputs(outputs, samples)
+    return {
+        **predictor.to_json(),
+        **asdict(result),
+        **({"margin": margin([result])} if samples.targets is None else {"accuracy": None, "margin": None}),
+        "class_names": list(samples.class_names),
+        "metrics": metrics_of(result),
+        "comparison": asdict(_compare(home, found, predictor, samples, outputs)) if found.get("schema") else None,
+    }
+
+
+def _compare(
+    home: "Home", found: "learning_types.Model", predictor: Predictor, samples: "LabelledData", outputs: "Outputs"
+) -> "Comparison":
+    """All three models, whichever of them gave `outputs`. Without a local dataset there is only the global model."""
+    from bflnode.fl.comparison import compare
+    from bflnode.fl.samples import DatasetError
+    from bflnode.fl.sums.local import local_only
+    from bflnode.fl.sums.scoring import linear_outputs
+
+    shared = replace(predictor, weights=Path(path_of(found)).read_bytes(), prior=None).function()(samples.inputs)
+    try:
+        dataset = predictor.dataset and require_fit(predictor.dataset, Path(), found)
+    except DatasetError:
+        dataset = None
+    if dataset is None:
+        return compare(samples, shared, None, None)
+    tuned = None if predictor.prior is None else outputs
+    if tuned is None and found["has_prior"]:
+        tuned = choose_predictor(home, found, None, None).function()(samples.inputs)
+    return compare(samples, shared, tuned, linear_outputs(local_only(dataset.train), samples.inputs))
 
 
 def _measure_recipe(home: "Home", found: "learning_types.Model") -> dict[str, Any]:
@@ -204,13 +242,23 @@ def _render_metrics(answer: dict[str, Any]) -> None:
 
 
 def _render_evaluation(answer: dict[str, Any]) -> None:
+    if answer["accuracy"] is None:
+        facts([("model", f"{answer['id']} ({answer['origin']})"), ("test set", answer["on"])])
+    else:
+        _render_classifier(answer)
+    if answer["comparison"] is not None:
+        print_comparison(answer["comparison"], "model")
+
+
+def _render_classifier(answer: dict[str, Any]) -> None:
+    personalised = ", fine-tuned" if answer.get("method") == "newton" else ", with the local label prior"
     facts(
         [
             ("model", f"{answer['id']} ({answer['origin']})"),
             (
                 "accuracy",
                 f"{percent(answer['accuracy'])} ± {percent(answer['margin'])} of {answer['samples']} test samples ("
-                f"{answer['on']}{', with the local label prior' if answer['has_prior'] else ''}"
+                f"{answer['on']}{personalised if answer['has_prior'] else ''}"
                 f"{', averaged with the last local model' if answer['has_memory'] else ''})",
             ),
             ("majority-class baseline", percent(answer["baseline"])),

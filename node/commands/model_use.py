@@ -1,13 +1,12 @@
 """The command `model use`: show or choose the task whose model this node serves."""
 
-from contextlib import suppress
 from typing import TYPE_CHECKING, Any
 
 import click
 
 from bflnode.node.data.model_identity import identity_text
 
-from .chosen_model import path_of
+from .chosen_model import ask_peers, path_of
 from .options import CommandError, examples, home_option, json_option, reading
 from .output import emit, short
 
@@ -53,16 +52,12 @@ def model_use(reference: str, clear: bool, home: "Home", as_json: bool) -> None:
 
 def _usable_model(reader: "Reader", reference: str) -> "Model":
     """A task's model, which must be trained and on this disk: it is about to replace one that works."""
-    from bflnode.node.api.client import fetch_model
-    from bflnode.node.api.errors import InspectionError
-
     found = reader.model(task=reference)
     if found.get("round") == 0:
         task = short(found["task"])
         raise CommandError(f"task {task} has no trained model on this node yet: see `bflnode task show {task}`")
-    if found["path"] is None and (url := reader.status()["rpc"]):
-        with suppress(InspectionError):  # `path_of` reports it
-            fetch_model(url, identifier=found["id"], task=found["task"])  # makes the node ask its peers
+    if found["path"] is None:
+        ask_peers(reader, found)
         found = reader.model(identifier=found["id"], task=found["task"])
     path_of(found)
     return found

@@ -217,7 +217,14 @@ def _program(content: bytes, form: str, predictor: Predictor | None) -> bytes:
     if predictor is None:
         return as_program(content, form)
     predictor.warn_of_absent_classes()
-    return as_program(content, form, predictor.prior, is_fitted=predictor.is_fitted, personalised=predictor.weights)
+    return as_program(
+        content,
+        form,
+        predictor.prior,
+        is_fitted=predictor.is_fitted,
+        personalised=predictor.weights,
+        is_newton=predictor.is_newton,
+    )
 
 
 def _write(output: Path, content: bytes) -> None:

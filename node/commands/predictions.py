@@ -17,12 +17,13 @@ from .chosen_model import (
     model_task_option,
     refuse_recipe,
 )
-from .options import CommandError, OwnPath, examples, home_option, json_option, require_free
+from .options import CommandError, FiniteRange, OwnPath, examples, home_option, json_option, require_free
 from .output import emit, percent, printable, reading_bar, table
 from .predictor import Predictor, choose_predictor, switch
 from .tables import show_findings, table_of_task
 
 if TYPE_CHECKING:
+    from bflnode.fl.decision_rule import Threshold
     from bflnode.fl.predictions import Predictions
     from bflnode.fl.samples import Shard
     from bflnode.fl.tables.schema import Schema
@@ -39,6 +40,7 @@ SHOWN_PREDICTIONS = 50
     epilog=examples(
         "bflnode model predict patients.csv",
         "bflnode model predict patients.csv --keep patient -o predictions.csv",
+        "bflnode model predict patients.csv --threshold 0.1 --positive ill",
         "bflnode model predict photos --json",
         'bflnode model predict "My card has not arrived"',
         "bflnode model predict tickets.csv --text message --keep ticket",
@@ -55,17 +57,22 @@ SHOWN_PREDICTIONS = 50
 @click.option(
     "--keep", multiple=True, metavar="COLUMN", help="Copy this column of the input table to the output; repeatable."
 )
+@click.option(
+    "--threshold",
+    type=FiniteRange(min=0, max=1),
+    metavar="P",
+    help="Predict the positive class if its probability is at least P; default: predict the most probable class.",
+)
+@click.option("--positive", default="", metavar="CLASS", help="The class for --threshold; default: the second of two.")
 @click.option("-o", "--output", type=OwnPath(), help="Write the predictions to this .csv or .json file.")
 @click.option("--force", is_flag=True, help="Overwrite an existing file.")
 @click.option(
     "--prior",
     is_flag=True,
-    help="Personalise the model with the local label prior; for a differentially private task, fine-tune it on "
-    "the local dataset. Default: on if the task's clients use the prior.",
+    help="Personalise the model with the local label prior; with Newton's method or differential privacy, fine-tune "
+    "it on the local dataset. Default: on if the task's clients use the prior.",
 )
-@click.option(
-    "--no-prior", is_flag=True, help="Do not personalise the model: keep the class frequencies that it was trained for."
-)
+@click.option("--no-prior", is_flag=True, help="Predict with the global model, without personalising it.")
 @click.option(
     "--memory",
     is_flag=True,
@@ -90,9 +97,11 @@ def model_predict(
     memory: bool,
     no_memory: bool,
     home: "Home",
+    threshold: float | None = None,
+    positive: str = "",
     **choice: Any,
 ) -> None:
-    """Classify samples with a model.
+    """Predict classes or numeric values with a model.
 
     INPUT is a table, an image, a folder or archive of images, or an .npz file whose array `inputs` has the shape
     (samples, channels, height, width). For a text model it is a sentence, a table, or a .txt file with one text per
@@ -100,8 +109,9 @@ def model_predict(
 
     A table needs no target column, and is read with the column mapping of this node's dataset. Each prediction lists
     the features that support it most: "pain 4 (x3.1)" means that the odds of the class are 3.1 times what they would be
-    if pain were a missing value.
+    if pain were a missing value. For a numeric target, "(+3.1)" is added to the value.
     """
+    from bflnode.fl.decision_rule import Threshold
     from bflnode.fl.predictions import SUFFIXES
     from bflnode.fl.tables.loading import MisfitError
     from bflnode.node.data.prediction_file import PredictionFile
@@ -114,10 +124,12 @@ def model_predict(
     found = find_model(home, **choice)
     refuse_recipe(found, "`model predict`")
     try:
+        names = description(home, found).class_names
+        rule = Threshold.of(threshold, positive, names)
         predictor = choose_predictor(home, found, *wanted)
         schema = _schema(home, found, predictor.dataset)
         samples = _samples(path, predictor, schema, text=text, keep=keep, is_sentence=sentence)
-        predictions = _predictions(predictor, samples, schema, description(home, found).class_names, keep)
+        predictions = _predictions(predictor, samples, schema, names, keep=keep, rule=rule)
         if output is not None:
             parts = (predictions.samples, predictions.prediction, predictions.class_names, predictions.kept)
             PredictionFile(*parts, model=found).write(output)
@@ -133,6 +145,10 @@ def model_predict(
     predictor.warn_of_absent_classes()
     announce_model(found, as_json)
     answer = {**found, **predictor.to_json()}
+    if rule is not None:
+        answer |= {"threshold": rule.probability, "positive": names[rule.label]}
+        if not as_json:
+            click.echo(f"predicting {printable(names[rule.label])} from a probability of {threshold:g} on", err=True)
     if output is not None:
         emit(
             {**answer, "output": str(output), "samples": len(predictions)},
@@ -172,16 +188,21 @@ def _is_file_name(given: str) -> bool:
 
 
 def _predictions(
-    predictor: Predictor, samples: "Unlabelled", schema: "Schema | None", names: tuple[str, ...], keep: tuple[str, ...]
+    predictor: Predictor,
+    samples: "Unlabelled",
+    schema: "Schema | None",
+    names: tuple[str, ...],
+    *,
+    keep: tuple[str, ...],
+    rule: "Threshold | None",
 ) -> "Predictions":
+    from bflnode.fl.decision_rule import prediction_of
     from bflnode.fl.predictions import Predictions
-    from bflnode.fl.training import predict
 
     kept = [samples.rows.table.column(name) for name in keep] if samples.rows is not None else []
     parts = schema.parts if samples.rows is not None and schema is not None else ()
-    network, weights = predictor.model.network, predictor.weights
-    prediction = predict(network, weights, samples.inputs, predictor.prior, is_fitted=predictor.is_fitted, parts=parts)
-    return Predictions(samples, prediction, names, kept)
+    predictor.require_inputs(samples.inputs)
+    return Predictions(samples, prediction_of(predictor.function(), samples.inputs, parts, rule), names, kept)
 
 
 def _schema(home: "Home", found: "learning_types.Model", shard: "Shard | None") -> "Schema | None":
@@ -194,17 +215,26 @@ def _schema(home: "Home", found: "learning_types.Model", shard: "Shard | None") 
 
 
 def _render(predictions: "Predictions") -> None:
-    from bflnode.fl.predictions import reasons_text
+    from bflnode.fl.predictions import reasons_text, rounded_text
 
     samples, kept = predictions.samples, [column.name for column in predictions.kept]
     is_table = samples.rows is not None and bool(samples.rows.columns)
     records = list(islice(predictions.records(), SHOWN_PREDICTIONS))
     notes = ["notes"] if any(record["notes"] for record in records) else []
+    is_numeric = predictions.prediction.values is not None
+    outcome = ["class", "probability", *(["supporting features"] if is_table else [])]
+    if is_numeric:
+        outcome = [f"predicted {predictions.class_names[0]}", *(["largest effects"] if is_table else [])]
     table(
-        [samples.kind, *kept, "class", "probability", *(["supporting features"] if is_table else []), *notes],
+        [samples.kind, *kept, *outcome, *notes],
         [
             (
-                *(record["sample"], *record["kept"].values(), record["name"], percent(record["probability"])),
+                *(record["sample"], *record["kept"].values()),
+                *(
+                    [rounded_text(record["value"], 5)]
+                    if is_numeric
+                    else (record["name"], percent(record["probability"]))
+                ),
                 *([reasons_text(record["reasons"])] if is_table else []),
                 *("; ".join(record["notes"]) for _ in notes),
             )

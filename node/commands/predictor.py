@@ -10,7 +10,8 @@ from .chosen_model import memory_of, own_data, path_of
 from .options import CommandError
 
 if TYPE_CHECKING:
-    from bflnode.fl.samples import LabelledData, Shard
+    from bflnode.fl.decision_rule import ModelFunction
+    from bflnode.fl.samples import Inputs, LabelledData, Shard
     from bflnode.fl.task_model import TaskModel
     from bflnode.node.api import learning_types
     from bflnode.node.config.home import Home
@@ -27,6 +28,7 @@ class Predictor:
         dataset: the local dataset, which supplies the column mapping; None if there is none.
         prior: the data that supplies the label prior; None for no prior.
         is_fitted: whether the model is fine-tuned on `prior`, as for a differentially private task.
+        is_newton: whether the task uses Newton's method, which has its own fine-tuning.
     """
 
     model: "TaskModel"
@@ -35,6 +37,22 @@ class Predictor:
     dataset: "Shard | None"
     prior: "LabelledData | None"
     is_fitted: bool
+    is_newton: bool = False
+
+    def function(self) -> "ModelFunction":
+        """Personalise the model, and return the function from inputs to its outputs."""
+        from bflnode.fl.site_model import SiteModel
+
+        return SiteModel(self.model.network, self.is_newton, self.is_fitted).function(self.weights, self.prior)
+
+    def require_inputs(self, inputs: "Inputs") -> None:
+        """Refuse inputs that are empty or have another shape than the model's."""
+        network = self.model.network
+        if not len(inputs) or inputs.shape[1:] != network.input_shape:
+            raise CommandError(
+                f"inputs of shape {inputs.shape} don't fit {network.id}: "
+                f"give (samples, {', '.join(map(str, network.input_shape))}) with at least one sample"
+            )
 
     def to_json(self) -> dict[str, bool]:
         """The personalisation, for `--json`."""
@@ -63,7 +81,7 @@ def choose_predictor(home: "Home", found: "learning_types.Model", prior: bool | 
     model, path = task_model_of(found), own_data(home, found)
     dataset, local = None, None
     try:
-        dataset = load_shard(path)
+        dataset = load_shard(path, exact=False)
         if found["has_prior"] if prior is None else prior:
             local = require_fit(dataset, path, found).train
     except DatasetError as error:
@@ -77,6 +95,8 @@ def choose_predictor(home: "Home", found: "learning_types.Model", prior: bool | 
             )
             click.echo(f"? the task's dataset {name} {fault} prior", err=True)
     remembered = memory_of(found, is_wanted=bool(memory) if local is None else memory)
+    if found.get("method") == "newton":
+        return Predictor(model, Path(path_of(found)).read_bytes(), False, dataset, local, True, is_newton=True)
     with combined_model(path_of(found), remembered, model) as weights:
         return Predictor(model, bytes(weights), remembered is not None, dataset, local, found["is_private"])
 

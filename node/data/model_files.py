@@ -13,6 +13,7 @@ from bflnode.consensus.rejection import Rejection
 from bflnode.fl.architectures import UnknownArchitecture
 from bflnode.fl.manifest import is_recipe
 from bflnode.fl.model_file import (
+    VALUES,
     ModelDescription,
     ModelFileError,
     described_header,
@@ -23,7 +24,7 @@ from bflnode.fl.samples import DatasetError, numbered_classes
 from bflnode.fl.tables.columns import SchemaError
 from bflnode.fl.tables.schema import Schema
 from bflnode.fl.task_model import TaskModel, manifest_bytes, task_model
-from bflnode.fl.weights import InvalidWeights
+from bflnode.fl.weights import InvalidWeights, parse, serialize
 from bflnode.node.api.errors import InspectionError, missing_manifest
 
 from .datasets import summary
@@ -71,6 +72,7 @@ def as_program(
     *,
     is_fitted: bool = False,
     personalised: bytes | None = None,
+    is_newton: bool = False,
 ) -> bytes:
     """The file of a program that runs without bflnode; see `fl.standalone`.
 
@@ -80,12 +82,14 @@ def as_program(
         prior: data whose label prior predicts with the model.
         is_fitted: see `fl.training.evaluate`.
         personalised: weights to use instead of those in the file.
+        is_newton: the task uses Newton's method, so `prior` fine-tunes the weights.
 
     Raises:
         ValueError: the file is no such model, or a package is missing.
     """
     from bflnode.fl.encoders import load_encoder
     from bflnode.fl.standalone import FromImages, FromRows, FromTokens, program_file
+    from bflnode.fl.sums.local import fine_tuned
     from bflnode.fl.training import predicting
 
     weights, description = checked_model(content)
@@ -94,7 +98,10 @@ def as_program(
     model = task_model(description.architecture, description.manifest.encode())
     chosen, preprocessing = model.network, model.manifest.preprocessing
     encoder = None if preprocessing.encoder is None else load_encoder(preprocessing.encoder)
-    module = predicting(chosen, personalised or weights, prior, is_fitted=is_fitted)
+    weights = personalised or weights
+    if is_newton and prior is not None:
+        weights = serialize(fine_tuned(parse(weights, chosen.table), prior))
+    module = predicting(chosen, weights, None if is_newton else prior, is_fitted=is_fitted)
     about: dict[str, Any] = {"id": description.id, "classes": description.class_names}
     about["is_personalised"] = prior is not None
     if encoder is not None:
@@ -112,6 +119,8 @@ def as_program(
     schema = Schema.from_bytes(description.schema.encode())
     about["input"] = "float32 (rows, columns): numbers, zero-based category indices, NaN for missing values"
     about["columns"] = schema.to_document()["columns"]
+    if schema.numeric_target is not None:
+        about |= {"classes": (), "target": schema.target, "output": VALUES}
     return program_file(FromRows(module, schema), form, about)
 
 

@@ -11,7 +11,8 @@ from pathlib import Path
 
 import trio
 
-from bflnode.consensus.economy.terms import NO_BLOB, Terms, manifest_id
+from bflnode.consensus.economy.sum_terms import Method
+from bflnode.consensus.economy.terms import NO_BLOB, Terms, manifest_id, sums_of
 from bflnode.consensus.task import TaskSpecification
 from bflnode.consensus.transaction import Slot
 from bflnode.consensus.types import BlobId
@@ -55,6 +56,9 @@ class Controls:
 
     def note(self, trained: Trained) -> None:
         """A COMMIT has been sent: measure that round when there is time."""
+        sums = sums_of(trained.terms)
+        if sums is not None and sums.method is not Method.MEAN:  # see `scoring`
+            return
         try:
             self._send.send_nowait(trained)
         except trio.WouldBlock:

@@ -15,6 +15,7 @@ import trio
 from bflnode.consensus.keys import account_text
 from bflnode.consensus.transaction import MAX_AGGREGATE_BYTES, Transaction
 from bflnode.consensus.types import BlobId, Hash
+from bflnode.fl.tables.schema import MAX_BYTES as MAX_SCHEMA_BYTES
 from bflnode.node.api import chain_types, learning_types
 from bflnode.node.api.errors import InspectionError, ParameterError
 from bflnode.node.api.learning_types import Json
@@ -338,6 +339,11 @@ class RpcMethods:
 
     async def _fetch(self, found: learning_types.Model) -> None:
         """Have a model that isn't here sent by peers, as far as that is quick, and note where its file is."""
+        if found["schema"] and not found["schema_path"]:
+            schema = BlobId(bytes.fromhex(found["schema"]))
+            with trio.move_on_after(RESULT_PATIENCE_S):
+                if await self._node.exchange.attempt(schema, max_bytes=MAX_SCHEMA_BYTES):
+                    found["schema_path"] = str(self._node.blobs.path(schema).absolute())
         if found["is_stored"]:
             return
         model = known_model(self._node.blobs, self._inspector.resolve_task(found["task"]))

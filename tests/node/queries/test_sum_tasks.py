@@ -56,8 +56,7 @@ def test_an_analysis_shows_its_cohort_and_is_never_served(tmp_path, capsys):
     with open_reader(home_of(tmp_path / "home", harness, REQUESTER)) as reader:
         render_task(reader.task())
         assert reader.status()["settled_rounds"] == 1
-        with pytest.raises(InspectionError, match="only analyses"):
-            reader.model()
+        assert reader.model()["task_name"] != "order"
         with pytest.raises(InspectionError, match="is an analysis and has no model"):
             reader.model(task="order")
     shown = " ".join(capsys.readouterr().out.split())

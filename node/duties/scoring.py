@@ -1,0 +1,197 @@
+"""Fetches the final model of each task that this node took part in, and evaluates the models of tabular tasks.
+
+It follows the chain instead of the node's duties: no duty comes after the last round, and a node may have been offline.
+"""
+
+import logging
+from collections.abc import Iterator
+from dataclasses import replace
+from pathlib import Path
+
+import trio
+
+from bflnode.consensus.duties import last_part
+from bflnode.consensus.economy.book import settled_rounds
+from bflnode.consensus.economy.terms import NO_BLOB, is_analysis, sums_of
+from bflnode.consensus.economy.turns import task_index
+from bflnode.consensus.rejection import Rejection
+from bflnode.consensus.tables import PARTICIPANTS, SETTLED, all_tasks, participant_key, settled_key
+from bflnode.consensus.task import SettledRound, Task, TaskStatus
+from bflnode.consensus.types import BlobId, Hash
+from bflnode.fl.comparison import Score
+from bflnode.fl.interpolation import MEMORY
+from bflnode.fl.metrics import Metrics
+from bflnode.fl.samples import DatasetError
+from bflnode.fl.sums.task import NEWTON
+from bflnode.fl.tables.schema import MAX_BYTES as MAX_SCHEMA_BYTES
+from bflnode.node.config.home import HomeError
+from bflnode.node.data.datasets import summary
+from bflnode.node.privacy.guarantee import epsilon_asked
+from bflnode.node.queries.sum_tasks import method_name
+from bflnode.node.state.chain import Chain
+from bflnode.node.workers.aggregation_jobs import has_prior
+from bflnode.node.workers.trainer import JobError, Trainer, TrainerError
+from bflnode.node.workers.worker_protocol import CompareJob, CompareResult, Memory
+from bflnode.storage.errors import MissingError, QuotaError
+
+from .context import Tools
+
+_log = logging.getLogger(__name__)
+
+PAUSE_S, MAX_PAUSE_S = 0.2, 10.0
+"""Minimum time between two checks. While a model is unavailable, the pause doubles up to the maximum."""
+
+MAX_BACKLOG = 16
+"""Earlier rounds that are still evaluated when rounds are quicker than their evaluation."""
+
+LARGE_DATASET_BYTES = 2**25
+"""With a larger dataset only the latest round is evaluated, so that the final result is not delayed."""
+
+MAX_FAILURES = 3
+"""Lost trainer processes per round before its evaluation is given up: it may need more memory than there is."""
+
+_ENDED = (TaskStatus.VALUING, TaskStatus.DONE, TaskStatus.CANCELLED)
+
+
+class Scorer:
+    """Evaluates every round of Newton's method, and the last round of other tabular tasks.
+
+    Args:
+        chain: says which models there are.
+        tools: the node's stores and its trainer.
+        background: the low-priority trainer. Without it the node's trainer is used, and no baseline is fitted.
+        test_set: the global test set, if the node has one.
+    """
+
+    def __init__(self, chain: Chain, tools: Tools, background: Trainer | None, test_set: Path | None = None) -> None:
+        self._chain = chain
+        self._tools = tools
+        self._gate = tools.open_gate()
+        self._background = background
+        self._test_set = test_set
+        self._done: dict[Hash, int] = {}
+        self._failures = 0
+        self._last: tuple[CompareJob, CompareResult] | None = None
+
+    async def run(self) -> None:
+        """Follow the chain until cancelled."""
+        pause_s = PAUSE_S
+        while True:
+            changed = self._chain.changed
+            is_complete = await self.catch_up()
+            pause_s = PAUSE_S if is_complete else min(2 * pause_s, MAX_PAUSE_S)
+            await trio.sleep(pause_s)
+            if is_complete:
+                await changed.wait()
+
+    async def catch_up(self) -> bool:
+        """Fetch and evaluate what is new; False if something has to be tried again."""
+        is_complete = True
+        for task, last, model in list(self._pending()):
+            try:
+                if not await self._fetch(task, model):
+                    is_complete = False
+                    continue
+                await self._evaluate(task, last, model)
+            except (TrainerError, DatasetError, HomeError, MissingError, QuotaError, Rejection, OSError) as error:
+                _log.warning("round %d of task %s is not evaluated: %s", last, task.id.hex()[:12], error)
+                self._failures += 1
+                is_transient = isinstance(error, TrainerError) and not isinstance(error, JobError)
+                if is_transient and self._failures < MAX_FAILURES:
+                    is_complete = False
+                    continue
+            self._done[task.id], self._failures = last, 0
+        return is_complete
+
+    def _pending(self) -> Iterator[tuple[Task, int, BlobId]]:
+        """Tasks with a new model for this node, the number of their last round, and that model."""
+        state = self._chain.tree
+        for task in all_tasks(state):
+            is_wanted = task.status in _ENDED or method_name(task) == NEWTON
+            if not is_wanted or is_analysis(task.terms) or self._done.get(task.id) == task.round:
+                continue
+            is_closed = task.terms is not None and task.status in (TaskStatus.DONE, TaskStatus.CANCELLED)
+            if is_closed and task.id not in task_index(state).ended:  # peers have pruned its files
+                continue
+            participant = PARTICIPANTS.get(state, participant_key(task.id, self._tools.key.account))
+            if participant is not None and (last := settled_rounds(state, task)) > self._done.get(task.id, 0):
+                yield task, last, participant.base
+
+    async def _fetch(self, task: Task, model: BlobId) -> bool:
+        exchange, schema = self._tools.exchange, NO_BLOB if task.terms is None else task.terms.schema
+        if not await exchange.attempt(model, max_bytes=task.specification.model_bytes):
+            return False
+        return schema == NO_BLOB or await exchange.attempt(schema, max_bytes=MAX_SCHEMA_BYTES)
+
+    async def _evaluate(self, task: Task, last: int, model: BlobId) -> None:
+        if task.terms is None or task.terms.schema == NO_BLOB or self._unscored(task, last) is None:
+            return
+        job, has_backlog = await trio.to_thread.run_sync(self._job, task, self._remembered(task))
+        first = max(self._done.get(task.id, 0) + 1, last - MAX_BACKLOG) if has_backlog else last
+        for number in range(first, last + 1):
+            settled = self._unscored(task, number)
+            if settled is not None and number == last:
+                await self._record(job, settled, model)
+            elif settled and settled.aggregation and self._tools.blobs.has(settled.aggregation.outputs[-1]):
+                await self._record(job, settled, settled.aggregation.outputs[-1])
+
+    def _unscored(self, task: Task, number: int) -> SettledRound | None:
+        settled = SETTLED.get(self._chain.tree, settled_key(task.id, number))
+        return settled if settled and self._tools.journal.entry(settled.slot).comparison is None else None
+
+    def _remembered(self, task: Task) -> BlobId | None:
+        """The node's last trained model, if its predictions average with that."""
+        if epsilon_asked(task.terms) or sums_of(task.terms) or not has_prior(task.specification):
+            return None
+        part = last_part(self._chain.tree, task, self._tools.key.account)
+        return part.revealed.model if part and part.revealed and self._tools.blobs.has(part.revealed.model) else None
+
+    def _job(self, task: Task, remembered: BlobId | None) -> tuple[CompareJob, bool]:
+        """A task's job without its model, and whether earlier rounds are evaluated too. Reads files."""
+        specification, binding = task.specification, self._gate.ledger.binding(task.id.hex())
+        path = self._gate.store.path(binding.dataset) if binding and binding.dataset else self._tools.shard
+        if misfit := summary(path).misfit(specification, task.terms):
+            raise DatasetError(f"{path} {misfit}")
+        is_newton, is_private, test_set = method_name(task) == NEWTON, epsilon_asked(task.terms) > 0, self._test_set
+        has_test_set = is_newton and test_set is not None and not summary(test_set).misfit(specification, task.terms)
+        job = CompareJob(
+            specification.architecture,
+            "",
+            str(path),
+            is_newton=is_newton,
+            is_fitted=is_private,
+            is_personalised=is_newton or is_private or has_prior(specification),
+            has_baseline=self._background is not None,
+            memory=None if remembered is None else Memory(str(self._tools.blobs.path(remembered)), MEMORY),
+            test_set_path=str(test_set) if has_test_set else None,
+        )
+        return job, is_newton and path.stat().st_size < LARGE_DATASET_BYTES
+
+    async def _record(self, job: CompareJob, settled: SettledRound, model: BlobId) -> None:
+        base = settled.clients[0].base
+        before = await self._compare(job, base) if job.is_newton and self._tools.blobs.has(base) else None
+        after = await self._compare(job, model)
+        stages = _stages(before, after) if job.is_newton else {}
+        self._tools.journal.update(settled.slot, comparison=after.comparison, **stages)
+
+    async def _compare(self, job: CompareJob, model: BlobId) -> CompareResult:
+        job = replace(job, model_path=str(await trio.to_thread.run_sync(self._tools.blobs.path, model)))
+        if self._last is None or self._last[0] != job:  # a round's base is the output of the round before
+            self._last = job, await (self._background or self._tools.trainer).run(job)
+        return self._last[1]
+
+
+def _stages(before: CompareResult | None, after: CompareResult) -> dict[str, object]:
+    """The journal fields that training fills in other tasks: the fine-tuned model before and after a round."""
+    if after.fine_tuned is None:  # a numeric target has only named metrics
+        scores = {"post": after.comparison.fine_tuned, "control": after.comparison.local_only}
+        scores["received"] = None if before is None else before.comparison.fine_tuned
+        return {"reported": {stage: _numeric_metrics(score) for stage, score in scores.items() if score}}
+    stages = {"received": before.fine_tuned if before else None, "post": after.fine_tuned, "control": after.local_only}
+    accuracies = {f"{stage}_accuracy": found.accuracy for stage, found in stages.items() if found}
+    return {**stages, **accuracies, "global_accuracy": before.global_accuracy if before else None}
+
+
+def _numeric_metrics(score: Score) -> Metrics:
+    named = {"rmse": score.rmse, "r2": score.r2, "loss": score.loss}
+    return {name: value for name, value in named.items() if value is not None}

@@ -29,6 +29,7 @@ from bflnode.node.duties.context import Tools
 from bflnode.node.duties.local_baseline import Controls
 from bflnode.node.duties.requester import SealKeys
 from bflnode.node.duties.runner import DutyRunner
+from bflnode.node.duties.scoring import Scorer
 from bflnode.node.keys.async_signing import KeyWatch, asked
 from bflnode.node.keys.private_files import close_to_others
 from bflnode.node.p2p.addresses import host_part
@@ -200,11 +201,13 @@ class Node:
             device=training.device,
             time_ms=lambda: self.agreement.moment.chain_ms,
         )
-        controls = None
+        controls, background, test_set = None, None, None
         if training.enabled and training.control:
             starter = worker_starter(training.threads, CONTROL_NICENESS)
             test_set = self.home.test_set if self.home.test_set.exists() else None
-            controls = Controls(tools, make_trainer(self.home.run / "control", starter, stack), test_set)
+            background = make_trainer(self.home.run / "control", starter, stack)
+            controls = Controls(tools, background, test_set)
+        self.scorer = Scorer(self.chain, tools, background, test_set)
         return DutyRunner(
             self.chain,
             self.relay,
@@ -251,6 +254,7 @@ class Node:
             nursery.start_soon(self.synchroniser.run)
             nursery.start_soon(self.relay.run)
             nursery.start_soon(self.participant.run)
+            nursery.start_soon(self.scorer.run)
             nursery.start_soon(keep_manifests, self.chain, self.exchange)
             nursery.start_soon(self.peers.run)
             nursery.start_soon(self.snapshots.run)

@@ -13,6 +13,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Protocol
 
+from bflnode.consensus.economy.terms import NO_BLOB, is_analysis
 from bflnode.fl.file_tree import Progress
 from bflnode.node.api.client import RpcClient
 from bflnode.node.api.errors import RpcError, UnreachableError
@@ -185,13 +186,18 @@ def _has_ended(found: NodeStatus) -> bool:
 
 def _wait_for_measurements(testnet: Testnet) -> None:
     """Wait until every node has measured its last round, if it measures at all."""
-    if testnet.options.control:
+    terms = testnet.homes[0].load_genesis().tasks[0].terms
+    is_tabular = terms is not None and terms.schema != NO_BLOB
 
-        def is_measured() -> bool | None:
-            latest = [found.status and found.status["accuracy"] for found in processes.statuses(testnet)]
-            return True if all(entry is None or entry["control_accuracy"] is not None for entry in latest) else None
+    def has_measured(found: NodeStatus) -> bool:
+        if found.status is None or (entry := found.status["accuracy"]) is None or not found.status["settled_rounds"]:
+            return True
+        if is_tabular and (entry["comparison"] is None or entry["number"] < found.status["settled_rounds"]):
+            return entry["number"] > found.status["settled_rounds"] and entry["loss"] is not None  # a void last round
+        return not testnet.options.control or entry["loss"] is None or entry["control_accuracy"] is not None
 
-        processes.poll(is_measured, MEASURING_DEADLINE_S)
+    if not is_analysis(terms):
+        processes.poll(lambda: all(map(has_measured, processes.statuses(testnet))) or None, MEASURING_DEADLINE_S)
 
 
 def _report(testnet: Testnet, client: LauncherClient) -> dict[str, Any]:

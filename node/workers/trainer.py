@@ -24,6 +24,8 @@ from .worker_protocol import (
     AggregateResult,
     CoalitionsJob,
     CoalitionsResult,
+    CompareJob,
+    CompareResult,
     EvaluateJob,
     EvaluateResult,
     Hello,
@@ -187,6 +189,8 @@ class Trainer:
     async def run(self, job: OwnProbeJob, on_progress: OnProgress | None = None) -> OwnProbeResult: ...
     @overload
     async def run(self, job: EvaluateJob, on_progress: OnProgress | None = None) -> EvaluateResult: ...
+    @overload
+    async def run(self, job: CompareJob, on_progress: OnProgress | None = None) -> CompareResult: ...
     @overload
     async def run(self, job: PredictJob, on_progress: OnProgress | None = None) -> PredictResult: ...
     @overload

@@ -27,6 +27,7 @@ from .job_files import combined_model, mapped_models, read_prior, read_samples, 
 from .learners import DEVICES as DEVICES
 from .learners import Report as Report
 from .learners import learner_for
+from .scoring_jobs import run_comparison
 from .statistic_jobs import run_statistic
 from .sum_jobs import run_sum, run_sum_coalitions
 from .worker_protocol import (
@@ -35,6 +36,7 @@ from .worker_protocol import (
     AggregateResult,
     CoalitionsJob,
     CoalitionsResult,
+    CompareJob,
     EvaluateJob,
     InitialModelJob,
     InitialModelResult,
@@ -96,6 +98,8 @@ def run_job(job: Job, report: Report, threads: int) -> Result:
             return _own_probe(job)
         case EvaluateJob():
             return learner_for(job).evaluate(job)
+        case CompareJob():
+            return run_comparison(job)
         case PredictJob():
             return _predict(job)
         case InitialModelJob():

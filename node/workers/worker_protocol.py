@@ -17,6 +17,7 @@ Here are the messages alone; `worker` runs jobs, `trainer` is the node's side.
 from dataclasses import dataclass, field
 from enum import StrEnum
 
+from bflnode.fl.comparison import CalibrationBin, Comparison, Score
 from bflnode.fl.evaluation import Evaluation
 from bflnode.fl.recipes.installation import Installation
 from bflnode.fl.sums.task import SumTask
@@ -340,6 +341,31 @@ class EvaluateResult:
 
 
 @dataclass(frozen=True, slots=True)
+class CompareJob:
+    """Evaluate a tabular model, its personalised form and the local-only baseline; see `fl.site_model`."""
+
+    architecture_id: str
+    model_path: str
+    shard_path: str
+    is_newton: bool
+    is_fitted: bool
+    is_personalised: bool
+    has_baseline: bool
+    memory: Memory | None = None
+    test_set_path: str | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class CompareResult:
+    """The comparison. A classifier also has full evaluations, and the global model's accuracy on the test set."""
+
+    comparison: Comparison
+    fine_tuned: Evaluation | None = None
+    local_only: Evaluation | None = None
+    global_accuracy: float | None = None
+
+
+@dataclass(frozen=True, slots=True)
 class PredictJob:
     """Classify a person's samples: an .npz whose `inputs` are (samples, channels, height, width), or one image.
 
@@ -441,6 +467,7 @@ Job = (
     | UnsettledJob
     | OwnProbeJob
     | EvaluateJob
+    | CompareJob
     | PredictJob
     | InitialModelJob
     | StatisticJob
@@ -455,6 +482,7 @@ Result = (
     | UnsettledResult
     | OwnProbeResult
     | EvaluateResult
+    | CompareResult
     | PredictResult
     | InitialModelResult
     | StatisticResult
@@ -527,6 +555,7 @@ WORKER_MESSAGES: ProcessMessages[WorkerMessage] = ProcessMessages(
     *(LookAhead, Memory, TrainJob, RuleSettings, AggregateJob, PublicProbe, ProbeSamples, MatrixJob, UpdateMatrixJob),
     *(Noise, UnsettledJob, UnsettledResult, OwnProbeJob, EvaluateJob, PredictJob),
     *(InitialModelJob, TrainResult, AggregateResult, MatrixResult, OwnProbeResult, EvaluateResult, PredictResult),
+    *(CompareJob, CompareResult, Comparison, Score, CalibrationBin),
     *(InitialModelResult, WarmUpJob, WarmUpResult, Hello, RunJob, Progress, JobDone, JobRefused),
     *(ValuedClient, CoalitionsJob, CoalitionsResult, Evaluation, RecipeRun, Installation),
     *(SumTask, SumRound, SumJob, SumResult, StatisticJob, StatisticResult),

@@ -14,6 +14,7 @@ from bflnode.fl.samples import DatasetError, printable
 
 from . import guessing
 from .answers import NOTHING_ANSWERED, Answers
+from .code_hints import check_hints
 from .coding import CodingCheck, target_values
 from .columns import CategoryColumn, NumberColumn, SchemaColumn, comparable
 from .derived import operands
@@ -84,6 +85,8 @@ def checked(table: Table, schema: Schema, answers: Answers = NOTHING_ANSWERED) -
             is_numeric = isinstance(column, NumberColumn)
             about_values += check_numbers(table, found, schema, answers) if is_numeric else coding.levels(found)
             about_values += _ambiguous_markers(table, column.name, found.own, answers)
+    asked = {finding.column for finding in about_values if finding.is_serious}
+    about_values += [finding for finding in check_hints(table, schema, answers) if finding.column not in asked]
     # A suggestion for a guessed column becomes safe only after the guess is confirmed.
     findings += [replace(one, is_safe=False) if one.column in lost else one for one in about_values]
     findings.sort(key=lambda finding: not finding.is_serious)

@@ -52,6 +52,9 @@ class NumberColumn:
         has_indicator: whether "is missing" is an input of its own.
         transform: `ASINH` to apply that function between standardising and clipping; empty for none.
         source: an expression (see `derived`) that computes the column if a table has none of this name.
+        suspect: numbers that may be missing value codes. They count as real values, and checks ask about them.
+        codes: the lowest and highest value, if the values may be integer codes; see `code_hints`.
+        rises_with: the class that goes with higher values; see `code_hints`.
     """
 
     name: str
@@ -64,6 +67,9 @@ class NumberColumn:
     has_indicator: bool = False
     transform: str = ""
     source: str = ""
+    suspect: tuple[float, ...] = ()
+    codes: tuple[int, ...] = ()
+    rises_with: str = ""
 
     def __post_init__(self) -> None:
         check_name(self.name)
@@ -75,7 +81,7 @@ class NumberColumn:
             if not operands(self.source):
                 raise SchemaError(f'has the source {self.source!r}: write "COLUMN[1]" or "years(COLUMN, COLUMN)"')
         numbers = [self.centre, self.scale, *self.missing, *(end for end in (self.low, self.high) if end is not None)]
-        if not all(map(math.isfinite, numbers)):
+        if not all(map(math.isfinite, [*numbers, *self.suspect])):
             raise SchemaError("has a number that isn't finite: correct it")
         if self.scale <= 0:
             raise SchemaError(
@@ -110,7 +116,9 @@ class NumberColumn:
             scale=self.scale,
             transform=self.transform or None,
             missing=self.missing,
+            suspect=self.suspect or None,
             indicator=self.has_indicator,
+            **_hints(self),
         )
 
 
@@ -127,12 +135,16 @@ class CategoryColumn:
             without it they count as missing.
         missing: values that stand for a gap.
         has_indicator: whether "is missing" is an input of its own.
+        codes: the lowest and highest numeric level, if every large site should have the lowest; see `code_hints`.
+        rises_with: the class that goes with higher numeric levels; see `code_hints`.
     """
 
     name: str
     levels: tuple[str, ...]
     missing: tuple[str, ...] = ()
     has_indicator: bool = False
+    codes: tuple[int, ...] = ()
+    rises_with: str = ""
 
     def __post_init__(self) -> None:
         check_name(self.name)
@@ -150,7 +162,7 @@ class CategoryColumn:
 
     def to_document(self) -> Document:
         """Its entry, without the name."""
-        return _without_defaults(levels=self.levels, missing=self.missing, indicator=self.has_indicator)
+        return _without_defaults(levels=self.levels, missing=self.missing, indicator=self.has_indicator, **_hints(self))
 
 
 SchemaColumn = NumberColumn | CategoryColumn
@@ -204,10 +216,10 @@ def read_column(name: str, entry: object) -> SchemaColumn:
     has_indicator = entry.get("indicator", False)
     if not isinstance(has_indicator, bool):
         raise SchemaError(f"has the indicator {has_indicator!r}: write true or false")
-    missing = _list(entry, "missing")
+    missing, hints = _list(entry, "missing"), _read_hints(entry)
     if "levels" in entry:
         levels, codes = (tuple(map(text_of, values)) for values in (_list(entry, "levels"), missing))
-        return CategoryColumn(name=name, levels=levels, missing=codes, has_indicator=has_indicator)
+        return CategoryColumn(name=name, levels=levels, missing=codes, has_indicator=has_indicator, **hints)
     return NumberColumn(
         name=name,
         unit=_text(entry, "unit"),
@@ -218,7 +230,9 @@ def read_column(name: str, entry: object) -> SchemaColumn:
         centre=_number(entry, "centre") or 0.0,
         scale=_number({"scale": 1, **entry}, "scale") or 0.0,
         missing=tuple(_finite("missing", code) for code in missing),
+        suspect=tuple(_finite("suspect", code) for code in _list(entry, "suspect")),
         has_indicator=has_indicator,
+        **hints,
     )
 
 
@@ -276,8 +290,22 @@ def refuse_twins(names: Iterable[str], what: str) -> None:
         seen.add(comparable(name))
 
 
-_NUMERIC = ("unit", "low", "high", "centre", "scale", "transform", "source")
-_COMMON = ("missing", "indicator")
+_NUMERIC = ("unit", "low", "high", "centre", "scale", "transform", "source", "suspect")
+_COMMON = ("missing", "indicator", "codes", "rises_with")
+
+
+def _hints(column: SchemaColumn) -> Document:
+    return {"codes": column.codes or None, "rises_with": column.rises_with or None}
+
+
+def _read_hints(entry: Mapping[str, object]) -> Document:
+    codes, rises_with = _list(entry, "codes"), _text(entry, "rises_with")
+    whole = [code for code in codes if type(code) is int and abs(code) < MAX_WHOLE]
+    if codes and (len(codes) != 2 or codes != sorted(set(whole))):
+        raise SchemaError("has invalid codes: give the lowest and the highest integer, such as [0, 4]")
+    if rises_with:
+        check_name(rises_with, MAX_CLASS_NAME)
+    return {"codes": tuple(whole), "rises_with": rises_with}
 
 
 def _indicator(column: SchemaColumn) -> tuple[str, ...]:

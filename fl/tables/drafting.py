@@ -19,10 +19,12 @@ from bflnode.fl.samples import MAX_CLASS_NAME, DatasetError, printable
 from . import semantics
 from .answers import NOTHING_ANSWERED
 from .cells import match_key
+from .code_hints import with_hints
 from .columns import ASINH, MAX_NAME, CategoryColumn, NumberColumn, SchemaColumn, TargetClass, comparable, text_of
+from .draft_options import AUTOMATIC, DraftOptions
 from .findings import are_many
 from .gaps import codes_among
-from .leakage import leakage_warning
+from .leakage import leakage_warning, numeric_leakage_warning
 from .number_checks import is_likely_code
 from .persons import MAX_CATEGORY_VALUES, MIN_PERSONS, count_persons, is_personal, likely_persons
 from .schema import LATEST_VERSION, Schema
@@ -42,7 +44,13 @@ MAX_LEVELS = 30
 """Levels of a category that are worth an input each."""
 
 MAX_CLASSES = 20
-"""Different values of a target that are taken for classes; with more, it must be cut."""
+"""Different values of a target that are taken for classes; more numbers make it a numeric target."""
+
+MAX_ANALYSIS_LEVELS = 100
+"""Levels of a covariate in an analysis, each of which gets a coefficient."""
+
+MAX_OUTCOME_SPREADS = 4
+"""An outcome's scale is its standard deviation up to so many robust spreads, which limits the effect of outliers."""
 
 GAP_SHARE = 0.05
 """From this share of gaps on, "is missing" becomes an input."""
@@ -66,15 +74,21 @@ DRAFT_WARNING = (
 
 _NAME_OR_NUMBER = re.compile(r"[A-ZÀ-Þ][^\W\d]*(?:[-,.' ]+[A-ZÀ-Þ][^\W\d]*)+|\S*\d{4}\S*|\S+@\S+")
 
+_NAMES_RARE_VALUE = f"lists a value that fewer than {MIN_ROWS} persons have: check that you may share it"
+
+_EVENT = re.compile(r"dead|death|deceased|died|event|fail\w*|relapsed?|recur\w*|progress\w*|ja?|tot|verstorben")
+
 _TITLE = f"""\
 # The schema shared by all sites. Correct it, then give every site the same file.
 # Drafted from one site's table without noise: this file is outside the differential privacy guarantee.
 # Numbers are rounded, and values that fewer than {MIN_ROWS} persons have are not named (rows, if no column identifies
-# the person). Review every level and range before you share it.
+# the person), except in a draft for an analysis. Review every level and range before you share it.
 # - Each class lists its target values: ill = [1, 2, 3], or no = ["no", "nein"], or high = {{ at_least = 7 }}.
 # - Numeric levels were read as categorical codes. For a numeric column, write centre and scale instead.
 # - Add units where numbers have one, such as unit = "mg/dl": other sites are then warned if theirs differ.
 # - Extreme values are clipped. Add low and high only for impossible values, which then count as missing.
+# - Numbers under `suspect` count as real values. Rename the key to `missing` if they are missing value codes.
+# - `codes` and `rises_with` (the class that goes with higher values) only detect other codings. You may remove them.
 
 """
 
@@ -105,7 +119,14 @@ class Draft:
         return _TITLE + schema_text(self.schema, self.remarks) + "\n".join(end)
 
 
-def drafted(table: Table, target: str, cuts: Sequence[float] = (), names: Sequence[str] = ()) -> Draft:
+def drafted(
+    table: Table,
+    target: str,
+    cuts: Sequence[float] = (),
+    names: Sequence[str] = (),
+    *,
+    options: DraftOptions = AUTOMATIC,
+) -> Draft:
     """A schema that fits a table.
 
     Args:
@@ -113,49 +134,120 @@ def drafted(table: Table, target: str, cuts: Sequence[float] = (), names: Sequen
         target: the column to predict.
         cuts: numbers at which a numeric target is cut into classes.
         names: of the classes, in order; by their values when empty.
+        options: the kind of target, and the input columns.
 
     Raises:
         DatasetError: there is no such column, or it can't be cut into classes.
     """
+    table = table.in_units(stored=False)
     wanted = table.column(target)
     if wanted.name == table.unit:
         raise DatasetError(f"{wanted.name} is the target: give --unit the column that identifies the person")
-    persons = likely_persons(table)
+    options, persons = options.resolve(table, target), likely_persons(table)
     remarks: dict[str, str] = {}
     left_out: dict[str, str] = {}
-    classes = _cut(table, wanted, sorted(set(cuts))) if cuts else _classes(table, wanted, remarks, persons)
+    classes, numeric_target, time = tuple[TargetClass, ...](), None, None
+    if _is_regression(wanted, options, has_classes=bool(cuts or names or options.time)):
+        numeric_target = drafted_outcome(table, wanted.name, remarks, persons)
+        if options.regression is None:
+            _remark(remarks, wanted.name, "drafted as a numeric target (regression); for classes, give --cut")
+    elif cuts:
+        classes = _cut(table, wanted, sorted(set(cuts)))
+    else:
+        classes = _classes(table, wanted, remarks, persons, 1 if options.for_analysis else MIN_ROWS)
     if names:
         if len(names) != len(classes):
             found = ", ".join(one.name for one in classes)
             raise DatasetError(f"{wanted.name} has {len(classes)} classes, not {len(names)}: give names for {found}")
         classes = tuple(replace(one, name=name) for one, name in zip(classes, names, strict=True))
-    columns, values = _inputs(table, wanted, persons, remarks, left_out)
+    if options.time:
+        classes, time = _event_last(wanted.name, classes), drafted_outcome(table, options.time, remarks, persons)
+        event = f"{wanted.name} = {classes[1].name}"
+        _remark(remarks, time.name, f"the time until the event {event}; if that means censored, swap the classes")
+    columns, values = _inputs(table, wanted, persons, options, remarks=remarks, left_out=left_out)
     if not columns:
         reasons = "".join(f"; {printable(name)} {why}" for name, why in list(left_out.items())[:3])
         raise DatasetError(f"{table.path} has no column besides {wanted.name!r} to predict it from{reasons}")
-    schema = Schema(target=wanted.name, classes=classes, columns=tuple(columns), version=LATEST_VERSION)
+    schema = Schema(
+        target=wanted.name,
+        classes=classes,
+        columns=tuple(columns),
+        version=LATEST_VERSION,
+        numeric_target=numeric_target,
+        time=time,
+    )
     table = replace(table, parsed=values)
+    for name, warning in _leakage_warnings(table, schema).items():
+        if warning:
+            _remark(remarks, name, warning)
+    remarks = {name: text for name, text in remarks.items() if name not in left_out}
+    return Draft(with_hints(schema, table), remarks, left_out)
+
+
+def _leakage_warnings(table: Table, schema: Schema) -> dict[str, str]:
+    inputs = (translated(table, column, NOTHING_ANSWERED) for column in schema.columns)
+    if schema.numeric_target is not None:
+        target = translated(table, schema.numeric_target, NOTHING_ANSWERED)
+        return {found.column.name: numeric_leakage_warning(found, target) for found in inputs}
     labels, _ = translated_labels(table, schema, NOTHING_ANSWERED)
-    for column in columns:
-        if warning := leakage_warning(translated(table, column, NOTHING_ANSWERED), labels, wanted.name):
-            _remark(remarks, column.name, warning)
-    return Draft(schema, {name: text for name, text in remarks.items() if name not in left_out}, left_out)
+    return {found.column.name: leakage_warning(found, labels, schema.target) for found in inputs}
+
+
+def _is_regression(target: Column, options: DraftOptions, *, has_classes: bool) -> bool:
+    if options.regression and has_classes:
+        raise DatasetError("regression has no classes and no survival time: omit --cut, --classes and --time")
+    if options.regression is not None or has_classes:
+        return bool(options.regression)
+    if target.numbers is None or target.is_date or semantics.is_code(target):
+        return False
+    return len(np.unique(target.numbers[~np.isnan(target.numbers)])) > MAX_CLASSES
+
+
+def drafted_outcome(table: Table, name: str, remarks: dict[str, str], persons: NDArray[np.uint64]) -> NumberColumn:
+    """Draft a numeric target or a survival time; raises `DatasetError` if the column cannot be one."""
+    own = semantics.with_numeric_labels(semantics.with_limits(table.column(name), table.structure.likely_decimal))
+    if own.numbers is None or own.is_date:
+        kind = "dates" if own.is_date else "text values"
+        raise DatasetError(f"{table.path}: {own.name} has {kind}: name a numeric column, such as a duration in days")
+    column = _number(own, remarks, persons)
+    if isinstance(column, str):
+        raise DatasetError(f"{table.path}: {own.name} {column}: draft from a larger site")
+    numbers = own.numbers[(np.abs(own.numbers) <= MAGNITUDES[1]) & ~np.isin(own.numbers, column.suspect)]
+    deviation = float(numbers.std()) if len(numbers) else 0.0
+    scale = _round_number(min(max(deviation, column.scale), MAX_OUTCOME_SPREADS * column.scale))
+    return replace(column, scale=scale, transform="", has_indicator=False)
+
+
+def _event_last(target: str, classes: tuple[TargetClass, ...]) -> tuple[TargetClass, ...]:
+    if len(classes) != 2:
+        raise DatasetError(
+            f"{target} has {len(classes)} classes, but survival data needs two, censored and event: give --cut, or "
+            "name the event indicator as --target"
+        )
+    return tuple(sorted(classes, key=lambda one: _EVENT.fullmatch(comparable(one.name)) is not None))
 
 
 def _inputs(
-    table: Table, target: Column, persons: NDArray[np.uint64], remarks: dict[str, str], left_out: dict[str, str]
+    table: Table,
+    target: Column,
+    persons: NDArray[np.uint64],
+    options: DraftOptions,
+    *,
+    remarks: dict[str, str],
+    left_out: dict[str, str],
 ) -> tuple[list[SchemaColumn], dict[str, Column]]:
     """Draft the input columns, and return their values by name; fills in `remarks` and `left_out`."""
     columns, values = list[SchemaColumn](), dict[str, Column]()
-    taken, features = {comparable(target.name)}, 0
+    taken, features = {comparable(target.name), comparable(options.time)}, 0
     questioned = {doubt.column for doubt in table.doubts}
-    for own in table.columns:
-        if own is target:
+    for own in map(table.column, options.columns) if options.columns else table.columns:
+        if own is target or own.name == options.time or own.name in options.exclude:
             continue
-        if own.name == table.unit or is_personal(own) or semantics.is_birthday_part(own.name):
+        is_requested = options.is_requested(own.name)
+        if not is_requested and (own.name == table.unit or is_personal(own) or semantics.is_birthday_part(own.name)):
             left_out[own.name] = "identifies a person"
             continue
-        if (first := _repeated_column(table, own)) is not None:
+        if not is_requested and (first := _repeated_column(table, own)) is not None:
             left_out[own.name] = f"is a copy of {printable(first.name)}"
             continue
         derived = {name: one for name, one in semantics.derived_columns(table, own) if not table.has(name)}
@@ -171,10 +263,14 @@ def _inputs(
             elif derived:
                 column = _number(replace(found, name=name), remarks, persons, source=found.name)
             else:
-                column = drafted_column(found, remarks, persons, guess_codes=is_open)
+                column = drafted_column(found, remarks, persons, guess_codes=is_open, options=options)
             if not isinstance(column, str) and features + len(column.features) > MAX_ROW:
                 column = f"would exceed the limit of {MAX_ROW} features"
             if isinstance(column, str):
+                if is_requested:
+                    raise DatasetError(
+                        f"{table.path}: {printable(name)} {column}. Omit it, or add it to the schema by hand"
+                    )
                 left_out[name] = column
                 continue
             columns.append(column)
@@ -210,6 +306,7 @@ def drafted_column(
     persons: NDArray[np.uint64] | None = None,
     *,
     guess_codes: bool = True,
+    options: DraftOptions = AUTOMATIC,
 ) -> SchemaColumn | str:
     """The schema's column, or why there is none.
 
@@ -217,7 +314,8 @@ def drafted_column(
         own: a site's.
         remarks: get what was guessed, by column.
         persons: (rows,) keys that are equal within a person; None counts each row as a person.
-        guess_codes: whether outliers such as 999 are drafted as missing value codes.
+        guess_codes: whether outliers such as 999 are listed as suspected missing value codes.
+        options: the user's choices, resolved for the column's table.
     """
     remarks = {} if remarks is None else remarks
     texts, places = _merged_values(own)
@@ -230,24 +328,54 @@ def drafted_column(
         )
     if own.is_date:
         return "has dates, which tend to identify the site rather than describe the record"
+    is_requested, is_categorical = options.is_requested(own.name), own.name in options.categorical
+    if not is_requested and (reason := _why_uninformative(own, texts, places)):
+        return reason
+    if own.name in options.numeric and own.numbers is None:
+        return f"has text values: list them as missing.{toml_key(own.name)} in the column mapping file"
+    is_numeric, most_codes = own.name in options.numeric, 2 if options.for_analysis else MAX_CODES
+    is_code = not (is_categorical or is_numeric) and len(texts) > most_codes and semantics.is_code(own)
+    if own.numbers is not None and not is_code and not is_categorical:
+        if len(texts) > MAX_CODES or np.any(own.numbers % 1 > 0) or semantics.is_quantity(own.name):
+            return _number(own, remarks, persons, guess_codes=guess_codes)
+        if options.for_analysis and len(texts) > 2 and not is_numeric:
+            _remark(remarks, own.name, "read as a quantity; for a coefficient per level, name it in --categorical")
+        if is_numeric or options.for_analysis or (is_requested and len(texts) == 1):
+            column = _number(own, remarks, persons, guess_codes=guess_codes)
+            # On a smaller scale, the 0 of a binary column that is mostly 1 would look like a missing value code.
+            return column if isinstance(column, str) else replace(column, scale=max(column.scale, 1), transform="")
+    counts, has_indicator = count_persons(places, persons), len(texts) > 1 and _needs_indicator(places < 0)
+    category = _category(own, texts, counts, has_indicator=has_indicator, is_code=is_code)
+    if options.for_analysis and (is_requested or not isinstance(category, str)):
+        category = _complete_category(own, texts, counts, remarks)
+    if is_code and not isinstance(category, str):
+        _remark(remarks, own.name, "read as codes because of its name; for a quantity, write centre and scale")
+    return category
+
+
+def _why_uninformative(own: Column, texts: list[str], places: NDArray[np.int64]) -> str:
     if semantics.has_compact_dates(own):
         return "has dates written as numbers, such as 20240131: export them as 2024-01-31 to compute an age"
     if len(texts) == 1 and not _needs_indicator(places < 0):
         return "is constant at this site"
     if semantics.is_split(texts):
         return "marks a train/test split"
-    if semantics.is_record_identifier(own):
-        return "looks like a record identifier"
-    is_code = len(texts) > MAX_CODES and semantics.is_code(own)
-    if own.numbers is not None and not is_code:
-        has_few_integers = len(texts) <= MAX_CODES and not np.any(own.numbers % 1 > 0)
-        if not has_few_integers or semantics.is_quantity(own.name):
-            return _number(own, remarks, persons, guess_codes=guess_codes)
-    has_indicator = len(texts) > 1 and _needs_indicator(places < 0)
-    category = _category(own, texts, count_persons(places, persons), has_indicator=has_indicator, is_code=is_code)
-    if is_code and not isinstance(category, str):
-        _remark(remarks, own.name, "read as codes because of its name; for a quantity, write centre and scale")
-    return category
+    return "looks like a record identifier" if semantics.is_record_identifier(own) else ""
+
+
+def _complete_category(
+    own: Column, texts: list[str], counts: NDArray[np.int64], remarks: dict[str, str]
+) -> CategoryColumn | str:
+    """A category with all its levels in ascending order; the first is an analysis's reference level."""
+    if len(texts) > MAX_ANALYSIS_LEVELS or not all(map(_is_name, texts)):
+        return f"has over {MAX_ANALYSIS_LEVELS} levels, or one that is too long or unprintable: group them"
+    if _look_personal(texts, counts) or (len(texts) > MAX_CATEGORY_VALUES and np.median(counts) < 2):
+        return "looks like names or record numbers"
+    if counts.min() < MIN_ROWS:
+        _remark(remarks, own.name, _NAMES_RARE_VALUE)
+    if len(texts) == 1:
+        _remark(remarks, own.name, "has one level at this site: add the other sites' levels")
+    return CategoryColumn(name=own.name, levels=tuple(texts if own.numbers is not None else sorted(texts)))
 
 
 def _merged_values(own: Column) -> tuple[list[str], NDArray[np.int64]]:
@@ -316,8 +444,7 @@ def _number(
     if source:
         _remark(remarks, own.name, f"computed as {source}")
     for code in codes:
-        text = "is an outlier and is treated as a missing value; remove it from `missing` if it is a real value"
-        _remark(remarks, own.name, f"{text_of(code)} {text}")
+        _remark(remarks, own.name, suspect_remark(code))
     centre, scale = _standardisation(numbers)
     distances = np.abs(numbers - centre) / scale
     return NumberColumn(
@@ -326,10 +453,15 @@ def _number(
         centre=centre,
         scale=scale,
         transform=ASINH if np.mean(distances > TAIL_SCALES) >= TAIL_SHARE else "",
-        missing=tuple(codes),
+        suspect=tuple(codes),
         has_indicator=_needs_indicator(~is_known) or int(is_known.sum()) - len(numbers) >= MIN_ROWS,
         source=source,
     )
+
+
+def suspect_remark(code: float) -> str:
+    """The draft's question about a suspected missing value code."""
+    return f"{text_of(code)} is an outlier, kept as a real value; if it means missing, rename `suspect` to `missing`"
 
 
 def _is_zero_a_code(name: str, numbers: NDArray[np.float64]) -> bool:
@@ -362,21 +494,21 @@ def _tidy(number: float) -> float:
 
 
 def _classes(
-    table: Table, target: Column, remarks: dict[str, str], persons: NDArray[np.uint64]
+    table: Table, target: Column, remarks: dict[str, str], persons: NDArray[np.uint64], min_persons: int
 ) -> tuple[TargetClass, ...]:
-    """A class for each value that several persons have."""
+    """A class for each value that at least `min_persons` have."""
     texts, places = _merged_values(target)
     counts = count_persons(places, persons)
-    names = [text for text, count in zip(texts, counts, strict=True) if count >= MIN_ROWS]
+    names = [text for text, count in zip(texts, counts, strict=True) if count >= min_persons]
     if target.numbers is not None and len(texts) > MAX_CLASSES:
         raise DatasetError(
             f"{table.path}: {target.name} has {len(texts)} different numbers: bin it into classes, for example with "
-            f"--cut {text_of(_round_number(abs(float(np.nanmedian(target.numbers))) or 1.0))}"
+            f"--cut {text_of(_round_number(abs(float(np.nanmedian(target.numbers))) or 1.0))}, or give --regression"
         )
     if len(names) < 2 or len(names) > MAX_CLASSES:
         raise DatasetError(
-            f"{table.path}: {target.name} has {len(names)} values with {MIN_ROWS} or more persons each, but only 2 to "
-            f"{MAX_CLASSES} can be classes: name another --target, or draft from a site that has all classes"
+            f"{table.path}: {target.name} has {len(names)} values with {min_persons} or more persons each, but only "
+            f"2 to {MAX_CLASSES} can be classes: name another --target, or draft from a site that has all classes"
         )
     if counts[counts >= MIN_ROWS].sum() < counts.sum() / 2:
         raise DatasetError(
@@ -389,6 +521,8 @@ def _classes(
         )
     if len(names) < len(texts):
         remarks[names[-1]] = "the target also has rarer values: add them to a class, or their rows are left out"
+    elif counts.min() < MIN_ROWS:
+        remarks[texts[int(counts.argmin())]] = _NAMES_RARE_VALUE
     ordered = names if target.numbers is not None else sorted(names)
     return tuple(TargetClass(name=name, values=(name,)) for name in ordered)
 

@@ -23,6 +23,9 @@ MIN_ERRORS = 10
 MIN_SURPRISE = 30.0
 """A level is suspect if all its rows have one class, and the chance of that is below exp(-30)."""
 
+MIN_RANK_CORRELATION = 0.98
+"""From this correlation on, a column is probably a numeric target in another unit, or computed from it."""
+
 _FOLLOW_UP = re.compile(r"(?:fu ?|surv\w* |os |d )?(?:time|days|months)|.*(?:follow ?up|survival|to death|to event).*")
 _EVENT = re.compile(r"status|event|death|dead|died|surviv|censor")
 _ADVICE = "remove it unless it is known at the time of prediction"
@@ -52,6 +55,15 @@ def leakage_warning(found: Translated, labels: Labels, target: str) -> str:
     ):
         return f"possible target leakage, since it looks like a follow-up time: {_ADVICE}"
     return ""
+
+
+def numeric_leakage_warning(found: Translated, target: Translated) -> str:
+    """As `leakage_warning`, for a numeric target."""
+    is_known = ~np.isnan(found.values) & ~np.isnan(target.values)
+    ranks = [np.searchsorted(np.sort(values), values) for values in (found.values[is_known], target.values[is_known])]
+    if min(map(np.count_nonzero, ranks)) < MIN_ERRORS or abs(np.corrcoef(ranks)[0, 1]) < MIN_RANK_CORRELATION:
+        return ""
+    return f"possible target leakage, since it nearly determines {target.column.name}: {_ADVICE}"
 
 
 def _contingency(values: NDArray[np.generic], labels: Labels) -> NDArray[np.int64]:

@@ -15,10 +15,13 @@ from bflnode.fl.text_file import TextFileError, read_text
 from .answers import MAX_BYTES, Answers, answers_beside, parse_answers
 from .checking import Checked, Finding, checked
 from .derived import can_derive
+from .draft_options import AUTOMATIC, DraftOptions
 from .drafting import DRAFT_WARNING, Draft, drafted
 from .encoding import encoded, encoded_inputs
+from .guessing import FEW
 from .limits import MAX_DRAFT_COLUMNS
 from .losses import row_notes
+from .number_checks import UNIT_QUESTION
 from .parsing import parse_table
 from .persons import BLANK, hash_identifiers, repetition_warning
 from .questions import log_questions, open_questions
@@ -41,12 +44,14 @@ class TableOptions:
         target: the column to predict, by its name in the file; needed without a schema.
         answers: the site's file of answers; None takes the one beside the data, if there is one.
         unit: the column that identifies the person (the privacy unit); empty takes `unit` from the answers file.
+        draft: how to draft the schema if there is none.
     """
 
     schema: Schema | None = None
     target: str = ""
     answers: Path | None = None
     unit: str = ""
+    draft: DraftOptions = AUTOMATIC
 
 
 UNKNOWN = TableOptions()
@@ -166,9 +171,13 @@ def load_rows(path: Path, schema: Schema, answers: bytes = b"", progress: Progre
         )
     columns = tuple(translated(table, column, site) for column in schema.columns)
     remarks = (*table.notes, *open_questions(table, findings))
-    return Rows(
-        table, columns, encoded_inputs(table, schema, site), remarks, row_notes(table, columns, site, schema.clip)
-    )
+    notes = row_notes(table, columns, site, schema.clip)
+    doubted = {finding.column for finding in findings if UNIT_QUESTION in finding.text}
+    for found in (one for one in columns if one.column.name in doubted):
+        rows = np.flatnonzero(~np.isnan(found.values)).tolist()
+        if len(rows) >= FEW:
+            notes |= {row: (*notes.get(row, ()), f"{found.column.name} may be in another unit") for row in rows}
+    return Rows(table, columns, encoded_inputs(table, schema, site), remarks, dict(sorted(notes.items())))
 
 
 def read_site(path: Path, options: TableOptions = UNKNOWN, progress: Progress = silent) -> SiteTable:
@@ -192,14 +201,14 @@ def draft_site(
     Raises:
         DatasetError: the file cannot be read, or has no usable target or input.
     """
-    return _draft(_read_whole(path, options, progress), options.target, cuts, names)
+    return _draft(_read_whole(path, options, progress, is_for_draft=True), options, cuts, names)
 
 
 def _draft(
-    site: SiteTable, target: str, cuts: Sequence[float] = (), names: Sequence[str] = ()
+    site: SiteTable, options: TableOptions, cuts: Sequence[float] = (), names: Sequence[str] = ()
 ) -> tuple[SiteTable, Draft]:
     try:
-        draft = drafted(without_left_out(site.table, site.answers), target, cuts, names)
+        draft = drafted(without_left_out(site.table, site.answers), options.target, cuts, names, options=options.draft)
     except DatasetError as error:
         # A table that was misread as a whole lacks the column for that reason.
         doubts = [f"{doubt.question} {doubt.remedy}" for doubt in site.table.doubts if doubt.column is None]
@@ -211,7 +220,7 @@ def _draft(
     return _select_rows(replace(site, answers=own), draft.schema), draft
 
 
-def _read_whole(path: Path, options: TableOptions, progress: Progress) -> SiteTable:
+def _read_whole(path: Path, options: TableOptions, progress: Progress, *, is_for_draft: bool = False) -> SiteTable:
     """Read the answers and all rows, with the hashes of the privacy unit."""
     place = options.answers or answers_beside(path)
     text = read_mapping_file(place, is_needed=options.answers is not None)
@@ -219,7 +228,7 @@ def _read_whole(path: Path, options: TableOptions, progress: Progress) -> SiteTa
     if options.schema is not None and options.target:
         answers = replace(answers, column={**answers.column, options.schema.target: options.target})
     if options.schema is None:
-        reading = replace(answers.reading, max_columns=MAX_DRAFT_COLUMNS)
+        reading = replace(answers.reading, max_columns=MAX_DRAFT_COLUMNS, stored_units=False if is_for_draft else None)
     else:
         reading = replace(answers.reading, stored_units=options.schema.version == 1)
     whole = read_table(path, reading, progress)
@@ -274,9 +283,9 @@ def load_table(path: Path, options: TableOptions, progress: Progress = silent) -
     """
     if options.schema is None and not options.target:
         raise DatasetError(f"{path}: give the network's --schema, or without one the column to predict as --target")
-    site, schema = _read_whole(path, options, progress), options.schema
+    site, schema = _read_whole(path, options, progress, is_for_draft=True), options.schema
     if schema is None:
-        site, draft = _draft(site, options.target)
+        site, draft = _draft(site, options)
         schema = draft.schema
         for line in (*draft.decisions(), DRAFT_WARNING):
             _log.warning("%s: %s", path, line)

@@ -65,13 +65,21 @@ def censored_cells(table: Table, found: Translated, answers: Answers) -> dict[in
     return {row: texts[raw.codes[row]] for row in rows.tolist()}
 
 
-def coded_cells(found: Translated, answers: Answers) -> dict[int, str]:
-    """Return, by row, the numbers that only the schema declares missing: a draft may have guessed its codes."""
-    if found.own is None or not found.column.missing:
+def coded_cells(found: Translated, answers: Answers, listed: Sequence[float]) -> dict[int, str]:
+    """Return, by row, the cells that have one of the schema's `listed` codes, unless the column mapping names it."""
+    if found.own is None or not listed:
         return {}
     (texts, places), mapped = distinct(found.own), answers.value.get(found.column.name, {})
-    codes = [at for at, text in enumerate(texts) if number_in(text) in found.column.missing and text not in mapped]
+    codes = [at for at, text in enumerate(texts) if number_in(text) in listed and text not in mapped]
     return {row: texts[places[row]] for row in np.flatnonzero(np.isin(places, codes)).tolist()}
+
+
+def suspect_cells(found: Translated, answers: Answers) -> dict[int, str]:
+    """Return, by row, the suspected missing value codes about which neither the schema nor the site has decided."""
+    column, own = found.column, found.own
+    if not isinstance(column, NumberColumn) or own is None or answers.reading.missing_in(own.name) is not None:
+        return {}
+    return coded_cells(found, answers, [code for code in column.suspect if code not in column.missing])
 
 
 def unread_counts(table: Table, parsed: Column, answers: Answers) -> Counter[str]:
@@ -104,7 +112,9 @@ def _column_notes(table: Table, found: Translated, answers: Answers, clip: float
             )
     if not isinstance(found.column, NumberColumn):
         return
-    for row, text in coded_cells(found, answers).items():
+    for row, text in suspect_cells(found, answers).items():
+        yield row, f"{text} counts as a real value, but may be a missing value code"
+    for row, text in coded_cells(found, answers, found.column.missing).items():
         yield row, f"{text} is a missing value code in the schema"
     for row, number in zip(found.outside_rows.tolist(), found.outside.tolist(), strict=True):
         yield row, f"{_short(number)} is outside the schema's range and counts as missing"

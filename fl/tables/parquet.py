@@ -197,6 +197,8 @@ def _column(name: str, cells: Any, reading: Reading, remarks: Remarks) -> Column
         column = Column(name, Kind.NUMBER, microseconds / _PER_DAY["us"], is_date=True)
     elif types.is_duration(kind) and not reading.stored_units:
         remarks.notes.append(f"{name}: durations are read in days.")
+        if reading.stored_units is None:
+            remarks.structure.other_units = True
         return numeric_column(name, _floats(cells.cast(pa.int64())) / _PER_DAY[kind.unit], reading, remarks)
     elif is_number:
         column = numeric_column(name, _floats(cells), reading, remarks)

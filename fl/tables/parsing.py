@@ -9,6 +9,7 @@ serious finding that a line in the answers file settles.
 import math
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
+from typing import Any
 
 import numpy as np
 from numpy.typing import NDArray
@@ -18,9 +19,10 @@ from bflnode.fl.samples import DatasetError
 from .answers import Answers
 from .cell_parser import CellParser, Notation, Value, possible_notations
 from .cells import plain
-from .columns import DATE, NumberColumn, SchemaColumn, TargetClass, text_of
+from .columns import DATE, CategoryColumn, NumberColumn, SchemaColumn, TargetClass, comparable, text_of
 from .derived import can_derive, derive
-from .findings import Finding
+from .findings import Finding, mapping_line
+from .kinds import MAX_STRAY
 from .notation import NotationInference
 from .numerals import limit_of
 from .persons import unit_keys
@@ -29,7 +31,16 @@ from .records import shown, summary_word
 from .schema import Schema
 from .schema_text import toml_key, toml_value
 from .table import Column, Kind, Reading, Table
-from .translation import NOTHING, left_out_rows, matching_cells, number_in, own_column, translated_labels
+from .translation import (
+    NOTHING,
+    OTHER,
+    distinct,
+    left_out_rows,
+    matching_cells,
+    number_in,
+    own_column,
+    translated_labels,
+)
 from .value_labels import resolve_labels
 
 
@@ -39,6 +50,7 @@ def parse_table(table: Table, schema: Schema, answers: Answers) -> tuple[Table, 
     Returns:
         The table with `Table.parsed`, and the questions that must be answered before training.
     """
+    table = table.in_units(stored=schema.version == 1)
     entries: dict[str, SchemaColumn | tuple[TargetClass, ...]] = {column.name: column for column in schema.columns}
     entries[schema.target] = schema.classes
     entries |= {column.name: column for column in schema.outcome_columns}
@@ -63,6 +75,9 @@ def parse_table(table: Table, schema: Schema, answers: Answers) -> tuple[Table, 
             parsed[name] = own
         else:
             parsed[name], found = _parse_column(own, parser, inference)
+            if schema.version == 1 and missing != () and _has_numeric_levels_and_other(entry):
+                parsed[name], about_texts = _without_rare_texts(name, parsed[name], parser, inference.persons)
+                found += about_texts
             questions += [replace(finding, column=name) for finding in found]
     table = replace(table, columns=(*table.columns, *derived.values()), parsed=parsed)
     questions += close_votes(table, answers)
@@ -112,6 +127,34 @@ def _with_limits(own: Column, parser: CellParser, missing: Sequence[str]) -> Col
         if limit and parser.known(cell) is None and not matching_cells([cell], missing)[0]:
             cells[place] = limit
     return replace(own, raw=IndexedCells(cells, own.raw.codes))
+
+
+def _has_numeric_levels_and_other(entry: SchemaColumn | tuple[TargetClass, ...]) -> bool:
+    if not isinstance(entry, CategoryColumn) or len(entry.levels) < 2:
+        return False
+    words = [level for level in entry.levels if math.isnan(number_in(level)) or text_of(float(level)) != level]
+    return list(map(comparable, words)) == [OTHER]
+
+
+def _without_rare_texts(
+    name: str, own: Column, parser: CellParser, persons: NDArray[Any]
+) -> tuple[Column, list[Finding]]:
+    """Version 1 takes texts among numeric codes for missing values, not for `other`, up to `MAX_STRAY` of the cells."""
+    texts, places = distinct(own)
+    strays = [at for at, text in enumerate(texts) if math.isnan(number_in(text)) and parser.known(text) is None]
+    is_stray, is_filled = np.isin(places, strays), places != NOTHING
+    if not strays:
+        return own, []
+    is_rare = is_stray.sum() <= MAX_STRAY * is_filled.sum()
+    person = np.unique(persons, return_inverse=True)[1]
+    other_strays, other_cells = (mask.sum() - np.bincount(person, mask) for mask in (is_stray, is_filled))
+    questions = []
+    if ((other_strays > 0) & ((other_strays <= MAX_STRAY * other_cells) != is_rare)).any():
+        text = f"has texts such as {shown([texts[strays[0]]])} whose meaning depends on a single other row or person."
+        lines = tuple(mapping_line("value", name, "" if is_rare else OTHER, texts[at]) for at in strays)
+        questions.append(Finding(own.name, f"{text} Are they {'missing' if is_rare else OTHER}?", lines, True))
+    kept = _column(own, [*texts, None]).take(np.where(is_stray & is_rare, NOTHING, places))
+    return kept, questions
 
 
 def _is_parsed(own: Column, inference: NotationInference) -> bool:

@@ -73,7 +73,16 @@ def read_table(path: Path, reading: Reading = NOTHING_SAID, progress: Progress =
     )
     for name in (*reading.missing, *reading.decimal_in, *reading.suffix):
         table.column(name)
-    return table
+    stored = table.structure.other_units
+    return table if stored is None else _with_variants(table, read_table(path, replace(reading, stored_units=stored)))
+
+
+def _with_variants(table: Table, other: Table) -> Table:
+    """Attach the columns of the same file in other units, for `Table.in_units`."""
+    if (table.rows, len(table.columns)) != (other.rows, len(other.columns)):
+        raise DatasetError(f"{table.path}: the unit of its cells decides which rows are totals: set keep_all_rows")
+    pairs, stored = zip(table.columns, other.columns, strict=True), bool(other.reading.stored_units)
+    return replace(table, columns=tuple(replace(column, variants={stored: variant}) for column, variant in pairs))
 
 
 def _note_unused(reading: Reading, settings: Sequence[str], remarks: Remarks) -> None:

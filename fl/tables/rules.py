@@ -48,7 +48,7 @@ def check_row_rules(table: Table, answers: Answers) -> Iterator[Finding]:
 
 def check_column_rules(table: Table, schema: Schema, answers: Answers) -> Iterator[Finding]:
     """Check `factor`, `offset` and `value` against the schema and the parsed table."""
-    numeric = {column.name for column in schema.columns if isinstance(column, NumberColumn)}
+    numeric = {column.name for column in (*schema.columns, *schema.outcome_columns) if isinstance(column, NumberColumn)}
     for name, column in table.parsed.items():
         for key, rules in (("factor", answers.factor), ("offset", answers.offset)):
             if name in rules and name not in numeric:

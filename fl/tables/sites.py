@@ -5,6 +5,7 @@ Sites of a real network never see each other's rows; one of them drafts, and the
 
 import logging
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from dataclasses import replace
 
 import numpy as np
@@ -12,10 +13,14 @@ import numpy as np
 from bflnode.fl.samples import DatasetError
 
 from . import guessing
+from .answers import NOTHING_ANSWERED
 from .cells import is_number
+from .code_hints import with_hints
 from .coding import shifted_codes
 from .columns import NumberColumn, SchemaColumn, comparable
-from .drafting import MAX_CODES, drafted, drafted_column
+from .draft_options import AUTOMATIC, DraftOptions
+from .drafting import MAX_CODES, drafted, drafted_column, drafted_outcome, suspect_remark
+from .parsing import ensure_parsed
 from .persons import likely_persons
 from .schema import Schema
 from .semantics import is_record_identifier, with_limits
@@ -26,7 +31,9 @@ from .translation import distinct
 _log = logging.getLogger(__name__)
 
 
-def common_schema(tables: Sequence[Table], target: str, cuts: Sequence[float] = ()) -> Schema:
+def common_schema(
+    tables: Sequence[Table], target: str, cuts: Sequence[float] = (), *, options: DraftOptions = AUTOMATIC
+) -> Schema:
     """A schema with the columns of the largest site, and with the classes, levels and gaps of all.
 
     Usual numbers are those of the largest site: by them a site is noticed that has another unit. A column with a single
@@ -35,13 +42,18 @@ def common_schema(tables: Sequence[Table], target: str, cuts: Sequence[float] = 
     Raises:
         DatasetError: there is no such target, or it can't be cut into classes.
     """
+    tables = [table.in_units(stored=False) for table in tables]
     largest = max(tables, key=lambda table: table.rows)
     wanted, columns, left_out = largest.column(target), list[Column](), dict[str, str]()
+    options = options.resolve(largest, target)
     for column in largest.columns:
+        is_needed = column is wanted or column.name == options.time or options.is_requested(column.name)
+        if not is_needed and (options.columns or column.name in options.exclude):
+            continue
         own = [_own(table, column.name) for table in tables]
-        if column is not wanted and all(len(np.unique(distinct(one)[1])) == 1 for one in own):
+        if not is_needed and all(len(np.unique(distinct(one)[1])) == 1 for one in own):
             left_out[column.name] = "is constant at each site"
-        elif column is not wanted and is_record_identifier(column):
+        elif not is_needed and is_record_identifier(column):
             left_out[column.name] = "looks like a record identifier"
         else:
             # Pooling two codings would make both valid. Left out here, the second is reported when its site is checked.
@@ -60,7 +72,8 @@ def common_schema(tables: Sequence[Table], target: str, cuts: Sequence[float] = 
     # Equal identifiers at different sites are different persons.
     indices = [np.unique(likely_persons(table), return_inverse=True)[1] for table in tables]
     units = np.concatenate([own * len(tables) + site for site, own in enumerate(indices, 1)]).astype(np.uint64)
-    draft = drafted(replace(largest, columns=tuple(columns), rows=len(units), units=units), target, cuts)
+    pooled = replace(largest, columns=tuple(columns), rows=len(units), units=units)
+    draft = drafted(pooled, target, cuts, options=replace(options, exclude=()))
     for line in replace(draft, left_out={**left_out, **draft.left_out}).decisions():
         _log.warning("drafted schema: %s", line)
     schema = draft.schema
@@ -68,7 +81,9 @@ def common_schema(tables: Sequence[Table], target: str, cuts: Sequence[float] = 
         _with_usual_numbers(column, largest, [_own(table, column.name) for table in tables])
         for column in schema.columns
     )
-    return replace(schema, columns=tuple(usual))
+    numeric_target, time = (_usual_outcome(column, largest) for column in (schema.numeric_target, schema.time))
+    schema = replace(schema, columns=tuple(usual), numeric_target=numeric_target, time=time)
+    return with_hints(schema, ensure_parsed(largest, schema, NOTHING_ANSWERED))
 
 
 def parted(table: Table, column: str, *, keep_column: bool = False) -> Mapping[str, Table]:
@@ -135,16 +150,23 @@ def _stacked(name: str, columns: Sequence[Column]) -> Column:
     return Column(name, Kind.CATEGORY, texts=np.concatenate(cells))
 
 
+def _usual_outcome(column: NumberColumn | None, largest: Table) -> NumberColumn | None:
+    if column is not None:
+        with suppress(DatasetError):  # too few values at that site
+            return replace(drafted_outcome(largest, column.name, {}, likely_persons(largest)), suspect=column.suspect)
+    return column
+
+
 def _with_usual_numbers(column: SchemaColumn, largest: Table, others: Sequence[Column]) -> SchemaColumn:
     usual = drafted_column(_own(largest, column.name))
     if not isinstance(column, NumberColumn) or not isinstance(usual, NumberColumn):
         return column
     drafts = [column, *map(drafted_column, others)]
-    codes = {code for draft in drafts if isinstance(draft, NumberColumn) for code in draft.missing}
+    codes = {code for draft in drafts if isinstance(draft, NumberColumn) for code in draft.suspect}
     if usual.centre < usual.scale:
         codes.discard(0.0)
     elif usual.centre > STRAY_SPREADS * usual.scale and any(distinct(own)[0] == ["0"] for own in others):
         codes.add(0.0)
-    for code in sorted(codes - set(column.missing)):
-        _log.warning("drafted schema: %s: %g is an outlier and is treated as a missing value", column.name, code)
-    return replace(usual, missing=tuple(sorted(codes)), has_indicator=column.has_indicator or bool(codes))
+    for code in sorted(codes - set(column.suspect)):
+        _log.warning("drafted schema: %s: %s", column.name, suspect_remark(code))
+    return replace(usual, suspect=tuple(sorted(codes)), has_indicator=column.has_indicator or bool(codes))

@@ -55,6 +55,7 @@ class Column:
         raw: the cells as the file has them; None if the values above are all that is known.
         display: the cells for `verbatim`, where `raw` loses their notation.
         label_codes: for each value label among the cells, the code that a statistics file stores for it.
+        variants: by value of `Reading.stored_units`, the column under that setting, if it was left open and matters.
     """
 
     name: str
@@ -65,6 +66,7 @@ class Column:
     raw: RawCells | None = field(default=None, repr=False, compare=False)
     display: IndexedCells | None = field(default=None, repr=False, compare=False)
     label_codes: Mapping[Cell, Cell] = field(default_factory=dict, repr=False, compare=False)
+    variants: Mapping[bool, "Column"] = field(default_factory=dict, repr=False, compare=False)
 
     def verbatim(self) -> list[str]:
         """Return each row's cell as the file has it; an empty cell is an empty string. Call this before `take`."""
@@ -94,6 +96,7 @@ class Column:
             texts=None if self.texts is None else self.texts[rows],
             raw=IndexedCells(self.raw.values, self.raw.codes[rows]) if isinstance(self.raw, IndexedCells) else None,
             display=self.display and IndexedCells(self.display.values, self.display.codes[rows]),
+            variants={stored: column.take(rows) for stored, column in self.variants.items()},
         )
 
 
@@ -138,6 +141,7 @@ class Structure:
         places: each column's index among a row's cells.
         likely_decimal: the decimal mark that usually goes with the file's separator.
         row_notes: with `Reading.for_prediction`, a note for each row that may not be a record, by its index.
+        other_units: the value of `Reading.stored_units` that would change some cells, if that setting was left open.
     """
 
     votes: list[Vote] = field(default_factory=list)
@@ -146,6 +150,7 @@ class Structure:
     places: dict[str, int] = field(default_factory=dict)
     likely_decimal: str = "."
     row_notes: dict[int, str] = field(default_factory=dict)
+    other_units: bool | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -176,7 +181,8 @@ class Reading:
         keep_all_rows: whether to turn off the search for titles, units, totals and footers among the records.
         for_prediction: whether every row below the header is kept, even an empty one, and cells keep their spaces.
         stored_units: whether a workbook's 40% is 0.4 and a Parquet duration is in the file's unit, as schemas of
-            formats 1 to 3 expect; otherwise they are 40 and in days.
+            version 1 expect; otherwise they are 40 and in days. None gives 0.4 and days, and a table that is converted
+            when it meets a schema of either version.
         max_columns: the limit on columns.
     """
 
@@ -193,7 +199,7 @@ class Reading:
     suffix: Mapping[str, str] = field(default_factory=dict)
     keep_all_rows: bool = False
     for_prediction: bool = False
-    stored_units: bool = False
+    stored_units: bool | None = None
     max_columns: int = MAX_COLUMNS
 
     def missing_in(self, name: str) -> tuple[str, ...] | None:
@@ -248,6 +254,14 @@ class Table:
             rows=int(is_kept.sum()),
             parsed={name: taken.get(id(column)) or column.take(is_kept) for name, column in self.parsed.items()},
             units=None if self.units is None else self.units[is_kept],
+        )
+
+    def in_units(self, *, stored: bool) -> "Table":
+        """Return the table as if read with that `Reading.stored_units`, unless the setting was stated."""
+        if not any(stored in column.variants for column in self.columns):
+            return self
+        return replace(
+            self, columns=tuple(replace(one.variants.get(stored, one), name=one.name) for one in self.columns)
         )
 
     def has(self, name: str) -> bool:

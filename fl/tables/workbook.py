@@ -47,7 +47,7 @@ def read_workbook(path: Path, reading: Reading, remarks: Remarks) -> list[list[C
                 raise UnreadableTable("has no sheet with cells: is this the right file?")
             sheet = next(messages)
             _check_extent(sheet, reading)
-            if sheet["is_malformed"] and not reading.stored_units:
+            if sheet["is_malformed"] and reading.stored_units is False:
                 raise ParserFailure("malformed XML hides which cells are percentages")
             rows = [[_cell(cell, reading) for cell in row] for batch in messages for row in batch]
     except (ParserFailure, zipfile.BadZipFile, NotImplementedError, UnicodeError) as error:
@@ -59,6 +59,8 @@ def read_workbook(path: Path, reading: Reading, remarks: Remarks) -> list[list[C
     for row, column, form in sheet["formats"]:
         if row < len(rows) and column < len(rows[row]) and isinstance(number := rows[row][column], int | float):
             rows[row][column] = _formatted(number, form, reading)
+            if form == PERCENT and reading.stored_units is None:
+                remarks.structure.other_units = False
     for (top, left), (bottom, _) in sheet["merged"]:
         # A value that stands for several rows belongs to each of them. An empty range may lie outside the data.
         if top < len(rows) and left < len(rows[top]):
@@ -105,7 +107,7 @@ def _cell(value: Cell, reading: Reading) -> Cell:
 def _formatted(number: float, form: int, reading: Reading) -> FormattedNumber:
     if form == PERCENT:
         percent = f"{number * 100:.15g}"  # a spreadsheet's precision; 0.07 * 100 is not exactly 7
-        cell = FormattedNumber(number if reading.stored_units else percent)
+        cell = FormattedNumber(percent if reading.stored_units is False else number)
         cell.text = f"{percent}%"
     else:
         cell = FormattedNumber(number)

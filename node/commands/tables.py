@@ -1,6 +1,8 @@
 """The verbs about tables: `data schema` drafts what all sites share, `data check` holds a site's table against it."""
 
+import csv
 import sys
+from collections.abc import Mapping
 from dataclasses import asdict, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -21,6 +23,7 @@ from .output import emit, printable, reading_bar
 
 if TYPE_CHECKING:
     from bflnode.fl.tables.checking import Finding
+    from bflnode.fl.tables.draft_options import DraftOptions
     from bflnode.fl.tables.drafting import Draft
     from bflnode.fl.tables.loading import TableOptions
     from bflnode.fl.tables.schema import Schema
@@ -48,6 +51,48 @@ def table_options(function: Function) -> Function:
     )
     target = click.option("--target", default="", metavar="COLUMN", help="For tables: the name of the target column.")
     return schema(target(answers_option(function)))
+
+
+_COLUMN_LISTS = {
+    "columns": "Input columns of the drafted schema, in order; default: all usable columns.",
+    "exclude": "Columns that the drafted schema leaves out.",
+    "numeric": "Input columns to draft as quantities, however few values they have.",
+    "categorical": "Input columns to draft as categories, even if their values are numbers.",
+}
+
+
+def draft_options(function: Function) -> Function:
+    """The options of commands that draft a schema; `draft_options_of` reads them."""
+    for name, text in reversed(_COLUMN_LISTS.items()):
+        function = click.option(f"--{name}", metavar="NAME,NAME", help=text)(function)
+    kind = click.option(
+        "--regression/--classification",
+        default=None,
+        help="Whether the target is a number or a class; default: a number if it has over 20 distinct values.",
+    )
+    time = click.option(
+        "--time", metavar="COLUMN", help="For survival data: the follow-up time. The target then marks the event."
+    )
+    return kind(time(function))
+
+
+def draft_options_of(given: Mapping[str, Any], *, for_analysis: bool = False) -> "DraftOptions":
+    """Read the values of `draft_options`. In a list, a name with a comma stands in double quotes, as in CSV."""
+    from bflnode.fl.tables.draft_options import DraftOptions
+
+    def names(key: str) -> tuple[str, ...]:
+        rows = csv.reader((given.get(key) or "").splitlines(), skipinitialspace=True)
+        return tuple(name.strip() for row in rows for name in row if name.strip())
+
+    return DraftOptions(
+        regression=given.get("regression"),
+        time=given.get("time") or "",
+        columns=names("columns"),
+        exclude=names("exclude"),
+        numeric=names("numeric"),
+        categorical=names("categorical"),
+        for_analysis=for_analysis,
+    )
 
 
 def known_table(
@@ -117,6 +162,8 @@ def table_of_task(home: "Home", schema: bytes, known: "TableOptions") -> "TableO
         "bflnode data schema patients.csv --target diagnosis -o schema.toml",
         "bflnode data schema visits.csv --target diagnosis --unit patient_id",
         "bflnode data schema patients.csv --target glucose --cut 100 --cut 126 --classes normal,raised,high",
+        "bflnode data schema houses.csv --target price --regression --exclude agent",
+        "bflnode data schema trial.csv --target died --time days --columns age,sex,arm --for-analysis",
     ),
 )
 @click.argument("file", type=FILE)
@@ -130,6 +177,12 @@ def table_of_task(home: "Home", schema: bytes, known: "TableOptions") -> "TableO
     help="Threshold for binning a numeric target into classes; repeatable.",
 )
 @click.option("--classes", metavar="NAME,NAME", help="Class names, in the order of the target's values.")
+@draft_options
+@click.option(
+    "--for-analysis",
+    is_flag=True,
+    help="Draft for a statistical analysis: list every level, even a rare one, and keep small integers as quantities.",
+)
 @click.option("-o", "--output", type=FILE, help="Schema file to write; default: standard output.")
 @click.option("--force", is_flag=True, help="Overwrite an existing file.")
 @answers_option
@@ -152,7 +205,8 @@ def data_schema(
     if output is not None:
         require_free(output, given["force"])
     names = () if classes is None else tuple(name.strip() for name in classes.split(","))
-    options = TableOptions(target=target, answers=given["answers"], unit=given["unit"])
+    choices = draft_options_of(given, for_analysis=given.get("for_analysis", False))
+    options = TableOptions(target=target, answers=given["answers"], unit=given["unit"], draft=choices)
     try:
         with reading_bar() as progress:
             site, draft = draft_site(file, options, cuts, names, progress)
@@ -184,7 +238,8 @@ def _render_draft(answer: dict[str, Any], draft: "Draft") -> None:
     _render_remarks(answer)
     show_findings(answer["findings"], is_error=True)
     if answer["unlabelled"]:
-        click.echo(f"Rows without a class, which training leaves out: {answer['unlabelled']}", err=True)
+        lacking = "a class" if draft.schema.classes else "a target value"
+        click.echo(f"Rows without {lacking}, which training leaves out: {answer['unlabelled']}", err=True)
     for line in (*draft.decisions(), f"Warning: {answer['warnings'][-1]}."):
         click.echo(printable(line), err=True)
     if answer["path"] is None:

@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from bflnode.fl.tables.checking import checked
-from bflnode.fl.tables.loading import TableOptions, read_site
+from bflnode.fl.tables.loading import TableOptions, load_rows, read_site
 from bflnode.fl.tables.reading import read_table
 from tests.fl.tables.tables import csv_of, table_of
 from tests.fl.tables.test_parsing import schema_of
@@ -65,3 +65,15 @@ def test_version_1_still_fits_the_file_whose_dashes_it_drafted_as_missing(tmp_pa
     schema, path = schema_of(x={"levels": ["+", "++"]}), csv_of(tmp_path / "a.csv", x=["+", "++", "-"] * 10)
     (finding,) = read_site(path, TableOptions(schema=schema)).check(schema).findings
     assert not finding.is_serious
+
+
+@pytest.mark.parametrize(
+    ("version", "texts", "other", "fits"), [(1, 3, 0, True), (1, 11, 2, False), (1, 30, 2, True), (2, 3, 2, True)]
+)
+def test_version_1_reads_rare_text_among_codes_as_missing(
+    tmp_path: Path, version: int, texts: int, other: int, fits: bool
+) -> None:
+    schema = replace(schema_of(x={"levels": [1, 2, "other"]}), version=version)
+    path = csv_of(tmp_path / "a.csv", x=[1, 2] * 47 + ["refused"] * texts)
+    assert load_rows(path, schema).inputs[[0, -1], 0, 0].tolist() == [[2, 0, 0], [0, 0, other]]
+    assert read_site(path, TableOptions(schema=schema)).check(schema).fits is fits

@@ -38,7 +38,7 @@ def test_a_draft_has_round_numbers_and_frequent_levels() -> None:
         classes=tuple(TargetClass(name=name, values=(name,)) for name in "012"),
         columns=(
             NumberColumn(name="weight_kg", unit="kg", centre=60, scale=10),
-            NumberColumn(name="chol", centre=250, scale=50, missing=(0,), has_indicator=True),
+            NumberColumn(name="chol", centre=250, scale=50, suspect=(0,), has_indicator=True),
             CategoryColumn(name="pain", levels=("1", "2", "3", "4")),
             CategoryColumn(name="ward", levels=("A", "B", "other")),
             CategoryColumn(name="sugar", levels=("0", "1"), has_indicator=True),
@@ -78,7 +78,6 @@ def test_a_numeric_target_is_cut_into_classes() -> None:
 @pytest.mark.parametrize(
     ("target", "cuts", "message"),
     [
-        ("chol", [], "different numbers: bin it into classes, for example with --cut 200"),
         ("same", [], "has 1 values with 5 or more persons each"),
         ("name", [], "has 0 values with 5 or more persons each"),
         ("ward", [3.0], "has text values, which --cut cannot bin"),

@@ -42,7 +42,7 @@ def test_import_and_prediction_show_the_same_questions(tmp_path: Path, caplog: p
 
 @pytest.mark.parametrize("cell", ["nil", "ND", "####", "999"])
 def test_possibly_real_value_is_reported_until_the_site_confirms_it(tmp_path: Path, cell: str) -> None:
-    schema = replace(schema_of(x={"missing": [999]}), version=2)
+    schema = replace(schema_of(x={"suspect": [999]}), version=2)
     for mapping, expected in (("", [1]), (f'value.x."{cell}" = ""', [])):
         rows = load_rows(csv_of(tmp_path / "a.csv", mapping, x=[1, cell, 2]), schema)
         assert list(rows.notes) == expected

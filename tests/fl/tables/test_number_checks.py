@@ -7,7 +7,7 @@ import pytest
 
 from bflnode.fl.tables.checking import checked
 from bflnode.fl.tables.drafting import drafted
-from bflnode.fl.tables.loading import TableOptions, load_rows, read_site
+from bflnode.fl.tables.loading import MisfitError, TableOptions, draft_site, load_rows, load_table, read_site
 from bflnode.fl.tables.reading import read_table
 from tests.fl.tables.tables import csv_of
 from tests.fl.tables.test_parsing import schema_of
@@ -50,3 +50,24 @@ def test_some_rows_in_another_unit_are_reported(tmp_path: Path) -> None:
     schema = drafted(read_table(csv_of(tmp_path / "a.csv", ca=CALCIUM)), "y").schema
     (finding,) = checked(read_table(csv_of(tmp_path / "b.csv", ca=[*CALCIUM, 2.3, 2.4, 2.5])), schema).findings
     assert "3 of 23 numbers that are clipped" in finding.text
+
+
+@pytest.mark.parametrize("unit", ["", "mg/dl"])
+def test_a_ward_of_extreme_patients_gets_predictions_with_notes(tmp_path: Path, unit: str) -> None:
+    schema, values = schema_of(creatinine={"unit": unit, "centre": 1, "scale": 0.25}), np.linspace(7, 13, 13)
+    rows = load_rows(csv_of(tmp_path / "a.csv", creatinine=values), schema)
+    assert rows.notes == dict.fromkeys(range(13), ("creatinine may be in another unit",))
+    with pytest.raises(MisfitError):
+        load_rows(csv_of(tmp_path / "a.csv", creatinine=values * 9), schema)
+
+
+@pytest.mark.parametrize("code", [0, 999])
+def test_suspected_code_is_a_value_until_a_person_declares_it(tmp_path: Path, code: int) -> None:
+    cells = [*range(200, 260), *[code] * 20]
+    site, draft = draft_site(csv_of(tmp_path / "a.csv", chol=cells), TableOptions(target="y"))
+    (question,) = site.check(draft.schema).findings
+    assert (question.answers, question.is_serious) == ((f'missing.chol = ["{code}"]',), False)
+    for mapping, value in (("", code), (question.answers[0], np.nan), ("missing.chol = []", code)):
+        path, options = csv_of(tmp_path / "a.csv", mapping, chol=cells), TableOptions(schema=draft.schema)
+        np.testing.assert_equal(load_table(path, options).data.exact[-1, 0], value)
+        assert len(read_site(path, options).check(draft.schema).findings) == (not mapping)

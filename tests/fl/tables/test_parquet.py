@@ -10,10 +10,12 @@ import pytest
 from pyarrow import parquet
 
 from bflnode.fl.samples import DatasetError
+from bflnode.fl.tables.encoding import encoded_inputs
 from bflnode.fl.tables.formats import is_table
 from bflnode.fl.tables.reading import read_table
 from bflnode.fl.tables.table import Reading
 from tests.fl.tables.saved import values_of
+from tests.fl.tables.test_parsing import schema_of
 
 
 def write(folder: Path, columns: dict | pa.Table, name: str = "a.parquet", **options: object) -> Path:
@@ -27,6 +29,7 @@ def test_durations_are_days_unless_the_schema_expects_the_stored_unit(tmp_path: 
 
     assert values_of(read_table(path)) == [[1.5, None]] * 4
     assert values_of(read_table(path, Reading(stored_units=True)))[0] == [129_600, None]
+    assert encoded_inputs(read_table(path), schema_of(s={"scale": 3600})).ravel().tolist() == [36, 0]
 
 
 def test_structs_are_flattened_and_lists_are_left_out(tmp_path: Path) -> None:

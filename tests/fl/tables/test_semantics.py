@@ -1,5 +1,6 @@
 """The roles that a draft gives to columns."""
 
+from dataclasses import replace
 from pathlib import Path
 
 import numpy as np
@@ -45,12 +46,12 @@ def test_column_is_left_out_with_its_reason(tmp_path: Path, name: str, cells: li
         ("score_1", NOISE, {"centre": 50, "scale": 10}),
         ("age_at_diagnosis", NOISE.round(), {"centre": 50, "scale": 10}),
         ("x", [*NOISE, 400, 500], {"centre": 50, "scale": 10, "transform": "asinh"}),
-        ("x", [*NOISE, *[999] * 6], {"centre": 50, "scale": 10, "missing": [999], "indicator": True}),
+        ("x", [*NOISE, *[999] * 6], {"centre": 50, "scale": 10, "suspect": [999], "indicator": True}),
     ],
 )
 def test_column_gets_its_entry(tmp_path: Path, name: str, cells: list, entry: dict) -> None:
     (column,) = drafted(read_table(csv_of(tmp_path / "a.csv", **{name: cells})), "y").schema.columns
-    assert column.to_document() == entry
+    assert replace(column, codes=(), rises_with="").to_document() == entry
 
 
 def test_age_and_blood_pressure_are_derived_or_read_directly(tmp_path: Path) -> None:

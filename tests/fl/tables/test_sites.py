@@ -20,8 +20,8 @@ def test_a_schema_has_the_levels_classes_and_gaps_of_all_sites() -> None:
     assert schema.class_names == ("0", "1")
     assert schema.columns == (
         NumberColumn(name="age", centre=50, scale=20),
-        NumberColumn(name="chol", centre=230, scale=20, missing=(0,), has_indicator=True),
-        CategoryColumn(name="pain", levels=("1", "2", "3")),
+        NumberColumn(name="chol", centre=230, scale=20, suspect=(0,), has_indicator=True),
+        CategoryColumn(name="pain", levels=("1", "2", "3"), rises_with="1"),
     )
     assert all(checked(table, schema).fits for table in (NORTH, SOUTH))
 
@@ -30,7 +30,7 @@ def test_a_site_that_never_measured_something_has_gaps() -> None:
     east = table_of(age=range(30), chol=[0] * 30, pain=[1, 2, 3] * 10, ill=[1] * 30)
     schema = common_schema([NORTH, east], "ill")
 
-    assert schema.columns[1] == NumberColumn(name="chol", centre=230, scale=20, missing=(0,), has_indicator=True)
+    assert schema.columns[1] == NumberColumn(name="chol", centre=230, scale=20, suspect=(0,), has_indicator=True)
     assert checked(east, schema).fits
 
 
@@ -45,7 +45,7 @@ def test_usual_numbers_are_the_largest_sites_so_that_another_unit_is_noticed() -
 
 def test_a_column_that_is_text_at_one_site_is_text_for_all() -> None:
     east = table_of(age=range(30), pain=["1", "2", "x"] * 10, ill=[0, 1] * 15)
-    assert common_schema([NORTH, east], "ill").columns[-1] == CategoryColumn(name="pain", levels=("1", "2", "x"))
+    assert common_schema([NORTH, east], "ill").columns[-1].levels == ("1", "2", "x")
 
 
 def test_a_table_is_parted_by_the_column_that_names_the_site() -> None:
@@ -73,5 +73,5 @@ def test_amount_that_is_nearly_always_zero_fits_every_site() -> None:
         table_of(row=range(400 + len(own)), due=[0] * 400 + own, y=[0, 1] * (200 + len(own) // 2)) for own in amounts
     ]
     schema = common_schema(sites, "y")
-    assert [(column.name, column.missing) for column in schema.columns] == [("due", ())]
+    assert [(column.name, column.suspect) for column in schema.columns] == [("due", ())]
     assert [checked(site, schema).findings for site in sites] == [(), ()]

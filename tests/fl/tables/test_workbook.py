@@ -1,15 +1,19 @@
 """Number formats, merged cells and sparse sheets."""
 
 import zipfile
+from dataclasses import replace
 from pathlib import Path
 
+import numpy as np
 import openpyxl
 import pytest
 
 from bflnode.fl.samples import DatasetError
+from bflnode.fl.tables.encoding import encoded_inputs
 from bflnode.fl.tables.reading import read_table
 from bflnode.fl.tables.table import Reading
 from tests.fl.tables.saved import values_of
+from tests.fl.tables.test_parsing import schema_of
 
 
 @pytest.fixture
@@ -32,18 +36,25 @@ def test_percentages_are_read_as_displayed(tmp_path: Path, book: openpyxl.Workbo
     for cell, form in {"A2": "000", "B2": "0%", "B3": "0.0 %", "B4": '0"%"'}.items():
         book.active[cell].number_format = form
     book.save(path := tmp_path / "a.xlsx")
-    table = read_table(path)
+    table = read_table(path, Reading(stored_units=False))
 
     assert values_of(table) == [[7, 8, 9], [7, 40, 55]]
     assert [column.verbatim() for column in table.columns] == [["007", "8", "9"], ["7%", "40%", "55"]]
-    assert values_of(read_table(path, Reading(stored_units=True)))[1] == [0.07, 0.4, 55]
+    default = read_table(path)
+    assert values_of(default)[1] == [0.07, 0.4, 55]
+    schema, second_row = schema_of(**{default.columns[1].name: {}}), default.rows_where(np.arange(3) == 1)
+    inputs = [encoded_inputs(second_row, replace(schema, version=version)).item() for version in (1, 2)]
+    assert inputs == pytest.approx([0.4, 40])
 
 
 def test_repeated_ods_percentages_are_read_as_displayed(tmp_path: Path) -> None:
     cell = '<table:table-cell office:value-type="{}" office:value="0.4" table:number-columns-repeated="2"/>'.format
     rows = f'<table:table-row table:number-rows-repeated="2">{cell("float")}{cell("percentage")}</table:table-row>'
 
-    assert values_of(read_table(write_ods(tmp_path / "a.ods", rows))) == [[0.4, 0.4]] * 2 + [[40, 40]] * 2
+    assert (
+        values_of(read_table(write_ods(tmp_path / "a.ods", rows), Reading(stored_units=False)))
+        == [[0.4, 0.4]] * 2 + [[40, 40]] * 2
+    )
 
 
 def test_merged_cells_are_filled_inside_the_table_only(tmp_path: Path, book: openpyxl.Workbook) -> None:

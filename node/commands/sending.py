@@ -1,6 +1,7 @@
 """What the verbs that send a transaction share: sign it, hand it to the running node, wait for its block."""
 
 import time
+from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 import click
@@ -40,6 +41,8 @@ def require_running(reader: "Reader", home: "Home") -> None:
 def send(reader: "Reader", home: "Home", body: "Body", own: "chain_types.Account", *, wait: bool) -> "chain_types.Sent":
     """Sign a body as the home's account, hand it in, and wait for its block.
 
+    If an earlier command sent the same payment and then timed out or was interrupted, that payment is resumed.
+
     Args:
         reader: of the running node.
         home: with the key.
@@ -53,16 +56,56 @@ def send(reader: "Reader", home: "Home", body: "Body", own: "chain_types.Account
     """
     from bflnode.consensus.transaction import sign_transaction
     from bflnode.consensus.types import ChainId
+    from bflnode.node.api.errors import RpcError
+
+    from .unconfirmed import attempts_at
 
     chain = reader.status()
-    transaction = sign_transaction(
-        home.load_account_key(),
-        ChainId(bytes.fromhex(chain["chain_id"])),
-        body,
-        nonce=own["next_nonce"],
-        valid_until_ms=max(chain["head_time_ms"], time.time_ns() // 1_000_000) + VALID_FOR_MS,
-    )
-    return hand_in(reader, transaction, wait=wait)
+    now_ms = max(chain["head_time_ms"], time.time_ns() // 1_000_000)
+    with attempts_at(home, chain["chain_id"], body) as attempts:
+        answer = _resume(reader, attempts.earlier, own["nonce"], now_ms)
+        if answer is None:
+            key, chain_id = home.load_account_key(), ChainId(bytes.fromhex(chain["chain_id"]))
+            transaction = sign_transaction(
+                key, chain_id, body, nonce=own["next_nonce"], valid_until_ms=now_ms + VALID_FOR_MS
+            )
+            attempts.add(transaction)
+            try:
+                answer = hand_in(reader, transaction, wait=False)
+            except RpcError:
+                if not attempts.earlier:
+                    attempts.clear()
+                raise
+        else:
+            click.echo(
+                f"an earlier command sent this as transaction {answer['id']} and got no confirmation: resuming it. "
+                "To pay a second time, repeat the command once it is confirmed.",
+                err=True,
+            )
+        if wait:
+            answer = _wait_for_block(reader, answer["id"])
+        if answer["status"] == "included" or not attempts.earlier:
+            attempts.clear()
+        return answer
+
+
+def _resume(reader: "Reader", earlier: "Sequence[Transaction]", nonce: int, now_ms: int) -> "chain_types.Sent | None":
+    """An earlier transaction that is or may still get in a block. `nonce` is the account's, read before this call."""
+    from bflnode.node.api.errors import RpcError
+
+    for transaction in earlier:
+        try:
+            found = reader.tx(reference=transaction.id.hex())
+        except RpcError as error:
+            from bflnode.node.rpc.server import NOT_FOUND  # slow to import, and rarely needed
+
+            if error.code != NOT_FOUND:
+                raise
+            if transaction.nonce >= nonce and transaction.valid_until_ms >= now_ms:  # peers may still have it
+                return hand_in(reader, transaction, wait=False)
+        else:
+            return {"id": found["id"], "status": found["status"], "height": found["height"]}
+    return None
 
 
 def hand_in(reader: "Reader", transaction: "Transaction", *, wait: bool) -> "chain_types.Sent":
@@ -86,7 +129,9 @@ def _wait_for_block(reader: "Reader", identifier: str) -> "chain_types.Sent":
         time.sleep(POLL_S)
     why = f", {obstacle}" if obstacle else ""
     raise CommandError(
-        f"transaction {identifier} is still pending after {WAIT_S:g} s{why}: check later with `bflnode tx`", NOT_READY
+        f"transaction {identifier} is still pending after {WAIT_S:g} s{why}: check later with `bflnode tx`, or repeat "
+        "the command, which does not pay twice",
+        NOT_READY,
     )
 
 

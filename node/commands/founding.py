@@ -156,10 +156,11 @@ def _model_settings(data: str, model: dict[str, str], given: dict[str, Any]) -> 
 
 
 def _described(founded: "Founded", code: str) -> dict[str, Any]:
+    from bflnode.consensus.economy.terms import is_analysis
     from bflnode.consensus.keys import account_text
     from bflnode.fl.task_model import task_model
     from bflnode.node.privacy.guarantee import founding_privacy_text
-    from bflnode.node.tasks.notes import privacy_note, task_notes
+    from bflnode.node.tasks.notes import method_text, privacy_note, task_notes, visibility_text
 
     genesis, first = founded.genesis, founded.genesis.tasks[0]
     model = task_model(first.specification.architecture, founded.manifest)
@@ -172,13 +173,16 @@ def _described(founded: "Founded", code: str) -> dict[str, Any]:
                 "name": signed.member.name,
                 "account": account_text(signed.member.account),
                 "address": signed.member.multiaddr,
-                "rows": signed.member.rows,
+                "rows": None if is_analysis(first.terms) and signed.member.rows else signed.member.rows,
             }
             for signed in sorted(founded.members, key=lambda signed: signed.member.name)
         ],
         "privacy": founding_privacy_text(genesis),
         "privacy_note": privacy_note(first.terms, model.manifest),
         "model_label": model.label,
+        "method": method_text(first.terms),
+        "visibility": visibility_text(first.terms),
+        "is_analysis": is_analysis(first.terms),
         "notes": list(task_notes(first.specification, first.terms, model.manifest)),
     }
 
@@ -188,7 +192,7 @@ def _show_founded(answer: dict[str, Any]) -> None:
     facts([("chain", answer["chain_id"]), ("compare", answer["code"]), *_privacy(answer)])
     click.echo(
         f"Send {answer['file']} to all founders, yourself included: each runs\n"
-        f"  bflnode join {Path(answer['file']).name} --home ITS-HOME\n"
+        f"  bflnode join {Path(answer['file']).name} --home ITS-HOME{' --exact' if answer['is_analysis'] else ''}\n"
         "and sees the code above. A different code means a different network: compare it by phone."
     )
 
@@ -211,17 +215,25 @@ def _show_founders(founders: Sequence[dict[str, Any]]) -> None:
     is_flag=True,
     help="Skip all prompts. Task approval is then automatic, unless --approval was given here or to `init`.",
 )
+@click.option(
+    "--exact",
+    is_flag=True,
+    help="Consent to exact analyses of your dataset, now and in later tasks. They have no differential privacy. "
+    "Required if the network's first task is an analysis.",
+)
 @approval_option
 @home_option
 @json_option
-def join(genesis: Path, yes: bool, home: "Home", as_json: bool, approval: str | None = None) -> None:
+def join(
+    genesis: Path, yes: bool, home: "Home", as_json: bool, approval: str | None = None, exact: bool = False
+) -> None:
     """Join a new network as one of its founders.
 
     Verifies GENESIS, shows the network's terms and installs the genesis in your home. To verify it, the node recomputes
     the genesis from your network file and the member files that all founders signed.
     """
     from bflnode.node.founding.founding_file import comparison_code
-    from bflnode.node.founding.joining import check_genesis
+    from bflnode.node.founding.joining import check_genesis, record_consent
     from bflnode.node.founding.joining import join as take
     from bflnode.node.privacy.setup import approve_founding_tasks, chosen_approval, set_approval
     from bflnode.node.state.privacy_ledger import Approval
@@ -232,6 +244,10 @@ def join(genesis: Path, yes: bool, home: "Home", as_json: bool, approval: str | 
     if not as_json:
         _show_network(answer)
     approval = approval or chosen_approval(home)
+    if answer["is_analysis"] and joining.own.rows and not exact:
+        raise CommandError(
+            "the network's first task is an analysis, which has no differential privacy: consent with --exact"
+        )
     if not yes:
         require_terminal("review the network's terms, then give --yes")
         click.confirm("Join this network?", abort=True)
@@ -242,6 +258,7 @@ def join(genesis: Path, yes: bool, home: "Home", as_json: bool, approval: str | 
         )
     if approval:
         set_approval(home, Approval(approval))  # before the genesis makes the home startable
+    record_consent(joining, exact=exact)
     take(joining)
     if approval == Approval.MANUAL:
         approve_founding_tasks(home, joining.founded.genesis)
@@ -261,7 +278,7 @@ def _terms(joining: "Joining") -> dict[str, Any]:
         "own": joining.own.name,
         "architecture": task.architecture,
         "target": network.columns.target if network.columns else None,
-        "columns": len(network.columns.columns) if network.columns else None,
+        "columns": len(network.selected_columns or network.columns.columns) if network.columns else None,
         "class_names": list(manifest.class_names or joining.agreement.task.body.terms.class_names),
         "recipe_command": approval_command(manifest.recipe, f"--data {FIRST}") if manifest.recipe else "",
         "initial_model": joining.agreement.initial_model,
@@ -283,6 +300,8 @@ def _show_network(answer: dict[str, Any]) -> None:
     classes = class_list(answer["class_names"]) or "numbered classes"
     if answer["recipe_command"]:
         classes = "its code runs only after you approve it"
+    elif answer["target"] and answer["architecture"].endswith("/1"):
+        classes = "a numeric target"
     learnt = f"{printable(answer['target'])} from {answer['columns']} columns, " if answer["target"] else ""
     newcomers = f"{answer['admits']} can admit {answer['newcomers']}" if answer["newcomers"] else "none"
     start = f", starting from model {short(answer['initial_model'])}" if answer["initial_model"] else ""
@@ -295,10 +314,11 @@ def _show_network(answer: dict[str, Any]) -> None:
             ("edition", answer["edition"]),
             ("you are", answer["own"]),
             ("task", f"{learnt}{answer['model_label']}: {classes}; {answer['rounds']} learning rounds{start}"),
+            ("method", answer["method"]),
             ("reward", f"{tokens_text(answer['reward'])} per learning round, shared among all participants"),
             ("votes", f"one of {len(answer['founders'])}: each founder stakes {tokens_text(answer['stake'])}"),
             ("new members", newcomers),
-            ("visibility", f"{seen}; all members see each model that your node trains, nobody sees your data"),
+            ("visibility", f"{seen}; {answer['visibility']}"),
             *_privacy(answer),
         ]
     )

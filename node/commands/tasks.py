@@ -17,7 +17,7 @@ from .options import (
     require_options_after_verb,
     require_terminal,
 )
-from .output import emit, moment, reading_bar, short, table
+from .output import emit, moment, short, table
 from .sending import emit_sent, require_running, send, sending_options
 from .task_result import POLL_S as POLL_S
 from .task_result import RESULT_WAIT_S as RESULT_WAIT_S
@@ -30,22 +30,9 @@ if TYPE_CHECKING:
     from bflnode.node.config.home import Home
     from bflnode.node.queries.reader import Reader
     from bflnode.node.tasks.publish import Draft
-    from bflnode.node.tasks.task_file import TaskSettings
-
-    from .task_report import Plan
 
 ACCEPTANCE_WAIT_S = 60.0
 """How long publishing waits for validators: they fetch the task's files, which takes seconds where these are small."""
-
-NO_MANIFESTS = (
-    "encoders, recipes, intensity, and class names that are long, non-ASCII or over 100 need edition 4: the chain's "
-    "validators can upgrade it, see `bflnode chain upgrade status`"
-)
-
-NEW_SCHEMA = (
-    "Warning: this chain is before edition 4, so some nodes may be too old to read a version 2 schema. Upgrade them, "
-    "or remove `version`, `transform` and `source` from the schema."
-)
 
 WHOLE = 10_000
 """Basis points of a reward, as in a task's terms."""
@@ -151,7 +138,7 @@ def task_show(reference: str, home: "Home", as_json: bool) -> None:
 @click.option(
     "--dry-run",
     is_flag=True,
-    help="Show the cost, the reward split and the current candidate participants, without publishing.",
+    help="Show the cost, the reward split, the candidate participants and what members will see, without publishing.",
 )
 @click.option("--yes", is_flag=True, help="Skip the confirmation prompt.")
 @click.option("--python", metavar="PATH", default="", help="Interpreter for the task's recipe; default: bflnode's.")
@@ -173,18 +160,23 @@ def task_publish(
     """
     from bflnode.node.tasks.task_file import read_order
 
+    from .task_plan import draft_for_chain, duplicate_warning, equal_open_task, plan_for
     from .task_report import render_plan, unprotected_text
+    from .unconfirmed import is_unconfirmed
 
     if as_json and not (yes or dry_run):
         raise click.UsageError("--json cannot prompt for confirmation: give --yes, or --dry-run.")
-    order = _draft(read_order(file), file.parent, home, dry_run, for_recipe)
+    order = draft_for_chain(read_order(file), file.parent, home, dry_run, for_recipe)
     with reading(home) as reader:
-        plan = _plan(reader, order)
+        plan = plan_for(reader, order)
+        is_resumed = is_unconfirmed(home, reader.status()["chain_id"], order.body)
+        if not is_resumed and (equal := equal_open_task(reader, order.body)):
+            plan["notes"].append(duplicate_warning(equal))
         if dry_run:
             emit(plan, as_json, render_plan)
             return
         require_running(reader, home)
-        if plan["obstacle"]:
+        if plan["obstacle"] and not is_resumed:
             raise CommandError(plan["obstacle"])
         if not yes:
             require_terminal("review the task with --dry-run, then give --yes")
@@ -196,87 +188,7 @@ def task_publish(
         _keep_files(home, order)
         sent = send(reader, home, order.body, reader.account(), wait=wait)
         answer = {**sent, "task": _wait_for_acceptance(reader, sent["id"])} if wait else {**sent}
-    emit(answer, as_json, _render_published)
-
-
-def _draft(settings: "TaskSettings", folder: Path, home: "Home", dry_run: bool, for_recipe: dict[str, Any]) -> "Draft":
-    from bflnode.consensus.edition import rules_of
-    from bflnode.node.tasks.builder import manifest_setting
-    from bflnode.node.tasks.publish import draft
-
-    if any(for_recipe.values()) and not settings.recipe:
-        raise click.UsageError("--python and --recipe-data are for a task file that names a recipe.")
-    with reading(home) as reader:
-        has_manifests = rules_of(reader.edition()["edition"]).has_manifests
-    if manifest_setting(settings) and not (has_manifests or dry_run):
-        raise CommandError(NO_MANIFESTS)
-    if not has_manifests and settings.columns is not None and settings.columns.version > 1:
-        click.echo(NEW_SCHEMA, err=True)
-    with reading_bar() as progress:
-        return draft(settings, folder, progress, has_manifests=has_manifests, **for_recipe)
-
-
-def _plan(reader: "Reader", order: "Draft") -> "Plan":
-    """What publishing an order comes to, as of now."""
-    from bflnode.consensus.economy.terms import INITIAL_MODEL, task_files, terms_in_force, unsupported_term
-    from bflnode.consensus.edition import rules_of
-    from bflnode.node.privacy.guarantee import privacy_text
-    from bflnode.node.tasks.notes import participation_notes, task_notes
-    from bflnode.node.tasks.publish import waiting_text
-
-    specification, terms = order.body.specification, order.body.terms
-    found = reader.publishing(architecture=specification.architecture, class_names=",".join(terms.class_names))
-    escrow = specification.rounds * specification.reward
-    points = {name: getattr(terms, name) for name in ("value", "reputation", "aggregator", "centre")}
-    edition = reader.edition()["edition"]
-    accounts = [one["account"] for one in found["candidates"]] if terms.epsilon_milli else []
-    manifest = order.model.manifest
-    files = task_files(specification, terms)
-    plan: Plan = {
-        "name": specification.name,
-        "architecture": specification.architecture,
-        "class_names": list(manifest.class_names or terms.class_names),
-        "model_label": order.model.label,
-        "notes": [*task_notes(specification, terms, manifest), *participation_notes(manifest)],
-        "rounds": specification.rounds,
-        "reward": specification.reward,
-        "pay": terms.pay.name.lower(),
-        "parts": {name: escrow * part // WHOLE for name, part in points.items()},
-        "escrow": escrow,
-        "cost": escrow + found["price"],
-        "balance": reader.account()["balance"],
-        "participants": [specification.clients_min, specification.clients_start, specification.clients_max],
-        "files_bytes": sum(map(len, order.files)),
-        "edition": edition,
-        "privacy": privacy_text(terms_in_force(terms, rules_of(edition))),
-        "waiting": waiting_text(order.body, rules_of(edition)),
-        "spent": {one: spent for one in accounts if (spent := reader.account(reference=one).get("privacy"))},
-        "unprotected_files": [name for name in files if name not in (INITIAL_MODEL, "manifest")],
-        "obstacle": "",
-        **found,
-    }
-    plan["obstacle"] = NO_MANIFESTS if order.manifest and not rules_of(edition).has_manifests else _obstacle(plan)
-    if not plan["obstacle"] and unsupported_term(terms, rules_of(edition)):
-        plan["obstacle"] = "times.approval needs edition 4: leave it out, or see `bflnode chain upgrade status`"
-    return plan
-
-
-def _obstacle(plan: "Plan") -> str:
-    """Why the chain would refuse a task now, and what to do; empty if nothing is known against it."""
-    from bflnode.consensus.edition import rules_of
-    from bflnode.node.formatting import tokens_text
-
-    if not rules_of(plan["edition"]).has_contracts:
-        return (
-            f"this chain has edition {plan['edition']}, in which all tasks are in the genesis: its validators can "
-            "upgrade it, see `bflnode chain upgrade status`"
-        )
-    if plan["balance"] < plan["cost"]:
-        free, wanted = tokens_text(plan["balance"]), tokens_text(plan["cost"])
-        return f"insufficient-funds: {free} are available, the task costs {wanted}: lower rounds or reward"
-    if not plan["places"]:
-        return "too many published tasks are open, on the chain or from your account: wait until one has ended"
-    return ""
+    emit(answer | ({"notes": plan["notes"]} if plan["notes"] else {}), as_json, _render_published)
 
 
 def _keep_files(home: "Home", order: "Draft") -> None:
@@ -327,7 +239,7 @@ def _render_published(answer: dict[str, Any]) -> None:
         )
     else:
         click.echo("validators have accepted the task and have its files: this node may go offline")
-        click.echo(f"get the model with `bflnode task result {short(found['id'])}`")
+        click.echo(f"get the result with `bflnode task result {short(found['id'])}`")
 
 
 @task.command("cancel", epilog=examples("bflnode task cancel digits", "bflnode task cancel 3 --json"))

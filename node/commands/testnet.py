@@ -89,7 +89,7 @@ def _names(name: str | None) -> tuple[str, ...]:
 def init(output: Path, compose: bool, **values: Any) -> None:
     """Create the genesis, and a home with data for each node."""
     from bflnode.node.privacy.guarantee import founding_privacy_text
-    from bflnode.node.tasks.notes import privacy_note
+    from bflnode.node.tasks.notes import method_text, privacy_note, visibility_text
     from bflnode.node.testnets.compose import write_compose_file
     from bflnode.node.testnets.homes import make_testnet
     from bflnode.node.testnets.models import founding_model
@@ -105,8 +105,12 @@ def init(output: Path, compose: bool, **values: Any) -> None:
     genesis = made.homes[0].load_genesis()
     task, model = genesis.tasks[0].specification, founding_model(made.homes[0])
     click.echo(f"made {output}: {len(made.nodes)} nodes ({made.nodes[0]} to {made.nodes[-1]}), chain {genesis.name}")
-    click.echo(f"  task {task.name}: {task.rounds} rounds, {model.label}, {rule_text(task)}, clusters {task.clusters}")
-    if privacy := founding_privacy_text(genesis) or privacy_note(genesis.tasks[0].terms, model.manifest):
+    terms = genesis.tasks[0].terms
+    method = method_text(terms) if terms and terms.sums else f"{rule_text(task)}, clusters {task.clusters}"
+    click.echo(f"  task {task.name}: {task.rounds} rounds, {model.label}, {method}")
+    if terms and terms.sums:
+        click.echo(f"  visibility: {visibility_text(terms)}")
+    if privacy := founding_privacy_text(genesis) or privacy_note(terms, model.manifest):
         click.echo(f"  privacy: {privacy}")
     click.echo(f"  chain id {genesis.chain_id.hex()}")
     if not options.sites:
@@ -248,6 +252,9 @@ def add(directory: Path) -> None:
         "bflnode testnet run --epsilon 2",
         "bflnode testnet run --task task.toml --set reward=5",
         "bflnode testnet run --sites clinics --target diagnosis",
+        "bflnode testnet run --sites clinics --target diagnosis --shared-noise",
+        "bflnode testnet run --sites clinics --target died --time days --columns age,sex --analysis cox",
+        "bflnode testnet run --secure-aggregation",
         "bflnode testnet run --sites photos --encoder dinov2-small",
         "bflnode testnet run --sites banks --target label --text text --encoder minilm",
         "bflnode testnet run --recipe my-recipe",

@@ -36,7 +36,8 @@ from .options import FiniteRange, OwnPath
 
 _DEFAULTS = TestnetOptions()
 
-_SITE_OPTIONS = ("target", "text", "cuts", "unit")
+_DRAFT_OPTIONS = ("time", "exclude", "numeric", "categorical", "regression")
+_SITE_OPTIONS = ("target", "text", "cuts", "unit", "columns", *_DRAFT_OPTIONS)
 _PARTITION_OPTIONS = ("validators", "dataset", "dataset_path", "alpha", "samples", "edition")
 
 
@@ -59,6 +60,9 @@ def _option(flags: str, name: str, kind: Any, text: str, **extra: Any) -> click.
 def _setting(key: str, text: str, alias: str = "", **bounds: int) -> click.Option:
     """An option for a task setting; `bounds` replace the model's where the flag was released with others."""
     schema = setting_schemas()[key] | bounds
+    if schema["type"] == "boolean":
+        flag = flag_spelling(key)
+        return _option(f"{flag}/--no-{flag[2:]}", key, None, text, default=None)
     kind: Any = str
     if "enum" in schema:
         kind = click.Choice(schema["enum"])
@@ -82,6 +86,8 @@ def option_groups(datasets: Sequence[str], max_nodes: int) -> OptionGroups:
         "Model: a pretrained encoder, or your own code": _model_options(),
         "Task": _task_options(max_nodes),
         "Local training and privacy": _training_options(),
+        "Secure aggregation": _masking_options(),
+        "Statistical analysis": _analysis_options(),
         "Aggregation": _aggregation_options(),
         "Clustering and incentives": _clustering_options(max_nodes),
     }
@@ -106,6 +112,10 @@ def _partition_options(datasets: Sequence[str]) -> list[click.Option]:
     ]
 
 
+def _column_names(text: str) -> tuple[str, ...]:
+    return tuple(filter(None, map(str.strip, text.split(","))))
+
+
 def _site_options() -> list[click.Option]:
     sites = (
         "Folder with one data file or folder per node. The nodes found a network as organisations do, and task "
@@ -113,12 +123,21 @@ def _site_options() -> list[click.Option]:
     )
     unit = "Column that identifies the person (the privacy unit) in tables with several rows per person."
     cut = "Threshold that divides a numeric target column into classes; repeatable."
+    kind = "Treat the target as a number or as classes. Default: decided by its values."
+    lists = {
+        "columns": "Input columns of the sites' tables. Default: all usable ones.",
+        "exclude": "Columns that are not inputs, such as other outcomes.",
+        "numeric": "Columns to read as numbers.",
+        "categorical": "Columns to read as categories.",
+    }
     return [
         _option("--sites", "sites", OwnPath(exists=True, file_okay=False), sites),
         _option("--target", "target", str, "Column to predict in the sites' tables.", metavar="COLUMN"),
         _option("--text", "text", str, "Column that a text encoder reads from the sites' tables.", metavar="COLUMN"),
         _option("--unit", "unit", str, unit, metavar="COLUMN"),
         _option("--cut", "cuts", FiniteRange(), cut, multiple=True),
+        _option("--regression/--classification", "regression", None, kind),
+        *(_option(f"--{name}", name, _column_names, text, metavar="NAME,NAME") for name, text in lists.items()),
     ]
 
 
@@ -149,11 +168,17 @@ def _task_options(max_nodes: int) -> list[click.Option]:
         _option("--initial", "initial", OwnPath(), "Pretrained weights. Default: random weights.", metavar="FILE"),
         _setting("seed", "Random seed for the data partition and the initial weights.", maximum=2**31 - 1),
         _setting("min_participants", minimum, minimum=0, maximum=max_nodes),
+        _setting("wait_for_all", "Wait for slow nodes until the deadline of each round."),
     ]
 
 
 def _training_options() -> list[click.Option]:
     return [
+        _setting(
+            "solver",
+            "newton: Newton's method on sums, the default for tables with noise. gradient: local gradient steps, which "
+            "the next three options also select.",
+        ),
         _setting("training.epochs", f"Local epochs per round. Default with epsilon: {PRIVATE_TRAINING['epochs']}."),
         _setting("training.batch_size", "Batch size of local training without differential privacy."),
         _setting(
@@ -163,10 +188,32 @@ def _training_options() -> list[click.Option]:
         ),
         _setting(
             "epsilon",
-            "Privacy budget of the whole task: nodes train with full-batch DP-SGD, and aggregation defaults to one "
+            "Privacy budget of the whole task: nodes add Gaussian noise, and aggregation defaults to one "
             f"global model weighted by samples. Default: {FOR_TABLES['epsilon']} for tables, otherwise 0 (no noise).",
         ),
         _option("--control/--no-control", "control", None, "Also train a local-only baseline at each node."),
+    ]
+
+
+def _masking_options() -> list[click.Option]:
+    return [
+        _setting("secure_aggregation", "Mask the updates, so that members see only their sum. Needs three nodes."),
+        _setting("shared_noise", "Each site with a table adds only its share of the noise. Implies masks."),
+        _setting("colluders", "Number of colluding nodes that masks and shared noise withstand. Default: 1."),
+    ]
+
+
+def _analysis_options() -> list[click.Option]:
+    analysis = (
+        "Compute exact statistics under secure aggregation instead of training a model. This gives every site's "
+        "consent to results without differential privacy."
+    )
+    time = "Column with the follow-up time, for cox and describe; --target is then the event."
+    return [
+        _setting("analysis", analysis),
+        _option("--time", "time", str, time, metavar="COLUMN"),
+        _setting("site_effects", "Fit an intercept or a baseline hazard for each site. Default: on."),
+        _option("--evaluate", "evaluate", OwnPath(), "Model to evaluate on the nodes' test data.", metavar="FILE"),
     ]
 
 
@@ -240,6 +287,7 @@ def parse_options(values: Mapping[str, Any]) -> TestnetOptions:
     }
     if flags.get("min_participants") == 0:
         del flags["min_participants"]
+    given["drafting"] = {name: given.pop(name) for name in _DRAFT_OPTIONS if name in given}
     assigned = with_absolute_paths(dict(map(_parse_assignment, given.pop("assignments", ()))), Path())
     typed = flags | assigned
     from_file = _read_task(Path(given.pop("task")), typed, has_sites) if "task" in given else {}

@@ -11,6 +11,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 
 from bflnode.consensus.block import Validator
+from bflnode.consensus.economy.treasury import treasury_account
 from bflnode.consensus.edition import LATEST_EDITION, rules_of
 from bflnode.consensus.genesis import (
     MAX_SUPPLY,
@@ -26,7 +27,7 @@ from bflnode.consensus.types import TOKEN, AccountId, Hash
 from bflnode.node.config.home import HomeError
 from bflnode.node.formatting import duration, listed
 from bflnode.node.p2p.hosts import is_loopback
-from bflnode.node.tasks.builder import manifest_setting
+from bflnode.node.tasks.builder import manifest_setting, unsupported_setting
 
 from .member import Member, SignedMember
 from .network_file import Agreement, first_task
@@ -98,16 +99,18 @@ def _founded(agreement: Agreement, members: tuple[SignedMember, ...], beacon: Ha
     network = agreement.network
     accounts = [signed.member.account for signed in members]
     participants = sum(signed.member.rows > 0 for signed in members)
-    task = first_task(network, agreement.folder, max(1, participants), seed=int.from_bytes(beacon[:7], "big"))
-    if task.manifest and not rules_of(edition).has_manifests:
-        raise FoundingError(f"edition {edition} does not support {manifest_setting(network)}: use the latest edition")
+    rules, seed = rules_of(edition), int.from_bytes(beacon[:7], "big")
+    task = first_task(network, agreement.folder, max(1, participants), seed, has_sums=rules.has_sums)
+    if setting := unsupported_setting(task.body.terms, rules):
+        setting = manifest_setting(network) or setting
+        raise FoundingError(f"edition {edition} does not support {setting}: use the latest edition")
     specification = task.body.specification
     escrow = specification.rounds * specification.reward
     parameters = default_parameters()
     pool = network.newcomers * parameters.admission_amount
     stake = STAKE_FACTOR * (escrow + pool + len(accounts) * POCKET)
     admitting = next(signed.member.account for signed in members if signed.member.name == network.admitting)
-    treasury = AccountId(tagged_hash("treasury", beacon))
+    treasury = treasury_account(beacon)
     genesis = Genesis(
         name=network.name,
         time_ms=max(signed.member.time_ms for signed in members),

@@ -10,12 +10,14 @@ from dataclasses import dataclass, fields
 from pathlib import Path
 from typing import Any
 
+from bflnode.consensus.economy.terms import sums_of
 from bflnode.consensus.genesis import Genesis
 from bflnode.consensus.keys import account_text
 from bflnode.node.config.account_names import add_names
 from bflnode.node.config.home import Home, HomeError, write_seed
 from bflnode.node.config.settings import change_settings
 from bflnode.node.privacy.guarantee import limit_agreed
+from bflnode.node.privacy.setup import consent_to_sums
 from bflnode.storage.blob_store import BlobStore
 from bflnode.storage.durable import write_durably
 
@@ -100,6 +102,20 @@ def join(joining: Joining) -> None:
         write_durably(home.genesis_file, joining.path.read_bytes())
     except OSError as error:
         raise HomeError(f"cannot initialise the home {home.root}: {error.strerror}: {error.filename}") from error
+
+
+def record_consent(joining: Joining, *, exact: bool) -> None:
+    """Write the dataset policy to which the owner has agreed.
+
+    A founder has signed `shared_noise` and `colluders` in the network file and has seen the other founders, so they
+    become its peers. Exact analyses need the separate consent `exact`.
+    """
+    sums = sums_of(joining.founded.genesis.tasks[0].terms)
+    if sums is not None and sums.shares_noise and joining.own.rows:
+        peers = tuple(signed.member.account for signed in joining.file.members if signed.member != joining.own)
+        consent_to_sums(joining.home, exact=exact, peers=peers, min_colluders=sums.colluders)
+    elif exact and joining.own.rows:
+        consent_to_sums(joining.home, exact=True)
 
 
 def _own_entry(home: Home, path: Path, file: FoundingFile) -> Member:

@@ -24,10 +24,9 @@ from bflnode.consensus.types import MAX_CLIENTS, TOKEN, Hash
 from bflnode.fl import architectures
 from bflnode.fl.architectures import UnknownArchitecture
 from bflnode.fl.class_names import in_ascii, unknown
-from bflnode.fl.encoders.catalogue import built_in
-from bflnode.fl.encoders.store import store_folder
 from bflnode.fl.prototypes import SampleLimits, parse_samples
 from bflnode.fl.samples import LabelledData, Shard, numbered_classes
+from bflnode.fl.sums.newton import DEFAULT_ROUNDS
 from bflnode.fl.tables.schema import MAX_BYTES
 from bflnode.fl.tables.schema_text import read_schema
 from bflnode.fl.text_file import read_text
@@ -36,6 +35,7 @@ from bflnode.node.config.home import Home, expanded
 from bflnode.node.config.toml_file import parse_table, parse_toml, read_bytes, shown
 from bflnode.node.data.datasets import MAX_SAMPLE_FILES_BYTES
 from bflnode.node.tasks.builder import RECIPE_PHASE_MS, OrderError, fit_on_chain, needs_probe_set
+from bflnode.node.tasks.inputs import encoder_setting
 from bflnode.node.tasks.publish import (
     Draft,
     Samples,
@@ -46,6 +46,7 @@ from bflnode.node.tasks.publish import (
     warn_of_unused,
 )
 from bflnode.node.tasks.recipe_task import described_model, described_start
+from bflnode.node.tasks.sums import resolve_method
 from bflnode.node.tasks.task_file import (
     DEFAULTS,
     FOR_TABLES,
@@ -89,6 +90,8 @@ reward = {DEFAULTS.reward:g}  # tokens per round, for all participants together
 # private = true      # only nodes with the network's pre-shared key can connect
 # admits = "{{first}}"    # the founder who admits new members
 # newcomers = 4       # new members that the admission pool funds
+# wait_for_all = false  # true: each round waits for slow sites until the deadline
+# secure_aggregation = false  # true: members see only the sum of the updates; needs three sites
 
 # [training]
 # epochs = {{epochs}}
@@ -98,6 +101,13 @@ reward = {DEFAULTS.reward:g}  # tokens per round, for all participants together
 # [times]             # deadlines in seconds; a phase ends early once every participant has acted
 # registration = {DEFAULTS.times.registration}
 # training = {DEFAULTS.times.training}
+"""
+
+_TABLE_SETTINGS = """\
+# shared_noise = false  # true: sites share the noise under secure aggregation, which gives a better model
+
+# Tables are fitted by Newton's method. Setting initial, a robust combination, election = "cacc" or anything under
+# [training] selects gradient steps instead.
 """
 
 LEARNT = """\
@@ -197,10 +207,10 @@ def read_agreement(path: Path) -> Agreement:
     """
     content = read_bytes(path, "network")
     network = parse_toml(NetworkFile, content, path, "network")
-    task, said = first_task(network, path.parent), parse_table(content, path, "network")
+    task, said = provisional_task(network, path.parent), parse_table(content, path, "network")
     initial_model = task.body.specification.initial_model.hex() if network.initial else ""
     if initial_model:
-        said["initial"] = initial_model
+        said |= {key: initial_model for key in ("initial", "evaluate") if getattr(network, key)}
     if network.probe:
         said["probe"] = task.body.specification.probe_set.hex()
     said |= {key: task.body.terms.manifest.hex() for key in ("encoder", "recipe") if getattr(network, key)}
@@ -216,9 +226,7 @@ def kept_copy(path: Path, agreement: Agreement, home: Home) -> bytes:
     if manifest.recipe is not None:
         places["recipe"], files["initial"] = manifest.recipe.digest, described_model(manifest.recipe, files["initial"])
     if (encoder := manifest.preprocessing.encoder) is not None:
-        places["encoder"] = (
-            encoder.name if built_in(encoder.digest) else str(store_folder().absolute() / encoder.digest)
-        )
+        places["encoder"] = encoder_setting(encoder)
     for key, file in files.items():
         if getattr(agreement.network, key):
             blobs = BlobStore(home.blobs)
@@ -226,7 +234,14 @@ def kept_copy(path: Path, agreement: Agreement, home: Home) -> bytes:
     return tomli_w.dumps(parse_table(content, path, "network") | places).encode() if places else content
 
 
-def first_task(network: NetworkFile, folder: Path, participants: int = 1, seed: int = 1) -> Draft:
+def provisional_task(network: NetworkFile, folder: Path) -> Draft:
+    """The founding task before the members and the edition are known; it defines the data that founders need."""
+    return first_task(network, folder, len(network.founders) if network.secure_aggregation else 1)
+
+
+def first_task(
+    network: NetworkFile, folder: Path, participants: int = 1, seed: int = 1, *, has_sums: bool = False
+) -> Draft:
     """The founding task. Somebody else may have written the settings, so nothing is run or downloaded.
 
     Args:
@@ -234,6 +249,7 @@ def first_task(network: NetworkFile, folder: Path, participants: int = 1, seed: 
         folder: the base of their relative paths.
         participants: the number of founders with data, unless the file sets `participants`.
         seed: the seed of the initial weights, unless the file sets `seed`.
+        has_sums: whether the chain can sum vectors, which makes Newton's method the default for tables.
 
     Raises:
         OrderError: no task can be built from the settings.
@@ -241,6 +257,9 @@ def first_task(network: NetworkFile, folder: Path, participants: int = 1, seed: 
     expected = min(max(participants, network.min_participants or 1), network.max_participants or MAX_CLIENTS)
     defaults = {"participants": expected, "seed": seed}
     settings = network.model_copy(update={key: defaults[key] for key in defaults.keys() - network.model_fields_set})
+    settings = resolve_method(settings, has_sums)
+    if settings.analysis and not settings.architecture:
+        raise OrderError("founders prepare their data by the network file: add the model's schema or architecture")
     check_publishable(settings)
     if settings.recipe:
         start = described_start(settings, folder)
@@ -331,7 +350,11 @@ def draft_for_tables(path: Path, founders: Sequence[str] = SOME_FOUNDERS) -> str
         SchemaError: it isn't a schema.
     """
     read_schema(path)
-    head = DRAFT.format(learnt="", **_named(founders), **FOR_TABLES, **PRIVATE_TRAINING)
+    template = DRAFT.replace("\n# [training]\n", _TABLE_SETTINGS + "# [training]\n")
+    template = re.sub(r"(?m)^# election = .*", '# election = "stake"  # aggregator election; or "race"', template)
+    head = template.format(
+        learnt="", **_named(founders), **{**FOR_TABLES, "rounds": DEFAULT_ROUNDS}, **PRIVATE_TRAINING
+    )
     return f"{head}\n{read_text(path, MAX_BYTES)}"
 
 

@@ -27,6 +27,7 @@ from bflnode.fl.file_tree import Progress
 from bflnode.fl.image_labels import LabelOptions
 from bflnode.fl.samples import DatasetError, Shard, printable
 from bflnode.fl.tables.checking import checked
+from bflnode.fl.tables.draft_options import DraftOptions
 from bflnode.fl.tables.encoding import encoded
 from bflnode.fl.tables.formats import table_name
 from bflnode.fl.tables.loading import SiteTable, TableOptions, read_site
@@ -38,6 +39,7 @@ from bflnode.node.config.toml_file import parse_table, parse_toml, read_bytes
 from bflnode.node.data.datasets import FOLDER, IMAGES, TABLE, kind_of, shown
 from bflnode.node.data.ingest import Source
 from bflnode.node.tasks.builder import Spelling, check_model_settings, toml_spelling
+from bflnode.node.tasks.evaluation import with_model_description
 from bflnode.node.tasks.inputs import load_options, open_dataset
 from bflnode.node.tasks.publish import complete_architecture, fixed_input_shape, with_absolute_paths
 from bflnode.node.tasks.task_file import (
@@ -50,7 +52,7 @@ from bflnode.node.tasks.task_file import (
 )
 
 from .introducing import founders_data, learnt_first
-from .network_file import MAX_NAME, NetworkFile, first_task, fitting_model
+from .network_file import MAX_NAME, NetworkFile, fitting_model, provisional_task
 
 _log = logging.getLogger(__name__)
 
@@ -72,12 +74,14 @@ class Wish:
         cuts: numbers at which that column is cut into classes.
         settings: of the network's file.
         unit: the column that identifies the person.
+        drafting: fields of `DraftOptions`, for a schema that is drafted from the tables.
     """
 
     target: str = ""
     cuts: Sequence[float] = ()
     settings: Mapping[str, Any] = field(default_factory=dict)
     unit: str = ""
+    drafting: Mapping[str, Any] = field(default_factory=dict)
 
 
 @dataclass(frozen=True, slots=True)
@@ -154,7 +158,7 @@ def stated_settings(folder: Path, wish: Wish) -> dict[str, Any]:
     file = folder / NETWORK_FILE
     stated = parse_table(read_bytes(file, "network"), file, "network") if file.is_file() else {}
     require_valid_values(NetworkFile, stated, file, overridden=flatten(wish.settings))
-    stated = merge_settings(with_absolute_paths(stated, folder), wish.settings)
+    stated = with_model_description(merge_settings(with_absolute_paths(stated, folder), wish.settings))
     return stated | ({"target": wish.target} if wish.target and stated.get("text") else {})
 
 
@@ -162,7 +166,8 @@ def model_settings(stated: Mapping[str, Any], spell: Spelling = toml_spelling) -
     """The task settings among those, checked before the slow reading of data; raises `HomeError`."""
     network_keys = NetworkFile.model_fields.keys() - TaskSettings.model_fields.keys()
     task = {key: value for key, value in stated.items() if key not in network_keys}
-    settings = parse_settings({"name": DEFAULTS.name, "architecture": "", "reward": DEFAULTS.reward, **task})
+    undecided = {} if "schema" in task else {"architecture": ""}
+    settings = parse_settings({"name": DEFAULTS.name, "reward": DEFAULTS.reward, **undecided, **task})
     check_model_settings(settings, spell)
     return settings
 
@@ -183,10 +188,18 @@ def agreed_by(
     tables = [site for site in sites if site.kind == TABLE]
     is_open = not (settings.recipe or "schema" in agreed)
     has_shape = "/" in settings.architecture or settings.encoder
-    if is_open and tables and not settings.encoder:
-        schema = schema_beside(file) or _common_schema(
-            file, {site.name: read_site(site.path, site.source_with(wish).table, progress) for site in tables}, wish
+    needs_schema = is_open and bool(tables) and not settings.encoder
+    schema = schema_beside(file) if needs_schema else None
+    if wish.drafting and (schema or not needs_schema):
+        option = next(iter(wish.drafting))
+        raise DatasetError(
+            f"--{option} is for tables without a schema: leave it out, and edit the schema if there is one"
         )
+    if needs_schema:
+        if schema is None:
+            read = {site.name: read_site(site.path, site.source_with(wish).table, progress) for site in tables}
+            schema = _common_schema(file, read, wish, _draft_options(wish, settings))
+            agreed.pop("columns", None)  # the schema has no others
         agreed["schema"] = schema.to_document()
     elif is_open and not (has_shape and "classes" in agreed):
         shape = fixed_input_shape(settings.architecture)
@@ -198,6 +211,21 @@ def agreed_by(
         agreed = {"classes": classes, **agreed, "architecture": complete_architecture(settings.architecture, model)}
     founders = [site.name for site in sites]
     return {"name": _name(folder.absolute()), "founders": founders, **agreed}, tuple(sites)
+
+
+def _draft_options(wish: Wish, settings: TaskSettings) -> DraftOptions:
+    if settings.analysis == "cox" and "time" not in wish.drafting:
+        raise DatasetError(
+            "Cox regression needs the follow-up time: name its column in --time, and the event in --target"
+        )
+    if settings.analysis not in ("cox", "describe") and "time" in wish.drafting:
+        raise DatasetError("--time is for survival analysis: give --analysis cox or describe, or leave it out")
+    options = DraftOptions(
+        regression={"linear": True, "logistic": False}.get(settings.analysis or ""),
+        columns=settings.selected_columns,
+        for_analysis=settings.analysis is not None,
+    )
+    return replace(options, **wish.drafting)
 
 
 def _read_sites(sites: Sequence[Site], wish: Wish, options: LoadOptions) -> list[Shard]:
@@ -238,7 +266,7 @@ def data_of_all(place: Path, column: str, wish: Wish, progress: Progress) -> Map
     if place.is_dir():
         agreed, sites = agreed_by(place, sites_in(place), wish, progress)
         network = parse_toml(NetworkFile, tomli_w.dumps(agreed).encode(), place / NETWORK_FILE, "network")
-        learnt = learnt_first(first_task(network, place))
+        learnt = learnt_first(provisional_task(network, place))
         read = {site.name: founders_data(network, learnt, site.source_with(wish), progress) for site in sites}
         return {name: shard for name, (shard, _) in read.items() if shard is not None}
     if not column:
@@ -248,7 +276,7 @@ def data_of_all(place: Path, column: str, wish: Wish, progress: Progress) -> Map
     # Parsed columns refer to the file's columns, so each part keeps all of them once there is a schema.
     parts = parted(whole.table, column, keep_column=given is not None)
     tables = {name: replace(whole, table=part) for name, part in parts.items()}
-    schema = given or _common_schema(place, tables, wish)
+    schema = given or _common_schema(place, tables, wish, DraftOptions(**wish.drafting))
     log_questions(whole.table, whole.check(schema).findings)
     if given is not None:
         _check_sites(tables, given)
@@ -266,14 +294,14 @@ def _check_sites(tables: Mapping[str, SiteTable], schema: Schema) -> None:
                 _log.warning("%s", text)
 
 
-def _common_schema(place: Path, tables: Mapping[str, SiteTable], wish: Wish) -> Schema:
+def _common_schema(place: Path, tables: Mapping[str, SiteTable], wish: Wish, options: DraftOptions) -> Schema:
     """A schema that fits all tables; who should answer something first is told how."""
     written = place.with_name(PLACES[0])
     if not wish.target:
         raise DatasetError(
             f"name the target, which is the column to predict, or write {written} with `bflnode data schema`"
         )
-    schema = common_schema([read.table for read in tables.values()], wish.target, wish.cuts)
+    schema = common_schema([read.table for read in tables.values()], wish.target, wish.cuts, options=options)
     for name, read in tables.items():
         findings = checked(read.table, schema, read.answers).findings
         finding = next((one for one in findings if one.is_serious), None)

@@ -20,7 +20,9 @@ from bflnode.consensus.economy.terms import (
     Terms,
     contract_faults,
     seal_of,
+    unsupported_term,
 )
+from bflnode.consensus.edition import Rules
 from bflnode.consensus.genesis import DEFAULTS_BY_RULE
 from bflnode.consensus.keys import parse_account
 from bflnode.consensus.specification import (
@@ -34,7 +36,7 @@ from bflnode.consensus.specification import (
     Weighting,
     specification_faults,
 )
-from bflnode.consensus.types import TOKEN, BlobId, Hash
+from bflnode.consensus.types import MAX_CLIENTS, TOKEN, BlobId, Hash
 from bflnode.fl.architectures import DENSE, NAMES
 from bflnode.node.config.home import HomeError
 from bflnode.node.workers.aggregation_jobs import choice_value
@@ -68,6 +70,9 @@ RECIPE_PHASE_MS = 2_400_000
 RECIPE_GRACE_MS = 60_000
 """Time for a late client to restart its recipe. The end of the phase kills a process that is still starting, so with
 the usual few seconds one crash would cost the following rounds too."""
+
+MASKED_REVEAL_MS = 180_000
+"""Time for a site to restart between COMMIT and REVEAL: without its masked update, the attempt is lost for all."""
 
 Spelling = Callable[[str, str], str]
 """Writes a setting, with a value unless that is empty, as the user of an entry point would type it."""
@@ -228,6 +233,15 @@ def manifest_setting(settings: TaskSettings) -> str:
     return key or ("" if fit_on_chain(settings.classes) else "long, non-ASCII or over 100 class names")
 
 
+def unsupported_setting(terms: Terms | None, rules: Rules) -> str:
+    """The setting behind a term that these rules lack; empty if there is none."""
+    term = unsupported_term(terms, rules)
+    if term == "sums" and terms is not None and terms.sums is not None:
+        newton = "Newton's method (solver, or a numeric target)"
+        return "analysis" if terms.sums.is_analysis else "secure_aggregation" if terms.sums.is_masked else newton
+    return {"approval_ms": "times.approval", "waits_for_all": "wait_for_all"}.get(term, term)
+
+
 def noise_warning(epsilon: float, classes: int) -> str:
     """A warning if differential privacy is likely to ruin the model; otherwise empty."""
     if not epsilon or classes <= MANY_PRIVATE_CLASSES:
@@ -243,11 +257,20 @@ def default_minimum(participants: int) -> int:
     return 2 * participants // 3 + 1
 
 
+def with_default_participants(settings: TaskSettings, sites: int) -> TaskSettings:
+    """The settings for a network of so many sites. No task expects more, and a masked one expects them all."""
+    if settings.is_given("participants"):
+        return settings
+    expected = sites if settings.secure_aggregation else min(sites, settings.participants)
+    expected = min(max(expected, settings.min_participants or 1), settings.max_participants or MAX_CLIENTS)
+    return settings.model_copy(update={"participants": expected})
+
+
 def aggregation_fields(settings: TaskSettings) -> dict[str, Any]:
     """The fields of a specification that define aggregation, with all defaults resolved."""
     rule = Rule[choice_value(settings.rule)]
     fields = {"clusters": STANDARD_TASK.clusters, "weighting": STANDARD_TASK.weighting, **DEFAULTS_BY_RULE[rule]}
-    if settings.columns is not None or settings.epsilon or settings.recipe:
+    if settings.columns is not None or settings.epsilon or settings.recipe or settings.secure_aggregation:
         fields |= AS_ONE_MODEL
     if settings.combination != "mean":  # robust aggregation needs many clients, and cannot trust their sample counts
         fields |= {"shared_permille": PERMILLE, "weighting": Weighting.UNIFORM}
@@ -273,6 +296,12 @@ def build_specification(
     if settings.recipe:
         deadlines = replace(
             deadlines, commit_ms=max(deadlines.commit_ms, RECIPE_PHASE_MS), grace_floor_ms=RECIPE_GRACE_MS
+        )
+    if settings.secure_aggregation:
+        deadlines = replace(
+            deadlines,
+            reveal_ms=max(deadlines.reveal_ms, MASKED_REVEAL_MS),
+            available_ms=max(deadlines.available_ms, STANDARD_TASK.deadlines.available_ms),
         )
     times = settings.times.model_dump(exclude_unset=True)
     phases = {"registration": "registration_ms", "training": "commit_ms"}
@@ -305,8 +334,11 @@ def build_terms(
     settings: TaskSettings, key: Hash | None = None, schema: BlobId = NO_BLOB, manifest: BlobId = NO_BLOB
 ) -> Terms:
     """The terms of a task; `key` seals its validation set, and `schema` and `manifest` are the ids of those files."""
+    # Without noise, the first masked round fixes the cohort, so a site that is late once would be out for good.
+    pins_cohort = settings.secure_aggregation and not settings.epsilon
     terms = replace(
         BFLN_TERMS,
+        waits_for_all=pins_cohort if settings.wait_for_all is None else settings.wait_for_all,
         election=Election[choice_value(settings.election)],
         class_names=settings.classes if fit_on_chain(settings.classes) else (),
         manifest=manifest,

@@ -10,9 +10,11 @@ from pathlib import Path
 
 from bflnode.fl.datasets import LoadOptions, load
 from bflnode.fl.encoders import EncoderError, resolve_encoder
+from bflnode.fl.encoders.catalogue import built_in
 from bflnode.fl.encoders.datasets import read_records
+from bflnode.fl.encoders.store import store_folder
 from bflnode.fl.image_intensity import Intensity, common_range
-from bflnode.fl.manifest import ManifestError, Preprocessing, TaskManifest
+from bflnode.fl.manifest import EncoderSpec, ManifestError, Preprocessing, TaskManifest
 from bflnode.fl.samples import DatasetError, Shard, is_saved_shard
 from bflnode.fl.tables.loading import TableOptions
 from bflnode.node.data.datasets import summary
@@ -40,9 +42,14 @@ def preprocessing_of(settings: TaskSettings, folder: Path, spell: Spelling = tom
         raise OrderError(f"{encoder.name} encodes images: leave out {columns}, or use {spell('encoder', 'minilm')}")
     if encoder.modality == "text" and settings.intensity:
         raise OrderError(f"{encoder.name} encodes text: leave out intensity, which is for images")
-    if encoder.modality == "text" and not (settings.text and settings.target):
+    if encoder.modality == "text" and not (settings.text and settings.target) and not settings.analysis:
         raise OrderError(f"{encoder.name} encodes text from a table: name its text and label columns in {columns}")
     return Preprocessing(encoder=encoder, intensity=settings.intensity)
+
+
+def encoder_setting(encoder: EncoderSpec) -> str:
+    """The value of `encoder` that names exactly this encoder on this machine."""
+    return encoder.name if built_in(encoder.digest) else str(store_folder().absolute() / encoder.digest)
 
 
 def load_options(settings: TaskSettings, folder: Path, spell: Spelling = toml_spelling) -> LoadOptions:
@@ -51,7 +58,7 @@ def load_options(settings: TaskSettings, folder: Path, spell: Spelling = toml_sp
         class_names=settings.classes or None,
         preprocessing=preprocessing_of(settings, folder, spell),
         text=settings.text,
-        table=TableOptions(target=settings.target),
+        table=TableOptions(schema=settings.columns, target=settings.target),
         is_for_new_model=True,
     )
 

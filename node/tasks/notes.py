@@ -2,12 +2,70 @@
 
 from collections.abc import Iterator
 
-from bflnode.consensus.economy.terms import NO_BLOB, Terms, is_valued_by_recipe
+from bflnode.consensus.economy.sum_terms import Method
+from bflnode.consensus.economy.terms import NO_BLOB, Terms, is_valued_by_recipe, sums_of
 from bflnode.consensus.specification import TaskSpecification
 from bflnode.fl.manifest import RecipeSpec, TaskManifest
+from bflnode.node.config.settings import Tasks
 
 from .builder import noise_warning
+from .policy import costs_against
 from .task_file import MILLI
+
+_METHODS = {
+    Method.MEAN: "local gradient steps and FedAvg",
+    Method.NEWTON: "Newton's method on sums",
+    Method.DESCRIBE: "descriptive statistics",
+    Method.LINEAR: "linear regression",
+    Method.LOGISTIC: "logistic regression",
+    Method.COX: "Cox regression",
+    Method.EVALUATE: "evaluation of a model on the sites' test data",
+}
+
+
+def method_text(terms: Terms | None) -> str:
+    """The name of a task's method."""
+    sums = sums_of(terms)
+    if sums is None:
+        return "local gradient steps"
+    return _METHODS[sums.method] + (", with secure aggregation" if sums.is_masked else "")
+
+
+def visibility_text(terms: Terms | None) -> str:
+    """The information about a site's data that other members receive."""
+    sums, noise = sums_of(terms), "with noise" if terms and terms.epsilon_milli else "without noise"
+    if sums is None:
+        return f"all members see each model that a site trains, {noise}; the data stays at the site"
+    if not sums.is_masked:
+        return f"all members see each site's sums over its rows, {noise}; the data stays at the site"
+    return f"members see only the sum over all sites, {noise}; the data stays at the site"
+
+
+def publishing_notes(specification: TaskSpecification, terms: Terms) -> Iterator[str]:
+    """Warnings about settings that keep nodes away from a published task."""
+    for reason in costs_against(Tasks(), specification, terms):
+        yield (
+            f"Warning: nodes with default settings refuse this task, because {reason}. Lower times.training, or ask "
+            "validators and participants to raise their limit."
+        )
+    if 0 < terms.valued_rounds < specification.rounds:
+        yield (
+            f"Warning: valued = {terms.valued_rounds} of {specification.rounds} rounds. The first rounds decide the "
+            "contribution pay of all rounds, so participants gain little by staying or joining later."
+        )
+
+
+def _sum_notes(specification: TaskSpecification, terms: Terms) -> Iterator[str]:
+    sums, fewest, expected = terms.sums, specification.clients_min, specification.clients_start
+    if sums is None or terms.epsilon_milli:
+        return
+    if not sums.is_masked:
+        yield "Warning: a site's sums without noise can show the whole row of a person with a rare value."
+    elif fewest < expected:
+        yield (
+            f"The task may start with only {fewest} of {expected} sites, and none can join after its first round: "
+            f"min_participants = {expected} waits for all."
+        )
 
 
 def privacy_note(terms: Terms | None, manifest: TaskManifest) -> str:
@@ -26,6 +84,8 @@ def approval_command(recipe: RecipeSpec, use: str) -> str:
 
 def task_notes(specification: TaskSpecification, terms: Terms | None, manifest: TaskManifest) -> Iterator[str]:
     """The risks that follow from the task's kind of model, a sentence each."""
+    if terms is not None:
+        yield from _sum_notes(specification, terms)
     if warning := noise_warning(terms.epsilon_milli / MILLI if terms else 0, specification.classes):
         yield f"Warning: {warning}."
     elif terms and terms.epsilon_milli and manifest.preprocessing.encoder is not None:

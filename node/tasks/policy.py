@@ -8,8 +8,9 @@ from collections.abc import Iterable, Iterator
 
 from bflnode.consensus.duties import AcceptTask, Duty, Register
 from bflnode.consensus.economy.book import present_entry
-from bflnode.consensus.economy.terms import Pay
+from bflnode.consensus.economy.terms import WHOLE, Pay, Terms, update_bytes
 from bflnode.consensus.keys import account_text
+from bflnode.consensus.rewards import bfln_payout
 from bflnode.consensus.specification import Deadlines
 from bflnode.consensus.state import StateReader
 from bflnode.consensus.tables import TASKS
@@ -51,7 +52,9 @@ class TaskPolicy:
 
     def _reason(self, reader: StateReader, duty: Register | AcceptTask) -> str:
         """What speaks against a duty; empty if nothing does."""
-        reasons = costs_against(self._settings, duty.specification)
+        task = TASKS.get(reader, duty.task)
+        assert task is not None, "a duty's task is there"
+        reasons = costs_against(self._settings, duty.specification, task.terms)
         if isinstance(duty, AcceptTask):
             return next(reasons, "")
         try:
@@ -62,19 +65,18 @@ class TaskPolicy:
             return "" if decision is Event.APPROVED else "the owner has rejected it"
         if not self._settings.automatic:
             return "it waits for your approval: run `bflnode task approve`, or register with `bflnode task register`"
-        task = TASKS.get(reader, duty.task)
-        assert task is not None, "a duty's task is there"
         if task.terms is None or task.number < self._founding_tasks:
             return ""
         return next(reasons, "") or next(self._terms_against(reader, task), "")
 
     def _terms_against(self, reader: StateReader, task: Task) -> Iterator[str]:
         """What speaks against working for this requester and reward."""
-        settings, reward = self._settings, task.specification.reward
+        settings, reward = self._settings, net_round_pay(task.specification, task.terms, task.clients + 1)
         if settings.requesters and account_text(task.requester) not in settings.requesters:
             yield "its requester is not among tasks.requesters"
         if reward < settings.least_reward * TOKEN:
-            yield f"a learning round pays {tokens_text(reward)}, tasks.least_reward is {settings.least_reward:g}"
+            pay = f"a learning round pays each participant about {tokens_text(reward)} net"
+            yield f"{pay}, tasks.least_reward is {settings.least_reward:g}"
         unpaid = task.specification.rounds if task.terms is not None and task.terms.pay is Pay.SHAPLEY else 0
         is_known = present_entry(reader, task.requester, self._account).tasks > 0
         if unpaid > settings.most_unpaid and not is_known:
@@ -84,13 +86,23 @@ class TaskPolicy:
             )
 
 
-def costs_against(settings: Tasks, specification: TaskSpecification) -> Iterator[str]:
+def net_round_pay(specification: TaskSpecification, terms: Terms | None, registered: int = 0) -> int:
+    """A participant's micro-tokens per round after fees, with equal shares among the registered or expected ones."""
+    clients = max(registered, specification.clients_start)
+    if terms is not None and terms.pay is Pay.SHAPLEY:
+        return specification.reward * (terms.value + terms.reputation) // WHOLE // clients
+    return bfln_payout([0] * clients, specification.reward, specification.rho).clients[0].net
+
+
+def costs_against(settings: Tasks, specification: TaskSpecification, terms: Terms | None = None) -> Iterator[str]:
     """What speaks against judging a task's models."""
     round_ms = longest_round_ms(specification.deadlines)
     if round_ms > 1000 * settings.longest_round:
         yield f"a learning round may take {round_ms // 1000} s, tasks.longest_round is {settings.longest_round}"
     if 0 < settings.largest_model < specification.model_bytes:
         yield f"its models have {specification.model_bytes} bytes, tasks.largest_model is {settings.largest_model}"
+    elif 0 < settings.largest_model < (size := update_bytes(specification, terms)):
+        yield f"its updates have {size} bytes, tasks.largest_model is {settings.largest_model}"
 
 
 def longest_round_ms(deadlines: Deadlines) -> int:

@@ -24,7 +24,7 @@ from bflnode.fl.datasets import KINDS, LoadOptions
 from bflnode.fl.encoders.catalogue import built_in
 from bflnode.fl.file_tree import Progress, silent
 from bflnode.fl.manifest import EncoderSpec, ManifestError, RecipeSpec, TaskManifest
-from bflnode.fl.model_file import ModelDescription, ModelFileError, read_model
+from bflnode.fl.model_file import ModelDescription, ModelFileError, header_size, read_model
 from bflnode.fl.partition import subset
 from bflnode.fl.pretrained import adopted
 from bflnode.fl.prototypes import serialize_samples
@@ -49,8 +49,10 @@ from .builder import (
     needs_probe_set,
     unused_settings,
 )
+from .evaluation import with_evaluated_model
 from .inputs import classifier_manifest, load_options, open_dataset, preprocessing_of
 from .recipe_task import RECIPE_HASH, recipe_start, recipe_validation
+from .sums import resolve_method, with_sum_terms
 from .task_file import TaskSettings
 
 _log = logging.getLogger(__name__)
@@ -108,6 +110,7 @@ def draft(
     has_manifests: bool = False,
     python: str = "",
     recipe_data: Path | None = None,
+    has_sums: bool = False,
 ) -> Draft:
     """Build a task and its files without publishing anything. This runs the task's recipe, if it has one.
 
@@ -118,10 +121,12 @@ def draft(
         has_manifests: whether the chain accepts manifests, which keep the samples' class names if the terms cannot.
         python: the recipe's interpreter.
         recipe_data: a dataset, for a recipe that needs one to build its model.
+        has_sums: whether the chain can sum vectors, which makes Newton's method the default for tables.
 
     Raises:
         OrderError: the settings conflict, or the samples or the initial model cannot be used.
     """
+    order = resolve_method(with_evaluated_model(order, folder), has_sums)
     check_publishable(order)
     warn_of_unused(order)
     if order.recipe:
@@ -185,6 +190,7 @@ def _assemble(order: TaskSettings, model: TaskModel, initial: bytes, probe: byte
     inputs = TaskInputs(model.id, model.classes, model.size_bytes, *map(_blob_id, (initial, probe, sealed)))
     specification = build_specification(order, inputs)
     terms = build_terms(order, key, _blob_id(schema), _blob_id(manifest))
+    terms = with_sum_terms(order, specification, terms, {terms.schema: schema, terms.manifest: manifest}.__getitem__)
     check_task(specification, terms)
     files = tuple(filter(None, (initial, probe, sealed, schema, manifest)))
     return Draft(TaskPublish(specification, terms), files, key, manifest)
@@ -210,10 +216,10 @@ def with_absolute_paths(table: Mapping[str, Any], folder: Path) -> dict[str, Any
         resolved["encoder"] = str(folder.absolute() / expanded(encoder))
     if recipe and isinstance(recipe, str) and not RECIPE_HASH.fullmatch(recipe):
         resolved["recipe"] = str(folder.absolute() / expanded(recipe))
-    for key in ("initial", "probe", "validation"):
+    for key in ("initial", "evaluate", "probe", "validation"):
         if (source := table.get(key)) and isinstance(source, str):
             kind, separator, path = source.partition(":")
-            if key == "initial" or kind not in KINDS:
+            if key in ("initial", "evaluate") or kind not in KINDS:
                 kind, separator, path = "", "", source
             resolved[key] = f"{kind}{separator}{folder.absolute() / expanded(path)}" if path else source
     return resolved
@@ -295,7 +301,7 @@ def _architecture(
     """The model: as it is named, or with shape and classes of the own data."""
     if order.columns is not None:
         kind, _, rest = order.architecture.partition("/")
-        shape = f"1x1x{order.columns.features}/{len(order.columns.classes)}"
+        shape = f"1x1x{order.columns.features}/{len(order.columns.class_names)}"
         if rest not in ("", shape):
             raise OrderError(
                 f"architecture {order.architecture} does not fit the schema: write {kind}, or {kind}/{shape}"
@@ -330,14 +336,26 @@ def _require_fit(data: LabelledData, model: Architecture) -> None:
 
 
 def initial_weights(settings: TaskSettings, folder: Path, model: Architecture) -> bytes:
-    """The pretrained weights that the settings name, or else random ones; raises as `read_start`."""
+    """The weights in `initial`, else zeros for Newton's method, else random ones; raises as `read_start`."""
     if settings.initial:
         path = folder / expanded(settings.initial)
-        weights, description = _read_start(path, model)
+        weights, description = _read_start(path, model, may_adapt=not settings.analysis)
         if description is not None:
             _require_same_encoder(path, description, preprocessing_of(settings, folder).encoder)
+            if settings.analysis:
+                _require_same_meaning(path, description, settings)
         return weights
+    if settings.solver == "newton" or settings.analysis:
+        weights = model.initial_weights(settings.seed)
+        return weights[: header_size(weights)].ljust(len(weights), b"\0")
     return model.initial_weights(settings.seed)
+
+
+def _require_same_meaning(path: Path, description: ModelDescription, settings: TaskSettings) -> None:
+    """Scores are meaningless if the model's inputs or classes merely have the right number."""
+    schema = "" if settings.columns is None else settings.columns.to_bytes().decode()
+    if description.schema != schema or settings.classes not in ((), description.class_names):
+        raise OrderError(f"the model in {path.name} has another schema or other classes than this task: use its own")
 
 
 def _require_same_encoder(path: Path, description: ModelDescription, wanted: EncoderSpec | None) -> None:
@@ -357,7 +375,7 @@ def read_start(path: Path, model: Architecture) -> bytes:
     return _read_start(path, model)[0]
 
 
-def _read_start(path: Path, model: Architecture) -> tuple[bytes, ModelDescription | None]:
+def _read_start(path: Path, model: Architecture, may_adapt: bool = True) -> tuple[bytes, ModelDescription | None]:
     most = LARGEST_START * model.size_bytes + MAX_HEADER_SIZE
     try:
         with path.open("rb") as file:
@@ -378,7 +396,7 @@ def _read_start(path: Path, model: Architecture) -> tuple[bytes, ModelDescriptio
     try:
         parse(weights, model.table)
     except InvalidWeights as error:
-        published = adopted(content, model)
+        published = adopted(content, model) if may_adapt else None
         if published is None:
             raise OrderError(f"{path} is not a model of {model.id} ({error}): {remedy}") from error
         return published, None
@@ -386,7 +404,7 @@ def _read_start(path: Path, model: Architecture) -> tuple[bytes, ModelDescriptio
 
 
 def _serialized(data: LabelledData) -> bytes:
-    return serialize_samples(data.inputs, data.labels)
+    return serialize_samples(data.inputs, data.labels, data.targets)
 
 
 def _blob_id(content: bytes) -> BlobId:

@@ -5,7 +5,7 @@ the settings into a task.
 """
 
 from collections import Counter
-from collections.abc import Collection, Mapping
+from collections.abc import Callable, Collection, Mapping
 from contextlib import suppress
 from functools import cache
 from pathlib import Path
@@ -17,10 +17,12 @@ from pydantic import (
     ConfigDict,
     Field,
     PlainValidator,
+    PrivateAttr,
     ValidationError,
     model_validator,
 )
 
+from bflnode.consensus.economy.sum_terms import MAX_COHORT, MAX_SELECTED_COLUMNS
 from bflnode.consensus.economy.terms import (
     MAX_CENTRES,
     MAX_CLASS_NAME,
@@ -42,6 +44,7 @@ from bflnode.consensus.specification import (
 from bflnode.consensus.types import MAX_CLIENTS, TOKEN
 from bflnode.fl.architectures import MAX_CLASSES
 from bflnode.fl.manifest import MAX_NAME, Preprocessing
+from bflnode.fl.sums.analyses.limits import ROUNDS as ANALYSIS_ROUNDS
 from bflnode.fl.tables.schema import Schema
 from bflnode.node.config.toml_file import Section, TomlFileError, first_fault, parse_toml, read_bytes, shown
 from bflnode.node.workers.aggregation_jobs import choice_name
@@ -154,7 +157,9 @@ class Split(Section):
         return self
 
 
-def _schema(value: object) -> Schema:
+def _schema(value: object) -> Schema | None:
+    if value is None:
+        return None
     if not isinstance(value, Schema | Mapping):
         raise ValueError("give a table, as `bflnode data schema` writes it")
     try:
@@ -191,6 +196,32 @@ def _training_defaults(values: Mapping[str, Any]) -> Mapping[str, object]:
     return PRIVATE_TRAINING if "schema" in values else PRIVATE_TEXT if values.get("text") else PRIVATE_IMAGES
 
 
+def _implied_settings(values: Mapping[str, Any]) -> dict[str, Any]:
+    """The defaults that follow from `evaluate`, `analysis` and `shared_noise`."""
+    model = values.get("evaluate")
+    implied: dict[str, Any] = {"analysis": "evaluate", "initial": model} if model and isinstance(model, str) else {}
+    analysis = str(values.get("analysis", implied.get("analysis"))).strip().lower()
+    if analysis in ANALYSIS_ROUNDS:
+        implied |= {"secure_aggregation": True, "epsilon": 0, "rounds": ANALYSIS_ROUNDS[analysis]}
+        implied |= {} if "schema" in values else {"architecture": ""}
+    return implied | ({"secure_aggregation": True} if values.get("shared_noise") else {})
+
+
+def _with_defaults(values: Mapping[str, Any]) -> dict[str, Any]:
+    said = {**(FOR_TABLES if "schema" in values else {}), **_implied_settings(values), **values}
+    if said.get("recipe"):
+        said = {**FOR_RECIPES, **said}
+    elif said.get("encoder"):
+        said = {**FOR_ENCODERS, **{key: value for key, value in said.items() if (key, value) != ("architecture", "")}}
+    training, defaults = said.get("training", {}), _training_defaults(said)
+    if defaults and isinstance(training, Mapping):
+        said["training"] = {**defaults, **training}
+    # The key `columns` selects columns, but it is also the released Python name of the schema.
+    if "columns" in said:
+        said.setdefault("schema", said.pop("columns") if isinstance(said["columns"], Schema | Mapping | None) else None)
+    return said
+
+
 class TaskSettings(Section):
     """All settings of a task; docs/reference/task-file.md describes each. None is a default that depends on others."""
 
@@ -220,11 +251,32 @@ class TaskSettings(Section):
     epsilon: Annotated[float, Field(ge=0, le=MAX_EPSILON_MILLI / MILLI)] = 0
     """Privacy budget of all rounds together; 0 trains without differential privacy."""
     training: Training = Training()
+    solver: Annotated[Literal["newton", "gradient"] | None, _ANY_CASE] = None
+    """Newton's method on sums, or local gradient steps; `sums.resolve_method` chooses the default."""
+
+    secure_aggregation: bool = False
+    colluders: Annotated[int, Field(ge=1, le=MAX_COHORT - 2)] = 1
+    """Participants that may pool their secrets without learning another site's update or weakening shared noise."""
+    shared_noise: bool = False
+    """Sites whose policy allows it add only their share of the noise."""
+
+    analysis: Annotated[Literal["describe", "linear", "logistic", "cox", "evaluate"] | None, _ANY_CASE] = None
+    """Exact statistics instead of a prediction model."""
+    selected_columns: Annotated[
+        tuple[str, ...], Field(alias="columns", strict=False, max_length=MAX_SELECTED_COLUMNS)
+    ] = ()
+    """The schema's columns that an analysis uses; empty for all."""
+    site_effects: bool = True
+    """Whether a regression has an intercept, or a baseline hazard, for each site."""
+    evaluate: str = ""
+    """The model file to evaluate, which becomes `initial`. `task publish` also takes a finished task."""
 
     participants: Participants = 5
     min_participants: Participants | None = None
     max_participants: Participants | None = None
     times: Times = Times()
+    wait_for_all: bool | None = None
+    """Whether each round waits for every participant until the deadline."""
 
     rule: RuleName = cast(RuleName, choice_name(STANDARD_TASK.rule.name))
     combination: CombinationName = "mean"
@@ -264,28 +316,35 @@ class TaskSettings(Section):
     """Computing centres, in the order in which they are asked before validators stand in."""
     split: Split = Split()
 
+    _defaulted: frozenset[str] = PrivateAttr(frozenset())
+    """The dotted keys that `_with_defaults` filled in, which pydantic counts as set."""
+
+    def is_given(self, key: str) -> bool:
+        """Whether the user chose the setting with this dotted key, even if the value equals its default."""
+        section, _, name = key.rpartition(".")
+        owner = getattr(self, section) if section else self
+        name = {"schema": "columns", "columns": "selected_columns"}.get(name, name)
+        return name in owner.model_fields_set and getattr(owner, name) is not None and key not in self._defaulted
+
+    @property
+    def min_cohort(self) -> int:
+        """The fewest participants with whom a round can run."""
+        return self.colluders + 2 if self.secure_aggregation else 1
+
     @property
     def model_kind(self) -> str:
         """The architecture without its shape, such as `cnn`."""
         return self.architecture.partition("/")[0]
 
-    @model_validator(mode="before")
+    @model_validator(mode="wrap")
     @classmethod
-    def _defaults(cls, values: object) -> object:
+    def _defaults(cls, values: Any, validate: Callable[[Any], Self]) -> Self:
         if not isinstance(values, Mapping):
-            return values
-        said = {**FOR_TABLES, **values} if "schema" in values else dict(values)
-        if said.get("recipe"):
-            said = {**FOR_RECIPES, **said}
-        elif said.get("encoder"):
-            said = {
-                **FOR_ENCODERS,
-                **{key: value for key, value in said.items() if (key, value) != ("architecture", "")},
-            }
-        training, defaults = said.get("training", {}), _training_defaults(said)
-        if defaults and isinstance(training, Mapping):
-            said["training"] = {**defaults, **training}
-        return said
+            return validate(values)
+        completed = _with_defaults(values)
+        settings = validate(completed)
+        settings._defaulted = frozenset(flatten(completed).keys() - flatten(values).keys())
+        return settings
 
     @model_validator(mode="after")
     def _epsilon(self) -> Self:
@@ -295,9 +354,6 @@ class TaskSettings(Section):
 
 
 Learning = TaskSettings  # as released, importable from here
-
-DEFAULTS = TaskSettings(name="task", architecture="", reward=STANDARD_TASK.reward // TOKEN)
-"""The defaults, with the reward of the entry points that do not require one."""
 
 
 class Order(TaskSettings):
@@ -390,3 +446,7 @@ def merge_settings(first: Mapping[str, Any], second: Mapping[str, Any]) -> dict[
         if isinstance(value, Mapping) and isinstance(first.get(name), Mapping)
     }
     return {**first, **second, **sections}
+
+
+DEFAULTS = TaskSettings(name="task", architecture="", reward=STANDARD_TASK.reward // TOKEN)
+"""The defaults, with the reward of the entry points that do not require one."""

@@ -73,11 +73,12 @@ class TestnetOptions:
         target: the column that they predict, where their data are tables and nobody has written a schema.
         cuts: numbers at which that column is cut into classes.
         agreed: any task settings, spelled as in a task file, with or without sites. They override the fields above;
-            a field that has its default counts as not set.
+            a field that has its default counts as not set. An analysis here is every site's consent to it.
         unit: the column that identifies the person in the sites' tables.
         encoder: the task's encoder, which is downloaded if necessary, unlike one in `agreed`.
         recipe: the folder of the task's recipe, which every home approves.
         python: the recipe's interpreter; empty for the one that runs bflnode.
+        drafting: options for drafting the sites' schema: `time`, `exclude`, `numeric`, `categorical`, `regression`.
     """
 
     validators: int = DEFAULTS.participants
@@ -118,6 +119,7 @@ class TestnetOptions:
     encoder: str = ""
     recipe: str = ""
     python: str = ""
+    drafting: Mapping[str, Any] = field(default_factory=dict)
 
     @property
     def clients_min(self) -> int:
@@ -268,7 +270,7 @@ def _reserve(port: int) -> bool:
 
 def save_testnet(testnet: Testnet) -> None:
     """Write down what was asked for, and which nodes there are."""
-    optional = ("encoder", "recipe", "python")  # omitted when unused, since earlier versions refuse unknown keys
+    optional = ("encoder", "recipe", "python", "drafting")  # omitted if unused: earlier versions refuse unknown keys
     options = {key: value for key, value in asdict(testnet.options).items() if value or key not in optional}
     content = {"options": options, "nodes": list(testnet.nodes)}
     path = testnet.directory / "testnet.json"

@@ -25,7 +25,8 @@ from unicodedata import normalize
 import tomli_w
 
 from bflnode.consensus.block import Validator
-from bflnode.consensus.economy.terms import NO_BLOB, Terms
+from bflnode.consensus.economy.sum_terms import MAX_COHORT
+from bflnode.consensus.economy.terms import NO_BLOB, Terms, is_analysis
 from bflnode.consensus.edition import FIRST_EDITION, rules_of
 from bflnode.consensus.genesis import (
     MAX_SUPPLY,
@@ -58,6 +59,7 @@ from bflnode.node.keys.private_files import make_private_folder
 from bflnode.node.keys.sealing import seal
 from bflnode.node.p2p.peer_identity import peer_id_text
 from bflnode.node.privacy.guarantee import limit_agreed
+from bflnode.node.privacy.setup import consent_to_sums
 from bflnode.node.tasks.builder import (
     MOST_PARTICIPANTS,
     TaskInputs,
@@ -72,6 +74,7 @@ from bflnode.node.tasks.builder import (
 from bflnode.node.tasks.inputs import classifier_manifest, drafted_intensity, load_options, open_dataset
 from bflnode.node.tasks.publish import complete_architecture, fixed_input_shape, initial_weights, samples_for
 from bflnode.node.tasks.recipe_task import recipe_validation
+from bflnode.node.tasks.sums import with_sum_terms
 from bflnode.node.tasks.task_file import TaskSettings
 from bflnode.storage.blob_store import BlobStore
 
@@ -163,6 +166,8 @@ def _write(directory: Path, options: TestnetOptions, data: "_Data") -> Testnet:
         _fill_home(directory, home, earlier, (ports[2 * index], ports[2 * index + 1]), options)
         datasets.save_shard(home.shard, data.shards[index])
         approve_recipe(home, options, index, len(homes))
+        if is_analysis(genesis.tasks[0].terms):
+            consent_to_sums(home, exact=True)
     log_notes(homes[0])
     for index, shard in enumerate(data.shards[options.validators :]):
         datasets.save_shard(directory / "spare" / f"shard{index}.npz", shard)
@@ -319,9 +324,11 @@ def _completed(settings: TaskSettings, options: TestnetOptions, whole: Shard) ->
     # DP noise grows with the number of weights, and convolutions need pretrained ones.
     name = settings.architecture or ("linear" if settings.epsilon and not settings.initial else "")
     name = complete_architecture(name, population.default_architecture(options.dataset, whole))
+    most = max(MOST_PARTICIPANTS, options.validators + SPARE_SHARDS)
     defaults = {
         "architecture": "" if settings.recipe else name,
-        "max_participants": settings.max_participants or max(MOST_PARTICIPANTS, options.validators + SPARE_SHARDS),
+        "max_participants": settings.max_participants
+        or (min(most, MAX_COHORT) if settings.secure_aggregation else most),
     }
     settings = settings.model_copy(update=defaults)
     check_settings(settings, flag_spelling)
@@ -351,6 +358,8 @@ def _make_genesis(
         deadlines = default_deadlines()
     inputs = TaskInputs(model.id, model.classes, model.size_bytes, *files)
     specification, terms = build_specification(settings, inputs, deadlines), _local_terms(settings, key, manifest)
+    if terms is not None:
+        terms = with_sum_terms(settings, specification, terms, lambda _: manifest_bytes(model))
     check_task(specification, terms)
     genesis = Genesis(
         name=f"testnet-{_in_ascii(directory.name)}"[:64],
@@ -432,7 +441,7 @@ def _local_deadlines(nodes: int) -> Deadlines:
 
 
 def _sample_file(data: LabelledData) -> bytes:
-    return prototypes.serialize_samples(data.inputs, data.labels)
+    return prototypes.serialize_samples(data.inputs, data.labels, data.targets)
 
 
 def _save_test_set(path: Path, data: Shard) -> None:

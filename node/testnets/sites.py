@@ -21,7 +21,7 @@ from bflnode.node.data.datasets import IMAGES, TABLE
 from bflnode.node.founding.founding_file import founding_text
 from bflnode.node.founding.genesis import found
 from bflnode.node.founding.introducing import NewFounder, introduce
-from bflnode.node.founding.joining import check_genesis, join
+from bflnode.node.founding.joining import check_genesis, join, record_consent
 from bflnode.node.founding.member import SignedMember, read_members
 from bflnode.node.founding.network_file import read_agreement
 from bflnode.node.founding.sites import (
@@ -35,8 +35,10 @@ from bflnode.node.founding.sites import (
     stated_settings,
 )
 from bflnode.node.keys.private_files import make_private_folder
+from bflnode.node.tasks.builder import with_default_participants
 from bflnode.node.tasks.inputs import drafted_intensity, preprocessing_of
 from bflnode.node.tasks.recipe_task import described_model
+from bflnode.node.tasks.sums import resolve_method
 from bflnode.node.tasks.task_file import TaskSettings
 
 from .folder import (
@@ -67,11 +69,20 @@ def make_of_sites(directory: Path, options: TestnetOptions, progress: Progress) 
     sites = sites_in(folder)
     if option_values(options) != option_values(TestnetOptions()):
         _log.warning("with sites, only `agreed` gives task settings: move the other task options there")
-    wish = Wish(target=options.target, cuts=options.cuts, settings=options.agreed, unit=options.unit)
+    wish = Wish(
+        target=options.target, cuts=options.cuts, settings=options.agreed, unit=options.unit, drafting=options.drafting
+    )
     stated = stated_settings(folder, wish)
     require_approval(options, stated)
     settings = model_settings(stated, flag_spelling)
     _check_columns(options, settings, sites)
+    if settings.analysis and not options.agreed.keys() & {"analysis", "evaluate"}:
+        raise HomeError(
+            f"{folder / NETWORK_FILE} asks for an analysis, which has no differential privacy: consent with "
+            f"--analysis {settings.analysis}"
+        )
+    if settings.encoder or settings.recipe:  # before the slow steps; tables must wait for their schema
+        _check_method(settings, sites)
     fetch_if_missing(options)
     preprocessing_of(settings, folder, flag_spelling)
     try:
@@ -80,16 +91,19 @@ def make_of_sites(directory: Path, options: TestnetOptions, progress: Progress) 
             network = directory / NETWORK_FILE
             agreed, sites = agreed_by(folder, sites, wish, progress)
             agreed = {**agreed, **drafted_intensity(site.read for site in sites if site.read is not None)}
+            _check_method(model_settings(agreed), sites)
             if settings.recipe:
                 sites = recipe_sites(folder, directory / SITE_FILES)
                 agreed = {**agreed, **_describe_recipe(directory, settings, options.python, sites[0])}
-            if "schema" in agreed and "schema" not in options.agreed and schema_beside(folder / NETWORK_FILE) is None:
+            if "schema" in agreed and "schema" not in stated and schema_beside(folder / NETWORK_FILE) is None:
                 _log.warning("%s: %s", network, DRAFT_WARNING)
             network.write_text(tomli_w.dumps(agreed), encoding="utf-8")
             genesis = _found(directory, sites, wish, free_ports(options.base_port, 2 * len(sites)), progress)
             homes = [Home(directory / site.name) for site in sites]
             for index, home in enumerate(homes):
-                join(check_genesis(home, genesis))
+                joining = check_genesis(home, genesis)
+                record_consent(joining, exact=settings.analysis is not None)
+                join(joining)
                 change_settings(home, settings_to_look_at(options))
                 approve_recipe(home, options, index, len(homes))
             log_notes(homes[0])
@@ -100,6 +114,11 @@ def make_of_sites(directory: Path, options: TestnetOptions, progress: Progress) 
             return testnet
     except OSError as error:
         raise HomeError(f"cannot make a testnet in {directory}: {error.strerror}: {error.filename}") from error
+
+
+def _check_method(settings: TaskSettings, sites: Sequence[Site]) -> None:
+    """Report conflicts in terms of flags, before founding reports them in terms of its file."""
+    resolve_method(with_default_participants(settings, len(sites)), True, flag_spelling)
 
 
 def _check_columns(options: TestnetOptions, settings: TaskSettings, sites: Sequence[Site]) -> None:

@@ -4,7 +4,6 @@ from collections.abc import Mapping
 from dataclasses import replace
 from typing import Any
 
-from bflnode.consensus.economy.terms import unsupported_term
 from bflnode.consensus.edition import rules_of
 from bflnode.consensus.specification import PERMILLE
 from bflnode.consensus.types import MAX_CLIENTS
@@ -15,7 +14,10 @@ from bflnode.node.tasks.builder import (
     check_settings,
     manifest_setting,
     optional_terms,
+    unsupported_setting,
 )
+from bflnode.node.tasks.evaluation import with_model_description
+from bflnode.node.tasks.sums import resolve_method
 from bflnode.node.tasks.task_file import DEFAULTS, MICRO, TaskSettings, flatten, merge_settings, nest, parse_settings
 from bflnode.node.workers.aggregation_jobs import choice_name
 
@@ -34,7 +36,10 @@ OPTION_FIELDS: Mapping[str, str] = {
 }
 """The field of `TestnetOptions` for each setting that has one. `agreed` takes any setting."""
 
-SETTING_FLAGS = ("epsilon", "encoder", "text", "recipe")
+SETTING_FLAGS = (
+    *("epsilon", "encoder", "text", "recipe", "solver", "wait_for_all"),
+    *("secure_aggregation", "colluders", "shared_noise", "analysis", "columns", "site_effects", "evaluate"),
+)
 """Further settings that have a flag. They change other defaults, so they are passed in `agreed`."""
 
 REGISTRATION_S = 120
@@ -87,7 +92,7 @@ def task_settings(options: TestnetOptions) -> TaskSettings:
         "participants": min(options.validators, MAX_CLIENTS),
         "times": {"registration": REGISTRATION_S},
     }
-    settings = parse_settings(merge_settings(base | changed, options.agreed))
+    settings = parse_settings(merge_settings(base | changed, with_model_description(options.agreed)))
     needed = max(settings.min_participants or 0, settings.participants)
     if needed > options.validators:
         raise OrderError(
@@ -98,7 +103,10 @@ def task_settings(options: TestnetOptions) -> TaskSettings:
         raise OrderError("a schema describes the sites' tables: name their folder with --sites, or leave it out")
     if settings.text or settings.target:
         raise OrderError("text comes from the sites' tables: name their folder with --sites")
+    if settings.analysis not in (None, "evaluate"):
+        raise OrderError(f"--analysis {settings.analysis} is for the sites' tables: name their folder with --sites")
     check_model_settings(settings, flag_spelling)
+    settings = resolve_method(settings, rules_of(options.edition).has_sums, flag_spelling)
     _check_terms(settings, options.edition)
     check_settings(settings, flag_spelling)
     return settings
@@ -124,7 +132,8 @@ def _check_terms(settings: TaskSettings, edition: int) -> None:
         )
     for feature, is_missing in (
         ("differential privacy", settings.epsilon > 0 and not rules.has_tables),
-        ("times.approval", bool(unsupported_term(terms, rules))),
+        ("secure aggregation", settings.secure_aggregation and not rules.has_sums),
+        (setting := unsupported_setting(terms, rules), bool(setting)),
         ("--pay, --election or classes", not rules.has_contracts),
     ):
         if is_missing:

@@ -93,6 +93,7 @@ CASES: Mapping[str, Mapping[str, tuple[Any, str, Any]]] = {
         "times.registration": (30, "specification.deadlines.registration_ms", 30_000),
         "times.training": (40, "specification.deadlines.commit_ms", 40_000),
         "times.approval": (50, "terms.approval_ms", 50_000),
+        "wait_for_all": (True, "terms.waits_for_all", True),
     },
     "shapley": {
         "pay": ("shapley", "terms.pay", Pay.SHAPLEY),
@@ -210,7 +211,9 @@ REFUSED: Mapping[tuple[str, object], str] = {
 
 def test_the_cases_cover_the_model() -> None:
     in_test_models = {"encoder", "text", "target", "recipe"}
-    assert {key for case in CASES.values() for key in case} | in_test_models == set(setting_schemas())
+    in_test_sums = {"solver", "secure_aggregation", "colluders", "shared_noise"}
+    in_test_sums |= {"analysis", "columns", "site_effects", "evaluate"}
+    assert {key for case in CASES.values() for key in case} | in_test_models | in_test_sums == set(setting_schemas())
 
 
 @pytest.mark.parametrize(
@@ -346,7 +349,7 @@ def test_help_lists_each_flag_under_a_heading() -> None:
     assert "\nAggregation:\n  --rule " in text
     assert re.search(r"(?s)--clusters.*?x<=(\d+)", text)[1] == "32"
     flags = [flag for flag in map(flag_spelling, setting_schemas()) if flag.startswith("--")]
-    assert [flag for flag in flags if text.count(f"\n  {flag}") != 1] == []
+    assert [flag for flag in flags if text.count(f"\n  {flag} ") + text.count(f"\n  {flag},") != 1] == []
 
 
 def test_the_reference_has_each_setting_with_its_values_default_and_spellings() -> None:

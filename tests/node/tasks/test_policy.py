@@ -6,6 +6,7 @@ from typing import Any
 import pytest
 
 from bflnode.consensus.duties import AcceptTask, Admit, Register
+from bflnode.consensus.economy.sum_terms import Method, SumTerms
 from bflnode.consensus.economy.tables import BOOK, BookEntry, book_key
 from bflnode.consensus.economy.terms import BFLN_TERMS, Pay, Terms
 from bflnode.consensus.genesis import default_deadlines
@@ -27,6 +28,7 @@ def reason(settings: dict[str, Any], *, terms: Terms | None = BFLN_TERMS, is_kno
     requester, account = harness.account(0), harness.account(1)
     view = StateView(harness.tree)
     task = replace(harness.task, terms=terms, requester=requester)
+    task = replace(task, specification=replace(task.specification, clients_start=4, rho=2))
     TASKS.put(view, task.id, task)
     if is_known:
         BOOK.put(view, book_key(requester, account), BookEntry(good=0, bad=0, tasks=1, noted=0))
@@ -58,8 +60,18 @@ def test_a_contract_is_measured_by_each_setting(settings: dict[str, Any], expect
 
 def test_what_a_contract_just_satisfies_is_enough() -> None:
     own = account_text(Harness().account(0))
-    limits = {"least_reward": 20, "longest_round": ROUND_S, "largest_model": 1000, "requesters": (own,)}
+    limits = {"least_reward": 4.6875, "longest_round": ROUND_S, "largest_model": 1000, "requesters": (own,)}
     assert reason(limits) == ""
+
+
+def test_the_minimum_reward_is_one_participants_net_pay() -> None:
+    assert "about 4.687500 tokens" in reason({"least_reward": 5})
+    assert "about 0.500000 tokens" in reason({"least_reward": 1}, terms=replace(WORTH, value=1000, centre=9000))
+
+
+def test_the_size_limit_covers_vectors() -> None:
+    terms = replace(BFLN_TERMS, sums=SumTerms(Method.NEWTON, 1001))
+    assert "updates have 1001 bytes" in reason({"largest_model": 1000}, terms=terms)
 
 
 def test_a_requester_is_trusted_with_unpaid_rounds_once_it_is_known() -> None:

@@ -1,0 +1,182 @@
+"""Drafts a task for the chain that a node follows, and works out what publishing it would cost and require."""
+
+from collections.abc import Iterator
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from typing import Any
+
+import click
+
+from bflnode.consensus.economy.contracts import price_factor
+from bflnode.consensus.economy.terms import INITIAL_MODEL, WHOLE, is_analysis, task_files, terms_in_force
+from bflnode.consensus.edition import rules_of
+from bflnode.consensus.record_json import record_to_json
+from bflnode.consensus.transaction import TaskPublish
+from bflnode.fl.sums.task import ANALYSES
+from bflnode.node.api.errors import InspectionError, RpcError
+from bflnode.node.api.learning_types import ENDED, OPEN
+from bflnode.node.config.home import Home, expanded
+from bflnode.node.data.model_files import description_of, with_description
+from bflnode.node.formatting import tokens_text
+from bflnode.node.privacy.guarantee import privacy_text
+from bflnode.node.queries.reader import Reader
+from bflnode.node.tasks.builder import manifest_setting, unsupported_setting, with_default_participants
+from bflnode.node.tasks.notes import method_text, participation_notes, publishing_notes, task_notes, visibility_text
+from bflnode.node.tasks.publish import Draft, draft, waiting_text
+from bflnode.node.tasks.task_file import TaskSettings
+
+from .models import copy_model
+from .options import CommandError, reading
+from .output import reading_bar, short
+from .task_report import Plan
+from .task_result import _wait_for_result as wait_for_result
+
+NO_MANIFESTS = (
+    "encoders, recipes, intensity, and class names that are long, non-ASCII or over 100 need edition 4: the chain's "
+    "validators can upgrade it, see `bflnode chain upgrade status`"
+)
+
+NEW_SCHEMA = (
+    "Warning: this chain is before edition 4, so some nodes may be too old to read a version 2 schema. Upgrade them, "
+    "or remove `version`, `transform` and `source` from the schema."
+)
+
+
+def draft_for_chain(
+    settings: TaskSettings, folder: Path, home: Home, dry_run: bool, for_recipe: dict[str, Any]
+) -> Draft:
+    """The task, with the defaults that depend on the chain's edition and members."""
+    if any(for_recipe.values()) and not settings.recipe:
+        raise click.UsageError("--python and --recipe-data are for a task file that names a recipe.")
+    with reading(home) as reader:
+        rules = rules_of(reader.edition()["edition"])
+        sites = max(
+            [
+                reader.publishing(architecture=settings.architecture)["validators"],
+                *(task["clients"] for task in reader.tasks()),
+            ]
+        )
+    settings, has_manifests = with_default_participants(settings, sites), rules.has_manifests
+    if manifest_setting(settings) and not (has_manifests or dry_run):
+        raise CommandError(NO_MANIFESTS)
+    if not has_manifests and settings.columns is not None and settings.columns.version > 1:
+        click.echo(NEW_SCHEMA, err=True)
+    with reading_bar() as progress, TemporaryDirectory() as scratch:
+        if settings.evaluate and settings.initial != settings.evaluate:
+            raise CommandError("evaluate and initial name different models: leave out initial")
+        if settings.evaluate and not (folder / expanded(settings.evaluate)).is_file():
+            model = _export_result(home, settings.evaluate, Path(scratch))
+            settings = settings.model_copy(update={"initial": str(model)})
+        return draft(settings, folder, progress, has_manifests=has_manifests, has_sums=rules.has_sums, **for_recipe)
+
+
+def _export_result(home: Home, reference: str, folder: Path) -> Path:
+    """Write a finished task's global model with its description, and return the file."""
+    with reading(home) as reader:
+        try:
+            task = reader.task(reference=reference)
+        except (InspectionError, RpcError) as error:
+            raise CommandError(f"evaluate names neither a model file nor a task: {error}") from error
+        if task["status"] not in (*ENDED, "valuing"):
+            raise CommandError(f"task {task['name']} has not finished: wait with `bflnode task result --wait`")
+        if ((task["terms"] or {}).get("sums") or {}).get("method") in ANALYSES:
+            raise CommandError(f"task {task['name']} is an analysis, which has no model: evaluate a training task")
+        found = wait_for_result(reader, task["id"])
+    path = folder / f"task {task['number']}"
+    copy_model(found, path)
+    path.write_bytes(with_description(path.read_bytes(), description_of(found, ())))
+    return path
+
+
+def equal_open_task(reader: Reader, body: TaskPublish) -> str:
+    """The id of this account's open task with the same settings; empty if there is none."""
+
+    def settings(specification: dict[str, Any], terms: dict[str, Any] | None) -> dict[str, Any]:
+        return {**specification, **(terms or {}), **dict.fromkeys(("validation_set", "seal", "has_fixed_delta"))}
+
+    own, wanted = reader.account()["account"], settings(record_to_json(body.specification), record_to_json(body.terms))
+    for line in reader.tasks():
+        if line["requester"] == own and line["status"] in OPEN:
+            task = reader.task(reference=line["id"])
+            if settings(task["specification"], task["terms"]) == wanted:
+                return task["id"]
+    return ""
+
+
+def duplicate_warning(task: str) -> str:
+    """The warning that `equal_open_task` has found a task."""
+    return (
+        f"Warning: your task {short(task)} has the same settings and is still open. A second one costs the tokens and "
+        "the sites' privacy budget again; `bflnode task cancel` ends either."
+    )
+
+
+def _notes(reader: Reader, order: Draft) -> Iterator[str]:
+    specification, terms, manifest = order.body.specification, order.body.terms, order.model.manifest
+    yield from task_notes(specification, terms, manifest)
+    yield from participation_notes(manifest)
+    yield from publishing_notes(specification, terms)
+    if terms.sums is not None and terms.sums.shares_noise:
+        yield "A site adds its full noise unless `bflnode data policy NAME --peers` lists all other participants."
+    if is_analysis(terms):
+        sites, members = specification.clients_start, len(reader.accounts())
+        yield f"The analysis starts once {sites} sites have consented with `bflnode task approve TASK --exact`."
+        if members > sites:
+            yield f"Warning: the network has {members} accounts. If more than {sites} have data, raise participants."
+
+
+def plan_for(reader: Reader, order: Draft) -> Plan:
+    """The cost, conditions and warnings of publishing a task now."""
+    specification, terms = order.body.specification, order.body.terms
+    found = reader.publishing(architecture=specification.architecture, class_names=",".join(terms.class_names))
+    escrow = specification.rounds * specification.reward
+    points = {name: getattr(terms, name) for name in ("value", "reputation", "aggregator", "centre")}
+    edition = reader.edition()["edition"]
+    found["price"] *= price_factor(rules_of(edition), specification.rounds)
+    accounts = [one["account"] for one in found["candidates"]] if terms.epsilon_milli else []
+    manifest = order.model.manifest
+    files = task_files(specification, terms)
+    plan: Plan = {
+        "name": specification.name,
+        "architecture": specification.architecture,
+        "class_names": list(manifest.class_names or terms.class_names),
+        "model_label": order.model.label,
+        "notes": list(_notes(reader, order)),
+        "method": method_text(terms),
+        "visibility": visibility_text(terms),
+        "rounds": specification.rounds,
+        "reward": specification.reward,
+        "pay": terms.pay.name.lower(),
+        "parts": {name: escrow * part // WHOLE for name, part in points.items()},
+        "escrow": escrow,
+        "cost": escrow + found["price"],
+        "balance": reader.account()["balance"],
+        "participants": [specification.clients_min, specification.clients_start, specification.clients_max],
+        "files_bytes": sum(map(len, order.files)),
+        "edition": edition,
+        "privacy": privacy_text(terms_in_force(terms, rules_of(edition)), specification.clients_max),
+        "waiting": waiting_text(order.body, rules_of(edition)),
+        "spent": {one: spent for one in accounts if (spent := reader.account(reference=one).get("privacy"))},
+        "unprotected_files": [name for name in files if name not in (INITIAL_MODEL, "manifest")],
+        "obstacle": "",
+        **found,
+    }
+    plan["obstacle"] = NO_MANIFESTS if order.manifest and not rules_of(edition).has_manifests else _obstacle(plan)
+    if not plan["obstacle"] and (setting := unsupported_setting(terms, rules_of(edition))):
+        plan["obstacle"] = f"{setting} needs edition 4: leave it out, or see `bflnode chain upgrade status`"
+    return plan
+
+
+def _obstacle(plan: Plan) -> str:
+    """Why the chain would refuse a task now, and what to do; empty if nothing is known against it."""
+    if not rules_of(plan["edition"]).has_contracts:
+        return (
+            f"this chain has edition {plan['edition']}, in which all tasks are in the genesis: its validators can "
+            "upgrade it, see `bflnode chain upgrade status`"
+        )
+    if plan["balance"] < plan["cost"]:
+        free, wanted = tokens_text(plan["balance"]), tokens_text(plan["cost"])
+        return f"insufficient-funds: {free} are available, the task costs {wanted}: lower rounds or reward"
+    if not plan["places"]:
+        return "too many published tasks are open, on the chain or from your account: wait until one has ended"
+    return ""

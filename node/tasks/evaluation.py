@@ -1,0 +1,65 @@
+"""The settings that an `evaluate` task takes from its model file, so that sites encode their data as in training."""
+
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Any
+
+from bflnode.fl.manifest import TaskManifest
+from bflnode.fl.model_file import ModelFileError, read_model
+from bflnode.fl.samples import numbered_classes
+from bflnode.fl.tables.schema import Schema
+from bflnode.fl.weights import MAX_FILE_SIZE
+from bflnode.node.config.home import expanded
+
+from .builder import OrderError
+from .inputs import encoder_setting
+from .task_file import TaskSettings
+
+
+def with_model_description(table: Mapping[str, Any]) -> dict[str, Any]:
+    """A table of settings, completed from the file in `evaluate`; raises `OrderError`."""
+    path = table.get("evaluate")
+    return {**(_described_settings(expanded(path)) if path and isinstance(path, str) else {}), **table}
+
+
+def with_evaluated_model(settings: TaskSettings, folder: Path) -> TaskSettings:
+    """The settings, completed from the model file if they evaluate one; raises `OrderError`."""
+    if settings.analysis != "evaluate" or not settings.initial:
+        return settings
+    described = _described_settings(folder / expanded(settings.initial))
+    if not (described or settings.architecture):
+        raise OrderError(
+            f"{settings.initial} does not describe its inputs: name its task in evaluate, use a file from "
+            "`bflnode model get --described`, or give its schema or architecture"
+        )
+    changes = {key: value for key, value in described.items() if not settings.is_given(key)}
+    if "schema" in changes:
+        changes["columns"] = Schema.from_document(changes.pop("schema"))
+    return settings.model_copy(update=changes)
+
+
+def _described_settings(path: Path) -> dict[str, Any]:
+    try:
+        with path.open("rb") as file:
+            _, description = read_model(file.read(min(path.stat().st_size, MAX_FILE_SIZE)))
+        if description is None:
+            return {}
+        schema = Schema.from_bytes(description.schema.encode()) if description.schema else None
+        manifest = TaskManifest.from_bytes(description.manifest.encode()) if description.manifest else TaskManifest()
+    except OSError as error:
+        raise OrderError(f"cannot read the model {path}: {error.strerror}: correct `evaluate`") from error
+    except ModelFileError as error:
+        raise OrderError(f"{path} {error}") from error
+    except ValueError as error:
+        raise OrderError(f"{path}: {error}") from error
+    if manifest.recipe is not None:
+        raise OrderError("a recipe's model cannot be evaluated, because its metrics stay at each site: ask the sites")
+    names, encoder = description.class_names, manifest.preprocessing.encoder
+    settings = {
+        "architecture": description.architecture,
+        "schema": schema and schema.to_document(),
+        "classes": () if schema or (names == numbered_classes(len(names)) and not encoder) else names,
+        "encoder": encoder and encoder_setting(encoder),
+        "intensity": manifest.preprocessing.intensity,
+    }
+    return {key: value for key, value in settings.items() if value}

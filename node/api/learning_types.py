@@ -123,7 +123,7 @@ class TaskLine(TypedDict):
     attempt: int
     reward: int
     client_reward: int
-    """Mean reward per client and round, once all expected clients have registered."""
+    """Mean net pay per client and round, once all expected clients have registered."""
     escrow: int
     requester: str
     pay: str | None
@@ -297,6 +297,8 @@ class RoundDetails(TypedDict):
     rounds: int
     rule: str
     attempt: int
+    is_analysis: bool
+    """If so, the clients' `samples` are placeholders."""
     problem: str
     """Why it ended without a result; else empty."""
     opened_height: int

@@ -68,6 +68,9 @@ class Plan(learning_types.Publishing):
     files_bytes: int
     edition: int
     privacy: str
+    method: NotRequired[str]
+    visibility: NotRequired[str]
+    """What members see of a participant's updates."""
     waiting: NotRequired[str]
     model_label: NotRequired[str]
     notes: NotRequired[list[str]]
@@ -105,6 +108,7 @@ def render_plan(plan: Plan) -> None:
                 (f"  {short(account)}", f"has committed epsilon {spent['agreed_epsilon']:.3g} to other tasks")
                 for account, spent in list(plan.get("spent", {}).items())[:SHOWN_CANDIDATES]
             ),
+            *((name, plan.get(name)) for name in ("method", "visibility") if plan.get(name)),
             ("privacy", plan["privacy"] or "none: datasets that require differential privacy will not take part"),
         ]
     )
@@ -168,7 +172,7 @@ def render_task(answer: learning_types.Task) -> None:
         [
             (
                 short(entry["account"]),
-                entry["samples"],
+                None if answer.get("is_analysis") else entry["samples"],
                 entry["reputation"],
                 *(entry["standing"] for _ in rating),
                 entry["misses"],

@@ -10,7 +10,7 @@ from dataclasses import asdict
 from typing import cast
 
 from bflnode.consensus.clustering import matrix_from_triangle
-from bflnode.consensus.economy.terms import is_masked
+from bflnode.consensus.economy.terms import is_analysis, is_masked
 from bflnode.consensus.keys import account_text
 from bflnode.consensus.state import StateReader
 from bflnode.consensus.sums import has_failed
@@ -128,6 +128,7 @@ def round_json(
         "rounds": task.specification.rounds,
         "rule": strategy_text(task),
         "attempt": found.slot.attempt,
+        "is_analysis": is_analysis(task.terms),
         "problem": "" if isinstance(found, LearningRound) else _problem(found, task),
         "opened_height": found.opened_height,
         "opened_ms": found.opened_header_ms,

@@ -91,7 +91,7 @@ def task_json(state: StateReader, task: Task, blobs: BlobStore | None = None) ->
         "is_cancelled": task.is_cancelled,
         "reserved": task.reserved,
         "valuing": None if valuation is None else valuation.stage.name.lower(),
-        "privacy": privacy_text(task.terms),
+        "privacy": privacy_text(task.terms, task.specification.clients_max),
         "status_reason": status_reason(state, task),
         "class_names": task_class_names(task, known_model(blobs, task)),
     }
@@ -176,7 +176,9 @@ def publishing(
     """
     contracts = [task for task in open_tasks(state) if task.terms is not None]
     own = sum(task.requester == account for task in contracts)
-    alike = [task for task in all_tasks(state) if _is_alike(task, architecture_id, names)]
+    alike = [
+        task for task in all_tasks(state) if not is_analysis(task.terms) and _is_alike(task, architecture_id, names)
+    ]
     samples = {entry.account: entry.samples for task in alike for _, entry in PARTICIPANTS.scan(state, task.id)}
     return {
         "price": publishing_price(state),

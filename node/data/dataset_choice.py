@@ -1,0 +1,28 @@
+"""Tells the owner when several datasets fit the same tasks, since a task trains on only one."""
+
+from collections.abc import Mapping
+from contextlib import suppress
+from pathlib import Path
+
+from bflnode.fl.samples import DatasetError
+
+from .datasets import summary
+
+
+def choice_note(name: str, datasets: Mapping[str, Path]) -> str:
+    """Which dataset tasks will use, if others are like `name`; otherwise empty. `datasets` is in order of choice."""
+    kinds = {}
+    for one, path in datasets.items():
+        with suppress(DatasetError):
+            known = summary(path)
+            kinds[one] = known.input_shape, known.class_names, known.schema, known.preprocessing
+    alike = [one for one, kind in kinds.items() if kind == kinds.get(name)]
+    if len(alike) < 2:
+        return ""
+    other = alike[1] if alike[0] == name else alike[0]
+    default = f"new tasks use {name}" if alike[0] == name else f"{name} is not used where {other} is allowed"
+    return (
+        f"Dataset {other} fits the same tasks, and a task trains on one dataset: running tasks keep theirs, and by "
+        f"default {default}. Choose with `bflnode task approve TASK --data NAME`, or put all records into one source "
+        f"and run `bflnode data add {other} SOURCE --force`."
+    )

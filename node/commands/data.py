@@ -179,6 +179,7 @@ def data_add(
     from bflnode.fl.architectures import UnknownArchitecture
     from bflnode.fl.samples import DatasetError
     from bflnode.node.config.settings import load_configuration
+    from bflnode.node.data.dataset_choice import choice_note
     from bflnode.node.data.datasets import IMAGES, TABLE, kind_and_place, summary
     from bflnode.node.data.ingest import own_folder
     from bflnode.node.privacy.gate import Gate
@@ -228,6 +229,7 @@ def data_add(
         raise CommandError(str(error)) from error
     answer = {"name": name, "path": str(target), **found, "is_enabled": load_configuration(home).training.enabled}
     answer["policy"] = policy_json(Gate(store), context, name)
+    answer["note"] = "" if folder else choice_note(name, {one: store.path(one) for one in store.names()})
     emit(answer, as_json, lambda _: _render_added(answer, home))
 
 
@@ -283,6 +285,8 @@ def _render_added(answer: dict[str, Any], home: "Home") -> None:
         click.echo(recipe_hint(answer["policy"]))
     elif answer["encoder"] and (hint := unprotected_hint(answer["policy"])):
         click.echo(hint)
+    if answer["note"]:
+        click.echo(answer["note"])
     if not answer["is_enabled"]:
         click.echo("This node does not train: set training.enabled to true in its config.toml, and restart it.")
 

@@ -181,6 +181,8 @@ class PastClient(Record):
     data_commitment: Hash
     revealed: Annotated[bytes, AtMost(MAX_GENESIS_BYTES)]
     """Bit i says that round i of a private task is charged to the client."""
+    is_summed: bool
+    """Whether a masked sum over the task's cohort included the client."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -192,6 +194,7 @@ class PastTask(Record):
     terms: Terms | None
     requester: AccountId
     clients: Annotated[tuple[PastClient, ...], AtMost(MAX_GENESIS_ACCOUNTS)]
+    cohort: Annotated[tuple[AccountId, ...], AtMost(MAX_GENESIS_ACCOUNTS)] = ()
 
 
 @dataclass(frozen=True)
@@ -219,6 +222,16 @@ class Genesis(Record):
     def chain_id(self) -> ChainId:
         """The chain's id: the tagged hash of the canonical genesis."""
         return ChainId(tagged_hash("genesis", self.to_bytes()))
+
+    @property
+    def first_edition(self) -> int:
+        """The edition that the consortium was founded with, before any continuation."""
+        return self.edition if self.origin is None else self.origin.first_edition
+
+    @property
+    def founding_tasks(self) -> tuple[GenesisTask | PastTask, ...]:
+        """The tasks that define the consortium's data, also in a continued network."""
+        return self.tasks or self.past_tasks[:1]
 
     @cached_property
     def supply(self) -> int:

@@ -33,7 +33,7 @@ if TYPE_CHECKING:
 @local_options
 @click.pass_context
 def keys(context: click.Context, home: "Home", as_json: bool) -> None:
-    """Show and protect this node's keys, and admit accounts.
+    """Show, protect and replace this node's keys, and admit accounts.
 
     Without a subcommand, shows the node's account and peer id.
     """
@@ -82,11 +82,12 @@ def keys_admit(account: str, admission_key: Path | None, out: Path | None, home:
     """Create an admission credential for a new account.
 
     The credential opens ACCOUNT with its initial tokens. On a private network it also contains the pre-shared network
-    key, encrypted for that account alone.
+    key, encrypted for that account alone. If a decision has opened ACCOUNT already, any member can run this command
+    to pass on the pre-shared key.
     """
     from bflnode.consensus.keys import account_text, parse_account
     from bflnode.node.config.settings import load_configuration
-    from bflnode.node.founding.admission import credential_text
+    from bflnode.node.founding.admission import credential_text, network_key_text
     from bflnode.node.p2p.network_key import load_network_key
 
     try:
@@ -94,15 +95,19 @@ def keys_admit(account: str, admission_key: Path | None, out: Path | None, home:
     except ValueError as error:
         raise CommandError(f"{error}; `bflnode keys` on the new member's node shows the account") from error
     genesis = home.require().load_genesis()
-    if admission_key is None:
-        if home.load_account() != genesis.admission_key:
-            raise CommandError(
-                f"only account {account_text(genesis.admission_key)[:12]} can admit new members: ask its owner, or "
-                "give its key file with --admission-key"
-            )
+    network_key = bytes.fromhex(load_network_key(home, load_configuration(home)) or "") or None
+    if admission_key is None and home.load_account() == genesis.admission_key:
         admission_key = home.account_key_file
-    network_key = load_network_key(home, load_configuration(home)) or ""
-    text = credential_text(admission_key, genesis, admitted, bytes.fromhex(network_key) or None)
+    is_member = _check_admissible(home, account_text(admitted))
+    if admission_key is not None:
+        text = credential_text(admission_key, genesis, admitted, network_key)
+    elif is_member:
+        text = network_key_text(admitted, network_key)
+    else:
+        raise CommandError(
+            f"only account {account_text(genesis.admission_key)[:12]} can admit new members: ask its owner, or "
+            "give its key file with --admission-key; or use `bflnode decision draft --add-member`"
+        )
     if out is None:
         click.echo(text, nl=False)
         return
@@ -111,6 +116,26 @@ def keys_admit(account: str, admission_key: Path | None, out: Path | None, home:
     except OSError as error:
         raise CommandError(f"cannot write {out}: {error.strerror}") from error
     click.echo(f"wrote {out}: give it to the new member, who runs `bflnode keys accept {out.name}`")
+
+
+def _check_admissible(home: "Home", account: str) -> bool:
+    """Whether the account exists already; raises `CommandError` if the home's chain would never open it."""
+    from bflnode.node.api.errors import RpcError, UnreachableError
+
+    try:
+        with reading(home) as reader:
+            chain = reader.decisions()
+    except (RpcError, UnreachableError) as error:  # a node of an earlier version, or one that is starting
+        click.echo(f"warning: cannot check that a place for a newcomer is left: {error}", err=True)
+        return False
+    if any(member["account"] == account for member in chain["members"]):
+        return True
+    if account in chain["removed"]:
+        raise CommandError("a decision has removed this account permanently: its owner needs a new key")
+    if chain["admission_obstacle"]:
+        upgrade = "" if chain["is_supported"] else ", after `bflnode chain upgrade`"
+        raise CommandError(f"{chain['admission_obstacle']}: use `bflnode decision draft --add-member`{upgrade}")
+    return False
 
 
 @keys.command("accept", epilog=examples("bflnode keys accept admission.json"))

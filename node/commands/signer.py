@@ -12,7 +12,7 @@ if TYPE_CHECKING:
     from bflnode.node.config.home import Home
 
 ACTS = ("transfer", "bond", "unbond", "publish", "cancel", "upgrade", "admit")
-"""See `signing.permissions.Act`."""
+"""The released values of `signing.permissions.Act`."""
 
 
 signer_home_option = folder_option(
@@ -90,7 +90,7 @@ def start(signer_home: "Home") -> None:
 
 
 @signer.command(epilog=examples("bflnode signer allow transfer", "bflnode signer allow bond unbond --minutes 60"))
-@click.argument("acts", metavar="ACT...", nargs=-1, required=True, type=click.Choice(ACTS))
+@click.argument("acts", metavar="ACT...", nargs=-1, required=True, type=click.Choice((*ACTS, "decide")))
 @click.option(
     "--minutes",
     default=10.0,
@@ -102,9 +102,9 @@ def start(signer_home: "Home") -> None:
 def allow(acts: tuple[str, ...], minutes: float, signer_home: "Home") -> None:
     """Temporarily allow the signer to sign operator actions.
 
-    ACT is transfer, bond, unbond, publish (a task), cancel (a task), upgrade or admit. A node never needs these actions
-    by itself, so the signer refuses them by default. Each call replaces the previous permission; --minutes 0 revokes
-    it.
+    ACT is transfer, bond, unbond, publish (a task), cancel (a task), upgrade, admit or decide (approve a decision). A
+    node never needs these actions by itself, so the signer refuses them by default. Each call replaces the previous
+    permission; --minutes 0 revokes it.
     """
     from bflnode.node.signing.permissions import Act
     from bflnode.node.signing.service import permissions

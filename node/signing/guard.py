@@ -16,9 +16,10 @@ from bflnode.consensus.encoding import decode
 from bflnode.consensus.keys import SecretKey
 from bflnode.consensus.records import Record
 from bflnode.consensus.rejection import Reason, Rejection
-from bflnode.consensus.transaction import Kind, Transaction
+from bflnode.consensus.transaction import Decide, Kind, Transaction
 from bflnode.consensus.types import AccountId, AtMost, ChainId, Hash, Unsigned
 from bflnode.node.keys.signer_messages import MAX_PART_BYTES, MAX_REQUEST_BYTES, Answer, Outcome, Question, Request
+from bflnode.node.state.decision_file import describe
 from bflnode.storage.signer_wal import DoubleSignError, SignerWal
 
 from .permissions import Act
@@ -149,6 +150,10 @@ class Guard:
             case "upgrade":
                 _Approval.from_value(values)
                 self._require(Act.UPGRADE, "an approval of an upgrade")
+            case "decide":
+                decision = Decide.from_value(values)
+                self._require(Act.DECIDE, "an approval of a decision")
+                _log.warning("decision %d: %s", decision.number, " ".join(map(describe, decision.actions)))
             case "admit":
                 _Admission.from_value(values)
                 self._require(Act.ADMIT, "an admission")

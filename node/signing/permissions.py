@@ -25,6 +25,7 @@ class Act(StrEnum):
     CANCEL = "cancel"
     UPGRADE = "upgrade"
     ADMIT = "admit"
+    DECIDE = "decide"
 
 
 class Permissions:

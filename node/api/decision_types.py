@@ -1,0 +1,47 @@
+"""The JSON responses about decisions. Amounts are micro-tokens."""
+
+from typing import Any, TypedDict
+
+
+class Decision(TypedDict):
+    """An applied decision. `trust` is its block as HEIGHT:ID; None if the node began from a later snapshot."""
+
+    number: int
+    height: int
+    time_ms: int
+    transaction: str
+    trust: str | None
+    actions: list[dict[str, Any]]
+    summary: list[str]
+
+
+class Member(TypedDict):
+    """An account, with the name that a decision gave it, its stake in the electorate, and the keys it replaced."""
+
+    account: str
+    name: str
+    stake: int
+    earlier_keys: list[str]
+
+
+class Decisions(TypedDict):
+    """The consortium and its decisions. `admission_obstacle` is None while a credential can open an account."""
+
+    chain_id: str
+    height: int
+    is_supported: bool
+    is_retired: bool
+    admission_obstacle: str | None
+    minted: int
+    pool: int
+    members: list[Member]
+    removed: list[str]
+    decisions: list[Decision]
+
+
+class DecisionCheck(TypedDict):
+    """A dry run. `fault` says why the draft is invalid; `obstacle` why its approvals do not suffice yet."""
+
+    fault: str | None
+    obstacle: str | None
+    effects: list[str]

@@ -1,0 +1,105 @@
+"""The genesis that continues a halted chain: a pure function of its last final state and the remaining founders."""
+
+from collections.abc import Collection, Sequence
+from dataclasses import replace
+
+from bflnode.consensus.bitmaps import bitmap
+from bflnode.consensus.block import Validator
+from bflnode.consensus.decisions import electorate
+from bflnode.consensus.economy.treasury import treasury_account
+from bflnode.consensus.economy.turns import open_tasks
+from bflnode.consensus.economy.valuation import due_payment
+from bflnode.consensus.edition import LATEST_EDITION
+from bflnode.consensus.encoding import MAX_ITEMS
+from bflnode.consensus.genesis import MAX_GENESIS_BYTES, Genesis, GenesisAccount, Origin, PastClient, PastTask
+from bflnode.consensus.quorum import is_quorum
+from bflnode.consensus.state import StateReader
+from bflnode.consensus.supply import money
+from bflnode.consensus.tables import ACCOUNTS, STAKES, current_validators
+from bflnode.consensus.types import AccountId, Hash
+from bflnode.consensus.workspace import BlockContext, Workspace
+from bflnode.node.formatting import percent, short
+from bflnode.node.privacy.context import ContextReader
+from bflnode.storage.chain_store import Tip
+
+from .genesis import FoundingError
+
+
+def continued_genesis(old: Genesis, tip: Tip, state: StateReader, founders: Collection[AccountId]) -> Genesis:
+    """Carry accounts, the supply and spent privacy over. Only founders keep their stake, and open tasks are refunded.
+
+    The beacon and the retired admission key stay, because they tie the genesis file to its first founders.
+
+    Raises:
+        FoundingError: these founders cannot stop the old chain, or do not need a new one.
+    """
+    stakes = electorate(state)
+    for account in founders:
+        if stakes.get(account, 0) < old.parameters.minimum_stake:
+            raise FoundingError(f"{short(account.hex())} has no stake: leave it out, it keeps its account anyway")
+    require_third(state, founders)
+    validators, voting = tuple(Validator(one, stakes[one]) for one in sorted(founders)), current_validators(state)
+    bonded = sum(validator.stake for validator in validators)
+    if is_quorum(bonded, sum(stakes.values())) and voting.is_quorum(voting.weight_of(founders)):
+        raise FoundingError(
+            "these founders hold more than two thirds of the stake and need no new chain: start their nodes, and use "
+            "`bflnode decision draft --remove`"
+        )
+    accounts = _balances(old, state, founders)
+    parameters = old.parameters
+    if parameters.propose_timeout_ms <= parameters.block_interval_ms:  # earlier editions allowed it
+        parameters = replace(parameters, block_interval_ms=parameters.propose_timeout_ms // 2)
+    genesis = replace(
+        old,
+        time_ms=tip.time_ms,
+        parameters=parameters,
+        accounts=accounts,
+        validators=validators,
+        queue=(),
+        admission_pool=sum(money(state).values()) - bonded - sum(entry.balance for entry in accounts),
+        tasks=(),
+        edition=LATEST_EDITION,
+        origin=Origin(old.chain_id, tip.height, tip.block_id, old.first_edition),
+        past_tasks=_past_tasks(old, state, [entry.account for entry in accounts]),
+    )
+    if max(len(accounts), len(genesis.past_tasks)) > MAX_ITEMS or len(genesis.to_bytes()) > MAX_GENESIS_BYTES:
+        raise FoundingError("the chain's accounts and tasks do not fit into a genesis: found a new network")
+    return genesis
+
+
+def require_third(state: StateReader, signers: Collection[AccountId]) -> None:
+    """Check that the chain cannot finalise without these signers; raises `FoundingError`."""
+    voting = current_validators(state)
+    if not voting.exceeds_third(voting.weight_of(signers)):
+        raise FoundingError(
+            f"the founders hold {percent(voting.weight_of(signers) / voting.total)} of the voting stake, and need "
+            "more than a third so that the old chain cannot go on: add founders, or found a new network"
+        )
+
+
+def _balances(old: Genesis, state: StateReader, founders: Collection[AccountId]) -> tuple[GenesisAccount, ...]:
+    work = Workspace(old, BlockContext(0, 0, 0, min(founders)), state)
+    for key, stake in STAKES.scan(state):
+        work.credit(AccountId(key), stake.total - (stake.bonded if key in founders else 0))
+    for task in open_tasks(state):
+        work.credit(task.requester, task.escrow - task.reserved)
+        if task.reserved:
+            for account, share in due_payment(state, task, task.reserved, None)[1].items():
+                work.credit(account, share.amount)
+    ACCOUNTS.delete(work.view, treasury_account(old.beacon))
+    return tuple(GenesisAccount(AccountId(key), account.balance) for key, account in ACCOUNTS.scan(work.view))
+
+
+def _past_tasks(old: Genesis, state: StateReader, accounts: Sequence[AccountId]) -> tuple[PastTask, ...]:
+    """The first task, and all with clients. An open one is charged fully: its last releases may be in no block."""
+    tasks: dict[Hash, PastTask] = {}
+    for account in accounts:
+        for view in ContextReader(old, account).read(state).tasks:
+            task = tasks.setdefault(view.id, PastTask(view.id, view.specification, view.terms, view.requester, ()))
+            if (own := view.participant) is not None:
+                rounds = range(1, view.specification.rounds + 1) if view.is_open and view.is_private else view.revealed
+                revealed = bitmap(set(rounds), max(rounds, default=0) + 1)
+                client = PastClient(account, own.samples, own.data_commitment, revealed, bool(view.cohort))
+                cohort = tuple(sorted({*task.cohort, *view.cohort}))
+                tasks[view.id] = replace(task, clients=(*task.clients, client), cohort=cohort)
+    return tuple(task for index, task in enumerate(tasks.values()) if task.clients or index == 0)

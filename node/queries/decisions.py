@@ -1,0 +1,138 @@
+"""The consortium's members and decisions, and the dry run of a draft, as JSON-ready values."""
+
+from collections.abc import Iterator
+
+from bflnode.consensus.decisions import check_draft, check_presence, electorate, minted_by, stakes_after
+from bflnode.consensus.economy.treasury import treasury_account
+from bflnode.consensus.keys import account_text
+from bflnode.consensus.membership import (
+    DECISIONS,
+    REMOVED,
+    AppliedDecision,
+    admission_obstacle,
+    current_key,
+    governance,
+    lineage,
+    pool_amount,
+)
+from bflnode.consensus.quorum import is_quorum
+from bflnode.consensus.record_json import record_to_json
+from bflnode.consensus.rejection import Reason, Rejection
+from bflnode.consensus.staking import choose_validators
+from bflnode.consensus.tables import ACCOUNTS, current_rules, current_validators, stake_of
+from bflnode.consensus.transaction import MAX_TRANSACTION_BYTES, ActionKind, Decide
+from bflnode.consensus.types import AccountId
+from bflnode.consensus.workspace import BlockContext, Workspace
+from bflnode.node.api import decision_types
+from bflnode.node.api.errors import ParameterError
+from bflnode.node.formatting import listed, percent, short
+from bflnode.node.state.decision_file import describe, token_count
+
+from .inspector import Inspector
+
+
+def decisions(inspector: Inspector) -> decision_types.Decisions:
+    """The members, and all decisions, oldest first."""
+    store, state = inspector.sources.store, inspector.sources.state
+    applied, stakes = [record for _, record in DECISIONS.scan(state)], electorate(state)
+    names = {current_key(state, one.account): one.name for record in applied for one in record.actions if one.name}
+    obstacle = admission_obstacle(store.genesis, state)
+    is_full = obstacle is not None and obstacle.reason is Reason.POOL_EMPTY
+    why = "no place for a newcomer is left" if is_full else "the admission key is retired"
+    return {
+        "chain_id": store.genesis.chain_id.hex(),
+        "height": store.tip().height,
+        "is_supported": current_rules(state).has_decisions,
+        "is_retired": governance(state).is_retired,
+        "admission_obstacle": None if obstacle is None else why,
+        "minted": governance(state).minted,
+        "pool": pool_amount(state),
+        "members": [
+            {
+                "account": account_text(account),
+                "name": names.get(account, ""),
+                "stake": stakes.get(account, 0),
+                "earlier_keys": [account_text(key) for key in lineage(state, account)[1:]],
+            }
+            for account in (AccountId(key) for key, _ in ACCOUNTS.scan(state))
+            if account != treasury_account(store.genesis.beacon)
+        ],
+        "removed": [account_text(AccountId(key)) for key, _ in REMOVED.scan(state)],
+        "decisions": [_decision_json(inspector, record) for record in applied],
+    }
+
+
+def _decision_json(inspector: Inspector, record: AppliedDecision) -> decision_types.Decision:
+    store = inspector.sources.store
+    header = store.header(record.height) if record.height >= store.base else None
+    return {
+        "number": record.number,
+        "height": record.height,
+        "time_ms": record.time_ms,
+        "transaction": record.transaction.hex(),
+        "trust": None if header is None else f"{header.height}:{header.id.hex()}",
+        "actions": [record_to_json(action) for action in record.actions],
+        "summary": [describe(action) for action in record.actions],
+    }
+
+
+def check_decision(inspector: Inspector, decision: str) -> decision_types.DecisionCheck:
+    """Try a hexadecimal DECIDE body on the current state, without verifying its signatures.
+
+    Raises:
+        ParameterError: it is not one.
+    """
+    try:
+        body = Decide.from_bytes(bytes.fromhex(decision), max_bytes=MAX_TRANSACTION_BYTES)
+    except (ValueError, Rejection) as error:
+        raise ParameterError(f"parameter 'decision' is not a hexadecimal DECIDE body: {error}") from error
+    store, tip = inspector.sources.store, inspector.sources.store.tip()
+    context = BlockContext(tip.height + 1, 0, tip.time_ms, inspector.account_id)
+    work = Workspace(store.genesis, context, inspector.sources.state)
+    try:
+        check_draft(work, body)
+    except Rejection as rejection:
+        return {"fault": str(rejection.values["fault"]), "obstacle": None, "effects": []}
+    return {"fault": None, "obstacle": _obstacle(work, body), "effects": [*_effects(work, body), *_votes(work, body)]}
+
+
+def _obstacle(work: Workspace, body: Decide) -> str | None:
+    stakes, approvers = electorate(work.view), {approval.account for approval in body.approvals}
+    weight, total = sum(stakes.get(account, 0) for account in approvers), sum(stakes.values())
+    if not is_quorum(weight, total):
+        missing = listed([short(account.hex()) for account in stakes if account not in approvers])
+        return f"{percent(weight / total)} of the stake has approved, and more than two thirds must: ask {missing}"
+    try:
+        check_presence(work, body, approvers)
+    except Rejection as rejection:
+        return str(rejection.values["fault"])
+    return None
+
+
+def _effects(work: Workspace, body: Decide) -> Iterator[str]:
+    """The consequences that the actions alone do not show."""
+    for action in body.actions:
+        who = short(action.account.hex())
+        if action.kind is ActionKind.STOP_TASK:
+            task = work.task(action.task)
+            name, requester = task.specification.name, short(task.requester.hex())
+            yield f"Task {short(task.id.hex())} is {name!r} of {requester}, and holds {token_count(task.escrow)}."
+        elif ACCOUNTS.get(work.view, action.account) is not None:
+            balance, stake = work.balance(action.account), stake_of(work.view, action.account).bonded
+            yield f"Today {who} has {token_count(balance)} and a stake of {token_count(stake)}."
+        is_removal = action.kind in (ActionKind.REMOVE_MEMBER, ActionKind.REPLACE_KEY)
+        if is_removal and action.account == work.genesis.admission_key:
+            yield f"{who} holds the admission key, which stops working: only decisions will add members."
+    if minted := minted_by(work.view, body.actions):
+        yield f"The supply grows by {token_count(minted)}."
+
+
+def _votes(work: Workspace, body: Decide) -> Iterator[str]:
+    before = current_validators(work.view)
+    after = choose_validators(stakes_after(work.view, body.actions).items(), work.genesis.parameters)
+    if after == before:
+        return
+    shares = (f"{short(one.account.hex())} {percent(one.stake / after.total)}" for one in after.validators)
+    yield f"Voting power afterwards: {', '.join(shares)}."
+    if not after.is_quorum(after.weight_of(before.accounts)):
+        yield "The new key must approve too, and the chain halts after the decision until its node runs."

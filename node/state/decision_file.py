@@ -1,0 +1,112 @@
+"""Decisions as the JSON files that operators exchange, and their description in plain words.
+
+A draft and an approval have the same format. The file holds no prose: every reader derives it from the signed fields.
+"""
+
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import Self, assert_never
+
+from bflnode.consensus.decisions import check_form, decision_payload
+from bflnode.consensus.hashing import tagged_hash
+from bflnode.consensus.keys import AccountKey, account_text, verify
+from bflnode.consensus.record_json import RecordJsonError, parse_record
+from bflnode.consensus.records import Record
+from bflnode.consensus.rejection import Rejection
+from bflnode.consensus.transaction import Action, ActionKind, Approval, Decide
+from bflnode.consensus.types import Amount, ChainId
+from bflnode.fl.text_file import TextFileError, read_text
+from bflnode.node.config.home import HomeError
+from bflnode.node.formatting import plain_tokens
+
+MAX_FILE_BYTES = 256 * 1024
+"""A decision with the most actions and approvals takes 150 kB."""
+
+
+@dataclass(frozen=True, slots=True)
+class DecisionFile(Record):
+    """A decision for one chain, with the approvals collected so far."""
+
+    chain_id: ChainId
+    decision: Decide
+
+    @property
+    def code(self) -> str:
+        """64 bits of a hash of the signed content, for approvers to compare by phone."""
+        return tagged_hash("decision", self.chain_id, decision_payload(self.decision))[:8].hex(" ", 2)
+
+    def approved_by(self, key: AccountKey) -> Self:
+        """The file with this key's signature."""
+        signature = key.sign("decide", self.chain_id, decision_payload(self.decision))
+        return self.with_approvals([Approval(key.account, signature)])
+
+    def with_approvals(self, approvals: Iterable[Approval]) -> Self:
+        """The file with further approvals, one per account."""
+        found = {approval.account: approval for approval in (*self.decision.approvals, *approvals)}
+        return replace(self, decision=replace(self.decision, approvals=tuple(found[key] for key in sorted(found))))
+
+
+def read_decision(paths: Sequence[Path], chain_id: ChainId) -> DecisionFile:
+    """Read copies of one decision, and combine their approvals.
+
+    Raises:
+        HomeError: a file is unreadable, was changed after signing, or is for another chain or decision.
+    """
+    files = [_read(path) for path in paths]
+    for path, file in zip(paths, files, strict=True):
+        if file.chain_id != chain_id:
+            chains = f"chain {file.chain_id.hex()[:16]}, not {chain_id.hex()[:16]}"
+            raise HomeError(f"{path} is for {chains}: check the file and --home")
+        if decision_payload(file.decision) != decision_payload(files[0].decision):
+            raise HomeError(f"{paths[0]} and {path} are different decisions: all members must approve the same draft")
+    return files[0].with_approvals(approval for file in files for approval in file.decision.approvals)
+
+
+def _read(path: Path) -> DecisionFile:
+    try:
+        file = parse_record(DecisionFile, read_text(path, MAX_FILE_BYTES), "file")
+        check_form(file.decision.actions)
+        for approval in file.decision.approvals:
+            verify(approval.account, "decide", file.chain_id, decision_payload(file.decision), approval.signature)
+    except OSError as error:
+        raise HomeError(f"cannot read the decision {path}: {error.strerror}: check the path") from error
+    except TextFileError as error:
+        raise HomeError(f"the decision {path} {error}") from error
+    except RecordJsonError as error:
+        fault = f"{error.path}: {error.fault}"
+        raise HomeError(f"{path} is not a decision ({fault}): make one with `bflnode decision draft`") from error
+    except Rejection as rejection:
+        fault = str(rejection.values.get("fault", "it was changed after it was signed: ask for it again"))
+        raise HomeError(f"{path} is not a valid decision: {fault}") from rejection
+    return file
+
+
+def describe(action: Action) -> str:
+    """An action in plain words, with whole account ids."""
+    who, tokens = f"account {account_text(action.account)}", token_count(action.amount)
+    match action.kind:
+        case ActionKind.ADD_MEMBER:
+            role = f"with a stake of {tokens}, which votes" if action.amount else "without stake or vote"
+            return f"Make {who} a member named {action.name!r}, {role}. Members can read all blocks and models."
+        case ActionKind.REMOVE_MEMBER:
+            return f"Remove {who} permanently. Its tasks are stopped; its balance and stake go to the admission pool."
+        case ActionKind.REPLACE_KEY:
+            return (
+                f"Replace {who} permanently by the key {account_text(action.heir)}, which inherits its balance, "
+                "stake, reputation, open tasks and spent privacy budget."
+            )
+        case ActionKind.GRANT:
+            return f"Grant {tokens} to {who}."
+        case ActionKind.STOP_TASK:
+            return f"Stop task {action.task.hex()} and refund its unspent reward."
+        case ActionKind.RETIRE_ADMISSION:
+            return "Retire admission credentials and bonding permanently: only decisions add members or stake."
+        case _:
+            assert_never(action.kind)
+
+
+def token_count(amount: Amount) -> str:
+    """An amount without trailing zeros, with its unit."""
+    number = plain_tokens(amount).rstrip("0").rstrip(".")
+    return "1 token" if number == "1" else f"{number} tokens"

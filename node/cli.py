@@ -15,13 +15,14 @@ from bflnode.node.commands.data import data
 from bflnode.node.commands.data_policy import data_policy
 from bflnode.node.commands.data_report import data_report
 from bflnode.node.commands.debug import debug
+from bflnode.node.commands.decision import decision
 from bflnode.node.commands.doctor import doctor
 from bflnode.node.commands.encoder import encoder
 from bflnode.node.commands.experiment import experiment
 from bflnode.node.commands.forgery import evidence_extract
 from bflnode.node.commands.founding import found, join
 from bflnode.node.commands.init import init
-from bflnode.node.commands.keys import keys_protect, keys_unprotect
+from bflnode.node.commands.keys import keys_new, keys_protect, keys_switch, keys_unprotect
 from bflnode.node.commands.models import model
 from bflnode.node.commands.node import health, journal, start, status, stop
 from bflnode.node.commands.options import examples
@@ -73,12 +74,12 @@ bflnode.add_section("Node", start, stop, status, health, page, peers, doctor, de
 bflnode.add_section(
     "Training", data, encoder, recipe, task, model, learning_round, learning_rounds, clusters, journal, experiment
 )
-bflnode.add_section("Chain", chain, block, tx, queue, validator, evidence, proof, snapshot)
+bflnode.add_section("Chain", chain, block, tx, queue, validator, decision, evidence, proof, snapshot)
 bflnode.add_section("Accounts", account, transfer, reward, reputation, keys, signer)
 
 for _command in (chain_check, chain_export, chain_import, chain_prune, chain_rollback, chain_upgrade):
     chain.add_command(_command)
-for _command in (keys_protect, keys_unprotect):
+for _command in (keys_new, keys_protect, keys_switch, keys_unprotect):
     keys.add_command(_command)
 for _command in (model_pin, model_predict, model_unpin):
     model.add_command(_command)

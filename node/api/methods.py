@@ -33,6 +33,7 @@ from .chain_types import (
     ValidatorLine,
     Waiting,
 )
+from .decision_types import DecisionCheck, Decisions
 from .learning_types import (
     Clusters,
     JournalEntry,
@@ -148,6 +149,14 @@ class Questions(Protocol):
     def edition(self) -> Edition:
         """Which corrected rules the chain follows."""
         return self.call("edition")
+
+    def decisions(self) -> Decisions:
+        """The members of the consortium, and its decisions."""
+        return self.call("decisions")
+
+    def check_decision(self, decision: str) -> DecisionCheck:
+        """The dry run of a decision, given as a hexadecimal DECIDE body."""
+        return self.call("check_decision", decision=decision)
 
     # Accounts and validators
 

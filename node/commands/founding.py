@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from .approval import approval_facts, approval_json, approval_option
+from .continuation import continue_options, found_continued, join_continued
 from .options import CommandError, OwnPath, examples, home_option, json_option, require_free, require_terminal
 from .output import emit, facts, printable, reading_bar, short, table
 
@@ -29,6 +30,8 @@ INITIAL_FILE = "initial.safetensors"
         "bflnode found --draft=tickets.csv --encoder minilm --text text --target label > network.toml",
         "bflnode found --draft --recipe my-recipe > network.toml",
         "bflnode found network.toml north.member south.member east.member -o genesis.json",
+        "bflnode found --continue --founders north,south -o north.consent",
+        "bflnode found --continue north.consent south.consent -o continued.json",
     )
 )
 @click.argument("network", type=FILE, required=False)
@@ -45,7 +48,7 @@ INITIAL_FILE = "initial.safetensors"
     help="Print a draft network.toml instead of creating a genesis. DATA is a dataset such as imagefolder:PATH, or a "
     "table schema file; default: digits.",
 )
-@click.option("--founders", metavar="NAME,NAME", help="Names of the founders, for --draft.")
+@click.option("--founders", metavar="NAME,NAME", help="Names of the founders, for --draft or --continue.")
 @click.option("--encoder", metavar="NAME", help="Installed pretrained encoder, for --draft.")
 @click.option("--text", metavar="COLUMN", help="Column that a text encoder reads, for --draft.")
 @click.option("--target", metavar="COLUMN", help="Column with the class of each text, for --draft.")
@@ -56,6 +59,7 @@ INITIAL_FILE = "initial.safetensors"
     help=f"Recipe for --draft. Runs its code, and writes its model to {INITIAL_FILE}, which all founders need.",
 )
 @click.option("--python", metavar="PATH", help="Interpreter that runs --recipe; default: bflnode's.")
+@continue_options
 @json_option
 def found(network: Path | None, members: tuple[Path, ...], output: Path, as_json: bool, **given: Any) -> None:
     """Create the genesis file of a new network.
@@ -64,6 +68,9 @@ def found(network: Path | None, members: tuple[Path, ...], output: Path, as_json
     Anybody can run this command, and the same files give the same chain. Send the genesis to all founders, who verify
     it with `bflnode join`.
     """
+    if given.get("is_continued"):
+        found_continued([network, *members] if network else [], output, as_json, given)
+        return
     model = {key: str(given[key]) for key in ("encoder", "text", "target", "recipe") if given.get(key)}
     if given.get("python") and "recipe" not in model:
         raise click.UsageError("--python is for --recipe.")
@@ -238,6 +245,8 @@ def join(
     from bflnode.node.privacy.setup import approve_founding_tasks, chosen_approval, set_approval
     from bflnode.node.state.privacy_ledger import Approval
 
+    if join_continued(genesis, home, yes=yes, as_json=as_json, approval=approval):
+        return
     joining = check_genesis(home, genesis)
     answer = _described(joining.founded, comparison_code(joining.founded.genesis, joining.network_key))
     answer |= _terms(joining)

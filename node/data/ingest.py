@@ -83,7 +83,8 @@ def tasks_of(genesis: Genesis, manifests: Iterable[bytes] = ()) -> tuple[Learnt,
     """
     known = {manifest_of([content]).id: content for content in manifests if content}
     return tuple(
-        learnt_by(entry.specification, entry.terms, known.get(manifest_id(entry.terms), b"")) for entry in genesis.tasks
+        learnt_by(entry.specification, entry.terms, known.get(manifest_id(entry.terms), b""))
+        for entry in genesis.founding_tasks
     )
 
 

@@ -19,6 +19,9 @@ from bflnode.node.config.home import (
 from bflnode.node.p2p.network_key import opened_network_key, sealed_network_key
 from bflnode.storage.durable import write_durably
 
+NO_CREDENTIAL = Signature(bytes(64))
+"""Marks a file that only carries the pre-shared key to an account that a decision has opened."""
+
 
 def sign_credential(admission_key: Path, genesis: Genesis, account: AccountId) -> Signature:
     """Sign an account in.
@@ -47,6 +50,11 @@ def credential_text(admission_key: Path, genesis: Genesis, account: AccountId, n
     return _text(account, sign_credential(admission_key, genesis, account), network_key)
 
 
+def network_key_text(account: AccountId, network_key: bytes | None) -> str:
+    """The content of the file for an account that needs no credential."""
+    return _text(account, NO_CREDENTIAL, network_key)
+
+
 def take_network_key(file: Path, home: Home) -> None:
     """Put the network's key into a home if the credential's file has it.
 
@@ -72,6 +80,8 @@ def check_credential(file: Path, genesis: Genesis, account: AccountId) -> Signat
     admitted, credential = read_credential(file)
     if admitted != account:
         raise HomeError(f"{file} admits account {account_text(admitted)}, this node's is {account_text(account)}")
+    if credential == NO_CREDENTIAL:
+        return credential
     try:
         verify(genesis.admission_key, "admit", genesis.chain_id, admission_payload(account), credential)
     except Rejection as rejection:
@@ -87,6 +97,8 @@ def write_credential(home: Home, account: AccountId, credential: Signature) -> N
     Raises:
         HomeError: the file can't be written.
     """
+    if credential == NO_CREDENTIAL:
+        return
     try:
         write_durably(home.admission_file, _text(account, credential).encode(), mode=KEY_MODE)
     except OSError as error:

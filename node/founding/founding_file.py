@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import Any
 
 from bflnode.consensus.blob import manifest_of
-from bflnode.consensus.economy.terms import manifest_id
+from bflnode.consensus.economy.terms import Terms, manifest_id
 from bflnode.consensus.genesis import Genesis
 from bflnode.consensus.hashing import tagged_hash
 from bflnode.consensus.keys import AccountKey
@@ -109,7 +109,7 @@ def read_founding_file(path: Path) -> FoundingFile | None:
         HomeError: it can't be read, or is damaged.
     """
     genesis, content = read_founded_genesis(path)
-    if content is None:
+    if content is None or (genesis.origin is not None and isinstance(content, dict) and "members" not in content):
         return None
     try:
         return _parsed(genesis, content)
@@ -130,9 +130,13 @@ def _parsed(genesis: Genesis, content: Any) -> FoundingFile:
     ):
         raise ValueError("these members didn't found this network")
     manifest = content.get("manifest", "").encode("ascii")
-    if manifest and manifest_of([manifest]).id != manifest_id(genesis.tasks[0].terms if genesis.tasks else None):
+    if manifest and manifest_of([manifest]).id != manifest_id(_first_terms(genesis)):
         raise ValueError("the manifest is not the network's")
     return FoundingFile(genesis, members, keys, _schema(genesis, content.get("schema")), manifest)
+
+
+def _first_terms(genesis: Genesis) -> Terms | None:
+    return next((task.terms for task in genesis.founding_tasks), None)
 
 
 def _schema(genesis: Genesis, document: object) -> Schema | None:
@@ -140,7 +144,7 @@ def _schema(genesis: Genesis, document: object) -> Schema | None:
     if document is None:
         return None
     content = json.dumps(document, ensure_ascii=False, separators=(",", ":")).encode()
-    terms = genesis.tasks[0].terms if genesis.tasks else None
+    terms = _first_terms(genesis)
     if terms is None or terms.schema != manifest_of([content]).id:
         raise ValueError("the schema is not the network's")
     return Schema.from_bytes(content)

@@ -4,12 +4,13 @@ The node reads the snapshot from its state and commands fetch it over RPC, so bo
 """
 
 import json
-from collections.abc import Collection
+from collections.abc import Collection, Iterator
 from dataclasses import dataclass, replace
 from typing import Annotated, Any, Self
 
+from bflnode.consensus.bitmaps import has_bit
 from bflnode.consensus.economy.sum_terms import SumTerms
-from bflnode.consensus.economy.terms import Terms, is_analysis, is_masked, sums_of
+from bflnode.consensus.economy.terms import NO_BLOB, Terms, is_analysis, is_masked, sums_of
 from bflnode.consensus.edition import rules_of
 from bflnode.consensus.genesis import Genesis
 from bflnode.consensus.membership import lineage
@@ -172,14 +173,24 @@ class ContextReader:
         if (keys := lineage(state, self._account)) != self._keys:
             self._keys, self._settled, self._cohorts = keys, {}, {}
         return Context(
-            tasks=tuple(self._view(state, task) for task in all_tasks(state)),
+            tasks=(*self._past_views(), *(self._view(state, task) for task in all_tasks(state))),
             limit=0.0 if settings is None else settings.training.epsilon,
             delta=0.0 if settings is None else settings.training.delta,
-            began_with_fixed_delta=rules_of(self._genesis.edition).has_fixed_delta,
+            began_with_fixed_delta=rules_of(self._genesis.first_edition).has_fixed_delta,
             has_fixed_delta=current_rules(state).has_fixed_delta,
             is_automatic=settings is None or settings.tasks.automatic,
             is_client=settings is None or settings.training.enabled,
         )
+
+    def _past_views(self) -> Iterator[TaskView]:
+        """The tasks of the chains that this one continues."""
+        for task in self._genesis.past_tasks:
+            view = TaskView(task.id, task.specification, task.terms, task.requester, is_open=False)
+            if own := next((client for client in task.clients if client.account in self._keys), None):
+                record = Participant(own.account, own.samples, (), own.data_commitment, NO_BLOB, 0, True, 0)
+                rounds = tuple(number for number in range(8 * len(own.revealed)) if has_bit(own.revealed, number))
+                view = replace(view, participant=record, revealed=rounds, cohort=task.cohort if own.is_summed else ())
+            yield view
 
     def _view(self, state: StateReader, task: Task) -> TaskView:
         records = (PARTICIPANTS.get(state, participant_key(task.id, key)) for key in self._keys)

@@ -13,7 +13,8 @@ from math import ceil, floor
 from bflnode.consensus.economy.sum_terms import MAX_COHORT, Method
 from bflnode.consensus.economy.terms import NO_BLOB, Terms, is_analysis, is_masked, sums_of, terms_in_force
 from bflnode.consensus.edition import rules_of
-from bflnode.consensus.genesis import Genesis
+from bflnode.consensus.genesis import Genesis, PastTask
+from bflnode.consensus.membership import lineage
 from bflnode.consensus.state import StateReader
 from bflnode.consensus.tables import PARTICIPANTS, SETTLED, all_tasks, participant_key, round_of
 from bflnode.consensus.task import LearningRound, SettledRound, Task, TaskStatus
@@ -162,7 +163,11 @@ NONE: Mapping[Hash, int] = {}
 
 
 def exposure(
-    reader: StateReader, account: AccountId, entries: Iterable[RoundEntry] | None, joining: Mapping[Hash, int] = NONE
+    reader: StateReader,
+    account: AccountId,
+    entries: Iterable[RoundEntry] | None,
+    joining: Mapping[Hash, int] = NONE,
+    past: Iterable[PastTask] = (),
 ) -> Exposure:
     """What an account has told, and has agreed to tell.
 
@@ -171,20 +176,30 @@ def exposure(
         account: whose models.
         entries: of its journal; those of tasks that this chain doesn't know count too. None for what is public.
         joining: tasks that it is about to take part in, and with how many samples.
+        past: the tasks of the chains that this one continues.
     """
     journalled = Counter[str]()
     for entry in entries or ():
         if entry.exposure:
             journalled[entry.task] += entry.exposure  # type: ignore[assignment]  # a Counter adds up floats as well
     told, agreed, most, is_fixed = 0.0, 0.0, 0, True
+    keys = lineage(reader, account)
+    for old in past:
+        for own in (client for client in old.clients if client.account in keys and epsilon_asked(old.terms)):
+            share = int.from_bytes(own.revealed).bit_count() / old.specification.rounds
+            told = agreed = told + _loss(old.terms, own.samples, share)
+            most, is_fixed = max(most, own.samples), is_fixed and has_fixed_delta(old.terms)
     for task in all_tasks(reader):
         known = float(journalled.pop(task.id.hex(), 0))
-        participant = PARTICIPANTS.get(reader, participant_key(task.id, account))
+        participant = next(
+            filter(None, (PARTICIPANTS.get(reader, participant_key(task.id, key)) for key in keys)), None
+        )
         samples = joining.get(task.id, participant.samples if participant else 0)
         if epsilon_asked(task.terms) and samples:
             whole = _loss(task.terms, samples, 1)
             if participant is not None:
-                known = max(known, told_in_public(reader, task)[account])
+                public = told_in_public(reader, task)
+                known = max(known, min(whole, sum(public.get(key, 0.0) for key in keys)))
             takes_part = task.id in joining or (participant is not None and not participant.is_leaving)
             agreed += max(known, whole) if takes_part and _is_open(task) else known
             most, is_fixed = max(most, samples), is_fixed and has_fixed_delta(task.terms)

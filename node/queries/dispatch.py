@@ -12,6 +12,7 @@ from typing import Any, get_args, get_origin, get_type_hints
 
 from bflnode.node.api.errors import ParameterError
 
+from .decisions import check_decision, decisions
 from .inspector import Inspector
 from .proofs import commit, proof
 from .reputation import reputation, reputation_history
@@ -35,6 +36,8 @@ INSPECTIONS: dict[str, Callable[..., Any]] = {
     "validator": Inspector.validator,
     "evidence": Inspector.evidence,
     "edition": edition,
+    "decisions": decisions,
+    "check_decision": check_decision,
     "round": Inspector.round,
     "rounds": Inspector.rounds,
     "clusters": Inspector.clusters,

@@ -15,6 +15,7 @@ from bflnode.consensus.duties import last_part
 from bflnode.consensus.economy.book import settled_rounds
 from bflnode.consensus.economy.terms import is_analysis, sums_of
 from bflnode.consensus.keys import account_text, parse_account
+from bflnode.consensus.membership import REMOVED
 from bflnode.consensus.proof_file import describe_result
 from bflnode.consensus.record_json import record_to_json
 from bflnode.consensus.registration import newcomers_base
@@ -285,7 +286,7 @@ class Inspector:
             "unbonding": stake_of(self._state, account).total - stake_of(self._state, account).bonded,
             "queue_position": queue.index(account) if account in queue else None,
             "tasks": [participation(task, entry) for task, entry in participations if entry is not None],
-            "privacy": public_json(exposure(self._state, account, None)),
+            "privacy": public_json(exposure(self._state, account, None, past=self._store.genesis.past_tasks)),
             "history": [
                 {"height": change.height, "balance": change.balance}
                 for change in self._store.account_history(account, limit=HISTORY_LISTED)
@@ -319,7 +320,7 @@ class Inspector:
                 return parse_account(text)
             except ValueError as error:
                 raise InspectionError(str(error)) from error
-        known = [AccountId(key) for key, _ in ACCOUNTS.scan(self._state)]
+        known = [AccountId(key) for key, _ in (*ACCOUNTS.scan(self._state), *REMOVED.scan(self._state))]
         found = by_prefix(text, [*known, self.account_id], "account")
         return AccountId(found)
 

@@ -1,6 +1,7 @@
 """What an account's standing as a validator means for its owner, and what to do: for the log and for commands."""
 
 from bflnode.consensus.genesis import Genesis
+from bflnode.consensus.membership import REMOVED, governance
 from bflnode.consensus.staking import Standing, standing
 from bflnode.consensus.state import StateReader
 from bflnode.consensus.tables import stake_of
@@ -11,7 +12,13 @@ from bflnode.node.formatting import tokens_text
 def advice(genesis: Genesis, reader: StateReader, account: AccountId) -> str:
     """What an account's standing means and what to do about it; empty where there is nothing to say."""
     stake, minimum = stake_of(reader, account), genesis.parameters.minimum_stake
+    if (removal := REMOVED.get(reader, account)) is not None:
+        if removal.heir is None:
+            return f"a decision removed this account in block {removal.height}: stop the node"
+        return f"a decision replaced this key in block {removal.height}: stop the node and run `bflnode keys switch`"
     match standing(reader, account):
+        case Standing.WAITING if governance(reader).is_retired:
+            return "not a validator: bonding is retired, so stake comes from `bflnode decision draft --add-member`"
         case Standing.TOMBSTONED:
             return (
                 "tombstoned: this account signed two different messages for one slot, lost half its stake and never "

@@ -9,7 +9,7 @@ later, when a block comes that this key has signed: see `why_silent`.
 import logging
 from pathlib import Path
 
-from bflnode.consensus.agreement import Step
+from bflnode.consensus.agreement import MAX_HEIGHT, Step
 from bflnode.consensus.block import Vote
 from bflnode.consensus.tables import current_validators
 from bflnode.consensus.types import AccountId
@@ -143,6 +143,8 @@ def why_silent(wal: SignerWal, height: int, signed: Vote | None, *, is_absent: b
         is_absent: whether the key has been in no commit for so long that nobody uses it elsewhere.
     """
     signed_height = wal.mark[0]
+    if signed_height == MAX_HEIGHT:
+        return "this key has left the chain by `found --continue`: run `bflnode join` with the new genesis"
     if signed_height > height or (signed_height == height and not wal.records(height)):
         return f"this key has signed up to height {signed_height} before: it votes on the next one"
     is_recent = signed is not None and (height <= signed.height + WATCHED_BLOCKS or not is_absent)

@@ -6,6 +6,7 @@ from pathlib import Path
 from bflnode.consensus.economy.book import settled_rounds
 from bflnode.consensus.economy.terms import is_analysis
 from bflnode.consensus.genesis import Genesis
+from bflnode.consensus.membership import lineage
 from bflnode.consensus.state import StateReader
 from bflnode.consensus.sums import has_failed
 from bflnode.consensus.tables import SETTLED, all_tasks, settled_key
@@ -76,7 +77,8 @@ def served_task(genesis: Genesis, state: StateReader, account: AccountId, home: 
                 "`bflnode model use` with a task or --clear"
             )
         return chosen
-    trusted = [task for task in trusted_tasks(genesis, tasks, account, home) if not is_analysis(task.terms)]
+    own = {task.id for key in lineage(state, account) for task in trusted_tasks(genesis, tasks, key, home)}
+    trusted = [task for task in tasks if task.id in own and not is_analysis(task.terms)]
     trained = [task for task in trusted if last_successful_round(state, task)]
     return trained[-1] if trained else min(trusted, key=lambda task: task.status is TaskStatus.CANCELLED, default=None)
 

@@ -25,6 +25,7 @@ from bflnode.consensus.economy.tables import VALUATIONS, Stage
 from bflnode.consensus.economy.terms import Terms, is_analysis, sums_of
 from bflnode.consensus.keys import account_text
 from bflnode.consensus.ledger import genesis_state, validate_block
+from bflnode.consensus.membership import governance
 from bflnode.consensus.rejection import Rejection
 from bflnode.consensus.state import StateReader, StateTree
 from bflnode.consensus.sums import has_failed
@@ -334,13 +335,13 @@ class _Reporter:
         return Check("heads", title, True, f"{found}, root {_short(expected.state_root)}")
 
     def _check_supply(self) -> tuple[int, Check]:
-        """Execute all blocks and add up all tokens after each; also the number of transactions."""
+        """Execute all blocks and add up all tokens but those that decisions minted; also the number of transactions."""
         title = "the token supply is constant"
         supply, transactions = self._genesis.supply, 0
         try:
             for height, tree, count in self._states():
                 transactions += count
-                found = tokens_in(tree)
+                found = tokens_in(tree) - governance(tree).minted
                 if found != supply:
                     detail = f"{found} micro-tokens at height {height}, not {supply}"
                     return transactions, Check("supply", title, False, detail)

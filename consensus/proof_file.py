@@ -4,6 +4,7 @@ They are for whoever trusts one block of the chain.
 
     file = ["bflnode proof", version, body]      body 1 = [light chain, kind of claim, claim]
                                                  body 2 = [light chain, claim of a result]
+                                                 body 3 = [light chain, claim of an analysis]
 
 The light chain leads to a header (`light`); the claim is proven under that header's roots: the state after the block,
 or the block's transactions. All of it is canonical bytes with bounds, since files come from strangers.
@@ -15,13 +16,16 @@ from dataclasses import dataclass
 from enum import IntEnum
 from typing import Annotated, TypeAlias, TypeVar
 
+from .blob import manifest_of
 from .block import Header
+from .economy.terms import NO_BLOB, is_analysis
 from .encoding import encode
 from .light import Clock, LightChain, Trust, VerifiedHeader, verify_light_chain
 from .merkle import MAX_PROOF_HASHES, leaf_hash, verify_inclusion
 from .records import Record
 from .rejection import Reason, Rejection
 from .state_proof import MAX_PROOF_BYTES, StateProof, verify_proof
+from .sums import state_after
 from .tables import ACCOUNTS, SETTLED, TASKS, Account, settled_key
 from .task import Rule, SettledClient, SettledRound, Task, Weighting
 from .transaction import MAX_AGGREGATE_BYTES, Fault, Transaction
@@ -38,6 +42,9 @@ VERSION = 1
 RESULT_VERSION = 2
 """Of files that prove the result of a task. Programs that don't know these say that they are of a later version."""
 
+ANALYSIS_VERSION = 3
+"""Of files that prove the result of an analysis."""
+
 MAX_PROOF_FILE_BYTES = 8 * 1024 * 1024
 """Largest file: the largest genesis, all steps with 256 validators each, and a record of 256 clients fit."""
 
@@ -52,7 +59,7 @@ class ClaimKind(IntEnum):
 
 @dataclass(frozen=True, slots=True)
 class ProofFile(Record):
-    """The outermost record, the same in all versions; `body` is a `ProofBody` in the first one, else a `ResultBody`."""
+    """The outermost record, the same in all versions; the version says which record `body` is."""
 
     magic: Annotated[str, AtMost(32)]
     version: Unsigned
@@ -74,6 +81,14 @@ class ResultBody(Record):
 
     chain: LightChain
     claim: Annotated[bytes, AtMost(2 * MAX_PROOF_BYTES)]
+
+
+@dataclass(frozen=True, slots=True)
+class AnalysisBody(Record):
+    """An `AnalysisClaim` and the chain to the header that it is proven under."""
+
+    chain: LightChain
+    claim: Annotated[bytes, AtMost(MAX_PROOF_FILE_BYTES)]
 
 
 @dataclass(frozen=True, slots=True)
@@ -118,11 +133,21 @@ class ResultClaim(Record):
     task_state: StateProof
 
 
+@dataclass(frozen=True, slots=True)
+class AnalysisClaim(Record):
+    """A learning round of an analysis is in the state, and `files` are the contents of its `analysis_files`."""
+
+    result: ResultClaim
+    files: Annotated[tuple[Annotated[bytes, AtMost(MAX_PROOF_FILE_BYTES)], ...], AtMost(3)]
+
+
 RecordType = TypeVar("RecordType", bound=Record)
 
-Claim: TypeAlias = BalanceClaim | ModelClaim | TransactionClaim | ResultClaim
+Claim: TypeAlias = BalanceClaim | ModelClaim | TransactionClaim | ResultClaim | AnalysisClaim
 
-Body: TypeAlias = ProofBody | ResultBody
+Body: TypeAlias = ProofBody | ResultBody | AnalysisBody
+
+_BODIES: dict[int, type[Body]] = {VERSION: ProofBody, RESULT_VERSION: ResultBody, ANALYSIS_VERSION: AnalysisBody}
 
 CLAIMS: dict[ClaimKind, type[BalanceClaim] | type[ModelClaim] | type[TransactionClaim]] = {
     ClaimKind.BALANCE: BalanceClaim,
@@ -192,7 +217,15 @@ class ProvenResult:
     approvals: int
 
 
-Proven: TypeAlias = ProvenBalance | ProvenModel | ProvenTransaction | ProvenResult
+@dataclass(frozen=True, slots=True)
+class ProvenAnalysis:
+    """A learning round of an analysis, with the contents of its `analysis_files`."""
+
+    result: ProvenResult
+    files: tuple[bytes, ...]
+
+
+Proven: TypeAlias = ProvenBalance | ProvenModel | ProvenTransaction | ProvenResult | ProvenAnalysis
 
 
 @dataclass(frozen=True, slots=True)
@@ -205,6 +238,8 @@ class CheckedProof:
 
 def encode_proof(chain: LightChain, claim: Claim) -> bytes:
     """The bytes of a proof file."""
+    if isinstance(claim, AnalysisClaim):
+        return ProofFile(MAGIC, ANALYSIS_VERSION, AnalysisBody(chain, claim.to_bytes()).to_bytes()).to_bytes()
     if isinstance(claim, ResultClaim):
         return ProofFile(MAGIC, RESULT_VERSION, ResultBody(chain, claim.to_bytes()).to_bytes()).to_bytes()
     kind = next(kind for kind, record_type in CLAIMS.items() if isinstance(claim, record_type))
@@ -220,10 +255,9 @@ def decode_proof(data: bytes) -> Body:
     if not data.startswith(BEGINNING):
         raise Rejection(Reason.MALFORMED, fault="this is not a proof file")
     file = ProofFile.from_bytes(data, max_bytes=MAX_PROOF_FILE_BYTES)
-    if file.version not in (VERSION, RESULT_VERSION):
-        raise Rejection(Reason.UNSUPPORTED, version=file.version, expected=RESULT_VERSION)
-    body = ProofBody if file.version == VERSION else ResultBody
-    return body.from_bytes(file.body, max_bytes=MAX_PROOF_FILE_BYTES)
+    if file.version not in _BODIES:
+        raise Rejection(Reason.UNSUPPORTED, version=file.version, expected=max(_BODIES))
+    return _BODIES[file.version].from_bytes(file.body, max_bytes=MAX_PROOF_FILE_BYTES)
 
 
 def check_proof(body: Body, trust: Trust, clock: Clock) -> CheckedProof:
@@ -232,9 +266,11 @@ def check_proof(body: Body, trust: Trust, clock: Clock) -> CheckedProof:
     Raises:
         Rejection: the first fault: of the chain to the header as `verify_light_chain` says, MALFORMED or WRONG_ROOT of
             the claim, NOT_PARTICIPANT if the client's model is in no global model of that learning round, WRONG_ROUND
-            if there is no such learning round or common model.
+            if there is no such learning round or common model, WRONG_HASH if an analysis' files are not the chain's.
     """
     verified = verify_light_chain(body.chain, trust, clock)
+    if isinstance(body, AnalysisBody):
+        return CheckedProof(verified, _proven(verified.header, _read(AnalysisClaim, body.claim)))
     claim_type = ResultClaim if isinstance(body, ResultBody) else CLAIMS[body.kind]
     claim = claim_type.from_bytes(body.claim, max_bytes=len(body.claim))
     return CheckedProof(verified, _proven(verified.header, claim))
@@ -247,12 +283,29 @@ def _proven(header: Header, claim: Claim) -> Proven:
     if isinstance(claim, TransactionClaim):
         verify_inclusion(leaf_hash(claim.transaction), claim.index, claim.leaves, claim.path, header.transactions_root)
         return ProvenTransaction(Transaction.from_bytes(claim.transaction, max_bytes=len(claim.transaction)))
+    if isinstance(claim, AnalysisClaim):
+        return _proven_analysis(header, claim)
     task, settled = _proven_round(header, claim)
     return (
         describe_result(task, settled)
         if isinstance(claim, ResultClaim)
         else describe_model(task, settled, claim.client)
     )
+
+
+def _proven_analysis(header: Header, claim: AnalysisClaim) -> ProvenAnalysis:
+    task, settled = _proven_round(header, claim.result)
+    if not is_analysis(task.terms):
+        raise Rejection(Reason.MALFORMED, fault="the task is not an analysis")
+    if tuple(manifest_of([content]).id for content in claim.files) != analysis_files(task, settled):
+        raise Rejection(Reason.WRONG_HASH, fault="the schema, manifest or solver state is not the one on the chain")
+    return ProvenAnalysis(describe_result(task, settled), claim.files)
+
+
+def analysis_files(task: Task, settled: SettledRound | None) -> tuple[BlobId, ...]:
+    """The files that determine an analysis' result after a round: schema, manifest and solver state, if they exist."""
+    assert task.terms is not None, "an analysis has terms"
+    return tuple(blob for blob in (task.terms.schema, task.terms.manifest, state_after(settled)) if blob != NO_BLOB)
 
 
 def _proven_round(header: Header, claim: ModelClaim | ResultClaim) -> tuple[Task, SettledRound]:

@@ -1,6 +1,7 @@
 """The verbs about proofs: have one made by a node, and check one offline, without a home, a node or torch."""
 
 import re
+import shlex
 import time
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -29,6 +30,8 @@ if TYPE_CHECKING:
 
 COPY_BYTES = 1024 * 1024
 """Chunk size for hashing a model file as a stream. Released API; `proof check` reads the whole file."""
+
+ANCHOR_KEYS = ("trust", "trust_expires_ms", "lasting_trust")
 
 DURATION_UNITS_MS = {"s": 1000, "m": 60_000, "h": 3_600_000, "d": 86_400_000}
 
@@ -64,6 +67,17 @@ def proof() -> None:
     """
 
 
+start_option = click.option(
+    "--from",
+    "start",
+    type=click.IntRange(0),
+    default=0,
+    show_default=True,
+    metavar="HEIGHT",
+    help="Height of the block that the verifier trusts, where the proof starts; 0 is the genesis.",
+)
+
+
 def _making_options(function: Function) -> Function:
     """What all verbs have that make a proof."""
     for option in (
@@ -74,15 +88,7 @@ def _making_options(function: Function) -> Function:
             type=OwnPath(),
             help="Proof file to write; default: balance.proof, model.proof or tx.proof, after the command.",
         ),
-        click.option(
-            "--from",
-            "start",
-            type=click.IntRange(0),
-            default=0,
-            show_default=True,
-            metavar="HEIGHT",
-            help="Height of the block that the verifier trusts, where the proof starts; 0 is the genesis.",
-        ),
+        start_option,
     ):
         function = option(function)
     return function
@@ -176,7 +182,7 @@ def write_proof(reader: "Reader", output: Path, **asked: Any) -> dict[str, Any]:
             file.write(data)
     except OSError as error:
         raise CommandError(f"cannot write {output}: {error.strerror}") from error
-    header, trusted = checked.verified.header, checked.verified.trusted
+    header = checked.verified.header
     return {
         "kind": asked["kind"],
         "proven": proven,
@@ -184,10 +190,33 @@ def write_proof(reader: "Reader", output: Path, **asked: Any) -> dict[str, Any]:
         "height": header.height,
         "block": header.id.hex(),
         "time_ms": header.time_ms,
-        "trust": trusted.chain_id.hex() if trusted.height == 0 else f"{trusted.height}:{trusted.id.hex()}",
+        **_anchors(data, checked),
         "output": str(output),
         "size_bytes": len(data),
     }
+
+
+def _anchors(data: bytes, checked: "CheckedProof") -> dict[str, Any]:
+    """The trust anchors that verify a proof: its start until that expires, and the proven block for ever."""
+    from bflnode.consensus.light import DEFAULT_TRUSTING_PERIOD_MS, Trust, trusting_period_ms
+    from bflnode.consensus.proof_file import decode_proof
+
+    header, trusted = checked.verified.header, checked.verified.trusted
+    unbonding_ms = _unbonding_ms(decode_proof(data), Trust(trusted.height, trusted.id))
+    period_ms = DEFAULT_TRUSTING_PERIOD_MS if unbonding_ms is None else trusting_period_ms(unbonding_ms)
+    lasting, expires_ms = f"{header.height}:{header.id.hex()}", trusted.time_ms + period_ms
+    if not checked.verified.steps or expires_ms <= time.time_ns() // 1_000_000:
+        return {"trust": lasting, "trust_expires_ms": None, "lasting_trust": lasting}
+    start = trusted.chain_id.hex() if trusted.height == 0 else f"{trusted.height}:{trusted.id.hex()}"
+    return {"trust": start, "trust_expires_ms": expires_ms, "lasting_trust": lasting}
+
+
+def show_check_command(file: str, anchors: dict[str, Any], *options: str) -> None:
+    """Print the command that verifies a new proof; `anchors` has the `ANCHOR_KEYS` of `write_proof`'s answer."""
+    click.echo(f"  bflnode proof check {shlex.join([file, '--trust', anchors['trust'], *options])}")
+    if anchors["trust_expires_ms"] is not None:
+        click.echo(f"After {moment(anchors['trust_expires_ms'])}, use --trust {anchors['lasting_trust']}")
+    click.echo("The verifier must confirm the id after --trust with a source other than you, such as another member.")
 
 
 def _proof_bytes(answer: Any) -> bytes:
@@ -201,7 +230,7 @@ def _proof_bytes(answer: Any) -> bytes:
 
 def _require_what_was_asked(proven: dict[str, Any], *, kind: str, reference: str, number: str = "", **_: Any) -> None:
     """A node may prove something true that nobody asked for; the reference of a result is the id of its model."""
-    name = {"balance": "account", "model": "client", "tx": "id", "result": "output"}[kind]
+    name = {"balance": "account", "model": "client", "tx": "id", "result": "output", "analysis": "state"}[kind]
     is_right = str(proven.get(name, "")).startswith(reference.strip().lower())
     if number.isdigit():
         is_right = is_right and proven.get("round") == int(number)
@@ -214,11 +243,8 @@ def _render_made(answer: dict[str, Any]) -> None:
 
     lines = proven_facts(answer["kind"], answer["proven"])
     facts([*lines, ("as of", f"block {answer['height']}, {moment(answer['time_ms'])}")])
-    click.echo(
-        f"wrote {answer['output']}, {answer['size_bytes']} bytes; anybody who trusts its starting block can verify it "
-        "with"
-    )
-    click.echo(f"  bflnode proof check {answer['output']} --trust {answer['trust']}")
+    click.echo(f"wrote {answer['output']}, {answer['size_bytes']} bytes; anybody can verify it with")
+    show_check_command(answer["output"], answer)
 
 
 @proof.command(
@@ -262,7 +288,8 @@ def proof_check(
 ) -> None:
     """Verify a proof offline.
 
-    Shows the proven statement with its block and time, or reports the first fault with exit code 4.
+    Shows the proven statement with its block and time, or reports the first fault with exit code 4. For an analysis
+    it derives the result table from the proof, and prints it.
 
     You need a trust anchor from a source other than the proof's sender: the network's genesis file, its chain id, or
     the height and id of a block.
@@ -365,6 +392,11 @@ def _checked_by_its_start(data: bytes) -> "CheckedProof":
 def _render_check(answer: dict[str, Any]) -> None:
     from .proof_report import proven_facts
 
+    if answer["kind"] == "analysis":
+        from .analysis_text import show_analysis
+
+        show_analysis(answer["proven"])
+        click.echo()
     trusted = "the genesis" if answer["trusted_height"] == 0 else f"block {answer['trusted_height']}"
     lines = [
         *proven_facts(answer["kind"], answer["proven"]),
@@ -391,7 +423,8 @@ def _which_model(file: Path, answer: dict[str, Any]) -> str:
     from bflnode.consensus.rejection import Rejection
     from bflnode.fl.model_file import ModelFileError, read_model
 
-    if answer["kind"] not in ("model", "result"):
+    is_evaluation = answer["proven"].get("analysis") == "evaluate"
+    if answer["kind"] not in ("model", "result") and not is_evaluation:
         raise CommandError(f"--model needs a model proof, but this is a {answer['kind']} proof")
     try:
         found = manifest_of([read_model(file.read_bytes())[0]]).id.hex()
@@ -403,8 +436,8 @@ def _which_model(file: Path, answer: dict[str, Any]) -> str:
         raise CommandError(f"{file} is not a model of this network: {rejection}", VERIFICATION_FAILED) from rejection
     proven = answer["proven"]
     if found == proven["output"]:
-        return "global model" if answer["kind"] == "model" else "common model"
-    if answer["kind"] == "result":
+        return {"model": "global model", "result": "common model", "analysis": "evaluated model"}[answer["kind"]]
+    if answer["kind"] != "model":
         raise CommandError(
             f"{file} ({found[:16]}) is not the proven model ({proven['output'][:16]}): "
             "compare with the file that `bflnode task result` wrote",

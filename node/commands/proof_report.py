@@ -10,6 +10,7 @@ from bflnode.consensus.keys import account_text
 from bflnode.consensus.proof_file import (
     CheckedProof,
     Proven,
+    ProvenAnalysis,
     ProvenBalance,
     ProvenModel,
     ProvenResult,
@@ -31,7 +32,7 @@ REMEDIES = {
     Reason.TOO_LARGE: "the file exceeds the size limit for proofs",
     Reason.UNSUPPORTED: "check it with a later version of bflnode",
     Reason.WRONG_CHAIN: "the proof is for another chain, or does not start from the genesis",
-    Reason.WRONG_HASH: "the proof's blocks or validators differ from those that you trust",
+    Reason.WRONG_HASH: "the proof's blocks, validators or files differ from those that you trust",
     Reason.WRONG_HEIGHT: "ask for a proof made with --from and the height that you trust",
     Reason.WRONG_TIME: "check this machine's clock",
 }
@@ -76,6 +77,7 @@ def kind_of(proven: Proven) -> str:
         ProvenModel: "model",
         ProvenTransaction: "tx",
         ProvenResult: "result",
+        ProvenAnalysis: "analysis",
     }
     return names[type(proven)]
 
@@ -91,6 +93,10 @@ def proven_json(proven: Proven) -> dict[str, Any]:
             return _transaction_json(proven)
         case ProvenResult():
             return _result_json(proven)
+        case ProvenAnalysis(result=result):
+            from bflnode.node.queries.analysis_result import analysis_json
+
+            return {**_result_json(result), **analysis_json(result.task, result.settled, proven.files)}
 
 
 def _balance_json(proven: ProvenBalance) -> dict[str, Any]:
@@ -167,6 +173,8 @@ def proven_facts(kind: str, proven: dict[str, Any]) -> list[tuple[str, object]]:
             return _model_facts(proven)
         case "result":
             return _result_facts(proven)
+        case "analysis":
+            return _analysis_facts(proven)
         case _:
             return [
                 ("proven", f"transaction {proven['id']} is in the block"),
@@ -187,6 +195,17 @@ def _model_facts(proven: dict[str, Any]) -> list[tuple[str, object]]:
         ("weight", f"{part} of {whole}"),
         ("payout", tokens_text(proven["net"])),
         ("learning round", f"{proven['round']} of task {proven['task_name']} ({proven['architecture']})"),
+        ("settled", f"in block {proven['settled_height']}; {approvals}"),
+    ]
+
+
+def _analysis_facts(proven: dict[str, Any]) -> list[tuple[str, object]]:
+    approvals = f"{proven['approvals']} of the committee approved the aggregation"
+    return [
+        ("proven", f"the above is the chain's result of this analysis after round {proven['round']}"),
+        ("task", f"{proven['task_name']}, {proven['task']}"),
+        ("requester", proven["requester"]),
+        *(("site", account) for account in proven["cohort"]),
         ("settled", f"in block {proven['settled_height']}; {approvals}"),
     ]
 

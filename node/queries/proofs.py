@@ -13,6 +13,7 @@ from bflnode.consensus.block import Header
 from bflnode.consensus.light import SignedHeader, make_light_chain
 from bflnode.consensus.merkle import inclusion_proof
 from bflnode.consensus.proof_file import (
+    AnalysisClaim,
     BalanceClaim,
     Claim,
     ModelClaim,
@@ -31,6 +32,7 @@ from bflnode.node.api import chain_types
 from bflnode.node.api.errors import InspectionError, ParameterError
 from bflnode.storage.chain_store import ChainStore
 
+from .analyses import locate_analysis, stored_files
 from .inspector import Inspector
 
 
@@ -69,7 +71,7 @@ def collect(inspector: Inspector, *, kind: str, reference: str, number: str, tas
 
     Args:
         inspector: of the chain.
-        kind: "balance", "model", "result" or "tx".
+        kind: "balance", "model", "result", "analysis" or "tx".
         reference: the account whose balance, the client whose model, or the transaction.
         number: of the learning round, for a model or a result.
         task: of the learning round, for a model or a result.
@@ -85,10 +87,14 @@ def collect(inspector: Inspector, *, kind: str, reference: str, number: str, tas
             return Collected(kind, _model(inspector, reference, number, task), _head(inspector))
         case "result":
             return Collected(kind, _result(inspector, number, task), _head(inspector))
+        case "analysis":
+            return Collected(kind, _analysis(inspector, task), _head(inspector))
         case "tx":
             return Collected(kind, *_transaction(inspector, reference))
         case _:
-            raise ParameterError(f"there is no proof of kind {kind[:40]!r}: kinds are balance, model, result, tx")
+            raise ParameterError(
+                f"there is no proof of kind {kind[:40]!r}: kinds are balance, model, result, tx, analysis"
+            )
 
 
 def finish(store: ChainStore, collected: Collected, start: int) -> chain_types.Proof:
@@ -175,6 +181,14 @@ def _result(inspector: Inspector, number: str, task: str) -> ResultClaim:
     result = inspector.result(task, "" if number == "latest" else number)
     owner, settled = Hash(bytes.fromhex(result["task"])), result["round"]
     return ResultClaim(owner, settled, *_round_states(inspector, owner, settled))
+
+
+def _analysis(inspector: Inspector, task: str) -> AnalysisClaim:
+    owner, settled = locate_analysis(inspector, task)
+    if settled is None or (files := stored_files(inspector.sources.blobs, owner, settled)) is None:
+        raise InspectionError(f"this node has no result to prove yet: run `bflnode task result {owner.number} --wait`")
+    number = settled.slot.number
+    return AnalysisClaim(ResultClaim(owner.id, number, *_round_states(inspector, owner.id, number)), files)
 
 
 def _round_states(inspector: Inspector, task: Hash, number: int) -> tuple[StateProof, StateProof]:

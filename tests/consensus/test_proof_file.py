@@ -13,9 +13,9 @@ from bflnode.consensus.encoding import encode
 from bflnode.consensus.light import ANY_AGE_MS, Clock, LightChain, Trust, make_light_chain
 from bflnode.consensus.merkle import inclusion_proof
 from bflnode.consensus.proof_file import (
+    ANALYSIS_VERSION,
     MAGIC,
     MAX_PROOF_FILE_BYTES,
-    RESULT_VERSION,
     VERSION,
     BalanceClaim,
     CheckedProof,
@@ -304,7 +304,7 @@ def test_commit_without_a_quorum_is_rejected() -> None:
         (b"{}", Reason.MALFORMED),
         (encode((MAGIC, VERSION, b"")), Reason.MALFORMED),
         (encode((MAGIC, VERSION)), Reason.MALFORMED),
-        (encode((MAGIC, RESULT_VERSION + 1, b"from the future")), Reason.UNSUPPORTED),
+        (encode((MAGIC, ANALYSIS_VERSION + 1, b"from the future")), Reason.UNSUPPORTED),
         (encode(("bflnode block", VERSION, b"")), Reason.MALFORMED),
         (b"\x93" + encode(MAGIC) + b"\x91" * 2_000, Reason.MALFORMED),
         (b"\x93" + encode(MAGIC) + bytes(MAX_PROOF_FILE_BYTES), Reason.TOO_LARGE),

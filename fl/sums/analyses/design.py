@@ -8,9 +8,8 @@ import numpy as np
 from bflnode.fl.sums.ring import Vector
 from bflnode.fl.tables.columns import CategoryColumn, SchemaColumn
 
+from .results import INTERCEPT
 from .rows import Rows
-
-INTERCEPT = "(Intercept)"
 
 
 @dataclass(frozen=True, slots=True)

@@ -2,6 +2,9 @@
 
 from typing import TypedDict
 
+INTERCEPT = "(Intercept)"
+"""The term of a common intercept."""
+
 
 class Coefficient(TypedDict):
     """A term of a regression. `ratio` is the odds or hazard ratio, and None in a linear model or if it overflows."""

@@ -1,0 +1,175 @@
+"""The wording and the table cells of an analysis' result, shared by the terminal and the dashboard."""
+
+import math
+from collections.abc import Iterator
+from dataclasses import dataclass
+
+from bflnode.fl.sums.analyses.results import Bin, Coefficient, Curve, Findings, Variable
+
+MAX_DECIMALS = 10
+
+SMALLEST_P = 0.001
+"""Journals print smaller p-values as an inequality."""
+
+RATIOS = {"logistic": "odds ratio", "cox": "hazard ratio"}
+
+_METRICS = {
+    "auc": "AUC",
+    "log_loss": "log loss",
+    "accuracy": "accuracy",
+    "mean_risk": "mean predicted risk",
+    "observed_rate": "observed rate",
+    "rmse": "RMSE",
+    "mae": "mean absolute error",
+    "mean_error": "mean error",
+    "r_squared": "R²",
+    "residual_sd": "residual SD",
+}
+
+
+@dataclass(frozen=True, slots=True)
+class ResultTable:
+    """Cells of text."""
+
+    title: str
+    headings: list[str]
+    rows: list[list[str]]
+
+
+def title(found: Findings) -> str:
+    """The method and the outcome."""
+    outcome = found["target"] if found["event"] is None else f"{found['target'] or 'class'} = {found['event']}"
+    subject = f" of {outcome}" if outcome else ""
+    match found["analysis"]:
+        case "describe":
+            return "Descriptive statistics"
+        case "evaluate":
+            return f"Evaluation of predictions{subject} on the sites' test data"
+        case "cox":
+            return f"Cox regression{subject}, stratified by site, with Efron's method for ties"
+        case method:
+            intercept = "an intercept for each site" if found["site_effects"] else "a common intercept"
+            return f"{method.capitalize()} regression{subject}, with {intercept}"
+
+
+def summary(found: Findings) -> list[tuple[str, str]]:
+    """Rows, events and metrics, each with its name."""
+    lines, metrics = [("rows used", f"{found['rows_used']:,} at {found['sites']} sites")], found["metrics"]
+    if found["analysis"] != "evaluate":
+        reason = "missing outcome" if found["analysis"] == "describe" else "missing values; complete-case analysis"
+        lines.append(("rows dropped", f"{found['rows_dropped']:,} ({reason})" if found["rows_dropped"] else "0"))
+    if found["events"] is not None:
+        lines.append(("events", f"{found['events']:,}"))
+    for key, name in _METRICS.items():
+        if key in metrics:
+            text = number_text(metrics[key], metrics[key])
+            if key == "auc" and "auc_low" in metrics:
+                text += f" (95 % CI {metrics['auc_low']:.3f} to {metrics['auc_high']:.3f})"
+            is_within = key == "r_squared" and found["analysis"] == "linear" and found["site_effects"]
+            lines.append((f"{name} within sites" if is_within else name, text))
+    if "log_likelihood" in metrics:
+        null = f"{metrics['null_log_likelihood']:,.2f} without covariates"
+        lines.append(("log-likelihood", f"{metrics['log_likelihood']:,.2f} ({null})"))
+    return lines
+
+
+def result_tables(found: Findings) -> list[ResultTable]:
+    """The tables that the analysis has, without survival curves."""
+    ratio = [RATIOS[found["analysis"]]] if found["analysis"] in RATIOS else []
+    variables = [row for variable in found["variables"] for row in _variable_rows(variable)]
+    risks = [
+        [f"{one['rows']:,}", _percent(one["predicted"]), _percent(one["observed"])] for one in found["calibration"]
+    ]
+    tables = [
+        ResultTable("Estimates", ["term", "rows", "coefficient", "SE", *ratio, "95 % CI", "p"], [*_term_rows(found)]),
+        ResultTable("Columns", ["column", "rows", "missing", "mean (SD) or %", "for a schema"], variables),
+        ResultTable("Calibration by predicted risk", ["rows", "predicted", "observed"], risks),
+    ]
+    return [table for table in tables if table.rows]
+
+
+def survival_table(found: Findings, curve: Curve) -> ResultTable:
+    """The points of a curve."""
+    rows = [
+        [
+            *(f"{one['time']:g}", f"{one['at_risk']:,}", f"{one['events']:,}"),
+            *(f"{one['survival']:.3f}", f"{one['low']:.3f} to {one['high']:.3f}"),
+        ]
+        for one in curve["points"]
+    ]
+    headings = [found["time"] or "time", "at risk", "events", "survival", "95 % CI"]
+    return ResultTable(f"Kaplan-Meier estimate, {curve_label(curve)}", headings, rows)
+
+
+def curve_label(curve: Curve) -> str:
+    """The rows that a curve describes."""
+    return "all rows" if curve["column"] is None else f"{curve['column']} = {curve['level']}"
+
+
+def term_label(term: Coefficient) -> str:
+    """Such as "sex = M" or "weight (per kg)"."""
+    if term["level"] is not None:
+        return f"{term['column']} = {term['level']}"
+    unit = "day" if term["unit"] == "date" else term["unit"]
+    return f"{term['column']} (per {unit})" if unit else term["column"]
+
+
+def effect_texts(term: Coefficient, *, is_ratio: bool) -> tuple[str, str]:
+    """The ratio or the coefficient, and its interval, with enough decimals to tell the ends apart."""
+    if is_ratio:
+        value, low, high = term["ratio"], term["ratio_low"], term["ratio_high"]
+        if value is None or low is None or high is None:
+            return "-", "-"
+        size = min(low, 10 * (high - low))
+    else:
+        value, low, high, size = term["coef"], term["coef_low"], term["coef_high"], term["se"]
+    return number_text(value, size), f"{number_text(low, size)} to {number_text(high, size)}"
+
+
+def bin_label(one: Bin) -> str:
+    """The range of a histogram bin."""
+    low, high = one["low"], one["high"]
+    if low is None:
+        return "all values" if high is None else f"below {high:.10g}"
+    return f"{low:.10g} or more" if high is None else f"{low:.10g} to below {high:.10g}"
+
+
+def number_text(value: float, size: float) -> str:
+    """A number with as many decimals as give `size` three significant digits."""
+    decimals = max(0, 2 - math.floor(math.log10(abs(size)))) if size else MAX_DECIMALS + 1
+    return f"{value:,.{decimals}f}" if decimals <= MAX_DECIMALS and abs(value) < 1e15 else f"{value:.4g}"
+
+
+def _percent(proportion: float) -> str:
+    return f"{100 * proportion:.1f} %"
+
+
+def _term_rows(found: Findings) -> Iterator[list[str]]:
+    is_ratio, references = found["analysis"] in RATIOS, {one["column"]: one for one in found["references"]}
+    for term in found["coefficients"]:
+        if reference := references.pop(term["column"], None):
+            label = f"{term['column']} = {reference['level']}"
+            yield [label, f"{reference['rows']:,}", "reference", "", *(["1"] if is_ratio else []), "", ""]
+        effect, interval = effect_texts(term, is_ratio=is_ratio)
+        yield [
+            term_label(term),
+            "" if term["level"] is None else f"{term['rows']:,}",
+            *(number_text(value, term["se"]) for value in (term["coef"], term["se"])),
+            *([effect] if is_ratio else []),
+            interval,
+            f"<{SMALLEST_P}" if term["p"] < SMALLEST_P else f"{term['p']:.3f}",
+        ]
+
+
+def _variable_rows(variable: Variable) -> Iterator[list[str]]:
+    name, mean, deviation = variable["name"], variable["mean"], variable["sd"]
+    text = "withheld" if variable["is_withheld"] else ""
+    if mean is not None and deviation is not None:
+        text = f"{number_text(mean, deviation)} ({number_text(deviation, deviation)})"
+    scaling = f"centre = {variable['centre']:.12g}, scale = {variable['scale']:.12g}" if variable["scale"] else ""
+    label = f"{name} ({variable['unit']})" if variable["unit"] else name
+    yield [label, f"{variable['rows']:,}", f"{variable['missing']:,}", text, scaling]
+    for level in variable["levels"]:
+        rows = level["rows"]
+        cells = ["suppressed", "", ""] if rows is None else [f"{rows:,}", "", _percent(rows / max(1, variable["rows"]))]
+        yield [f"{name} = {level['level']}", *cells, ""]

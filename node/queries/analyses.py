@@ -1,0 +1,49 @@
+"""The method `analysis`: finds an analysis' last successful round, and its files on this node."""
+
+from bflnode.consensus.economy.terms import is_analysis
+from bflnode.consensus.proof_file import analysis_files
+from bflnode.consensus.tables import SETTLED, settled_key
+from bflnode.consensus.task import SettledRound, Task, TaskStatus
+from bflnode.node.api.analysis_types import AnalysisInfo
+from bflnode.node.api.errors import InspectionError
+from bflnode.node.state.served_task import last_successful_round
+from bflnode.storage.blob_store import BlobStore
+from bflnode.storage.errors import MissingError
+
+from .inspector import Inspector
+
+
+def analysis(inspector: Inspector, task: str = "") -> AnalysisInfo:
+    """The result of an analysis, or how far it is. Raises as `locate_analysis`."""
+    return stored_analysis(inspector.sources.blobs, *locate_analysis(inspector, task))
+
+
+def locate_analysis(inspector: Inspector, task: str) -> tuple[Task, SettledRound | None]:
+    """A task and its last successful round.
+
+    Raises:
+        InspectionError: there is no such task, or it is not an analysis.
+    """
+    owner, state = inspector.resolve_task(task), inspector.sources.state
+    if not is_analysis(owner.terms):
+        raise InspectionError(f"task {owner.specification.name} trains a model: ask for its `result` instead")
+    return owner, SETTLED.get(state, settled_key(owner.id, last_successful_round(state, owner)))
+
+
+def stored_analysis(blobs: BlobStore, task: Task, settled: SettledRound | None) -> AnalysisInfo:
+    """The result from this node's files. It reads no chain state, so any thread may call it."""
+    from .analysis_result import analysis_json
+
+    found = analysis_json(task, settled, None if settled is None else stored_files(blobs, task, settled))
+    if found["status"] == "running" and task.status in (TaskStatus.DONE, TaskStatus.CANCELLED):
+        message = f"the task ended without a result: see `bflnode task show {task.number}`, and publish it again"
+        return {**found, "status": "failed", "failure": "ended_early", "message": message}
+    return found
+
+
+def stored_files(blobs: BlobStore, task: Task, settled: SettledRound) -> tuple[bytes, ...] | None:
+    """The contents of `analysis_files`; None if this node lacks one."""
+    try:
+        return tuple(blobs.get(blob) for blob in analysis_files(task, settled))
+    except MissingError:
+        return None

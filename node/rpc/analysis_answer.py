@@ -1,0 +1,22 @@
+"""The method `analysis` on a running node, which fetches the schema and the solver state if it lacks them."""
+
+from contextlib import suppress
+
+import trio
+
+from bflnode.consensus.proof_file import MAX_PROOF_FILE_BYTES, analysis_files
+from bflnode.consensus.rejection import Rejection
+from bflnode.consensus.task import SettledRound, Task
+from bflnode.node.api.analysis_types import AnalysisInfo
+from bflnode.node.queries.analyses import stored_analysis
+from bflnode.node.runtime.node import Node
+
+
+async def fetched_analysis(
+    node: Node, task: Task, settled: SettledRound | None, patience_s: float, limiter: trio.CapacityLimiter
+) -> AnalysisInfo:
+    """The result after a round. It is "unavailable" if a file is too large, or does not arrive in time."""
+    with trio.move_on_after(patience_s), suppress(Rejection):
+        for blob in () if settled is None else analysis_files(task, settled):
+            await node.exchange.fetch(blob, max_bytes=MAX_PROOF_FILE_BYTES)
+    return await trio.to_thread.run_sync(stored_analysis, node.blobs, task, settled, limiter=limiter)

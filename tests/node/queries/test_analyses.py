@@ -1,0 +1,135 @@
+"""The result of an analysis on a stopped home: the command, the proof and the dashboard."""
+
+import json
+import re
+import shlex
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+from markupsafe import escape
+
+from bflnode.consensus.blob import manifest_of
+from bflnode.consensus.economy.sum_terms import Method
+from bflnode.consensus.proof_file import AnalysisClaim, decode_proof, encode_proof
+from bflnode.consensus.sums import sum_outputs
+from bflnode.consensus.transaction import SumOutcome
+from bflnode.node.pages.analysis_plots import forest_plot
+from bflnode.storage.blob_store import BlobStore
+from tests.consensus.economy.contract_harness import REQUESTER, ordered
+from tests.consensus.test_sums import ALL, SHAPE, aggregate, release, settle, terms, vote
+from tests.fl.sums.analyses.sites import Study, patients
+from tests.node.command_line import complaint, read, run
+from tests.node.pages.test_site import HOSTILE, visitor
+from tests.node.stored_homes import home_of
+
+COLUMNS, DIED, SITE, DAYS = patients()
+
+
+@pytest.fixture(autouse=True)
+def in_empty_folder(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+
+
+def analysed(root, method, columns=COLUMNS, *, is_final=True, spoilt_rounds=0, is_stored=True):
+    """A home whose chain has one round with the state of a real analysis, and that analysis' findings."""
+    study = Study(columns, DIED, SITE, DAYS)
+    found = study.run(method)
+    files = (study.schema.to_bytes(), study.states[-1 if is_final else 0])
+    schema, state = (manifest_of([content]).id for content in files)
+    harness = ordered(replace(terms(Method[method.upper()], 0), schema=schema), ALL, **SHAPE)
+    release(harness)
+    vote(harness)
+    outcome = SumOutcome.FINISHED if is_final else SumOutcome.CONTINUES
+    harness.block(aggregate(harness, outcome, sum_outputs(harness.round.clients[0].base, state)))
+    harness.block(*(harness.attest(actor) for actor in ALL))
+    for _ in range(spoilt_rounds):
+        settle(harness, SumOutcome.SPOILT)
+    home = home_of(root / "home", harness, REQUESTER)
+    for content in files if is_stored else ():
+        BlobStore(home.blobs).put(content)
+    return home, found
+
+
+@pytest.fixture(scope="module")
+def cox(tmp_path_factory):
+    return analysed(tmp_path_factory.mktemp("cox"), "cox")
+
+
+def printed_check(text):
+    return shlex.split(re.search(r"bflnode (proof check .*)", text)[1])
+
+
+def test_the_printed_check_reproduces_the_table_although_the_genesis_has_expired(cox):
+    home, found = cox
+    shown = run("task", "result", "--home", home.root, "-o", "my result.proof").stdout
+    drug, words = found["coefficients"][1], " ".join(shown.split())
+
+    assert f"arm = control {300 - drug['rows']} reference 1 arm = drug {drug['rows']} {drug['coef']:.3f}" in words
+    assert f"{drug['ratio']:.3f} {drug['ratio_low']:.3f} to {drug['ratio_high']:.3f}" in words
+    assert "rows used 300 at 3 sites rows dropped 0" in words
+    assert run(*printed_check(shown)).stdout.startswith(shown.partition("wrote the proof")[0])
+
+
+def test_json_has_the_findings_and_asking_again_keeps_the_first_proof(cox):
+    home, found = cox
+    command = ("task", "result", "--home", home.root)
+    answer = read(*command, "--from", "2")
+    first, again = Path(answer["proof"]).read_bytes(), run(*command)
+
+    assert {key: answer[key] for key in found} == found
+    assert decode_proof(first).chain.anchor.height == 2
+    assert (again.exit_code, "hazard ratio" in again.stdout, Path("order.proof").read_bytes()) == (0, True, first)
+    assert "already exists" in complaint(run(*command, "-o", "order.proof"), 1)
+
+
+@pytest.mark.parametrize("change", [(b'"control","drug"', b'"drug","control"'), (b"[300.0]", b"[900.0]")])
+def test_a_proof_with_another_schema_or_state_is_rejected(cox, change):
+    check, file = printed_check(run("task", "result", "--home", cox[0].root).stdout), Path("order.proof")
+    body = decode_proof(file.read_bytes())
+    file.write_bytes(encode_proof(body.chain, AnalysisClaim.from_bytes(body.claim.replace(*change), max_bytes=2**20)))
+
+    assert "is not the one on the chain" in complaint(run(*check), 4)
+
+
+def test_a_failed_analysis_exits_with_its_message_also_with_json(tmp_path):
+    home, found = analysed(tmp_path, "logistic", {**COLUMNS, "months": 12 * COLUMNS["age"]})
+    as_json = run("task", "result", "--home", home.root, "--json")
+
+    assert found["message"] in complaint(run("task", "result", "--home", home.root), 1)
+    assert (as_json.exit_code, json.loads(as_json.stdout)["failure"]) == (1, "collinear")
+
+
+@pytest.mark.parametrize(
+    ("case", "message"),
+    [
+        ({"is_final": False}, "has not finished"),
+        ({"is_final": False, "spoilt_rounds": 2}, "ended without a result"),
+        ({"is_stored": False}, "start the node, which will fetch it"),
+    ],
+)
+def test_without_a_result_no_table_is_printed(tmp_path, case, message):
+    home, _ = analysed(tmp_path, "logistic", **case)
+
+    assert message in complaint(run("task", "result", "--home", home.root), 1)
+
+
+def test_the_dashboard_has_a_forest_plot_and_survival_curves(cox):
+    home, found = cox
+    with visitor(home) as browser:
+        page = browser.get("/tasks/order").text
+    forest = forest_plot(found)
+    age, drug = forest.rows[:2]
+
+    assert drug.low < drug.estimate.x < drug.high < forest.null < age.low
+    assert forest.ticks[forest.null] == "1"
+    assert ("arm = drug vs control" in page, page.count("<polygon")) == (True, 3)
+
+
+def test_a_description_offers_scales_and_its_column_names_stay_text(tmp_path):
+    home, _ = analysed(tmp_path, "describe")
+    with visitor(home) as browser:
+        page = browser.get("/tasks/order").text
+
+    assert (f"Histogram of {escape(HOSTILE)}" in page, HOSTILE in page) == (True, False)
+    assert re.search(r"age +300 .* centre = 63, scale = 1\d", run("task", "result", "--home", home.root).stdout)

@@ -8,6 +8,7 @@ may be named by their first digits, learning rounds and heights by their numbers
 
 from typing import Any, Protocol
 
+from .analysis_types import AnalysisInfo
 from .chain_types import (
     Account,
     AccountLine,
@@ -143,7 +144,7 @@ class Questions(Protocol):
     def proof(
         self, *, kind: str, reference: str = "", number: int | str = "latest", task: int | str = "", start: int = 0
     ) -> Proof:
-        """A proof of a "balance", a "model", a "result" or a "tx", from block `start` on."""
+        """A proof of a "balance", a "model", a "result", an "analysis" or a "tx", from block `start` on."""
         return self.call("proof", kind=kind, reference=reference, number=number, task=task, start=start)
 
     def edition(self) -> Edition:
@@ -205,6 +206,10 @@ class Questions(Protocol):
     def result(self, task: int | str = "", number: int | str = "") -> Result:
         """The common model of a published task, by default after the last settled learning round."""
         return self.call("result", task=task, number=number)
+
+    def analysis(self, task: int | str = "") -> AnalysisInfo:
+        """The result of an analysis: coefficients, summaries, survival curves or metrics."""
+        return self.call("analysis", task=task)
 
     # Learning rounds
 

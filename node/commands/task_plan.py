@@ -29,7 +29,7 @@ from .models import copy_model
 from .options import CommandError, reading
 from .output import reading_bar, short
 from .task_report import Plan
-from .task_result import _wait_for_result as wait_for_result
+from .task_result import wait_for_result
 
 NO_MANIFESTS = (
     "encoders, recipes, intensity, and class names that are long, non-ASCII or over 100 need edition 4: the chain's "

@@ -22,14 +22,14 @@ from starlette.requests import Request
 from starlette.responses import RedirectResponse, Response
 
 from bflnode.fl.manifest import is_recipe
-from bflnode.node.api import comparison_text
+from bflnode.node.api import analysis_tables, comparison_text
 from bflnode.node.api.errors import InspectionError, ParameterError
 from bflnode.node.api.learning_types import JournalEntry
 from bflnode.node.api.methods import Questions
 from bflnode.node.api.named_metrics import has_custom_metrics, metric_names, stage_values
 from bflnode.node.config.account_names import with_names
 
-from . import contribution, shown
+from . import analysis_plots, contribution, shown
 from .calibration import calibration_plot
 from .chart import chart
 
@@ -103,6 +103,7 @@ class Pages:
         self._templates.filters |= {**shown.FILTERS, "said": self._said}
         self._templates.globals.update(contribution=contribution, is_recipe=is_recipe, stage_values=stage_values)
         self._templates.globals.update(comparison_text=comparison_text, calibration_plot=calibration_plot)
+        self._templates.globals.update(analysis_tables=analysis_tables, analysis_plots=analysis_plots)
         self._pages: dict[str, Callable[[Request], Awaitable[Context]]] = {
             "/": self._home,
             "/me": self._me,
@@ -258,6 +259,7 @@ class Pages:
             "task": found["id"],
             "rounds": (await self._maybe(lambda node: node.rounds(found["id"], count=SHOWN_ROUNDS)) or [])[::-1],
             "result": await self._maybe(lambda node: node.result(found["id"])),
+            "analysis": await self._maybe(lambda node: node.analysis(found["id"])),
         }
 
     async def _validators(self, _: Request) -> Context:

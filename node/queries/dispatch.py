@@ -12,6 +12,7 @@ from typing import Any, get_args, get_origin, get_type_hints
 
 from bflnode.node.api.errors import ParameterError
 
+from .analyses import analysis
 from .decisions import check_decision, decisions
 from .inspector import Inspector
 from .proofs import commit, proof
@@ -31,6 +32,7 @@ INSPECTIONS: dict[str, Callable[..., Any]] = {
     "manifest": Inspector.manifest,
     "publishing": Inspector.publishing,
     "result": Inspector.result,
+    "analysis": analysis,
     "queue": Inspector.queue,
     "validators": Inspector.validators,
     "validator": Inspector.validator,

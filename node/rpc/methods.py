@@ -16,7 +16,7 @@ from bflnode.consensus.keys import account_text
 from bflnode.consensus.transaction import MAX_AGGREGATE_BYTES, Transaction
 from bflnode.consensus.types import BlobId, Hash
 from bflnode.fl.tables.schema import MAX_BYTES as MAX_SCHEMA_BYTES
-from bflnode.node.api import chain_types, learning_types
+from bflnode.node.api import analysis_types, chain_types, learning_types
 from bflnode.node.api.errors import InspectionError, ParameterError
 from bflnode.node.api.learning_types import Json
 from bflnode.node.clock import now_ms
@@ -24,6 +24,7 @@ from bflnode.node.config.account_names import Names
 from bflnode.node.config.settings import shard_path
 from bflnode.node.data.datasets import DataSets
 from bflnode.node.privacy.overview import privacy_status
+from bflnode.node.queries.analyses import locate_analysis
 from bflnode.node.queries.dispatch import INSPECTIONS, bind
 from bflnode.node.queries.inspector import Inspector, Sources, transaction_details, transaction_line
 from bflnode.node.queries.manifests import known_model
@@ -36,6 +37,7 @@ from bflnode.node.runtime.node import Node
 from bflnode.node.runtime.task_dump import task_dump
 from bflnode.node.sync.snapshots import base_state, delete_snapshot, describe
 
+from .analysis_answer import fetched_analysis
 from .metrics import metrics_text
 from .model_answer import ModelAnswer, open_model
 from .vital_signs import vital_signs
@@ -96,6 +98,7 @@ class RpcMethods:
             "task": self.task,
             "tasks": self.tasks,
             "result": self.result,
+            "analysis": self.analysis,
             "proof": self.proof,
             "verify": self.verify,
             "audit": self.audit,
@@ -336,6 +339,11 @@ class RpcMethods:
         answer = await self._in_turn(lambda: self._inspector.result(task, number))
         await self._fetch(answer)
         return answer
+
+    async def analysis(self, task: str = "") -> analysis_types.AnalysisInfo:
+        """The result of an analysis, fetched from peers if it is not here."""
+        owner, settled = await self._in_turn(lambda: locate_analysis(self._inspector, task))
+        return await fetched_analysis(self._node, owner, settled, RESULT_PATIENCE_S, self._reading)
 
     async def _fetch(self, found: learning_types.Model) -> None:
         """Have a model that isn't here sent by peers, as far as that is quick, and note where its file is."""

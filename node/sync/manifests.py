@@ -1,6 +1,7 @@
 """Keeps the manifests of tasks in the blob store, on every node.
 
-A data owner needs a task's manifest before taking part: it says which encoder or recipe to install.
+A data owner needs a task's manifest before taking part: it says which encoder or recipe to install. The results of
+analyses are kept too, so that a stopped home can show them.
 """
 
 import logging
@@ -9,11 +10,12 @@ from collections.abc import Iterator
 import trio
 
 from bflnode.consensus.duties import last_settled
-from bflnode.consensus.economy.terms import NO_BLOB, manifest_id
+from bflnode.consensus.economy.terms import NO_BLOB, is_analysis, manifest_id
 from bflnode.consensus.economy.turns import open_tasks, task_index
+from bflnode.consensus.proof_file import analysis_files
 from bflnode.consensus.rejection import Rejection
 from bflnode.consensus.state import StateReader
-from bflnode.consensus.tables import TASKS, current_rules
+from bflnode.consensus.tables import SETTLED, TASKS, current_rules, settled_key
 from bflnode.consensus.task import TaskStatus
 from bflnode.consensus.types import BlobId
 from bflnode.fl.manifest import MAX_MANIFEST_BYTES
@@ -56,3 +58,5 @@ def _wanted(reader: StateReader) -> Iterator[BlobId]:
     for ended in (TASKS.get(reader, task) for task in task_index(reader).ended):
         if ended is not None and manifest_id(ended.terms) != NO_BLOB and last_settled(reader, ended):
             yield manifest_id(ended.terms)
+        if ended is not None and is_analysis(ended.terms) and (number := last_settled(reader, ended)):
+            yield from analysis_files(ended, SETTLED.get(reader, settled_key(ended.id, number)))

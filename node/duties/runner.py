@@ -328,6 +328,14 @@ class DutyRunner:
         has_recipe = is_recipe(duty.specification.architecture)
         try:
             body = await self._work.train(duty, last_part(self._chain.tree, task, self._key.account))
+        except trio.Cancelled:
+            if duty not in self._running:  # otherwise the node is stopping
+                text = (
+                    "learning round %d of task %r went on before this node had finished training, so it was left out: "
+                    "if this repeats, the task needs wait_for_all = true or a longer times.training"
+                )
+                _log.warning(text, duty.slot.number, duty.specification.name)
+            raise
         except CannotFulfilError as error:
             self._unusable[task.id] = str(error)
             raise

@@ -25,6 +25,7 @@ from bflnode.node.api import chain_types, learning_types
 from bflnode.node.formatting import plain_tokens
 from bflnode.node.privacy.guarantee import epsilons_told, privacy_text
 from bflnode.node.state.journal import RoundEntry
+from bflnode.node.tasks.policy import net_round_pay
 from bflnode.storage.blob_store import BlobStore
 
 from .manifests import known_model, model_label, task_class_names
@@ -62,7 +63,7 @@ def task_line(task: Task, blobs: BlobStore | None = None) -> learning_types.Task
         "rounds": specification.rounds,
         "attempt": task.attempt,
         "reward": specification.reward,
-        "client_reward": specification.reward // max(task.clients, specification.clients_start),
+        "client_reward": net_round_pay(specification, task.terms, task.clients),
         "escrow": task.escrow,
         "requester": account_text(task.requester),
         "pay": None if task.terms is None else task.terms.pay.name.lower(),

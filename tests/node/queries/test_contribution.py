@@ -15,6 +15,8 @@ from bflnode.consensus.ledger import next_deadline_ms
 from bflnode.consensus.tables import current_round
 from bflnode.consensus.task import Phase, TaskStatus
 from bflnode.node.queries.inspector import Inspector, Sources
+from bflnode.node.queries.rewards import rewards_json
+from bflnode.node.queries.tasks import task_line
 from bflnode.node.state.journal import Journal
 from bflnode.storage.blob_store import BlobStore
 from bflnode.storage.chain_store import ChainStore
@@ -127,3 +129,24 @@ def test_a_round_that_nobody_aggregated_says_why_it_was_paid_all_the_same(tmp_pa
     assert found["matches_formula"] is True
     assert "the models had been revealed" in found["explanation"][0]
     assert "split equally among the 3 whose models were available" in found["explanation"][1]
+
+
+def test_rewards_include_the_contribution_pay_of_a_client_that_was_not_in_the_round(tmp_path: Path) -> None:
+    harness = learned()
+    while harness.task.status is TaskStatus.VALUING:
+        harness.step()
+    settled = harness.settled(1)
+    everybody = rewards_json(settled, harness.task, harness.tree)
+    without_last = replace(settled, clients=settled.clients[:-1], included=(), aggregation=None)
+
+    [other] = rewards_json(without_last, harness.task, harness.tree)["other_clients"]
+
+    assert everybody["other_clients"] == []
+    assert other == {key: everybody["clients"][-1][key] for key in ("account", "worth", "worth_income")}
+
+
+def test_client_reward_leaves_out_the_share_of_the_computing_centre() -> None:
+    task = ordered(VALUED_TERMS).task
+    terms = replace(VALUED_TERMS, value=2000, reputation=1000, aggregator=0, centre=7000)
+
+    assert task_line(replace(task, terms=terms))["client_reward"] == ORDER.reward // 10

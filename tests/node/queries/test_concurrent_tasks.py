@@ -1,0 +1,27 @@
+"""Status, journal and dashboard while several tasks run."""
+
+from bflnode.node.state.journal import Journal
+from tests.consensus.economy.test_concurrent_rounds import FIRST, SECOND, running
+from tests.node.command_line import read, run
+from tests.node.pages.test_site import visitor
+from tests.node.stored_homes import home_of
+
+
+def test_every_running_round_is_shown_and_the_journal_is_in_time_order(tmp_path):
+    harness, tasks = running(FIRST, SECOND)
+    slots = []
+    for harness.task_id in sorted(tasks, reverse=True):
+        slots.append(harness.play_round().slot)
+    home = home_of(tmp_path / "home", harness)
+    for slot in reversed(slots):
+        Journal(home.rounds).update(slot, post_accuracy=0.5)
+    here, ids = ("--home", home.root), sorted(task.hex() for task in tasks)
+
+    status = read("status", *here)
+    assert ([one["task"] for one in status["running_rounds"]], status["task"]) == (ids, ids[0])
+    assert run("status", *here).stdout.count("phase commit") == 2
+    assert read("round", "current", "--task", ids[1], *here)["status"] == "running"
+    with visitor(home) as browser:
+        assert browser.get("/").text.count("is in the commit phase") == 2
+    journal = run("journal", *here).stdout
+    assert journal.index(ids[1][:12]) < journal.index(ids[0][:12])

@@ -9,6 +9,7 @@ from bflnode.node.api.comparison_text import METRICS, main_metrics, metric_text
 from bflnode.node.api.named_metrics import metric_names, stage_values
 from bflnode.node.formatting import plain_tokens
 
+from .analysis_text import show_analysis
 from .comparison import print_sites
 from .measures import MEASURES, baseline, measures
 from .output import percent, printable, short, table
@@ -59,7 +60,9 @@ def _print_learning(report: dict[str, Any]) -> None:
         _print_sum_rounds(rounds)
     else:
         (_print_recipe_rounds if chain.get("is_recipe") else _print_classifier_rounds)(rounds)
-    if report.get("comparison"):
+    if report.get("analysis"):
+        show_analysis(report["analysis"])
+    elif report.get("comparison"):
         print_sites(report["comparison"], report["sites"])
     else:
         _print_worth([line["measured"] for line in rounds if line["measured"].get("post")][-1:])

@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 from dataclasses import dataclass
 from math import ceil, floor, log10
-from typing import Literal
+from typing import Literal, cast
 
 from bflnode.node.api.comparison_text import METRICS
 from bflnode.node.api.learning_types import JournalEntry
@@ -24,6 +24,9 @@ LINES: tuple[tuple[Literal["post_accuracy", "control_accuracy"], str, str], ...]
     ("control_accuracy", "local-only baseline", "alone"),
 )
 """Fields of the journal, what they are called, and the class of their style."""
+
+_GLOBAL = ("global_model", "global model", "global")
+"""The additional line of a tabular task, whose `post` metrics are those of the fine-tuned model."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -75,12 +78,17 @@ def chart(journal: Sequence[JournalEntry], metric: str = "accuracy") -> Chart | 
 
     def value_of(entry: JournalEntry, field: str) -> float | None:
         value = stage_metrics(entry, field.removesuffix("_accuracy")).get(metric)
+        if field == _GLOBAL[0] and (comparison := entry.get("comparison")):
+            value = cast(float | None, comparison["global_model"].get(metric))
         return value if value is not None and abs(value) <= _LARGEST else None
 
     measured = [entry for entry in journal if value_of(entry, "post_accuracy") is not None]
     if len(measured) < 2:
         return None
-    values = [value for entry in measured for field, _, _ in LINES if (value := value_of(entry, field)) is not None]
+    drawn: Sequence[tuple[str, str, str]] = LINES
+    if any(entry.get("comparison") for entry in measured):
+        drawn = (_GLOBAL, ("post_accuracy", "fine-tuned model", "network"), LINES[1])
+    values = [value for entry in measured for field, _, _ in drawn if (value := value_of(entry, field)) is not None]
     is_percentage = metric == "accuracy" and 0 <= min(values) <= max(values) <= 1
     axis = _percentage_axis(min(values)) if is_percentage else value_axis(min(values), max(values))
     lowest, highest = min(axis), max(axis)
@@ -104,7 +112,7 @@ def chart(journal: Sequence[JournalEntry], metric: str = "accuracy") -> Chart | 
                 if (value := value_of(entry, field)) is not None
             ),
         )
-        for field, name, style in LINES
+        for field, name, style in drawn
     )
     ticks = tuple(Point(left, height(value), text) for value, text in axis.items())
     title = metric.capitalize() if metric in ("accuracy", "loss") else METRICS.get(metric, metric)

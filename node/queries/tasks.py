@@ -154,7 +154,7 @@ def latest_entry(state: StateReader, entries: Iterable[RoundEntry]) -> RoundEntr
         settled = SETTLED.get(state, settled_key(task, last[task].number))
         return math.inf if settled is None else settled.settled_header_ms
 
-    known = [task for task in last if TASKS.get(state, task) is not None]
+    known = [task for task in last if (found := TASKS.get(state, task)) and not is_analysis(found.terms)]
     return last[max(known, key=settled_ms)] if known else None
 
 

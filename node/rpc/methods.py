@@ -139,8 +139,8 @@ class RpcMethods:
             return {**answer, "own": await self._shareable(answer["own"])}
         if method == "status":  # the note has the training loss so far
             answer = {**answer, "trainer": {**answer["trainer"], "note": ""}}
-        if method == "status" and answer["accuracy"] and not await self._shareable([answer["accuracy"]]):
-            return {**answer, "accuracy": None}
+        if method == "status" and answer["accuracy"]:
+            return {**answer, "accuracy": next(iter(await self._shareable([answer["accuracy"]])), None)}
         return answer
 
     async def _shareable(self, entries: list[learning_types.JournalEntry]) -> list[learning_types.JournalEntry]:
@@ -150,7 +150,8 @@ class RpcMethods:
         allowed = await trio.to_thread.run_sync(
             lambda: {task for task in tasks if gate.allows_metrics(context, task)}, limiter=self._pricing
         )
-        return [entry for entry in entries if entry["task"] in allowed]
+        # A small calibration bin shows single outcomes.
+        return [{**entry, "comparison": None} for entry in entries if entry["task"] in allowed]
 
     async def _in_turn(self, look: Callable[[], Answer], *, reads_chain: bool = True) -> Answer:
         """Look at what only the node's own thread may see: callers one after the other have half of its time.

@@ -38,9 +38,12 @@ from bflnode.fl.comparison import Comparison, mean_comparison
 from bflnode.fl.evaluation import Means, means_of
 from bflnode.fl.manifest import is_recipe
 from bflnode.fl.metrics import Metrics
+from bflnode.node.api.analysis_types import AnalysisInfo
 from bflnode.node.audit.verify import verify_chain
 from bflnode.node.config.home import Home
 from bflnode.node.privacy.guarantee import founding_privacy_text
+from bflnode.node.queries.analyses import analysis
+from bflnode.node.queries.inspector import Inspector, Sources
 from bflnode.node.queries.manifests import known_model
 from bflnode.node.queries.sum_tasks import method_name, strategy_text
 from bflnode.node.state.journal import EVALUATIONS, Journal, RoundEntry
@@ -179,6 +182,7 @@ class Report:
         balances: one a node.
         sites: for a tabular task, each node's evaluation of its final model.
         comparison: the mean over `sites`; None if there are none.
+        analysis: the result, if the testnet's task is an analysis.
     """
 
     directory: str
@@ -189,6 +193,7 @@ class Report:
     balances: tuple[BalanceLine, ...]
     sites: Mapping[str, Comparison] = field(default_factory=dict)
     comparison: Comparison | None = None
+    analysis: AnalysisInfo | None = None
 
     @property
     def passed(self) -> bool:
@@ -274,7 +279,7 @@ class _Reporter:
     def report(self) -> Report:
         header = self._reference.header(self._height)
         transactions, supply = self._check_supply()
-        sites = self._final_comparisons()
+        sites, result = self._final_comparisons(), self._analysis()
         return Report(
             directory=str(self._testnet.directory),
             chain={
@@ -297,9 +302,11 @@ class _Reporter:
                 self._check_models(),
                 self._check_payouts(),
                 self._check_chain(),
+                *([] if result is None else [_check_analysis(result)]),
             ),
             rounds=tuple(self._round(record) for record in self._settled),
             balances=tuple(self._balance(node) for node in self._nodes),
+            analysis=result,
             sites=sites,
             comparison=mean_comparison(list(sites.values())),
         )
@@ -436,6 +443,14 @@ class _Reporter:
             "privacy_note": "" if model is None else privacy_note(first.terms, model.manifest),
         }
 
+    def _analysis(self) -> AnalysisInfo | None:
+        task, node = all_tasks(self._state)[0], self._first
+        if not is_analysis(task.terms):
+            return None
+        return analysis(
+            Inspector(Sources(node.store, self._state, node.blobs, node.journal, node.account)), task.id.hex()
+        )
+
     def _final_comparisons(self) -> dict[str, Comparison]:
         first = all_tasks(self._state)[0]
         last = first.id.hex(), settled_rounds(self._state, first)
@@ -508,6 +523,11 @@ class _Reporter:
 
     def _name(self, account: AccountId) -> str:
         return self._names.get(account, account.hex()[:SHOWN_DIGITS])
+
+
+def _check_analysis(result: AnalysisInfo) -> Check:
+    detail = result["message"] or f"{result['status']} after round {result['round']}"
+    return Check("analysis", "the analysis has a result", result["status"] == "finished", detail)
 
 
 def tokens_in(reader: StateReader) -> Amount:

@@ -136,9 +136,8 @@ def test_a_numeric_target_is_predicted_evaluated_and_exported_in_its_units():
     assert (found["rmse"], found["accuracy"]) == (pytest.approx(1, abs=0.3), None)
     assert found["metrics"] == read("journal")[-1]["metrics"]["post"]
     with visitor(home) as browser:
-        assert all(
-            "R²" in text for text in (browser.get("/me").text, run("journal").stdout, run("model", "eval").stdout)
-        )
+        assert "R²" in browser.get("/me").text
+    assert all("R²" in run(*command).stdout for command in (["journal"], ["model", "eval"]))
     assert "predicts a number" in complaint(run("model", "predict", "rows.csv", "--threshold", 0.5), 1)
     assert "a 0.126 (+1.26)" in run("model", "predict", "rows.csv", "--no-prior").stdout
 

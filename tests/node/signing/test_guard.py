@@ -9,7 +9,17 @@ import pytest
 from bflnode.consensus.block import NIL, Proposal, VoteKind, proposal_payload, vote_payload
 from bflnode.consensus.encoding import encode
 from bflnode.consensus.keys import SecretKey, admission_payload, is_signed, signed_message
-from bflnode.consensus.transaction import Commit, Slot, TaskRegister, Transfer, Unbond, sign_transaction
+from bflnode.consensus.transaction import (
+    Action,
+    ActionKind,
+    Commit,
+    Decide,
+    Slot,
+    TaskRegister,
+    Transfer,
+    Unbond,
+    sign_transaction,
+)
 from bflnode.consensus.types import BlockId, ChainId, Hash, Signature
 from bflnode.consensus.upgrade import upgrade_payload
 from bflnode.node.keys.signer_messages import VERSION, Answer, Outcome, Question, Request
@@ -104,6 +114,7 @@ def test_greetings_are_of_this_account_and_decisions_for_others_need_a_permissio
     assert case.sign("hello", hello_payload("12D3KooW", KEY.account)) == ""
     assert case.sign("hello", hello_payload("12D3KooW", OTHER.account)) == "the handshake belongs to another account"
     decisions = {"upgrade": upgrade_payload(2, 100), "admit": admission_payload(OTHER.account)}
+    decisions["decide"] = Decide(1, 100, (Action(ActionKind.RETIRE_ADMISSION),)).to_bytes()
     for kind, payload in decisions.items():
         assert f"signer allow {kind}" in case.sign(kind, payload)
         case.allowed = {Act(kind)}
@@ -128,6 +139,8 @@ def test_greetings_are_of_this_account_and_decisions_for_others_need_a_permissio
         ("hello", encode((KEY.account, KEY.account))),
         ("upgrade", encode((1, 2, 3))),
         ("admit", encode(())),
+        ("decide", encode((1, 2))),
+        ("continue", encode((SOME,))),
         ("member", encode((1,))),
         ("", encode((1,))),
     ],

@@ -136,7 +136,7 @@ def test_the_command_moves_a_key_once_and_says_why_not(short_path: Path) -> None
 def test_a_permission_ends_by_itself(short_path: Path) -> None:
     _, signer, _ = moved_key(short_path, GENESIS, key_of(0))
     allowed = service.permissions(signer)
-    assert tuple(Act) == ACTS
+    assert tuple(Act) == (*ACTS, "decide")
     assert not allowed.allows(Act.BOND)
     assert run("signer", "allow", "bond", "unbond", "--home", signer.root).exit_code == 0
     assert [allowed.allows(act) for act in (Act.TRANSFER, Act.BOND, Act.UNBOND)] == [False, True, True]

@@ -1,0 +1,106 @@
+"""`found --continue` on stopped homes: who may continue a chain, what is carried over, and that the old one ends."""
+
+import shutil
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+from click.testing import Result
+
+from bflnode.consensus.agreement import SignVote
+from bflnode.consensus.block import VoteKind
+from bflnode.consensus.genesis import Genesis
+from bflnode.consensus.ledger import genesis_state
+from bflnode.consensus.membership import is_members_only
+from bflnode.consensus.types import TOKEN, BlockId
+from bflnode.node.config.home import Home
+from bflnode.node.founding.continued_genesis import continued_genesis
+from bflnode.node.privacy.context import ContextReader
+from bflnode.storage.chain_store import Tip
+from bflnode.storage.signer_wal import DoubleSignError, SignerWal
+from tests.consensus.deciding import replace_key
+from tests.consensus.economy.contract_harness import REQUESTER, TERMS, VALUED_TERMS, ordered
+from tests.consensus.harness import Harness, opened
+from tests.node.command_line import complaint, read, run
+from tests.node.stored_homes import home_of
+
+
+@pytest.fixture
+def harness(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Harness:
+    """Four validators of edition 1, with the homes 0 to 2; the home `late` of validator 1 lacks the last block."""
+    monkeypatch.chdir(tmp_path)
+    harness = opened(edition=1, architecture="linear/1x1x2/2")
+    home_of(Path("late"), harness, 1)
+    harness.block()
+    for actor in range(3):
+        home_of(Path(str(actor)), harness, actor)
+    return harness
+
+
+def sign(harness: Harness, home: object, *founders: int, flag: str = "--yes") -> Result:
+    names = ",".join(harness.account(actor).hex()[:8] for actor in founders)
+    return run("found", "--continue", "--founders", names, "-o", f"{home}.consent", flag, "--home", home)
+
+
+def vote(harness: Harness, home: object, height: int) -> None:
+    found = Home(Path(str(home)))
+    with SignerWal(found.signer_wal, found.load_account_key(), harness.genesis.chain_id) as wal:
+        wal.sign_vote(SignVote(VoteKind.PREVOTE, height, 0, BlockId(bytes(32))))
+
+
+def continued(harness: Harness) -> Genesis:
+    tip = Tip(harness.height, harness.blocks[-1].id, harness.now_ms, harness.tree.root)
+    return continued_genesis(harness.genesis, tip, harness.tree, {harness.account(1), harness.account(2)})
+
+
+def test_refused_consent_leaves_the_key_able_to_vote(harness: Harness) -> None:
+    assert "need more than a third" in complaint(sign(harness, 0, 0), 1)
+    assert "need no new chain" in complaint(sign(harness, 0, 0, 1, 2), 1)
+    assert "not among --founders" in complaint(sign(harness, 0, 1, 2), 1)
+    assert sign(harness, 0, 0, 1, flag="--json").exit_code == 2
+    vote(harness, 0, harness.height + 2)
+    assert "has voted for blocks after 2" in complaint(sign(harness, 0, 0, 1), 1)
+
+
+def test_founders_stop_signing_before_any_member_can_join(harness: Harness, monkeypatch: pytest.MonkeyPatch) -> None:
+    assert [sign(harness, home, 0, 1).exit_code for home in (0, 1, "late")] == [0] * 3
+    with pytest.raises(DoubleSignError):
+        vote(harness, 0, 10**9)
+    assert "no consent from" in complaint(run("join", "0.consent", "--yes", "--home", 0), 1)
+    assert "the same block" in complaint(run("found", "--continue", "0.consent", "late.consent"), 1)
+    chain_id = read("found", "--continue", "0.consent", "1.consent")["chain_id"]
+    Path("rich.json").write_text(Path("genesis.json").read_text().replace('"balance": 1000', '"balance": 9000'))
+    assert "changed after it was signed" in complaint(run("join", "rich.json", "--yes", "--home", 2), 1)
+    with monkeypatch.context() as patch:  # the disk fails at the last step
+        patch.setattr(shutil, "move", lambda path, to: path.rename(to / "no" / "way" if path.name == "chain" else to))
+        assert run("join", "genesis.json", "--yes", "--home", 2).exit_code == 1
+    assert run("status", "--home", 2).exit_code == 1
+
+    for home in (0, 2, 2):
+        previous = read("join", "genesis.json", "--yes", "--home", home)["previous_home"]
+        assert read("status", "--home", home)["chain_id"] == chain_id != harness.chain_id.hex()
+        assert read("chain", "head", "--home", previous)["height"] == harness.height
+        with pytest.raises(DoubleSignError):
+            vote(harness, previous, 10**9)
+    read("init", "--genesis", "genesis.json", "--home", "new")
+
+
+def test_stake_refunds_and_pending_pay_become_balances() -> None:
+    harness = ordered(VALUED_TERMS)
+    harness.play_round()
+
+    genesis = continued(harness)
+
+    gains = [entry.balance - harness.balance(harness.actor(entry.account)) for entry in genesis.accounts]
+    assert (gains[1], gains[REQUESTER]) == (harness.task.reserved // 3, 10 * TOKEN + 10)
+    assert (genesis.supply, is_members_only(genesis_state(genesis))) == (harness.genesis.supply, True)
+
+
+def test_interrupted_private_task_is_charged_fully_also_to_an_heir() -> None:
+    harness = ordered(replace(TERMS, epsilon_milli=1_000))
+    heir = harness.account(replace_key(harness, 0))
+
+    genesis = continued(harness)
+
+    view = ContextReader(genesis, heir).read(genesis_state(genesis)).tasks[-1]
+    assert (view.id, view.revealed, view.is_open, view.takes_part) == (harness.task_id, (1, 2), False, False)

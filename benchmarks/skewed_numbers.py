@@ -27,7 +27,10 @@ SITES = 4
 
 def variant(column: SchemaColumn, table: Table, encoding: str) -> SchemaColumn:
     """Return the column as drafted ("asinh"), only clipped ("clip"), or with extremes as missing values ("range")."""
-    if encoding == "asinh" or not isinstance(column, NumberColumn):
+    if not isinstance(column, NumberColumn):
+        return column
+    column = replace(column, missing=column.suspect)
+    if encoding == "asinh":
         return column
     numbers = table.parsed[column.name].numbers
     if encoding == "clip" or numbers is None:

@@ -1,6 +1,7 @@
 """CPU time and peak memory of reading tables as they grow, and of refusing tables past a limit.
 
     python benchmarks/table_limits.py
+    python benchmarks/table_limits.py --statistics    # SPSS, Stata and SAS; needs pandas to write the files
 
 Each reading runs in a new process under a memory cap. Times exclude its imports, and include the parser's process.
 """
@@ -31,6 +32,9 @@ from bflnode.fl.tables.table import Reading
 
 MEMORY_CAP_BYTES = 2**30
 
+STATISTICS_WRITERS = {".sav": "write_sav", ".dta": "write_dta", ".xpt": "write_xport"}
+"""pyreadstat's writers for SPSS, Stata and SAS transport files. It cannot write .sas7bdat."""
+
 
 def write_table(path: Path, rows: int, columns: int) -> Path:
     """Write numbers, with categories in every tenth column."""
@@ -41,6 +45,9 @@ def write_table(path: Path, rows: int, columns: int) -> Path:
     }
     if path.suffix == ".parquet":
         parquet.write_table(pa.table(data), path)
+    elif path.suffix in STATISTICS_WRITERS:
+        write = getattr(import_module("pyreadstat"), STATISTICS_WRITERS[path.suffix])
+        write(import_module("pandas").DataFrame(data), str(path))
     elif path.suffix == ".xlsx":
         book = import_module("openpyxl").Workbook()
         for row in [list(data), *zip(*(cells.tolist() for cells in data.values()), strict=True)]:
@@ -56,6 +63,12 @@ def growing(folder: Path) -> Iterator[Path]:
     for suffix, long, short in (("csv.gz", 25_000, 100), ("parquet", 250_000, 100), ("xlsx", 4000, 20)):
         for rows, columns in ((long, 20), (4 * long, 20), (short, 4000), (short, 16_000)):
             yield write_table(folder / f"{rows}x{columns}.{suffix}", rows, columns)
+
+
+def statistics_files(folder: Path) -> Iterator[Path]:
+    for suffix in STATISTICS_WRITERS:
+        for rows, columns in ((10_000, 20), (40_000, 20), (100, 1000), (100, 4000), (10, 20_000)):
+            yield write_table(folder / f"{rows}x{columns}{suffix}", rows, columns)
 
 
 def excessive(folder: Path) -> Iterator[Path]:
@@ -96,12 +109,13 @@ def measure(path: Path) -> tuple[float, int, str]:
 
 @click.command()
 @click.option("--runs", default=3, show_default=True, help="Readings of each file.")
-def main(runs: int) -> None:
+@click.option("--statistics", "is_statistics", is_flag=True, help="Measure SPSS, Stata and SAS files instead.")
+def main(runs: int, is_statistics: bool) -> None:
     """Print the median and range of the CPU time, and the peak memory, for each file."""
     context = multiprocessing.get_context("forkserver")
     context.set_forkserver_preload(["bflnode.fl.tables.reading", "pyarrow.compute", "pyarrow.parquet"])
     with tempfile.TemporaryDirectory() as folder, ProcessPoolExecutor(1, context, max_tasks_per_child=1) as pool:
-        for files in (excessive, growing):
+        for files in (statistics_files,) if is_statistics else (excessive, growing):
             for path in files(Path(folder)):
                 times, peaks, outcomes = zip(*(pool.submit(measure, path).result() for _ in range(runs)), strict=True)
                 spread = f"{statistics.median(times):.2f} s ({min(times):.2f} to {max(times):.2f})"

@@ -136,12 +136,10 @@ def _displayed(
     is_ct = dataset.get("Modality") == "CT" and bits > 8
     if intensity is not None:
         levels = scale_greys(values, intensity, remarks)
+    elif is_ct:  # a window would give the same tissue another grey at each site
+        levels = scale_greys(values, HOUNSFIELD_RANGE, remarks)
     elif window := _window(dataset, values):
         levels = scale_greys(*window, remarks)
-        if is_ct:
-            remarks.add(Remark.OWN_WINDOW)
-    elif is_ct:
-        levels = scale_greys(values, HOUNSFIELD_RANGE, remarks)
     else:
         levels = scale_greys(stored, _stored_range(stored, bits, remarks), remarks)
     if intensity is None and bits > 8 and remarks.isdisjoint((Remark.TWELVE_BIT, Remark.SIXTEEN_BIT)):

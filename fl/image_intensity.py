@@ -41,7 +41,6 @@ class Remark(enum.Enum):
     CLIPPED = enum.auto()
     FLAT = enum.auto()
     UNSCALED = enum.auto()
-    OWN_WINDOW = enum.auto()
     HOUNSFIELD = enum.auto()
     OWN_HEADER = enum.auto()
     FIRST_FRAME = enum.auto()
@@ -65,7 +64,7 @@ def default_range(values: NDArray[Any], remarks: set[Remark]) -> Intensity:
     """The range of a 16-bit image for which neither task nor file states one.
 
     Models of tasks without a range exist for both depths and do not record theirs, so a single default would turn the
-    inputs of some of them white or black.
+    inputs of some of them white or black. From edition 4, tasks accept only `TWELVE_BITS`: see `LoadOptions`.
     """
     above = np.count_nonzero(values > TWELVE_BITS[1])
     if above > max(1, MAX_OUTLIER_SHARE * values.size):

@@ -19,7 +19,14 @@ from .file_tree import Progress, is_image_file, read_files, silent
 from .image_file import MODES, DecodedImage, UnreadableImage, decode_image
 from .image_intensity import Intensity, Remark, suggest_range
 from .image_listing import ImageEntry, ImageListing
-from .image_report import describe_default_scaling, describe_left_out, describe_remarks, examples
+from .image_report import (
+    describe_default_misfit,
+    describe_default_scaling,
+    describe_left_out,
+    describe_remarks,
+    describe_unknown_depth,
+    examples,
+)
 from .samples import DatasetError, LabelledData, content_digest, naming, printable
 
 MAX_THREADS = 4
@@ -99,12 +106,14 @@ class ImageReader:
         """Return the paths in ascending order and their stacked rows, and log the warnings."""
         names = [entry.path for entry in self._entries(rows)]
         self._remarks.pop(Remark.BURNED_IN, None)
-        self._warn(len(names))
+        self._warn(len(names), describe_unknown_depth(self._remarks))
         return [str(name) for name in names], np.stack([rows[name] for name in names])
 
-    def labelled(self, rows: Rows) -> ImageFolder:
-        """Return the dataset without copies, and log the warnings."""
+    def labelled(self, rows: Rows, *, has_fixed_scale: bool = False) -> ImageFolder:
+        """Return the dataset without copies, and log the warnings; `has_fixed_scale` is as in `load_image_folder`."""
         listing, entries = self._listing, self._entries(rows)
+        if has_fixed_scale and (misfit := describe_default_misfit(self._remarks, len(entries))):
+            raise DatasetError(f"{listing.path}: {misfit}")
         self._find_copies(entries)
         entries = [entry for entry in entries if entry.path not in self._copies]
         used = {entry.label for entry in entries}
@@ -133,7 +142,8 @@ class ImageReader:
             with naming(listing.path):
                 return LabelledData(inputs, labels, listing.class_names, units=units, digests=digests)
 
-        self._warn(len(entries), (*describe_default_scaling(self._remarks), *self._undeclared_patients(entries)))
+        own_scales = {Remark.OWN_HEADER: self._remarks.get(Remark.OWN_HEADER, [])} if has_fixed_scale else self._remarks
+        self._warn(len(entries), (*describe_default_scaling(own_scales), *self._undeclared_patients(entries)))
         suggested = suggest_range({remark: len(names) for remark, names in self._remarks.items()})
         return ImageFolder(stacked(train), stacked(test) if test else None, listing.unit, suggested)
 

@@ -19,14 +19,15 @@ MAX_CAUSES = 10
 
 _SET_RANGE = "set `intensity = [low, high]` in the task to the values for black and white"
 
+_GIVE_RANGE = "give `model predict` the range of the training images, such as --intensity 0 65535"
+
 _WARNINGS = {
-    Remark.OUTLIERS: ("have some values outside the default range 0 to 4095, which are clipped", _SET_RANGE),
+    Remark.OUTLIERS: (
+        "have some values outside the default range 0 to 4095, which are clipped",
+        f"{_SET_RANGE}, or {_GIVE_RANGE}",
+    ),
     Remark.CLIPPED: (f"have over {HEAVY_CLIPPING * 100:.0f} % of their pixels clipped to black or white", _SET_RANGE),
     Remark.FLAT: (f"keep at most {FEW_LEVELS} grey levels", _SET_RANGE),
-    Remark.OWN_WINDOW: (
-        "are CT slices scaled by their own DICOM window, which can differ between sites",
-        "set `intensity = [low, high]` in the task, in Hounsfield units",
-    ),
     Remark.UNSCALED: (
         "have 8 bits or colour, so the task's `intensity` does not apply",
         "check that they were exported with that range",
@@ -85,13 +86,33 @@ def describe_default_scaling(remarks: Mapping[Remark, Sequence[PurePosixPath]]) 
         )
 
 
+def describe_default_misfit(remarks: Mapping[Remark, Sequence[PurePosixPath]], images: int) -> str:
+    """Why the fixed default range would ruin these images; empty if it suits them."""
+    if wide := remarks.get(Remark.SIXTEEN_BIT):
+        return (
+            f"{len(wide)} of {images} images exceed the default range 0 to 4095 ({examples(wide)}): set `intensity = "
+            "[0, 65535]` in the task, or convert them to 8 bits"
+        )
+    deep = {name for one in (Remark.TWELVE_BIT, Remark.HOUNSFIELD, Remark.OWN_HEADER) for name in remarks.get(one, ())}
+    flat = [name for one in (Remark.FLAT, Remark.CLIPPED) for name in remarks.get(one, ()) if name in deep]
+    if len(flat) > images / 2:
+        return f"the default range flattens {len(flat)} of {images} images ({examples(flat)}): {_SET_RANGE}"
+    return ""
+
+
+def describe_unknown_depth(remarks: Mapping[Remark, Sequence[PurePosixPath]]) -> Iterator[str]:
+    """Warn of images to predict that were all read as 16-bit; `describe_remarks` covers a mixture."""
+    if (wide := remarks.get(Remark.SIXTEEN_BIT)) and not remarks.get(Remark.TWELVE_BIT):
+        yield f"the model has no intensity range, and {len(wide)} images were read as 16-bit: {_GIVE_RANGE}"
+
+
 def describe_remarks(remarks: Mapping[Remark, Sequence[PurePosixPath]], images: int) -> Iterator[str]:
     """One warning for each kind of remark that needs the owner's attention."""
     narrow, wide = remarks.get(Remark.TWELVE_BIT), remarks.get(Remark.SIXTEEN_BIT)
     if narrow and wide:
         yield (
             f"brightness is not comparable between {len(narrow)} images read as 12-bit ({examples(narrow)}) and "
-            f"{len(wide)} read as 16-bit ({examples(wide)}): {_SET_RANGE}"
+            f"{len(wide)} read as 16-bit ({examples(wide)}): {_SET_RANGE}, or {_GIVE_RANGE}"
         )
     for remark, (finding, remedy) in _WARNINGS.items():
         if names := remarks.get(remark):

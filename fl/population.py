@@ -245,7 +245,10 @@ def load_data(
         if kind not in KINDS:
             known = ", ".join((*KINDS, *sorted(offered)))
             raise DatasetError(f"unknown dataset kind {printable(kind)!r}: use one of {known}")
-        return without_empty_numbers(load(kind, path, options))
+        whole = load(kind, path, options)
+        if whole.suggested_intensity is not None:
+            whole = replace(load(kind, path, _with_one_range(options, whole)), preprocessing=whole.preprocessing)
+        return without_empty_numbers(whole)
     place = f"entry point {kind} ({offered[kind].value})"
     try:
         shard = offered[kind].load()(path, options)
@@ -276,10 +279,17 @@ def load_embeddings(
 
     if kind in ("table", "imagefolder"):
         records = read_records(kind, path, options)
+        if records.shard.suggested_intensity is not None:
+            records = read_records(kind, path, _with_one_range(options, records.shard))
         return records.encode(used(records.shard))
     intensity = options.preprocessing.intensity
     pixels = load_data(kind, path, download=options.download, progress=options.progress, intensity=intensity)
     return encode_shard(used(pixels), options.preprocessing, options.progress)
+
+
+def _with_one_range(options: LoadOptions, shard: Shard) -> LoadOptions:
+    """Options that scale all images by the range that a first reading suggested."""
+    return replace(options, preprocessing=replace(options.preprocessing, intensity=shard.suggested_intensity))
 
 
 def default_architecture(kind: str, whole: Shard) -> str:

@@ -263,11 +263,12 @@ def floats_of(name: str, array: NDArray[Any]) -> NDArray[np.float32]:
     return floats
 
 
-def scaled_together(arrays: Mapping[str, NDArray[Any]]) -> dict[str, NDArray[np.float32]]:
+def scaled_together(arrays: Mapping[str, NDArray[Any]], *, is_strict: bool = False) -> dict[str, NDArray[np.float32]]:
     """Apply `floats_of` with one scale to all float arrays of a dataset.
 
     Args:
         arrays: by name, each (samples, channels, height, width).
+        is_strict: refuse to divide a sample only because of others, or to leave most undivided because of a few.
 
     Raises:
         DatasetError: a single sample decides the scale of the others, which differential privacy does not allow.
@@ -286,6 +287,12 @@ def scaled_together(arrays: Mapping[str, NDArray[Any]]) -> dict[str, NDArray[np.
         raise DatasetError(
             f"{sample} alone decides whether all samples are divided by 255: "
             "correct that sample, or save uint8, or divide the floats by their highest possible value"
+        )
+    is_mixed = is_bright.sum() > len(is_bright) / 2 if is_outside.any() else highest[~is_bright].any()
+    if is_strict and is_bright.any() and is_mixed:
+        raise DatasetError(
+            f"only {is_bright.sum()} of {len(is_bright)} samples seem to range from 0 to 255: set `intensity = [low, "
+            "high]` in the task, or save uint8 or floats from 0 to 1"
         )
     if is_bright.any() and not is_outside.any():
         return {name: array / np.float32(255.0) for name, array in floats.items()}

@@ -56,6 +56,7 @@ def read_unlabelled(
     text: str = "",
     keep: tuple[str, ...] = (),
     encoder: Encoder | None = None,
+    intensity: Intensity | None = None,
 ) -> Unlabelled:
     """Read samples to classify.
 
@@ -69,12 +70,18 @@ def read_unlabelled(
         text: the column that a text encoder reads. Without it, a .txt file has one text per line.
         keep: columns that the caller will copy from the table.
         encoder: the task's encoder, if it is loaded already.
+        intensity: the range of the training images, for a model whose task has none.
 
     Raises:
         DatasetError: it holds nothing that the model takes; says what to do.
     """
     if not path.exists():
         raise DatasetError(f"{path} does not exist: check the path")
+    if intensity is not None:
+        if schema is not None or takes_text(preprocessing) or preprocessing.intensity not in (None, intensity):
+            raise DatasetError("--intensity applies only to image models whose task has no range: leave it out")
+        if not 0 < intensity[1] - intensity[0] < float("inf"):
+            raise DatasetError("--intensity needs a low and a higher bound, such as 0 65535")
     suffix = path.suffix.lower()
     is_tabular = is_table(path)
     has_images = not is_tabular and (path.is_dir() or suffix in ARCHIVE_SUFFIXES or is_image_file(path))
@@ -100,7 +107,7 @@ def read_unlabelled(
         raise DatasetError(f"{path} is not a table: leave out --keep")
     if suffix != ARRAY_SUFFIX:
         refuse_unsupported(path)
-    intensity = preprocessing.intensity
+    intensity = preprocessing.intensity or intensity
     if preprocessing.encoder is not None:
         encoder = encoder or _encoder(preprocessing)
         if has_images:

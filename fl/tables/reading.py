@@ -102,7 +102,7 @@ def _file_columns(path: Path, reading: Reading, remarks: Remarks, progress: Prog
     if kind == "workbook":
         _note_unused(reading, ("encoding", "separator"), remarks)
         with source.on_disk() as plain:
-            rows = read_workbook(plain, reading, remarks)
+            rows = read_workbook(plain, reading, remarks, path.stat().st_size)
         return _columns(lambda: rows, reading, remarks)
     _note_unused(reading, ("encoding", *_LAYOUT_SETTINGS) if kind == "por" else _LAYOUT_SETTINGS, remarks)
     return statistics_columns(source, kind, reading, remarks, progress)

@@ -30,15 +30,17 @@ def rows_of_workbook(file: BinaryIO, sheet: str | None, remarks: Remarks) -> lis
         return read_workbook(Path(copy.name), Reading(sheet=sheet, stored_units=True), remarks)
 
 
-def read_workbook(path: Path, reading: Reading, remarks: Remarks) -> list[list[Cell]]:
+def read_workbook(path: Path, reading: Reading, remarks: Remarks, stored_bytes: int = 0) -> list[list[Cell]]:
     """Return all rows of `reading.sheet`, or of the sheet with the most rows that have several cells.
+
+    `stored_bytes` is the size of the compressed file that `path` was unpacked from, for the expansion limit.
 
     Raises:
         UnreadableTable: it is not a workbook, needs a password, exceeds a limit or has no such sheet.
     """
     try:
         with closing(
-            run_parser("sheets", MEMORY_PER_BYTE * _expanded_size(path), str(path), reading.sheet)
+            run_parser("sheets", MEMORY_PER_BYTE * _expanded_size(path, stored_bytes), str(path), reading.sheet)
         ) as messages:
             names = next(messages)
             if reading.sheet is not None and reading.sheet not in names:
@@ -57,26 +59,34 @@ def read_workbook(path: Path, reading: Reading, remarks: Remarks) -> list[list[C
     if not sheet["has_formats"] and any(isinstance(cell, float) and 0 < cell < 1 for row in rows for cell in row):
         remarks.notes.append("Number formats cannot be read from this workbook: a cell shown as 40% counts as 0.4.")
     for row, column, form in sheet["formats"]:
-        if row < len(rows) and column < len(rows[row]) and isinstance(number := rows[row][column], int | float):
+        if (
+            0 <= row < len(rows)
+            and 0 <= column < len(rows[row])
+            and isinstance(number := rows[row][column], int | float)
+        ):
             rows[row][column] = _formatted(number, form, reading)
             if form == PERCENT and reading.stored_units is None:
                 remarks.structure.other_units = False
+    unfilled = sum(map(len, rows))
     for (top, left), (bottom, _) in sheet["merged"]:
         # A value that stands for several rows belongs to each of them. An empty range may lie outside the data.
         if top < len(rows) and left < len(rows[top]):
+            unfilled -= max(0, min(bottom, len(rows) - 1) - top)
+            if unfilled < 0:  # filling overlapping ranges would take quadratic time
+                raise UnreadableTable("has merged ranges that overlap: unmerge the cells, or save it as CSV")
             for cells in rows[top + 1 : bottom + 1]:
                 cells[left] = rows[top][left]
     return rows
 
 
-def _expanded_size(path: Path) -> int:
+def _expanded_size(path: Path, stored_bytes: int) -> int:
     size = path.stat().st_size
     with path.open("rb") as file:
         if file.read(4) != STARTS[0]:
             return size
         with zipfile.ZipFile(file) as archive:
             expanded = sum(member.file_size for member in archive.infolist())
-    check_size(expanded, size)
+    check_size(expanded, stored_bytes or size)
     return expanded
 
 

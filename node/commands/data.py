@@ -255,7 +255,7 @@ def _replaced(path: Path) -> "Shard | None":
     from bflnode.fl.samples import DatasetError, load_shard
 
     try:
-        return load_shard(path)
+        return load_shard(path, exact=False)
     except DatasetError:
         return None
 

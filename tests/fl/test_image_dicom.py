@@ -19,6 +19,7 @@ from tests.fl.test_image_folder import write_tar, write_tree, write_zip
 SHIPPED = Path(pydicom.__file__).parent / "data" / "test_files"
 STORED = np.array([[0, 964, 1064, 4095]], np.uint16)
 CT: dict[str, Any] = {"Modality": "CT", "RescaleSlope": 1, "RescaleIntercept": -1024}
+MR = CT | {"Modality": "MR"}
 WINDOW: dict[str, Any] = {"WindowCenter": [40, 500], "WindowWidth": [400, 2000]}
 
 
@@ -34,10 +35,11 @@ def sequence(**fields: Any) -> list[Dataset]:
         ({}, [0, 60, 66, 255]),
         ({"BitsStored": 14}, [0, 15, 16, 63]),
         (CT | {"RescaleIntercept": 0}, [64, 124, 130, 255]),
-        (CT | WINDOW, [0, 64, 128, 255]),
-        (CT | WINDOW | {"VOILUTFunction": "SIGMOID"}, [0, 68, 128, 255]),
-        (CT | WINDOW | {"PhotometricInterpretation": "MONOCHROME1"}, [255, 191, 127, 0]),
-        (CT | {"WindowCenter": 0, "WindowWidth": 0}, [0, 60, 66, 255]),
+        (CT | WINDOW, [0, 60, 66, 255]),
+        (MR | WINDOW, [0, 64, 128, 255]),
+        (MR | WINDOW | {"VOILUTFunction": "SIGMOID"}, [0, 68, 128, 255]),
+        (MR | WINDOW | {"PhotometricInterpretation": "MONOCHROME1"}, [255, 191, 127, 0]),
+        (MR | {"WindowCenter": 0, "WindowWidth": 0}, [0, 60, 66, 255]),
         ({"RescaleSlope": None, "RescaleIntercept": None}, [0, 60, 66, 255]),
         ({"VOILUTSequence": sequence(LUTDescriptor=[2, 964, 16], LUTData=b"\0\x10\0\x20")}, [16, 16, 32, 32]),
         (

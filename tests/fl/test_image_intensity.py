@@ -1,11 +1,17 @@
+from dataclasses import replace
 from pathlib import Path
 
 import numpy as np
 import pytest
 
+from bflnode.fl.architectures import architecture
+from bflnode.fl.datasets import DatasetError, load
 from bflnode.fl.image_file import decode_image
 from bflnode.fl.image_folder import load_image_folder, load_images
 from bflnode.fl.image_intensity import Intensity, to_uint8
+from bflnode.fl.manifest import Preprocessing
+from bflnode.fl.unlabelled import read_unlabelled
+from bflnode.node.data.ingest import Learnt, Source, load_options
 from tests.fl.scans import scan
 from tests.fl.test_image_folder import write_tree
 
@@ -65,3 +71,30 @@ def test_poor_scaling_is_reported(
     )
     (warning,) = caplog.messages
     assert message in warning
+
+
+@pytest.mark.parametrize(
+    ("kind", "factors", "reason"),
+    [
+        ("imagefolder", [60, 999], "4 of 8 images exceed the default range 0 to 4095"),
+        ("imagefolder", [1, 2], "the default range flattens 8 of 8 images"),
+        ("npz", [0.1, 4], "only 4 of 8 samples seem to range from 0 to 255"),
+    ],
+)
+def test_only_older_tasks_infer_a_scale(tmp_path: Path, kind: str, factors: list[float], reason: str) -> None:
+    images, task = [RAMP * factor for factor in factors * 4], Learnt("scans", architecture("cnn/1x8x8/2"), ())
+    if kind == "npz":
+        np.savez(path := tmp_path / "a.npz", x=images, y=[0, 1] * 4)
+    else:
+        path = write_tree(tmp_path, {f"{row % 2}/{row}.png": scan(image) for row, image in enumerate(images)})
+    with pytest.raises(DatasetError, match=f"{reason}.*`intensity = "):
+        load(kind, path, load_options(Source(), task))
+    for other in (replace(task, has_fixed_scale=False), replace(task, preprocessing=Preprocessing(intensity=(0, 999)))):
+        assert len(load(kind, path, load_options(Source(), other)).train) == 6
+
+
+def test_stated_range_gives_a_dark_image_the_scale_of_a_16_bit_model(tmp_path: Path) -> None:
+    path = write_tree(tmp_path, {"dark.png": scan(RAMP * 60)})
+    assert np.array_equal(read_unlabelled(path, (1, 8, 8), intensity=(0, 65535)).inputs[0, 0], RAMP * 60 >> 8)
+    with pytest.raises(DatasetError, match="whose task has no range"):
+        read_unlabelled(path, (1, 8, 8), intensity=(0, 65535), preprocessing=Preprocessing(intensity=(0, 4095)))

@@ -82,3 +82,11 @@ def test_parser_is_stopped_at_its_memory_limit(tmp_path: Path) -> None:
 
     with pytest.raises(DatasetError, match="needs more than 512 MiB"):
         read_table(write_ods(tmp_path / "a.ods", rows))
+
+
+def test_overlapping_merged_ranges_are_refused(tmp_path: Path, book: openpyxl.Workbook) -> None:
+    for bottom in range(4, 12):
+        book.active.merged_cells.add(f"A2:A{bottom}")
+    book.save(path := tmp_path / "a.xlsx")
+    with pytest.raises(DatasetError, match="merged ranges that overlap"):
+        read_table(path)

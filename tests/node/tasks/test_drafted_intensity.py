@@ -8,9 +8,12 @@ import pytest
 from click.testing import CliRunner
 
 from bflnode.fl.datasets import LoadOptions, load, load_shard
+from bflnode.fl.file_tree import silent
 from bflnode.fl.manifest import Preprocessing
+from bflnode.fl.population import load_data
 from bflnode.node.commands.founding import found
 from bflnode.node.config.home import Home
+from bflnode.node.founding.sites import Wish, data_of_all
 from bflnode.node.testnets import folder, homes
 from bflnode.node.testnets.models import founding_model
 from tests.fl.scans import dicom, scan
@@ -53,6 +56,13 @@ def test_testnet_scales_dark_and_bright_images_alike(tmp_path: Path, has_sites: 
     shard = load_shard(home.shard)
     assert shard.preprocessing == founding_model(home).manifest.preprocessing == Preprocessing(intensity=(0, 65535))
     assert shard.train.inputs[:, 0, -1, -1].min() == 15
+
+
+def test_experiments_scale_dark_and_bright_images_alike(tmp_path: Path) -> None:
+    for site in ("north", "south"):
+        images = scans(tmp_path / site, [scan(RAMP * 64)] * 10 + [scan(RAMP * 1024)] * 10)
+    for shard in (load_data("imagefolder", images), *data_of_all(tmp_path, "", Wish(), silent).values()):
+        assert set(shard.train.inputs[:, 0, -1, -1]) == {15, 252}
 
 
 def test_import_without_a_range_warns(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:

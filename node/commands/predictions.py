@@ -64,6 +64,12 @@ SHOWN_PREDICTIONS = 50
     help="Predict the positive class if its probability is at least P; default: predict the most probable class.",
 )
 @click.option("--positive", default="", metavar="CLASS", help="The class for --threshold; default: the second of two.")
+@click.option(
+    "--intensity",
+    type=(float, float),
+    metavar="LOW HIGH",
+    help="Grey range of the training images, if the task has none.",
+)
 @click.option("-o", "--output", type=OwnPath(), help="Write the predictions to this .csv or .json file.")
 @click.option("--force", is_flag=True, help="Overwrite an existing file.")
 @click.option(
@@ -99,6 +105,7 @@ def model_predict(
     home: "Home",
     threshold: float | None = None,
     positive: str = "",
+    intensity: tuple[float, float] | None = None,
     **choice: Any,
 ) -> None:
     """Predict classes or numeric values with a model.
@@ -128,7 +135,7 @@ def model_predict(
         rule = Threshold.of(threshold, positive, names)
         predictor = choose_predictor(home, found, *wanted)
         schema = _schema(home, found, predictor.dataset)
-        samples = _samples(path, predictor, schema, text=text, keep=keep, is_sentence=sentence)
+        samples = _samples(path, predictor, schema, text=text, keep=keep, is_sentence=sentence, intensity=intensity)
         predictions = _predictions(predictor, samples, schema, names, keep=keep, rule=rule)
         if output is not None:
             parts = (predictions.samples, predictions.prediction, predictions.class_names, predictions.kept)
@@ -162,7 +169,14 @@ def model_predict(
 
 
 def _samples(
-    given: str, predictor: Predictor, schema: "Schema | None", *, text: str, keep: tuple[str, ...], is_sentence: bool
+    given: str,
+    predictor: Predictor,
+    schema: "Schema | None",
+    *,
+    text: str,
+    keep: tuple[str, ...],
+    is_sentence: bool,
+    intensity: tuple[float, float] | None,
 ) -> "Unlabelled":
     """Read and encode the command's input."""
     from bflnode.fl.unlabelled import encode_sentence, read_unlabelled, takes_text
@@ -175,7 +189,15 @@ def _samples(
     shape, answers = predictor.model.network.input_shape, predictor.dataset.answers if predictor.dataset else b""
     with reading_bar() as progress:
         return read_unlabelled(
-            path, shape, schema, answers, progress, preprocessing=preprocessing, text=text, keep=keep
+            path,
+            shape,
+            schema,
+            answers,
+            progress,
+            preprocessing=preprocessing,
+            text=text,
+            keep=keep,
+            intensity=intensity,
         )
 
 

@@ -40,7 +40,7 @@ from bflnode.node.data.datasets import FOLDER, IMAGES, TABLE, kind_of, shown
 from bflnode.node.data.ingest import Source
 from bflnode.node.tasks.builder import Spelling, check_model_settings, toml_spelling
 from bflnode.node.tasks.evaluation import with_model_description
-from bflnode.node.tasks.inputs import load_options, open_dataset
+from bflnode.node.tasks.inputs import drafted_intensity, load_options, open_dataset
 from bflnode.node.tasks.publish import complete_architecture, fixed_input_shape, with_absolute_paths
 from bflnode.node.tasks.task_file import (
     DEFAULTS,
@@ -265,6 +265,7 @@ def data_of_all(place: Path, column: str, wish: Wish, progress: Progress) -> Map
     """
     if place.is_dir():
         agreed, sites = agreed_by(place, sites_in(place), wish, progress)
+        agreed = {**agreed, **drafted_intensity(site.read for site in sites if site.read is not None)}
         network = parse_toml(NetworkFile, tomli_w.dumps(agreed).encode(), place / NETWORK_FILE, "network")
         learnt = learnt_first(provisional_task(network, place))
         read = {site.name: founders_data(network, learnt, site.source_with(wish), progress) for site in sites}

@@ -49,6 +49,11 @@ INITIAL_FILE = "initial.safetensors"
     "table schema file; default: digits.",
 )
 @click.option("--founders", metavar="NAME,NAME", help="Names of the founders, for --draft or --continue.")
+@click.option(
+    "--analysis",
+    type=click.Choice(["describe", "linear", "logistic", "cox"]),
+    help="Make the first task this statistical analysis, for --draft=SCHEMA.toml.",
+)
 @click.option("--encoder", metavar="NAME", help="Installed pretrained encoder, for --draft.")
 @click.option("--text", metavar="COLUMN", help="Column that a text encoder reads, for --draft.")
 @click.option("--target", metavar="COLUMN", help="Column with the class of each text, for --draft.")
@@ -74,6 +79,8 @@ def found(network: Path | None, members: tuple[Path, ...], output: Path, as_json
     model = {key: str(given[key]) for key in ("encoder", "text", "target", "recipe") if given.get(key)}
     if given.get("python") and "recipe" not in model:
         raise click.UsageError("--python is for --recipe.")
+    if given.get("analysis") and (model or not (given["draft"] or "").endswith(".toml")):
+        raise click.UsageError("--analysis is for --draft with a table schema, such as --draft=schema.toml.")
     if given["draft"] is not None:
         click.echo(_draft(given["draft"], model, given), nl=False)
         return
@@ -122,7 +129,7 @@ def _draft(data: str, model: dict[str, str], given: dict[str, Any]) -> str:
         if model:
             return draft_for_model(_model_settings(data, model, given), names)
         if data.endswith(".toml"):
-            return draft_for_tables(Path(data), names)
+            return draft_for_tables(Path(data), names, given.get("analysis") or "")
         if kind_and_place(data)[0] == TABLE:
             raise CommandError(
                 "tables need a schema first: draft one with `bflnode data schema FILE --target COLUMN -o schema.toml`, "

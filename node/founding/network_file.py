@@ -106,8 +106,17 @@ reward = {DEFAULTS.reward:g}  # tokens per round, for all participants together
 _TABLE_SETTINGS = """\
 # shared_noise = false  # true: sites share the noise under secure aggregation, which gives a better model
 
-# Tables are fitted by Newton's method. Setting initial, a robust combination, election = "cacc" or anything under
-# [training] selects gradient steps instead.
+# Tables are fitted by Newton's method. Setting initial, a robust combination, election = "cacc" or anything
+# under [training] selects gradient steps instead.
+"""
+
+_ANALYSIS_SETTINGS = f"""\
+analysis = "{{analysis}}"  # exact sums without differential privacy: each founder consents with `bflnode join --exact`
+reward = {DEFAULTS.reward:g}  # tokens per round, for all participants together
+
+# Common settings with their defaults; docs/reference/task-file.md lists all of them.
+# columns = []   # the schema's columns to use; empty for all
+# colluders = 1  # number of colluding sites that secure aggregation withstands
 """
 
 LEARNT = """\
@@ -343,13 +352,16 @@ def draft_for_model(model: Mapping[str, Any], founders: Sequence[str] = SOME_FOU
     return template.format(learnt=f"# {comment}\n{tomli_w.dumps(model)}", **_named(founders), **values)
 
 
-def draft_for_tables(path: Path, founders: Sequence[str] = SOME_FOUNDERS) -> str:
+def draft_for_tables(path: Path, founders: Sequence[str] = SOME_FOUNDERS, analysis: str = "") -> str:
     """A network's file to begin with, for tables whose schema is in a file of its own.
 
     Raises:
         SchemaError: it isn't a schema.
     """
     read_schema(path)
+    if analysis:
+        head = DRAFT.partition("{learnt}")[0] + _ANALYSIS_SETTINGS
+        return f"{head.format(analysis=analysis, **_named(founders))}\n{read_text(path, MAX_BYTES)}"
     template = DRAFT.replace("\n# [training]\n", _TABLE_SETTINGS + "# [training]\n")
     template = re.sub(r"(?m)^# election = .*", '# election = "stake"  # aggregator election; or "race"', template)
     head = template.format(

@@ -338,7 +338,7 @@ def build_terms(
     pins_cohort = settings.secure_aggregation and not settings.epsilon
     terms = replace(
         BFLN_TERMS,
-        waits_for_all=pins_cohort if settings.wait_for_all is None else settings.wait_for_all,
+        waits_for_all=settings.wait_for_all if settings.is_given("wait_for_all") else pins_cohort,
         election=Election[choice_value(settings.election)],
         class_names=settings.classes if fit_on_chain(settings.classes) else (),
         manifest=manifest,

@@ -275,7 +275,7 @@ class TaskSettings(Section):
     min_participants: Participants | None = None
     max_participants: Participants | None = None
     times: Times = Times()
-    wait_for_all: bool | None = None
+    wait_for_all: bool = False
     """Whether each round waits for every participant until the deadline."""
 
     rule: RuleName = cast(RuleName, choice_name(STANDARD_TASK.rule.name))

@@ -25,6 +25,7 @@ from . import processes
 from .homes import Testnet, TestnetOptions, make_testnet, require_unused
 from .processes import NodeStatus, TestnetError
 from .recipe_failures import RecipeFailures
+from .refusals import PATIENCE_S, require_enough_sites
 
 WATCH_INTERVAL_S = 0.5
 """Between two looks at all nodes: each costs every node a few milliseconds."""
@@ -149,7 +150,8 @@ def _watch(testnet: Testnet, view: View) -> None:
     Raises:
         TestnetError: nothing goes on.
     """
-    height, end = -1, time.monotonic() + STALL_DEADLINE_S
+    height, last_block = -1, time.monotonic()
+    needed = testnet.homes[0].load_genesis().tasks[0].specification.clients_min
     failures = RecipeFailures(testnet) if testnet.options.recipe else None
     while True:
         statuses = processes.statuses(testnet)
@@ -158,9 +160,11 @@ def _watch(testnet: Testnet, view: View) -> None:
             failures.check(statuses)
         front = max((found.status["height"] for found in statuses if found.status is not None), default=-1)
         if front > height:
-            height, end = front, time.monotonic() + STALL_DEADLINE_S
+            height, last_block = front, time.monotonic()
+        if failures is None and time.monotonic() > last_block + PATIENCE_S:
+            require_enough_sites(statuses, needed)
         running = [found for found in statuses if found.pid is not None]
-        if not running or time.monotonic() > end:
+        if not running or time.monotonic() > last_block + STALL_DEADLINE_S:
             what = f"no block after {height} for {STALL_DEADLINE_S:.0f} s" if running else "all nodes have ended"
             first = testnet.homes[0]
             raise TestnetError(f"{what}: see the logs, such as {first.log_file}", processes.log_tail(first))

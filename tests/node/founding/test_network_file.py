@@ -38,9 +38,9 @@ def test_the_draft_for_tables_has_their_schema_and_the_defaults_for_them(tmp_pat
     spelt_out = agreement(tmp_path, re.sub(r"^# (?=\[|\w+ = )", "", text, flags=re.MULTILINE)).network
 
     assert plain.columns == read_schema(schema)
-    assert (plain.architecture, plain.rounds, plain.epsilon) == ("linear", 15, 2)
+    assert (plain.architecture, plain.rounds, plain.epsilon) == ("linear", 10, 2)
     assert (plain.training.epochs, plain.training.learning_rate) == (1, 0.3)
-    assert spelt_out.model_copy(update={"admits": ""}) == plain
+    assert dict(spelt_out) == {**dict(plain), "admits": "north", "election": "stake"}
 
 
 def test_photographs_of_any_size_and_with_any_names_have_a_draft(tmp_path: Path) -> None:

@@ -40,7 +40,7 @@ def main() -> None:
     draw = np.random.default_rng(options.seed)
     exact = draw.standard_normal((options.rows, options.columns + 2))
     exact[:, EXACT_TARGET] = draw.random(options.rows) < 0.7
-    exact[:, EXACT_TIME] = np.ceil(draw.exponential(1000 * np.exp(-exact[:, 0] / 2)))
+    exact[:, EXACT_TIME] = draw.exponential(1000 * np.exp(-exact[:, 0] / 2))  # without ties, the slowest case
     train, test = (
         LabelledData(np.zeros((len(part), 1, 1, 1), np.float32), np.zeros(len(part), np.int64), ("0", "1"), exact=part)
         for part in np.array_split(exact, 2)

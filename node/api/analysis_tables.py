@@ -85,7 +85,13 @@ def result_tables(found: Findings) -> list[ResultTable]:
         ResultTable("Columns", ["column", "rows", "missing", "mean (SD) or %", "for a schema"], variables),
         ResultTable("Calibration by predicted risk", ["rows", "predicted", "observed"], risks),
     ]
-    return [table for table in tables if table.rows]
+    return [_without_empty_columns(table) for table in tables if table.rows]
+
+
+def _without_empty_columns(table: ResultTable) -> ResultTable:
+    columns = [column for column in zip(table.headings, *table.rows, strict=True) if any(column[1:])]
+    headings, *rows = map(list, zip(*columns, strict=True))
+    return ResultTable(table.title, headings, rows)
 
 
 def survival_table(found: Findings, curve: Curve) -> ResultTable:

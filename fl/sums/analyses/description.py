@@ -76,7 +76,8 @@ class Description:
             elif state.rounds == 1:
                 parts[f"moments {index}"] = power_sums(standardised(values, column))
             else:
-                parts[f"histogram {index}"] = np.bincount(np.searchsorted(_edges(state, index), values, "right"))
+                below = [np.count_nonzero(values < edge) for edge in _edges(state, index)]
+                parts[f"histogram {index}"] = np.diff([0, *below, len(values)])
         return parts
 
     def advance(self, state: State, sums: Sums, *, is_last: bool) -> State:

@@ -69,8 +69,9 @@ def fitted_terms(terms: Sequence[Term], counts: Vector) -> list[int]:
 
 
 def design_matrix(terms: Sequence[Term], rows: Rows) -> Vector:
-    """(terms, rows)."""
-    design = np.empty((len(terms), len(rows)))
+    """(terms, rows). Where each column has one term, this overwrites `rows.values`, which halves the memory."""
+    is_in_place = [term.position for term in terms] == list(range(len(rows.values)))
+    design = rows.values if is_in_place else np.empty((len(terms), len(rows)))
     for index, term in enumerate(terms):
         design[index] = term.values(rows)
     return design

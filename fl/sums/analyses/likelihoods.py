@@ -3,6 +3,7 @@
 from dataclasses import dataclass
 
 import numpy as np
+from numpy.typing import NDArray
 
 from bflnode.fl.sums.ring import Vector
 
@@ -47,36 +48,52 @@ def logistic(design: Vector, outcome: Vector, coefficients: Vector, offset: floa
 def cox(design: Vector, event: Vector, time: Vector, coefficients: Vector) -> Likelihood:
     """The partial likelihood of one stratum with Efron's (1977) ties, in O(n log n + n d²). Overwrites `design`.
 
-    Rows are sorted by descending time, with events last among ties. A risk set is then a prefix of the rows, and so is
-    that set without its tied events. Efron's method interpolates between the sums over these two prefixes.
+    Rows must be sorted by descending time, with events last among ties. A risk set is then a prefix of the rows, and so
+    is that set without its tied events. Efron's method interpolates between the sums over these two prefixes.
     """
-    order = np.lexsort((event, -time))
-    for term in design:
-        term[:] = term[order] - term.mean()
-    event = event[order]
     events = np.flatnonzero(event)
-    _, first, ties = np.unique(-time[order[events]], return_index=True, return_counts=True)
+    _, first, ties = np.unique(-time[events], return_index=True, return_counts=True)
     starts, sizes = np.repeat(events[first], ties), np.repeat(ties, ties)
-    ends, fractions = starts + sizes, (events - starts) / sizes
-    prefix = np.zeros(len(event) + 1)
-
-    def over_risk_sets(values: Vector) -> Vector:
-        np.cumsum(values, out=prefix[1:])
-        return np.asarray((1 - fractions) * prefix[ends] + fractions * prefix[starts])
-
+    fractions = (events - starts) / sizes
+    last_rows = np.array([starts + sizes - 1, np.maximum(starts - 1, 0)])
+    weights = np.array([1 - fractions, fractions * (starts > 0)])
     log_risks = coefficients @ design
     log_risks -= log_risks.max()
     risks = np.exp(np.maximum(log_risks, MIN_LOG_RISK))
-    totals = over_risk_sets(risks)
-    hazards = np.bincount(ends, (1 - fractions) / totals, len(prefix))
-    hazards += np.bincount(starts, fractions / totals, len(prefix))
-    expected = risks * np.cumsum(hazards[::-1])[::-1][1:]
-    gradient, second_moments = design @ (event - expected), _gram(design, expected, np.zeros(len(design)))
-    for term in design:
-        term[: len(events)] = over_risk_sets(term * risks) / totals
-    means, log_totals = design[:, : len(events)], np.log(totals)
+    totals = (weights * np.cumsum(risks)[last_rows]).sum(axis=0)
+    weights /= totals
+    expected = risks * np.cumsum(np.bincount(last_rows.ravel(), weights.ravel(), len(event))[::-1])[::-1]
+    centres = design.mean(axis=1)
+    gradient, information = design @ (event - expected), _gram(design, expected, centres)
+    for term, centre in zip(design, centres, strict=True):
+        np.cumsum(np.multiply(np.subtract(term, centre, out=term), risks, out=term), out=term)
+    # The risk-set means of tied events are combinations of the same two prefix sums. So two vectors per event time give
+    # their cross-products: the weights' 2 x 2 Gram matrix is factorised, in units in which it cannot overflow.
+    whole, partial = weights * np.repeat(totals[first], ties)
+    length = np.sqrt(np.add.reduceat(whole * whole, first))
+    shared = np.add.reduceat(whole * partial, first) / length
+    rest = np.sqrt(np.maximum(np.add.reduceat(partial * partial, first) - shared * shared, 0))
+    factors = np.array([length, shared, rest]) / totals[first]
+    information -= _mean_products(design, last_rows[:, first], factors)
+    log_totals = np.log(totals)
     value = float((log_risks[events] - log_totals).sum())
-    return Likelihood(value, gradient, second_moments - means @ means.T, bool(log_totals.min() < 0.9 * MIN_LOG_RISK))
+    return Likelihood(value, gradient, information, bool(log_totals.min() < 0.9 * MIN_LOG_RISK))
+
+
+def _mean_products(prefix_sums: Vector, last_rows: NDArray[np.intp], factors: Vector) -> Vector:
+    """The cross-products of all risk-set means. `last_rows` is (2, event times), and `factors` (3, event times)."""
+    products = np.zeros((len(prefix_sums), len(prefix_sums)))
+    for start in range(0, last_rows.shape[1], BLOCK_ROWS):
+        with_ties, without_ties = last_rows[:, start : start + BLOCK_ROWS]
+        length, shared, rest = factors[:, start : start + BLOCK_ROWS]
+        means = prefix_sums[:, with_ties] * length
+        if len(tied := np.flatnonzero(shared)):
+            earlier = prefix_sums[:, without_ties[tied]]
+            means[:, tied] += earlier * shared[tied]
+            earlier *= rest[tied]
+            products += earlier @ earlier.T
+        products += means @ means.T
+    return products
 
 
 def _gram(design: Vector, weights: Vector, means: Vector) -> Vector:

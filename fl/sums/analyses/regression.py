@@ -78,7 +78,7 @@ class Regression:
 
     def statistic(self, state: State, _model: Tensors, shard: Shard) -> Parts:
         """The site's likelihood at the state's coefficients."""
-        rows = self.selection.rows(shard)
+        rows = self.selection.rows(shard, by_time=self.task.method == "cox")
         parts = self.survival.statistic(state, rows, [True] * len(rows.values)) if self.survival else {}
         if self._is_informative(rows):
             own = self._likelihood(state, rows)

@@ -12,7 +12,7 @@ from bflnode.fl.sums.task import SumTask
 from bflnode.fl.tables.columns import NumberColumn
 from bflnode.fl.tables.schema import Schema
 
-BLOCK_ROWS = 2048
+BLOCK_ROWS = 512
 """Rows that are processed at once; with 100 columns they fit into the CPU cache."""
 
 
@@ -50,8 +50,8 @@ class Selection:
             raise UnsupportedTaskError("the task selects a column that its schema lacks: correct `columns`")
         self.columns = tuple(self.schema.columns[position] for position in self.positions)
 
-    def rows(self, shard: Shard) -> Rows:
-        """Select a site's rows.
+    def rows(self, shard: Shard, *, by_time: bool = False) -> Rows:
+        """Select a site's rows; `by_time` sorts them by descending time, with events last among ties.
 
         Raises:
             DatasetError: the dataset has another schema, no exact values, or several rows per person.
@@ -61,17 +61,23 @@ class Selection:
         if shard.train.exact is None or shard.test.exact is None:
             raise DatasetError("the dataset holds only rounded, clipped values: add it again with `data add --force`")
         _refuse_repeated_units(shard)
-        wanted, stored = [*self.positions, EXACT_TARGET, EXACT_TIME], len(shard.train) + len(shard.test)
-        table, masks, used = np.empty((len(wanted), stored)), [], 0
-        for part in (shard.train.exact, shard.test.exact):
-            for start in range(0, len(part), BLOCK_ROWS):
-                block = part[start : start + BLOCK_ROWS].T[wanted]
-                masks.append(self._is_usable(block))
-                block = block if masks[-1].all() else block[:, masks[-1]]
-                table[:, used : used + block.shape[1]] = block
-                used += block.shape[1]
+        train, test, wanted = shard.train.exact, shard.test.exact, [*self.positions, EXACT_TARGET, EXACT_TIME]
+        order = np.arange(len(train) + len(test))
+        if by_time:
+            event, time = (np.concatenate([train[:, at], test[:, at]]) for at in (EXACT_TARGET, EXACT_TIME))
+            order = np.lexsort((event, -time))
+        table, is_used, used = np.empty((len(wanted), len(order))), np.zeros(len(order), np.bool_), 0
+        for start in range(0, len(order), BLOCK_ROWS):
+            indices = order[start : start + BLOCK_ROWS]
+            block, is_test = train[np.minimum(indices, len(train) - 1)], indices >= len(train)
+            block[is_test] = test[indices[is_test] - len(train)]
+            block = block.T[wanted] if self._task.columns else block.T
+            is_usable = is_used[indices] = self._is_usable(block)
+            block = block if is_usable.all() else block[:, is_usable]
+            table[:, used : used + block.shape[1]] = block
+            used += block.shape[1]
         table = table[:, :used]
-        return Rows(table[:-2], table[-2], table[-1], np.concatenate(masks), shard.dropped + stored - used)
+        return Rows(table[:-2], table[-2], table[-1], is_used, shard.dropped + len(order) - used)
 
     def _is_usable(self, block: Vector) -> NDArray[np.bool_]:
         required = block[-2:-1] if self._task.method == "describe" else block[:-1]

@@ -60,13 +60,16 @@ def test_a_two_by_two_table_gives_the_hand_worked_odds_ratio():
     assert numbers == pytest.approx([8 / 3, 1.0901, 6.5236, 0.03164], rel=2e-4)
 
 
-def test_cox_regression_maximises_efrons_likelihood_computed_event_by_event():
-    found = Study(COLUMNS, DIED, SITE, DAYS).run("cox")
+@pytest.mark.parametrize("days", [DAYS, DAYS + ROW / 1000, np.where(DIED, np.minimum(DAYS, 20), DAYS % 20)])
+def test_cox_regression_maximises_efrons_likelihood_computed_event_by_event(days, monkeypatch):
+    for module in ("rows", "likelihoods"):
+        monkeypatch.setattr(f"bflnode.fl.sums.analyses.{module}.BLOCK_ROWS", 16)
+    found = Study(COLUMNS, DIED, SITE, days).run("cox")
     scores = DESIGN @ values_of(found, "coef")
     value, gradient, information = scores[DIED].sum(), DESIGN[DIED].sum(axis=0), np.zeros((4, 4))
-    for site, day in set(zip(SITE[DIED], DAYS[DIED], strict=True)):
-        at_risk = (site == SITE) & (day <= DAYS)
-        tied = at_risk & (day == DAYS) & DIED
+    for site, day in set(zip(SITE[DIED], days[DIED], strict=True)):
+        at_risk = (site == SITE) & (day <= days)
+        tied = at_risk & (day == days) & DIED
         for rank in range(tied.sum()):
             weights = np.exp(scores) * (at_risk - tied * rank / tied.sum())
             value -= np.log(weights.sum())

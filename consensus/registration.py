@@ -79,7 +79,8 @@ def register(work: Workspace, sender: AccountId, body: TaskRegister) -> None:
         raise Rejection(Reason.DUPLICATE, task=body.task, participant=sender)
     if task.terms is not None and (has_broken_too_often(known) or is_barred(work.view, task.requester, sender)):
         raise Rejection(Reason.BARRED, task=body.task, participant=sender, requester=task.requester)
-    if task.cohort and (sender not in task.cohort or known is None or known.data_commitment != body.data_commitment):
+    is_same = known is not None and (known.data_commitment, known.samples) == (body.data_commitment, body.samples)
+    if task.cohort and not (sender in task.cohort and is_same):
         raise Rejection(Reason.BARRED, task=body.task, participant=sender, fault="cohort and data are pinned")
     if task.clients >= task.specification.clients_max:
         raise Rejection(Reason.LIMIT, task=body.task, clients=task.clients)

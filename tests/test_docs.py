@@ -105,6 +105,7 @@ def _command_fault(line: CommandLine) -> str | None:
             given.add(str(option.name))
             if not option.is_flag and not option.count:
                 value = value if equals else queue.pop(0) if queue else ""
+                del queue[: option.nargs - 1]
                 if isinstance(option.type, click.Choice) and value not in option.type.choices:
                     return f"{value!r} is no value of {name}"
         elif isinstance(command, click.Group) and not arguments:

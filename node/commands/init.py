@@ -278,6 +278,7 @@ def _render(answer: dict[str, Any], is_new: bool) -> None:
         click.echo(
             f"{which} must be admitted before it can take part: have {who} run\n"
             f"  bflnode keys admit {key}--out admission.json {answer['account']}\n"
-            f"and then run `bflnode keys accept admission.json --home {answer['home']}`."
+            f"and then run `bflnode keys accept admission.json --home {answer['home']}`.\n"
+            "If admission is closed, or to get a vote, first ask any member for `bflnode decision draft --add-member`."
         )
     click.echo(f"Start the node with `bflnode start --home {answer['home']}`.")

@@ -14,6 +14,7 @@ Interface and errors are those that py-libp2p expects of a connection. Who may o
 import logging
 import struct
 from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from types import TracebackType
 
 import trio
@@ -38,6 +39,9 @@ logger = logging.getLogger(__name__)
 HEADER = struct.Struct("!BBHII")
 DATA, WINDOW_UPDATE, PING, GO_AWAY = range(4)
 SYN, ACK, FIN, RST = 1, 2, 4, 8
+
+PROTOCOL_ERROR = 1
+"""Error code of a Go Away frame."""
 
 YAMUX_HEADER_BYTES = HEADER.size
 
@@ -92,6 +96,10 @@ class WindowExceeded(IOException):
     """A peer sent more than the flow control window allows."""
 
 
+class InvalidFrame(IOException):
+    """A peer sent a frame that the specification forbids."""
+
+
 class _News:
     """Wakes whoever waits for something of a stream to change."""
 
@@ -124,6 +132,7 @@ class YamuxStream(IMuxedStream):
         self._granted = READ_SIZE
         self._window = READ_SIZE
         self._was_used_up = False
+        self._is_counted = True
         self._news = _News()
         self._room = _News()
         self.is_send_closed = False
@@ -170,7 +179,8 @@ class YamuxStream(IMuxedStream):
     def _take(self, size: int) -> bytes:
         data = bytes(memoryview(self.unread)[:size])
         del self.unread[:size]
-        self._connection.unread_bytes -= size
+        if self._is_counted:
+            self._connection.unread_bytes -= size
         if not self.is_receive_closed:
             self._give_window_back()
         return data
@@ -273,14 +283,29 @@ class YamuxStream(IMuxedStream):
     def break_off(self) -> None:
         """The stream is over, and what nobody has read is lost."""
         self.is_reset = True
-        self._connection.unread_bytes -= len(self.unread)
+        self._forget()
         self.unread.clear()
         self._news.tell()
         self._room.tell()
-        self._connection.streams.pop(self.stream_id, None)
+
+    def connection_ended(self) -> None:
+        """Data that the peer has completed with FIN can still be read; any other stream is reset."""
+        if self.is_receive_closed:
+            self.is_send_closed = True
+            self._room.tell()
+            self._forget()
+        else:
+            self.break_off()
 
     def _forget_if_over(self) -> None:
         if self.is_send_closed and self.is_receive_closed:
+            self._forget()
+
+    def _forget(self) -> None:
+        """Leave the connection. Unread data no longer counts against it, and is freed with this object."""
+        if self._is_counted:
+            self._is_counted = False
+            self._connection.unread_bytes -= len(self.unread)
             self._connection.streams.pop(self.stream_id, None)
 
     def set_deadline(self, ttl: int) -> None:
@@ -409,8 +434,27 @@ class YamuxConnection(IMuxedConn):
                 if len(header) < YAMUX_HEADER_BYTES:
                     self._header = header
                     return
-                _, kind, flags, stream_id, value = HEADER.unpack(header)
+                version, kind, flags, stream_id, value = HEADER.unpack(header)
+                if fault := self._frame_fault(version, kind, flags, stream_id, value):
+                    self._go_away(f"it sent {fault}")
+                    raise InvalidFrame(fault)
                 self._take_frame(kind, flags, stream_id, value)
+
+    def _frame_fault(self, version: int, kind: int, flags: int, stream_id: int, value: int) -> str | None:
+        if version != 0 or kind > GO_AWAY:
+            return f"a frame of version {version} and type {kind}"
+        if kind in (PING, GO_AWAY):
+            return None
+        if stream_id == 0 or (flags & SYN and stream_id % 2 == self._next_id % 2):
+            return f"the reserved stream id {stream_id}"
+        stream = self.streams.get(stream_id)
+        return "data after FIN" if kind == DATA and value and stream and stream.is_receive_closed else None
+
+    def _go_away(self, fault: str) -> None:
+        """Report a protocol error to the peer, and close the connection."""
+        with suppress(MuxedConnUnavailable):
+            self.send(GO_AWAY, 0, 0, PROTOCOL_ERROR)
+        self.abandon(fault)
 
     def _take_piece(self, piece: bytes) -> None:
         stream = self._body_stream
@@ -423,7 +467,7 @@ class YamuxConnection(IMuxedConn):
             stream.take_in(piece)
         except WindowExceeded:
             self.exceeded_window = True
-            self.abandon("it sent more than its window")
+            self._go_away("it sent more than its window")
             raise
         self.hold(0)
         if not self._body_bytes:
@@ -518,7 +562,7 @@ class YamuxConnection(IMuxedConn):
             MuxedConnUnavailable: the connection has been cut, or is just now, since peers hold too much.
         """
         self._passing_bytes += size_bytes
-        if self.memory is not None and size_bytes >= 0:
+        if self.memory is not None and size_bytes >= 0 and (self._was_cut or not self.is_closed):
             if not self._was_cut:
                 self.memory.note(self)
             if self._was_cut:
@@ -581,7 +625,7 @@ class YamuxConnection(IMuxedConn):
         self._new.close()
         self._channel.give_up()
         for stream in tuple(self.streams.values()):
-            stream.break_off()
+            stream.connection_ended()
         self.event_closed.set()
         try:
             await self.secured_conn.close()

@@ -1,5 +1,7 @@
 """Frames without a network: what is sent, and what comes of bytes however they are cut."""
 
+from unittest.mock import AsyncMock
+
 import pytest
 from libp2p.peer.id import ID
 from libp2p.stream_muxer.exceptions import MuxedStreamEOF
@@ -20,6 +22,9 @@ class Wire:
     def send(self, data: bytes) -> None:
         _, kind, flags, stream, value = HEADER.unpack_from(data)
         self.sent.append((kind, flags, stream, value, data[HEADER.size :]))
+
+    def give_up(self) -> None:
+        return
 
     async def wait_for_room(self) -> None:
         return
@@ -76,3 +81,42 @@ async def test_a_window_that_was_used_up_and_read_doubles(monkeypatch: pytest.Mo
     stream = await connection.accept_stream()
     await stream.read()
     assert wire.sent == [(WINDOW_UPDATE, ACK, 2, 2 * READ_SIZE, b"")]
+
+
+@pytest.mark.parametrize(
+    "data",
+    [
+        pytest.param(HEADER.pack(7, DATA, SYN, 2, 0), id="version"),
+        pytest.param(HEADER.pack(0, 4, 0, 0, 0), id="type"),
+        pytest.param(HEADER.pack(0, DATA, SYN, 0, 0), id="stream 0"),
+        pytest.param(HEADER.pack(0, WINDOW_UPDATE, SYN, 3, 0), id="parity"),
+        pytest.param(frame(SYN | FIN, b"all") + frame(0, b"more"), id="data after FIN"),
+    ],
+)
+async def test_a_forbidden_frame_is_answered_with_go_away(monkeypatch: pytest.MonkeyPatch, data: bytes) -> None:
+    connection, wire = connection_of(monkeypatch)
+    with pytest.raises(yamux.InvalidFrame):
+        connection._take(data)
+    assert wire.sent == [(yamux.GO_AWAY, 0, 0, 1, b"")]
+
+
+async def test_a_complete_response_outlives_its_connection(monkeypatch: pytest.MonkeyPatch) -> None:
+    connection, _ = connection_of(monkeypatch)
+    connection.secured_conn = AsyncMock()
+    connection._take(frame(SYN | FIN, b"all"))
+    stream = await connection.accept_stream()
+    await connection._end()
+    assert await stream.read() == b"all"
+    with pytest.raises(MuxedStreamEOF):
+        await stream.read()
+
+
+async def test_unread_data_of_a_closed_stream_is_no_longer_counted(monkeypatch: pytest.MonkeyPatch) -> None:
+    connection, _ = connection_of(monkeypatch)
+    connection._take(frame(SYN | FIN, b"all"))
+    stream = await connection.accept_stream()
+    await stream.close()
+    assert connection.unread_bytes == 0
+    assert await stream.read(1) == b"a"
+    await stream.reset()
+    assert connection.unread_bytes == 0

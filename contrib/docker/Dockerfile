@@ -1,8 +1,9 @@
 # A node in a container:  docker build -f contrib/docker/Dockerfile -t bflnode .
 # Without a GPU add:      --build-arg TORCH_INDEX=URL    (of PyTorch's builds for CPUs; see the README)
-FROM python:3.12-slim AS build
+FROM python:3.12-slim-bookworm AS build
+# plyvel has no wheel for ARM, where it is compiled against Debian's LevelDB.
 RUN apt-get update \
- && apt-get install -y --no-install-recommends build-essential libgmp-dev
+ && apt-get install -y --no-install-recommends build-essential libgmp-dev libleveldb-dev
 RUN python -m venv /opt/bflnode
 ENV PATH=/opt/bflnode/bin:$PATH PIP_NO_CACHE_DIR=1 PIP_DISABLE_PIP_VERSION_CHECK=1
 WORKDIR /source
@@ -14,11 +15,13 @@ RUN test -z "$TORCH_INDEX" \
 COPY . .
 RUN pip install -c constraints.txt .
 
-FROM python:3.12-slim
+FROM python:3.12-slim-bookworm
+# Any user may enter /home/node: `--user` runs the node as the owner of the mounted home.
 RUN apt-get update \
- && apt-get install -y --no-install-recommends libgmp10 \
+ && apt-get install -y --no-install-recommends libgmp10 libleveldb1d \
  && rm -rf /var/lib/apt/lists/* \
  && useradd --uid 1000 --home-dir /home/node --create-home node \
+ && chmod 755 /home/node \
  && install -d -o node -g node /home/node/bflnode
 COPY --from=build /opt/bflnode /opt/bflnode
 ENV PATH=/opt/bflnode/bin:$PATH BFLNODE_HOME=/home/node/bflnode PYTHONDONTWRITEBYTECODE=1

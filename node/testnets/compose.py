@@ -41,7 +41,10 @@ def write_compose_file(testnet: Testnet) -> Path:
     """Write it into the testnet's folder."""
     project = "".join(letter if letter.isascii() and letter.isalnum() else "-" for letter in testnet.directory.name)
     head = TEMPLATE.format(project=f"bflnode-{project}".lower(), user=f"{os.getuid()}:{os.getgid()}")
-    services = [SERVICE.format(name=name, volume=json.dumps(f"./{name}:/home/node/bflnode")) for name in testnet.nodes]
+    services = [
+        SERVICE.format(name=json.dumps(name), volume=json.dumps(f"./{name}:/home/node/bflnode"))
+        for name in testnet.nodes
+    ]
     path = testnet.directory / FILE
     path.write_text(head + "".join(services), encoding="utf-8")
     return path

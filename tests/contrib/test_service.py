@@ -43,9 +43,9 @@ def test_systemd_accepts_the_unit_and_finds_it_hardened(tmp_path: Path, name: st
 
 
 def test_a_compose_file_has_each_home_in_a_container(tmp_path: Path) -> None:
-    text = write_compose_file(Testnet(tmp_path, TestnetOptions(), ("node0", "node1"))).read_text(encoding="utf-8")
+    text = write_compose_file(Testnet(tmp_path, TestnetOptions(), ("node0", "101"))).read_text(encoding="utf-8")
     assert text.count("<<: *node") == 2
-    assert '  node1:\n    <<: *node\n    volumes: ["./node1:/home/node/bflnode"]\n' in text
+    assert '  "101":\n    <<: *node\n    volumes: ["./101:/home/node/bflnode"]\n' in text
 
 
 def test_a_node_is_process_one_on_a_read_only_disk_and_ends_by_a_signal(tmp_path: Path) -> None:

@@ -28,6 +28,7 @@ from bflnode.storage.errors import StorageError, disk_errors
 
 from .exception_groups import first_leaf as first_leaf  # as released, importable from here
 from .logs import set_up_logging
+from .stop_signals import stop_signals
 
 _log = logging.getLogger(__name__)
 
@@ -47,13 +48,13 @@ class Started:
 
 
 async def run_node(home: Home, configuration: Configuration, announce: Callable[[Started], None]) -> None:
-    """Run a node until SIGINT or SIGTERM.
+    """Run a node until SIGINT, SIGTERM or SIGHUP.
 
     Raises:
         HomeError, StorageError, TransportError: it can't start, or the disk failed.
     """
     # From the very start: a signal that comes while the node opens ends it cleanly once it is up.
-    with trio.open_signal_receiver(signal.SIGINT, signal.SIGTERM) as signals:
+    with trio.open_signal_receiver(*stop_signals()) as signals:
         if configuration.sync.state_sync and not await _unless_stopped(signals, sync_state(home, configuration)):
             return
         async with open_node(home, configuration) as node, trio.open_nursery() as nursery:

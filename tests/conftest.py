@@ -17,6 +17,9 @@ from tests.installation import Installation, build_wheel, install_wheel
 
 pytest_plugins = ["tests.required_tools"]
 
+if os.environ.get("https_proxy") or os.environ.get("HTTPS_PROXY"):
+    os.environ["BFLNODE_P2P__PROXY"] = "none"  # tests dial made-up peers, which must not reach the machine's proxy
+
 SHORT_NAMES = ("node", "consensus", "fl", "storage")
 
 settings.register_profile(

@@ -1,4 +1,4 @@
-"""Asking a running node: JSON-RPC over HTTP on this machine, and the files of models."""
+"""Asking a running node: JSON-RPC over HTTP or HTTPS, and the files of models."""
 
 import ssl
 from typing import Any, Self
@@ -20,12 +20,26 @@ MAX_SHOWN = 500
 """Characters that a message repeats of an answer."""
 
 
-def _http(timeout: httpx.Timeout, token: str | None = None) -> httpx.Client:
-    # RPC is plain HTTP: a context that trusts nobody spares the 60 ms that loading the system's certificates takes.
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+def _http(url: str, timeout: httpx.Timeout, token: str | None = None) -> httpx.Client:
+    # For plain HTTP, a context that trusts nobody spares the 60 ms that loading the system's certificates takes.
+    is_tls = url.lower().startswith("https:")
+    context = ssl.create_default_context() if is_tls else ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     # Loopback traffic must not go through a proxy that the environment names.
     headers = {} if token is None else {"authorization": f"Bearer {token}"}
     return httpx.Client(timeout=timeout, verify=context, trust_env=False, headers=headers)
+
+
+def _unreachable(url: str, error: Exception, advice: str) -> UnreachableError:
+    if "CERTIFICATE_VERIFY_FAILED" in str(error):
+        advice = "use the host name in its certificate, and set SSL_CERT_FILE if a private authority issued it"
+    return UnreachableError(f"the node at {url} cannot be reached ({error}): {advice}")
+
+
+def _with_final_slash(response: httpx.Response) -> str | None:
+    """The URL to use if a reverse proxy redirects `/prefix` to `/prefix/`. No other redirect is followed."""
+    path = f"{response.url.path}/"
+    is_wanted = response.next_request is not None and response.next_request.url.path == path
+    return str(response.url.copy_with(path=path)) if is_wanted and not path.endswith(("//", "/model/")) else None
 
 
 def fetch_model(url: str, **choice: Any) -> bytes:
@@ -40,11 +54,12 @@ def fetch_model(url: str, **choice: Any) -> bytes:
         InspectionError: it has no such model.
     """
     wanted = httpx.URL(url).copy_merge_params({name: value for name, value in choice.items() if value is not None})
-    wanted = wanted.copy_with(path="/model") if wanted.path == "/" else wanted
+    if wanted.path.endswith("/") or (choice and not wanted.path.endswith("/model")):
+        wanted = wanted.copy_with(path=f"{wanted.path.rstrip('/')}/model")
     content = bytearray()
     try:
         with (
-            _http(httpx.Timeout(TIMEOUT_S, connect=CONNECT_TIMEOUT_S)) as http,
+            _http(url, httpx.Timeout(TIMEOUT_S, connect=CONNECT_TIMEOUT_S)) as http,
             http.stream("GET", wanted) as response,
         ):
             for piece in response.iter_bytes():
@@ -52,7 +67,9 @@ def fetch_model(url: str, **choice: Any) -> bytes:
                 if len(content) > MAX_FILE_SIZE:
                     raise UnreachableError(f"{url} sent more than the maximum model size: is that a bflnode?")
     except (httpx.HTTPError, httpx.InvalidURL) as error:
-        raise UnreachableError(f"the node at {url} cannot be reached ({error}): check that it is running") from error
+        raise _unreachable(url, error, "check that it is running") from error
+    if (corrected := _with_final_slash(response)) is not None:
+        return fetch_model(corrected)
     if response.status_code != httpx.codes.OK:
         said = content[:MAX_SHOWN].decode(errors="replace").strip()
         if response.status_code in (httpx.codes.BAD_REQUEST, httpx.codes.NOT_FOUND) and said:
@@ -67,7 +84,7 @@ class RpcClient(Questions):
     def __init__(self, url: str, token: str | None = None) -> None:
         """Prepare to ask the node at `url`, with its home's token to change it from afar; nothing is sent yet."""
         self._url = url
-        self._http = _http(httpx.Timeout(TIMEOUT_S, connect=CONNECT_TIMEOUT_S), token)
+        self._http = _http(url, httpx.Timeout(TIMEOUT_S, connect=CONNECT_TIMEOUT_S), token)
 
     def call(self, method: str, *, timeout_s: float | None = TIMEOUT_S, **params: Any) -> Any:
         """Ask a method.
@@ -85,15 +102,16 @@ class RpcClient(Questions):
         timeout = httpx.Timeout(timeout_s, connect=CONNECT_TIMEOUT_S)
         try:
             response = self._http.post(self._url, json=request, timeout=timeout)
+            if (corrected := _with_final_slash(response)) is not None:
+                self._url = corrected
+                response = self._http.post(self._url, json=request, timeout=timeout)
             answer = response.json() if response.status_code == httpx.codes.OK else None
         except httpx.TimeoutException as error:
             raise UnreachableError(
                 f"the node at {self._url} did not answer in time: it may be busy, look at its log"
             ) from error
         except (httpx.HTTPError, ValueError, RecursionError) as error:
-            raise UnreachableError(
-                f"the node at {self._url} cannot be reached ({error}): check that it is running with `bflnode status`"
-            ) from error
+            raise _unreachable(self._url, error, "check that it is running with `bflnode status`") from error
         match answer:
             case {"error": {"code": int(code), "message": str(message), **details}}:
                 raise RpcError(code, message, details.get("data"))

@@ -3,7 +3,7 @@
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 
-from bflnode.consensus.block import Block, BlockCommit
+from bflnode.consensus.block import Block, BlockCommit, ProposalMessage, Vote
 from bflnode.consensus.transaction import Evidence
 from bflnode.consensus.types import AccountId
 from bflnode.node.p2p.network import PeerId
@@ -21,6 +21,7 @@ class Outlets:
         decided: called after each block with the block and its commit.
         accuse: called with the proof that a validator signed two different messages for one slot.
         now_ms: wall clock, milliseconds since the epoch.
+        verified: called with each new proposal or vote whose signatures are valid, and the peer that sent it.
     """
 
     push: Callable[[PeerId, str, bytes], bool]
@@ -30,3 +31,4 @@ class Outlets:
     decided: Callable[[Block, BlockCommit], None]
     accuse: Callable[[Evidence], None]
     now_ms: Callable[[], int]
+    verified: Callable[[ProposalMessage | Vote, PeerId], None] = lambda _message, _sender: None

@@ -194,6 +194,7 @@ class AgreementDriver:
         self.gathering = Gathering()
         self.decided_s = trio.current_time() - start.passed_ms / 1000
         self.heard_s: dict[AccountId, float] = {}
+        self._relayed_at_height: dict[AccountId, int] = {}
         self.clock_distances_ms: dict[AccountId, int] = {}
         self._reception = Reception[PeerId](
             chain.genesis.chain_id,
@@ -210,6 +211,12 @@ class AgreementDriver:
     def machine(self) -> Machine:
         """The machine of the current height, to look at."""
         return self._machine
+
+    @property
+    def relayed_validators(self) -> frozenset[AccountId]:
+        """Validators that were heard without a direct connection, at this height or the one before."""
+        oldest = self._machine.height - 1
+        return frozenset(account for account, height in self._relayed_at_height.items() if height >= oldest)
 
     def leader_accounts(self, rounds: int) -> tuple[AccountId, ...]:
         """Who leads the next rounds of the current height: where a waiting transaction should go."""
@@ -276,7 +283,7 @@ class AgreementDriver:
             self.silence = why_silent(self._wal, height, self._last_signed, is_absent=is_absent)
         if self.silence is not None and not was_silent:
             _log.warning("height %d: not voting, because %s", height, self.silence)
-        for known in (self.heard_s, self.clock_distances_ms):
+        for known in (self.heard_s, self.clock_distances_ms, self._relayed_at_height):
             for account in [account for account in known if account not in validators]:
                 del known[account]
         return Machine(
@@ -357,11 +364,14 @@ class AgreementDriver:
         received = self._reception.receive(message, sender)
         if received is None:
             return
+        self._outlets.verified(message, sender)
         if isinstance(received, VoteReceived):
             received = replace(received, sender=self._outlets.peers().get(sender))
         signer = message.validator if isinstance(message, Vote) else message.proposal.proposer
         if signer != self._account:
             self.heard_s[signer] = trio.current_time()
+            if signer not in self._outlets.peers().values():
+                self._relayed_at_height[signer] = self._machine.height
         if isinstance(received, LatePrecommit):
             self._accuse(*received.evidence)
             self._chain.extend_commit(self._reception.decided.commit)
@@ -490,7 +500,8 @@ class AgreementDriver:
     async def _sleep_timeout(self, timeout: Timeout, duration_ms: int) -> None:
         await trio.sleep(SHARE_FOR_GONE * duration_ms / 1000)
         connected = (self._account, *self._outlets.peers().values())
-        if not is_in_vain(timeout, self._machine.leader, connected, current_validators(self._chain.tree)):
+        leader, validators = self._machine.leader, current_validators(self._chain.tree)
+        if leader in self.relayed_validators or not is_in_vain(timeout, leader, connected, validators):
             await trio.sleep((1 - SHARE_FOR_GONE) * duration_ms / 1000)
         await self._send.send(timeout)
 

@@ -26,6 +26,7 @@ from bflnode.node.p2p.messages import (
 from bflnode.node.p2p.network import Network, PeerId, TransportError
 from bflnode.node.p2p.peers import Peers
 from bflnode.node.p2p.rate_limits import Rate, RateLimits
+from bflnode.node.p2p.relays import Relays
 from bflnode.storage.failpoints import Operation, after, before
 
 from .driver import AgreementDriver
@@ -63,6 +64,7 @@ class TransactionRelay:
         mempool: where transactions wait.
         agreement: knows who leads.
         turn_s: how long a leader may take to propose.
+        relays: reach the leaders that are not connected; by default there are none.
     """
 
     def __init__(
@@ -73,10 +75,12 @@ class TransactionRelay:
         mempool: Mempool,
         agreement: AgreementDriver,
         turn_s: float = 0.0,
+        relays: Relays | None = None,
     ) -> None:
         self._chain_id = chain_id
         self._network = network
         self._peers = peers
+        self._relays = relays or Relays(network, peers, tuple, lambda _account: False)
         self._mempool = mempool
         self._agreement = agreement
         self._stale_s = max(STALE_S, STALE_TURNS * turn_s)
@@ -93,8 +97,8 @@ class TransactionRelay:
             return
         data = Batch((transaction,)).to_bytes()
         before(Operation.TRANSACTION_SEND)
-        for account in self._agreement.leader_accounts(LEADERS):
-            self._push_to(account, data)
+        for peer in self._relays.next_hops(self._agreement.leader_accounts(LEADERS)):
+            self._network.push(peer, TRANSACTIONS, data)
         after(Operation.TRANSACTION_SEND)
 
     def introduce(self, peer: PeerId) -> None:
@@ -183,19 +187,16 @@ class TransactionRelay:
             await trio.sleep(self._stale_s / 2)
             async with trio.open_nursery() as nursery:
                 for transaction in self._mempool.offered():
-                    for account in self._agreement.leader_accounts(LEADERS):
-                        nursery.start_soon(self._offer_to, account, transaction)
+                    for peer in self._relays.next_hops(self._agreement.leader_accounts(LEADERS)):
+                        nursery.start_soon(self._offer_to, peer, transaction)
 
-    async def _offer_to(self, account: AccountId, transaction: Transaction) -> None:
-        peer = self._peers.of_account(account)
-        if peer is None:
-            return
+    async def _offer_to(self, peer: PeerId, transaction: Transaction) -> None:
         try:
             await self._network.request(
-                peer.id, UPGRADES, transaction.encoded, timeout_s=OFFER_TIMEOUT_S, max_response_bytes=0
+                peer, UPGRADES, transaction.encoded, timeout_s=OFFER_TIMEOUT_S, max_response_bytes=0
             )
         except TransportError as error:
-            _log.debug("%s rejected %s: %s", peer.id, transaction.kind.name, error)
+            _log.debug("%s rejected %s: %s", peer, transaction.kind.name, error)
 
     async def _pass_on(self) -> None:
         while True:
@@ -214,11 +215,6 @@ class TransactionRelay:
     def _push_to_all(self, data: bytes) -> None:
         for peer in self._peers.ids():
             self._network.push(peer, TRANSACTIONS, data)
-
-    def _push_to(self, account: AccountId, data: bytes) -> None:
-        peer = self._peers.of_account(account)
-        if peer is not None:
-            self._network.push(peer.id, TRANSACTIONS, data)
 
 
 def _is_passed_on(transaction: Transaction) -> bool:

@@ -23,6 +23,7 @@ from bflnode.consensus.keys import account_text, parse_account
 from bflnode.storage.durable import write_durably
 
 from .home import Home, HomeError, expanded
+from .proxy import DISABLED, HOST, parse_proxy
 from .toml_file import MAX_SHOWN as MAX_NAME_SHOWN  # noqa: F401 - as released, importable from here
 from .toml_file import Table, first_fault, parse_table, read_bytes
 
@@ -32,6 +33,18 @@ Port = Annotated[int, Field(ge=0, le=65_535)]
 def _checked_account(text: str) -> str:
     """An account as people write it, with its checksum."""
     return account_text(parse_account(text))
+
+
+def _checked_proxy(text: str) -> str:
+    if text not in ("", DISABLED):
+        parse_proxy(text)
+    return text
+
+
+def _checked_host_name(text: str) -> str:
+    if not HOST.fullmatch(text) or ":" in text:
+        raise ValueError('expected a host name without scheme, port or path, such as "node.example.org"')
+    return text.lower().rstrip(".")
 
 
 class _Section(Table):
@@ -56,6 +69,10 @@ class PeerToPeer(_Section):
     max_peers: Annotated[int, Field(ge=1, le=256)] = 64
     max_connections_per_address: Annotated[int, Field(ge=1, le=1024)] = 64
     """Inbound connections of one IP address; the machines of an organisation may share one."""
+    proxy: Annotated[str, AfterValidator(_checked_proxy), Field(repr=False)] = ""
+    """URL of the HTTP proxy for dialling peers. If empty, HTTPS_PROXY is the fallback; "none" ignores that too."""
+    no_proxy: tuple[str, ...] = ()
+    """Domains, addresses and CIDR ranges that are always dialled directly, in addition to NO_PROXY."""
 
 
 class RemoteProcedureCalls(_Section):
@@ -63,6 +80,8 @@ class RemoteProcedureCalls(_Section):
 
     host: str = "127.0.0.1"
     port: Port = 26657
+    host_names: tuple[Annotated[str, AfterValidator(_checked_host_name)], ...] = ()
+    """DNS names that are accepted in the Host header, besides localhost and IP addresses."""
 
 
 class Signing(_Section):
@@ -160,6 +179,7 @@ class Configuration(Table, BaseSettings):
         extra="forbid",
         frozen=True,
         nested_model_default_partial_update=True,
+        hide_input_in_errors=True,  # a traceback must not show the proxy's password
     )
 
     name: str = "node"
@@ -222,7 +242,7 @@ def change_settings(home: Home, changes: Mapping[str, Mapping[str, Any]]) -> Non
     settings = parse_table(read_bytes(file, "node"), file, "node")
     for section, values in changes.items():
         settings[section] = {**settings.get(section, {}), **values}
-    write_durably(file, tomli_w.dumps(settings).encode())
+    write_durably(file, tomli_w.dumps(settings).encode(), mode=file.stat().st_mode & 0o777)  # it may hold a password
 
 
 def shard_path(home: Home, configuration: Configuration) -> Path:

@@ -6,26 +6,19 @@ its own. What a person sees of it is `commands.doctor`'s business.
 """
 
 import errno
-import resource
 import secrets
-import shutil
 import socket
-from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
-from enum import StrEnum
+from collections.abc import Sequence
+from dataclasses import replace
 from importlib.metadata import version
 
 import trio
 
-from bflnode.consensus.genesis import Genesis
 from bflnode.consensus.rejection import Rejection
-from bflnode.consensus.types import AccountId
 from bflnode.node.api import chain_types
 from bflnode.node.clock import now_ms
 from bflnode.node.config.home import Home
-from bflnode.node.config.settings import Configuration, load_configuration, shard_path
-from bflnode.node.keys.private_files import is_open_to_all
-from bflnode.node.keys.signer_messages import SignerError
+from bflnode.node.config.settings import load_configuration
 from bflnode.node.p2p.about import chain_fault, genesis_digests, oldest_protocol, version_fault
 from bflnode.node.p2p.addresses import host_and_port, is_loopback, is_wildcard, parse_address
 from bflnode.node.p2p.hosts import source_of
@@ -51,9 +44,22 @@ from bflnode.node.p2p.network import (
 )
 from bflnode.node.p2p.network_key import load_network_key
 from bflnode.node.p2p.peer_identity import peer_id_text
-from bflnode.node.runtime.health import NEARLY_FULL_BYTES, Cause
+from bflnode.node.p2p.tunnel import ProxyError, open_tunnel
+from bflnode.node.runtime.health import Cause
+from bflnode.node.sync.peer_access import NOT_A_MEMBER
 
-from .data_faults import data_faults
+from .checks import THIS_NODE as THIS_NODE
+from .checks import Check as Check
+from .checks import CheckResult as CheckResult
+from .checks import Patient as Patient
+from .checks import failed, ok, warning
+from .machine import FILES_BESIDE_CONNECTIONS as FILES_BESIDE_CONNECTIONS
+from .machine import FREE_DISK_FAILED_BYTES as FREE_DISK_FAILED_BYTES
+from .machine import FREE_DISK_WARNING_BYTES as FREE_DISK_WARNING_BYTES
+from .machine import machine_checks
+from .machine import private_data_check as private_data_check
+
+Verdict = CheckResult  # as released, importable from here
 
 CONNECT_TIMEOUT_S = 5.0
 """For TCP: a host that is there answers in a fraction of a second; a firewall that drops packets never does."""
@@ -69,74 +75,9 @@ MAX_TARGETS = 16
 CLOCK_WARNING_MS = 1_000
 """Clocks that NTP keeps differ by some milliseconds."""
 
-FREE_DISK_WARNING_BYTES = 2 * 1024**3
-"""A gigabyte is a few rounds of large models."""
-
-FREE_DISK_FAILED_BYTES = NEARLY_FULL_BYTES
-
-FILES_BESIDE_CONNECTIONS = 256
-"""Files that a node has open beside its connections: LevelDB's tables, logs, the trainer's."""
-
+PROXY_HINT = "; if this site must use an HTTP proxy, set p2p.proxy"
 
 STOP_COPY = "find the other machine that runs with a copy of this key and stop it: the two would double-sign"
-
-
-class CheckResult(StrEnum):
-    """How a check ended."""
-
-    OK = "ok"
-    WARNING = "warning"
-    FAILED = "failed"
-
-
-Verdict = CheckResult  # as released, importable from here
-
-
-@dataclass(frozen=True, slots=True)
-class Check:
-    """One thing that was looked at.
-
-    Attributes:
-        name: what was looked at: a stable word.
-        subject: of whom; "this node", an address, or who can end what the node finds wrong with itself.
-        verdict: how it ended.
-        text: what was found.
-        advice: what to do; empty where nothing has to be done.
-    """
-
-    name: str
-    subject: str
-    verdict: CheckResult
-    text: str
-    advice: str = ""
-
-
-THIS_NODE = "this node"
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Patient:
-    """The node that is looked at.
-
-    Attributes:
-        about: what it would say of itself.
-        account: its account.
-        peer_seed: seed of its libp2p identity.
-        network_key: of its private network, if it is in one.
-        running: what `net_info` of the running node says; None where it is stopped.
-        findings: what the running node finds wrong with itself: the `findings` of `health`; None where it isn't known.
-    """
-
-    home: Home
-    configuration: Configuration
-    genesis: Genesis
-    about: About
-    account: AccountId
-    peer_id: PeerId
-    peer_seed: bytes
-    network_key: str | None
-    running: chain_types.Network | None
-    findings: Sequence[chain_types.Finding] | None = None
 
 
 def patient_of(
@@ -180,18 +121,6 @@ def patient_of(
     )
 
 
-def _ok(name: str, subject: str, text: str) -> Check:
-    return Check(name, subject, CheckResult.OK, text)
-
-
-def _warning(name: str, subject: str, text: str, advice: str) -> Check:
-    return Check(name, subject, CheckResult.WARNING, text, advice)
-
-
-def _failed(name: str, subject: str, text: str, advice: str) -> Check:
-    return Check(name, subject, CheckResult.FAILED, text, advice)
-
-
 async def examine(patient: Patient, addresses: Sequence[str]) -> list[Check]:
     """Make all checks.
 
@@ -201,10 +130,16 @@ async def examine(patient: Patient, addresses: Sequence[str]) -> list[Check]:
     """
     p2p = patient.configuration.p2p
     targets = tuple(dict.fromkeys(addresses or (*p2p.persistent_peers, *p2p.bootstrap)))[:MAX_TARGETS]
-    checks = [*_machine_checks(patient), *_listening_checks(patient, targets)]
+    checks = [*machine_checks(patient), *_listening_checks(patient, targets)]
     identity = secrets.token_bytes(32) if patient.running is not None else patient.peer_seed
     config = NetworkConfig(
-        identity_seed=identity, listen=(), topics=(), pushes=(), requests=(ABOUT,), network_key=patient.network_key
+        identity_seed=identity,
+        listen=(),
+        topics=(),
+        pushes=(),
+        requests=(ABOUT,),
+        network_key=patient.network_key,
+        proxy=patient.proxy,
     )
     async with open_network(config, _Visitor(patient.about)) as network:
         if patient.running is not None:
@@ -249,79 +184,32 @@ class _Visitor:
 # This machine
 
 
-def _machine_checks(patient: Patient) -> list[Check]:
-    state = "runs" if patient.running is not None else "is stopped: doctor dials its peers with the node's identity"
-    return [
-        _ok("node", THIS_NODE, f"it {state}"),
-        _files_check(patient.configuration),
-        _disk_check(patient.home),
-        private_data_check(patient.home, patient.configuration),
-        *(_warning(fault.kind, THIS_NODE, fault.text, fault.advice) for fault in data_faults(patient.home)),
-        *(_signer_checks(patient.home) if patient.running is None else ()),
-    ]
-
-
-def _signer_checks(home: Home) -> Iterator[Check]:
-    """Whether a stopped node would find its signer, where it has one; a running one says it itself."""
-    key = home.load_remote_key()
-    if key is None:
-        return
-    try:
-        key.look()
-        yield _ok("signer", THIS_NODE, f"its signer answers at {key.path}")
-    except SignerError as error:
-        text, _, advice = str(error).rpartition(": ")
-        yield _failed("signer", THIS_NODE, text, advice)
-
-
-def _files_check(configuration: Configuration) -> Check:
-    """Whether the system lets the node open as many files as it may have connections."""
-    allowed, most = resource.getrlimit(resource.RLIMIT_NOFILE)
-    wanted = 2 * configuration.p2p.max_peers + FILES_BESIDE_CONNECTIONS
-    if allowed == resource.RLIM_INFINITY or allowed >= wanted:
-        return _ok("open-files", THIS_NODE, f"the open file limit is {allowed}, and {wanted} are enough")
-    advice = f"`ulimit -n {wanted}` before starting it (the limit of this user is {most}), or lower p2p.max_peers"
-    return _failed("open-files", THIS_NODE, f"only {allowed} files may be open, but the node may need {wanted}", advice)
-
-
-def _disk_check(home: Home) -> Check:
-    free = shutil.disk_usage(home.root).free
-    text = f"{free / 1e9:.1f} GB are free on the disk of {home.root}"
-    if free < FREE_DISK_FAILED_BYTES:
-        return _failed(
-            "disk",
-            THIS_NODE,
-            text,
-            "free disk space, for instance with `bflnode chain prune`: a node that cannot write stops",
-        )
-    if free < FREE_DISK_WARNING_BYTES:
-        return _warning("disk", THIS_NODE, text, "free disk space, or set storage.blob_quota")
-    return _ok("disk", THIS_NODE, text)
-
-
 def _listening_checks(patient: Patient, targets: Sequence[str]) -> list[Check]:
     p2p = patient.configuration.p2p
     checks = []
     remote = [address for address in targets if not _is_loopback_address(address)]
-    if is_loopback(p2p.host) and not p2p.external_host and remote:
+    is_outbound_only = is_loopback(p2p.host) and not p2p.external_host and remote
+    if is_outbound_only and (patient.proxy or (patient.running and patient.running["peers"])):
+        checks.append(ok("listening", THIS_NODE, f"on {p2p.host} only: it takes part through outbound connections"))
+    elif is_outbound_only:
         text = f"it listens on {p2p.host} only, but has peers elsewhere ({remote[0]}): they cannot dial it"
         checks.append(
-            _warning("listening", THIS_NODE, text, 'set p2p.host = "0.0.0.0", and p2p.external_host behind NAT')
+            warning("listening", THIS_NODE, text, 'set p2p.host = "0.0.0.0", and p2p.external_host behind NAT')
         )
     elif is_wildcard(p2p.host) and not p2p.external_host:
         text = f"it listens on all addresses ({p2p.host}) and advertises those of its network interfaces"
-        checks.append(_ok("listening", THIS_NODE, f"{text}; behind NAT set p2p.external_host"))
+        checks.append(ok("listening", THIS_NODE, f"{text}; behind NAT set p2p.external_host"))
     else:
         # A running node may have been given another port; where it really is, its own-port check says.
         where = f"on {p2p.host}" + (f", port {p2p.port}" if patient.running is None else "")
-        checks.append(_ok("listening", THIS_NODE, where))
+        checks.append(ok("listening", THIS_NODE, where))
     if patient.running is None and p2p.port:
         try:
             check_port_is_free(p2p.host, p2p.port)
-            checks.append(_ok("port", THIS_NODE, f"port {p2p.port} is available"))
+            checks.append(ok("port", THIS_NODE, f"port {p2p.port} is available"))
         except OSError as error:
             advice = "stop the other program, or choose another p2p.port"
-            checks.append(_failed("port", THIS_NODE, f"port {p2p.port} on {p2p.host}: {error.strerror}", advice))
+            checks.append(failed("port", THIS_NODE, f"port {p2p.port} on {p2p.host}: {error.strerror}", advice))
     return checks
 
 
@@ -340,14 +228,14 @@ async def _own_port_checks(patient: Patient, network: Network) -> list[Check]:
         name = "own-port"
         try:
             await network.dial(address)
-            checks.append(_ok(name, THIS_NODE, f"it answers at {address}"))
+            checks.append(ok(name, THIS_NODE, f"it answers at {address}"))
         except TransportError as error:
             advice = (
                 "a router without NAT loopback can cause a false alarm: try it from another machine; otherwise open "
                 "the port, or correct p2p.external_host"
             )
             is_external = bool(patient.configuration.p2p.external_host)
-            make = _warning if is_external else _failed
+            make = warning if is_external else failed
             checks.append(make(name, THIS_NODE, f"it cannot be dialled at {address}: {error}", advice))
     return checks
 
@@ -362,7 +250,7 @@ async def examine_peer(patient: Patient, network: Network, address: str) -> list
         host, port = host_and_port(address)
     except TransportError as error:
         return [
-            _failed("address", address, str(error), "ask its operator for the listening address in `bflnode status`")
+            failed("address", address, str(error), "ask its operator for the listening address in `bflnode status`")
         ]
     if peer == patient.peer_id:
         return [await _own_address_check(patient, host, port, address)]
@@ -376,7 +264,7 @@ async def examine_peer(patient: Patient, network: Network, address: str) -> list
 
 def _bans_here(patient: Patient, address: str, *targets: str) -> list[Check]:
     return [
-        _failed(
+        failed(
             "banned-here",
             address,
             f"this node has banned it: {ban['reason'] or 'no reason given'}",
@@ -391,12 +279,32 @@ async def _own_address_check(patient: Patient, host: str, port: int, address: st
     """This node's own peer id: a slip, or a copy of this home that runs while this one is stopped."""
     found = [] if patient.running is not None else await _reach(patient, host, port, address)
     if not any(check.name == "network-key" and check.verdict is CheckResult.OK for check in found):
-        return _failed("address", address, "that is this node itself", "name another node")
+        return failed("address", address, "that is this node itself", "name another node")
     text = "a node answers there under this node's own peer id, although this node is stopped"
-    return _failed("key", address, text, STOP_COPY)
+    return failed("key", address, text, STOP_COPY)
 
 
 async def _reach(patient: Patient, host: str, port: int, address: str) -> list[Check]:
+    """Connect as the node does: directly, through the proxy, or through the proxy after a direct attempt."""
+    proxy = patient.proxy
+    if proxy is None or not proxy.applies_to(host, port):
+        return await _reach_directly(patient, host, port, address)
+    direct = await _reach_directly(patient, host, port, address) if proxy.is_fallback else []
+    if any(check.name in ("network-key", "handshake", "banned-here") for check in direct):
+        return direct
+    try:
+        stream = await open_tunnel(proxy, host, port)
+    except ProxyError as error:
+        return [*direct, failed("proxy", address, error.text, error.advice)]
+    async with stream:
+        greeting = await hear_greeting(stream, patient.network_key, GREETING_TIMEOUT_S)
+    check = _greeting_check(patient, address, greeting)
+    if check.name == "handshake":
+        check = replace(check, advice=f"{check.advice}; or the proxy allows only TLS: have it exempt this peer")
+    return [ok("proxy", address, f"the proxy {proxy} connects to port {port}"), check]
+
+
+async def _reach_directly(patient: Patient, host: str, port: int, address: str) -> list[Check]:
     """DNS, TCP and the private network's key."""
     try:
         family = FAMILIES.get(address.split("/")[1], socket.AF_UNSPEC)
@@ -404,9 +312,9 @@ async def _reach(patient: Patient, host: str, port: int, address: str) -> list[C
     except OSError as error:
         text = f"the name {host} cannot be resolved: {error.strerror or error}"
         advice = "check the name, and this machine's DNS; container names resolve only inside their own network"
-        return [_failed("dns", address, text, advice)]
+        return [failed("dns", address, text, advice + PROXY_HINT)]
     resolved = str(found[0][4][0])
-    checks = [] if resolved == host else [_ok("dns", address, f"{host} is {resolved}")]
+    checks = [] if resolved == host else [ok("dns", address, f"{host} is {resolved}")]
     if checks:
         checks += _bans_here(patient, address, source_of(resolved))
     try:
@@ -414,12 +322,12 @@ async def _reach(patient: Patient, host: str, port: int, address: str) -> list[C
             stream = await trio.open_tcp_stream(host, port)
     except trio.TooSlowError:
         advice = "the machine is off or unreachable, or a firewall drops incoming packets: open the port there"
-        return [*checks, _failed("tcp", address, f"no answer in {CONNECT_TIMEOUT_S:g} s", advice)]
+        return [*checks, failed("tcp", address, f"no answer in {CONNECT_TIMEOUT_S:g} s", advice + PROXY_HINT)]
     except OSError as error:
         return [*checks, _unreachable(address, port, error)]
     async with stream:
         greeting = await hear_greeting(stream, patient.network_key, GREETING_TIMEOUT_S)
-    return [*checks, _ok("tcp", address, f"port {port} is open"), _greeting_check(patient, address, greeting)]
+    return [*checks, ok("tcp", address, f"port {port} is open"), _greeting_check(patient, address, greeting)]
 
 
 def _unreachable(address: str, port: int, error: OSError) -> Check:
@@ -429,10 +337,11 @@ def _unreachable(address: str, port: int, error: OSError) -> Check:
     numbers = {cause.errno for cause in causes if isinstance(cause, OSError)}
     if errno.ECONNREFUSED in numbers:
         advice = "the node is stopped or listens elsewhere: compare with `bflnode status` on that machine"
-        return _failed("tcp", address, f"connection refused: nothing listens on port {port}", advice)
+        return failed("tcp", address, f"connection refused: nothing listens on port {port}", advice)
     if numbers & {errno.EHOSTUNREACH, errno.ENETUNREACH}:
-        return _failed("tcp", address, "there is no route to it", "check the address, and this machine's network")
-    return _failed("tcp", address, f"no connection: {error}", "check the address, and this machine's network")
+        advice = f"check the address, and this machine's network{PROXY_HINT}"
+        return failed("tcp", address, "there is no route to it", advice)
+    return failed("tcp", address, f"no connection: {error}", "check the address, and this machine's network")
 
 
 def _greeting_check(patient: Patient, address: str, greeting: Greeting) -> Check:
@@ -442,23 +351,24 @@ def _greeting_check(patient: Patient, address: str, greeting: Greeting) -> Check
     match greeting:
         case Greeting.OPEN if has_key:
             advice = "give it the pre-shared key (`bflnode init --network-key`), or unset p2p.private_key_file here"
-            return _failed(name, address, "it is in an open network, but this node has a pre-shared key", advice)
+            return failed(name, address, "it is in an open network, but this node has a pre-shared key", advice)
         case Greeting.OPEN:
-            return _ok(name, address, "both are in an open network")
+            return ok(name, address, "both are in an open network")
         case Greeting.SAME_KEY:
-            return _ok(name, address, "both have the same pre-shared key")
+            return ok(name, address, "both have the same pre-shared key")
         case Greeting.CLOSED:
             advice = "it may have banned this machine's address, or have too many connections from it: ask its operator"
-            return _failed("handshake", address, "it closes connections from this machine immediately", advice)
+            return failed("handshake", address, "it closes connections from this machine immediately", advice)
         case Greeting.SILENT:
             text = f"the port is open, but there was no response in {GREETING_TIMEOUT_S:g} s"
-            return _failed("handshake", address, text, "it is not a bflnode, or it hangs: check its log")
+            return failed("handshake", address, text, "it is not a bflnode, or it hangs: check its log")
         case Greeting.OTHER if has_key:
             text = "its pre-shared key differs from this node's, or it is not a bflnode"
-            return _failed(name, address, text, "compare p2p.private_key_file on both nodes")
+            advice = "compare p2p.private_key_file on both nodes; a restored backup may have an outdated key"
+            return failed(name, address, text, advice)
         case Greeting.OTHER:
             text = "it is in a private network, and this node has no pre-shared key; or it is not a bflnode"
-            return _failed(name, address, text, "ask its operator for the key, and set p2p.private_key_file")
+            return failed(name, address, text, "ask its operator for the key, and set p2p.private_key_file")
 
 
 async def _ask(patient: Patient, network: Network, address: str, peer: PeerId) -> list[Check]:
@@ -474,11 +384,11 @@ async def _ask(patient: Patient, network: Network, address: str, peer: PeerId) -
         found = AboutAnswer.from_bytes(answer, max_bytes=MAX_ABOUT_BYTES)
     except UnsupportedProtocolError:
         text = "it does not identify itself: a bflnode that is too old, or other software"
-        return [_failed("version", address, text, "update the other node")]
+        return [failed("version", address, text, "update the other node")]
     except TransportError as error:
         return [await _handshake_failure(network, address, peer, error)]
     except Rejection as rejection:
-        return [_failed("version", address, f"it sent invalid node information: {rejection}", "it is not a bflnode")]
+        return [failed("version", address, f"it sent invalid node information: {rejection}", "it is not a bflnode")]
     return _compare(patient, address, found, (asked_ms + received_ms) // 2)
 
 
@@ -489,11 +399,11 @@ async def _handshake_failure(network: Network, address: str, peer: PeerId, error
     words = network.last_words(peer)
     if words is not None:
         name = "banned-there" if words.startswith("banned") else "refused"
-        return _failed(name, address, f"it refuses this node: {words}", "ask its operator")
+        return failed(name, address, f"it refuses this node: {words}", "ask its operator")
     if "peer id" in str(error).lower():
         text = "the node at this address has a different peer id"
-        return _failed("peer-id", address, text, "copy the address from `bflnode status` on the intended node")
-    return _failed("handshake", address, str(error), "look at its log")
+        return failed("peer-id", address, text, "copy the address from `bflnode status` on the intended node")
+    return failed("handshake", address, str(error), "look at its log")
 
 
 def _compare(patient: Patient, address: str, found: AboutAnswer, clock_ms: int) -> list[Check]:
@@ -501,25 +411,25 @@ def _compare(patient: Patient, address: str, found: AboutAnswer, clock_ms: int) 
     checks = []
     fault = version_fault(ours, theirs)
     if fault is None:
-        checks.append(_ok("version", address, f"protocol {theirs.protocol}, version {theirs.version}"))
+        checks.append(ok("version", address, f"protocol {theirs.protocol}, version {theirs.version}"))
     else:
         text, _, advice = fault.rpartition(": ")
-        checks.append(_failed("version", address, text, advice))
+        checks.append(failed("version", address, text, advice))
     fault = chain_fault(ours, theirs)
     if fault is None:
-        checks.append(_ok("chain", address, f"the same chain, at height {theirs.height}"))
+        checks.append(ok("chain", address, f"the same chain, at height {theirs.height}"))
     else:
         text, _, advice = fault.rpartition(": ")
-        checks.append(_failed("chain", address, text, advice))
+        checks.append(failed("chain", address, text, advice))
     checks.append(_clock_check(patient, address, theirs.time_ms - clock_ms))
     if theirs.peers >= theirs.max_peers:
         text = f"it is full: it has {theirs.peers} peers of at most {theirs.max_peers}"
         checks.append(
-            _warning("full", address, text, "its operator may raise p2p.max_peers, or keep this node as a peer")
+            warning("full", address, text, "its operator may raise p2p.max_peers, or keep this node as a peer")
         )
     if found.is_account_online and patient.running is None:
         text = "this account is online there, although this node is stopped"
-        checks.append(_failed("key", address, text, STOP_COPY))
+        checks.append(failed("key", address, text, STOP_COPY))
     return checks
 
 
@@ -529,10 +439,10 @@ def _clock_check(patient: Patient, address: str, offset_ms: int) -> Check:
     advice = "synchronise both clocks with NTP (`timedatectl status`)"
     if abs(offset_ms) > tolerance_ms:
         tolerated = f"more than the chain tolerates ({tolerance_ms / 1000:g} s)"
-        return _failed("clock", address, f"{text}, {tolerated}: one node rejects the other's blocks", advice)
+        return failed("clock", address, f"{text}, {tolerated}: one node rejects the other's blocks", advice)
     if abs(offset_ms) > CLOCK_WARNING_MS:
-        return _warning("clock", address, text, advice)
-    return _ok("clock", address, "the clocks agree")
+        return warning("clock", address, text, advice)
+    return ok("clock", address, "the clocks agree")
 
 
 # What the running node knows
@@ -545,22 +455,23 @@ def _peer_checks(patient: Patient, targets: Sequence[str]) -> list[Check]:
     connected = {peer["node_id"] for peer in info["peers"]}
     checks = []
     for refusal in info["refusals"]:
-        if refusal["node_id"] not in connected:
+        is_unserved = not refusal["by_us"] and NOT_A_MEMBER in refusal["reason"]
+        if is_unserved or refusal["node_id"] not in connected:
             who = "this node refused it" if refusal["by_us"] else "it refused this node"
             text = f"{who}: {refusal['reason']}"
             is_wanted = any(address.endswith(refusal["node_id"]) for address in targets)
-            make = _warning if refusal["by_us"] and not is_wanted else _failed
+            make = warning if refusal["by_us"] and not is_wanted else failed
             checks.append(
                 make("refused", refusal["node_id"], text, "fix the reported cause; the node retries regularly")
             )
     if connected:
-        checks.append(_ok("peers", THIS_NODE, f"{len(connected)} connected"))
+        checks.append(ok("peers", THIS_NODE, f"{len(connected)} connected"))
     elif targets:
         advice = "see the findings for each peer"
-        checks.append(_failed("peers", THIS_NODE, "no peer is connected", advice))
+        checks.append(failed("peers", THIS_NODE, "no peer is connected", advice))
     else:
         advice = "give it one: `bflnode start --peer MULTIADDR`, p2p.bootstrap, or p2p.mdns on a local network"
-        checks.append(_warning("peers", THIS_NODE, "no peer is connected, and none is configured", advice))
+        checks.append(warning("peers", THIS_NODE, "no peer is connected, and none is configured", advice))
     return checks
 
 
@@ -569,24 +480,12 @@ def _own_checks(patient: Patient) -> list[Check]:
     if patient.findings is None:
         return []
     if not patient.findings:
-        return [_ok("blocks", THIS_NODE, "no block is late, and the node is participating normally")]
+        return [ok("blocks", THIS_NODE, "no block is late, and the node is participating normally")]
     checks = []
     for finding in patient.findings:
         if finding["cause"] in (Cause.NO_PEERS, Cause.DISK):
             continue
-        make = _warning if finding["cause"] == Cause.SYNCING else _failed
+        make = warning if finding["cause"] == Cause.SYNCING else failed
         advice = "; ".join(filter(None, (finding["remedy"], finding["goes_on"])))
         checks.append(make(finding["cause"], finding["whose"], finding["text"], advice))
     return checks
-
-
-def private_data_check(home: Home, configuration: Configuration) -> Check:
-    """Whether other users of this machine can read keys, data or models; the own data may be outside the home."""
-    private = dict.fromkeys((*home.private, shard_path(home, configuration)))
-    found = " ".join(str(path) for path in private if is_open_to_all(path))
-    if not found:
-        return Check(
-            "private-files", THIS_NODE, CheckResult.OK, "only this user, or a group, can read its data and keys"
-        )
-    text = f"every user of this machine can read {found}"
-    return Check("private-files", THIS_NODE, CheckResult.WARNING, text, f"`chmod go= {found}`")

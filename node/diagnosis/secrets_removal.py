@@ -13,10 +13,12 @@ from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
 from pathlib import Path
 from typing import Any
+from urllib.parse import unquote_to_bytes
 
 from bflnode.consensus.keys import account_text
 from bflnode.fl.text_file import TextFileError, decode, parse_toml_text, read_text
 from bflnode.node.config.home import Home, HomeError, expanded
+from bflnode.node.config.proxy import VARIABLES, split_credentials
 from bflnode.node.config.toml_file import MAX_FILE_BYTES
 
 REMOVED = "[removed]"
@@ -63,11 +65,19 @@ class Secrets:
 def without_secrets(settings: Any) -> Any:
     """Settings in which everything is replaced that is named like a secret."""
     if isinstance(settings, Mapping):
-        return {
-            name: REMOVED if SECRET_NAME.search(str(name)) and value else without_secrets(value)
-            for name, value in settings.items()
-        }
+        return {name: _shown_setting(str(name), value) for name, value in settings.items()}
     return [without_secrets(value) for value in settings] if isinstance(settings, list | tuple) else settings
+
+
+def _shown_setting(name: str, value: Any) -> Any:
+    if credentials := _proxy_credentials(name, value):
+        return value.replace(f"{credentials}@", f"{REMOVED}@")
+    return REMOVED if SECRET_NAME.search(name) and value else without_secrets(value)
+
+
+def _proxy_credentials(name: str, value: Any) -> str:
+    """The `user:password` in a setting or variable that names a proxy, or empty."""
+    return split_credentials(value)[0] if isinstance(value, str) and name.lower().endswith("proxy") else ""
 
 
 def _secrets(home: Home) -> Iterator[bytes]:
@@ -80,7 +90,7 @@ def _secrets(home: Home) -> Iterator[bytes]:
         # Where it can't be read, nobody has read secrets from it either.
         with suppress(tomllib.TOMLDecodeError, TextFileError, RecursionError):
             yield from _named(parse_toml_text(read_text(home.configuration_file, MAX_FILE_BYTES)))
-    named = {name: value for name, value in os.environ.items() if name.startswith(ENVIRONMENT_PREFIX)}
+    named = {name: value for name, value in os.environ.items() if name.startswith((ENVIRONMENT_PREFIX, *VARIABLES))}
     yield from _named(named)
 
 
@@ -89,6 +99,9 @@ def _named(settings: Mapping[str, Any]) -> Iterator[bytes]:
     for name, value in settings.items():
         if isinstance(value, Mapping):
             yield from _named(value)
+        elif credentials := _proxy_credentials(name, value):
+            for secret in (credentials, credentials.partition(":")[2]):
+                yield from (secret.encode(), unquote_to_bytes(secret))
         elif isinstance(value, str) and SECRET_NAME.search(name):
             yield value.encode()
             with suppress(HomeError):  # `~name` of nobody: no file, or no path at all

@@ -204,6 +204,7 @@ class RepairedPubsub(Pubsub):
         self.counter = time.time_ns()
         self._deliver = deliver
         self._admit = admit
+        self.is_served: Callable[[ID], bool] = lambda _peer: True
         self._complain = host.complain
         self._write_locks: dict[INetStream, trio.Lock] = {}
 
@@ -259,7 +260,9 @@ class RepairedPubsub(Pubsub):
             self._complain(msg_forwarder, f"malformed gossip: {type(error).__name__}")
 
     async def write_msg(self, stream: INetStream, rpc_msg: rpc_pb2.RPC) -> bool:
-        """Write one RPC, alone on its stream [3], without the address record [23]."""
+        """Write one RPC, alone on its stream [3], without the address record [23]. Only served peers get messages."""
+        if rpc_msg.publish and not self.is_served(stream.muxed_conn.peer_id):
+            return True
         rpc_msg.ClearField("senderRecord")
         lock = self._write_locks.setdefault(stream, trio.Lock())
         try:

@@ -39,6 +39,8 @@ from libp2p.tools.anyio_service.api import AsyncFn, InternalManagerAPI, ManagerA
 from libp2p.tools.anyio_service.stats import Stats, TaskStats
 from multiaddr import Multiaddr
 
+from bflnode.node.config.proxy import Proxy
+
 from .failures import LIBRARY_FAILURES
 from .gate import Gate
 from .libp2p_connections import RepairedSwarm
@@ -357,6 +359,7 @@ class HostSettings:
         gate: which inbound connections are taken.
         network_key: 64 hexadecimal digits that all nodes of a private network share; None for an open one.
         memory: what all connections hold together; None for no bound.
+        proxy: the HTTP proxy for outbound connections, if any.
     """
 
     identity_seed: bytes
@@ -364,6 +367,7 @@ class HostSettings:
     gate: Gate
     network_key: str | None = None
     memory: ConnectionMemory | None = None
+    proxy: Proxy | None = None
 
 
 def build_host(settings: HostSettings, complain: Complaint) -> GuardedHost:
@@ -393,7 +397,7 @@ def build_host(settings: HostSettings, complain: Complaint) -> GuardedHost:
         peer,
         peerstore,
         upgrader,
-        transports=[RepairedTCP(settings.gate.is_banned)],
+        transports=[RepairedTCP(settings.gate.is_banned, settings.proxy)],
         retry_config=RetryConfig(max_retries=0),
         connection_config=limits,
     )

@@ -17,8 +17,12 @@ from libp2p.transport.exceptions import OpenConnectionError
 from libp2p.transport.tcp.tcp import TCP, TCPListener
 from multiaddr import Multiaddr
 
-from .addresses import host_and_port
-from .hosts import plain_host, source_of
+from bflnode.node.config.proxy import Proxy
+
+from .addresses import HOST_PROTOCOLS, host_and_port
+from .failures import unwrapped_errors
+from .hosts import host_part, plain_host, source_of
+from .tunnel import ProxyError, connect_with_fallback, open_tunnel
 
 FAMILIES = {"dns": socket.AF_UNSPEC, "dns4": socket.AF_INET, "dns6": socket.AF_INET6}
 """What a name in a multiaddr may stand for."""
@@ -35,31 +39,44 @@ class RepairedTCP(TCP):
 
     Args:
         is_banned: whether an IP address is banned, as `hosts.source_of` gives it.
+        proxy: the HTTP proxy for outbound connections, if any.
     """
 
-    def __init__(self, is_banned: Callable[[str], bool]) -> None:
+    def __init__(self, is_banned: Callable[[str], bool], proxy: Proxy | None = None) -> None:
         super().__init__()
         self._is_banned = is_banned
+        self._proxy = proxy
         self._look_ups = trio.CapacityLimiter(MAX_LOOK_UPS)
 
     async def dial(self, maddr: Multiaddr) -> IRawConnection:
-        """Connect; to a name at the first of its addresses that answers.
+        """Connect, directly or through the proxy.
 
         Raises:
-            OpenConnectionError: none does.
+            OpenConnectionError: no connection was made.
         """
         kind = next(iter(maddr.protocols())).name
-        if kind not in FAMILIES:
-            return await super().dial(maddr)
+        if kind not in HOST_PROTOCOLS:
+            return await super().dial(maddr)  # resolves /dnsaddr, then calls `_dial_resolved`
         host, port = host_and_port(str(maddr))
-        fault = OpenConnectionError(f"no address of {host} answered in {ADDRESS_TIMEOUT_S:g} s")
-        for address in await self._look_up(host, FAMILIES[kind]):
-            with trio.move_on_after(ADDRESS_TIMEOUT_S):
-                try:
-                    return await self._connect(address, port)
-                except OpenConnectionError as error:
-                    fault = error
-        raise fault
+        family = FAMILIES.get(kind)
+        direct = partial(self._connect, host, port) if family is None else partial(self._by_name, host, port, family)
+        try:
+            self._require_unbanned(host)
+            if self._proxy is None or not self._proxy.applies_to(host, port):
+                connection, is_tunnel = await direct(), False
+            elif self._proxy.is_fallback:
+                with unwrapped_errors():
+                    connection, is_tunnel = await connect_with_fallback(direct, self._proxy, host, port)
+            else:
+                connection, is_tunnel = await open_tunnel(self._proxy, host, port), True
+        except (OSError, ProxyError) as error:
+            raise OpenConnectionError(f"no connection to {host}: {error}") from error
+        stream = TrioTCPStream(connection)
+        if is_tunnel:  # bans and reserved slots concern the peer's address, not the proxy's
+            stream._cached_remote_address = (plain_host(host), port)
+        else:
+            _note_address(stream)
+        return RawConnection(stream, True)
 
     def create_listener(self, handler_function: Callable[[ReadWriteCloser], Awaitable[None]]) -> TCPListener:
         """Make what hands new connections to a function."""
@@ -73,25 +90,36 @@ class RepairedTCP(TCP):
 
     async def _dial_resolved(self, maddr: Multiaddr, source: tuple[str, int] | None = None) -> IRawConnection:
         assert source is None, "nobody here dials from the port that it listens on"
-        return await self._connect(*host_and_port(str(maddr)))
+        host, port = host_and_port(str(maddr))
+        return await self.dial(Multiaddr(f"{host_part(host)}/tcp/{port}"))
 
-    async def _connect(self, host: str, port: int) -> IRawConnection:
+    def _require_unbanned(self, host: str) -> None:
+        """Raises `OpenConnectionError` rather than `OSError`, so that a ban does not lead to the fallback proxy."""
         banned = source_of(host)
         if self._is_banned(banned):
             raise OpenConnectionError(f"{banned} is banned here; `bflnode peers unban {banned}` lifts the ban")
-        try:
-            stream = TrioTCPStream(await trio.open_tcp_stream(host, port))
-        except OSError as error:
-            raise OpenConnectionError(f"no connection to {host}: {error}") from error
-        _note_address(stream)
-        return RawConnection(stream, True)
+
+    async def _by_name(self, host: str, port: int, family: int) -> trio.SocketStream:
+        """Connect to the first address of a host name that answers."""
+        fault: Exception = OSError(f"no address of {host} answered in {ADDRESS_TIMEOUT_S:g} s")
+        for address in await self._look_up(host, family):
+            with trio.move_on_after(ADDRESS_TIMEOUT_S):
+                try:
+                    return await self._connect(address, port)
+                except (OSError, OpenConnectionError) as error:
+                    fault = error
+        raise fault
+
+    async def _connect(self, host: str, port: int) -> trio.SocketStream:
+        self._require_unbanned(host)
+        return await trio.open_tcp_stream(host, port)
 
     async def _look_up(self, host: str, family: int) -> tuple[str, ...]:
         find = partial(socket.getaddrinfo, host, None, family, socket.SOCK_STREAM)
         try:
             found = await trio.to_thread.run_sync(find, limiter=self._look_ups, abandon_on_cancel=True)
         except OSError as error:
-            raise OpenConnectionError(f"cannot resolve the host name {host}: {error.strerror}") from None
+            raise OSError(f"cannot resolve the host name {host}: {error.strerror}") from None
         return tuple(str(target[0]) for *_, target in found)
 
 

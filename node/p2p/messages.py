@@ -70,6 +70,16 @@ REQUESTS = (
 )
 """Requests with one response each."""
 
+RELAY = "/bflnode/relay/1"
+LOCATE = "/bflnode/locate/1"
+MEMBERSHIP = "/bflnode/membership/1"
+OPTIONAL_REQUESTS = (RELAY, LOCATE, MEMBERSHIP)
+"""Requests that a peer need not implement; nodes before protocol version 5 do not."""
+
+MAX_LISTED_ACCOUNTS = MAX_VALIDATORS
+MAX_ACCOUNT_LIST_BYTES = 40 * MAX_LISTED_ACCOUNTS
+"""An account takes 34 bytes; the rest is room for a blob id."""
+
 MAX_PUSH_BYTES = MAX_BLOCK_BYTES + 256 * 1024
 """Largest pushed message: a re-proposal carries a block and its certificate."""
 
@@ -115,6 +125,9 @@ RATES = {
     SNAPSHOTS: Rate(0.5, 10),
     LIGHT_CHAINS: Rate(2, 64),
     UPGRADES: Rate(1, 20),
+    RELAY: Rate(2, 20),
+    LOCATE: Rate(16, 256),
+    MEMBERSHIP: Rate(1, 20),
 }
 """What a peer may send in the long run and at once. Several times what an honest one does: a validator sends two votes
 or certificates for a round, and hundreds of votes at once only where somebody lacks them; a model of 45 MB has 180
@@ -309,3 +322,25 @@ class Bundle(Record):
     """Small blobs, whole."""
 
     blobs: Annotated[tuple[Annotated[bytes, AtMost(MAX_BUNDLED_BYTES)], ...], AtMost(MAX_BUNDLED)]
+
+
+@dataclass(frozen=True, slots=True)
+class AccountList(Record):
+    """Request and response of RELAY: the validators to relay, and those of them that are connected."""
+
+    accounts: Annotated[tuple[AccountId, ...], AtMost(MAX_LISTED_ACCOUNTS)]
+
+
+@dataclass(frozen=True, slots=True)
+class LocateRequest(Record):
+    """Asks a peer to find a blob among its own peers, except those that the sender has asked itself."""
+
+    blob: BlobId
+    asked: Annotated[tuple[AccountId, ...], AtMost(MAX_LISTED_ACCOUNTS)]
+
+
+@dataclass(frozen=True, slots=True)
+class MembershipRequest(Record):
+    """Asks whether the sender is served, and presents its admission credential if it has one."""
+
+    credential: Signature | None

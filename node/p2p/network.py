@@ -7,7 +7,7 @@ words in `notices`, dialling again in `redialling`, who has a place in `places`,
 
 import logging
 from collections import Counter
-from collections.abc import AsyncIterator, Mapping
+from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import dataclass, field
 from typing import Any, Protocol
@@ -24,6 +24,7 @@ from multiaddr import Multiaddr
 
 from bflnode.consensus.rejection import Rejection
 from bflnode.node.clock import now_ms
+from bflnode.node.config.proxy import Proxy
 
 from .addresses import host_and_port, parse_address
 from .bans import Ban, Bans
@@ -119,6 +120,8 @@ class NetworkConfig:
         max_connections_per_address: inbound ones of one IP address.
         network_key: 64 hexadecimal digits that all nodes of a private network share; None for an open one.
         rates: what a peer may send of each protocol, and of `rate_limits.GOSSIP`.
+        proxy: the HTTP proxy for outbound connections, if any.
+        is_served: whether a peer may receive pushes and gossip now.
     """
 
     identity_seed: bytes
@@ -131,6 +134,8 @@ class NetworkConfig:
     max_connections_per_address: int = 64
     network_key: str | None = None
     rates: Mapping[str, Rate] = field(default_factory=dict)
+    proxy: Proxy | None = None
+    is_served: Callable[[PeerId], bool] = lambda _peer: True
 
 
 class NetworkHandlers(MessageHandlers, SessionHandlers, Protocol):
@@ -171,6 +176,7 @@ class Network:
                 gate=self._gate,
                 network_key=config.network_key,
                 memory=self._memory,
+                proxy=config.proxy,
             ),
             self._complain,
         )
@@ -185,6 +191,7 @@ class Network:
         self._pubsub = RepairedPubsub(
             self._host, self._gossip, config.topics, self._inbound.deliver_gossip, self._inbound.admit_gossip
         )
+        self._pubsub.is_served = lambda peer: config.is_served(PeerId(peer.to_base58()))
         self._notices = Notices(self._host, self._was_refused)
         self._sessions = Sessions(
             handlers, config.pushes, self._stream_opener, self._traffic, self._misdeeds.charge, nursery
@@ -379,7 +386,7 @@ class Network:
             raise TransportError(f"mesh of {topic!r} has {found} peers after {timeout_s:g} s, not {peers}") from error
 
     def push(self, peer: PeerId, protocol: str, data: bytes) -> bool:
-        """Queue a one-way message; never blocks. False when the peer isn't connected or its queue is full.
+        """Queue a one-way message; never blocks. False when the peer is not connected or served, or its queue is full.
 
         Raises:
             ValueError: unknown protocol, or more than 1.5 MiB.
@@ -388,7 +395,7 @@ class Network:
             raise ValueError(f"push protocol {protocol!r} is not one of {self._config.pushes}")
         _check_size(data, MAX_PUSH_BYTES, "a push")
         session = self._sessions.get(peer)
-        return session is not None and session.push(protocol, data)
+        return session is not None and self._config.is_served(peer) and session.push(protocol, data)
 
     async def request(
         self, peer: PeerId, protocol: str, data: bytes, *, timeout_s: float, max_response_bytes: int

@@ -112,6 +112,7 @@ class OwnSide:
         has_account: whether the chain has an account, now. Strangers can make keys, but no accounts.
         max_peers: greeted peers beyond which only configured ones, validators, and members for strangers are taken.
         external_host: where peers dial it, if not at the addresses that its machine has.
+        refusal: the reason why an account cannot be a peer now, if any.
     """
 
     key: AccountKey
@@ -123,6 +124,7 @@ class OwnSide:
     has_account: Callable[[AccountId], bool]
     max_peers: int
     external_host: str = ""
+    refusal: Callable[[AccountId], str | None] = lambda _account: None
 
 
 class Peers:
@@ -132,6 +134,7 @@ class Peers:
         self._advertised: tuple[str, ...] | None = None
         self._network = network
         self._own = own
+        self.own_account = own.key.account
         self._chain_id = own.genesis.chain_id
         self._genesis = genesis_digests(own.genesis)
         self._peers: dict[PeerId, Peer] = {}
@@ -212,6 +215,12 @@ class Peers:
     def refusals(self) -> tuple[Refusal, ...]:
         """Why connections didn't become peers of late, the newest last."""
         return self._refusals.all()
+
+    def note_refusal(self, peer: PeerId, reason: str | None) -> None:
+        """Record why a connected peer refuses to serve this node; None once it does."""
+        self._refusals.clear(peer)
+        if reason is not None:
+            self._refusals.note(peer, reason, by_us=False)
 
     def note_height(self, peer: PeerId, height: int) -> None:
         """Remember how far a peer says it is."""
@@ -501,6 +510,8 @@ class Peers:
             raise Rejection(Reason.MALFORMED, fault="version and addresses must be printable ASCII")
         if hello.account == self._own.key.account:
             raise Rejection(Reason.DUPLICATE, fault="another node is running with this account's key", peer=peer)
+        if refusal := self._own.refusal(hello.account):
+            raise Rejection(Reason.BARRED, fault=refusal)
         if len(self._peers) >= self._own.max_peers and peer not in self._peers and peer not in self._configured:
             self._find_place(hello.account)
 

@@ -47,6 +47,10 @@ class Refusals:
         """Those that are kept, the newest last."""
         return tuple(self._refusals)
 
+    def clear(self, peer: PeerId) -> None:
+        """Drop the refusal of a peer: its cause is over."""
+        self._refusals = deque((known for known in self._refusals if known.peer != peer), maxlen=MAX_REFUSALS)
+
     def note(self, peer: PeerId, reason: str, *, by_us: bool) -> None:
         """Tell the operator, once for each peer and reason; what a peer says is only its claim."""
         known = next((refusal for refusal in self._refusals if refusal.peer == peer), None)

@@ -59,14 +59,17 @@ def read_token(path: Path) -> str:
 
 def is_trusted(client: str, headers: Mapping[str, str], token: str | None) -> bool:
     """Whether a request may change the node: it comes from this machine, or has the token."""
+    return has_token(headers, token) or (_is_loopback(client) and not any(name in headers for name in FORWARDED))
+
+
+def has_token(headers: Mapping[str, str], token: str | None) -> bool:
+    """Whether a request carries the home's token."""
     kind, _, given = headers.get("authorization", "").partition(" ")
-    if (
+    return (
         token is not None
         and kind.lower() == "bearer"
         and secrets.compare_digest(given.strip().encode(), token.encode())
-    ):
-        return True
-    return _is_loopback(client) and not any(name in headers for name in FORWARDED)
+    )
 
 
 def _is_loopback(client: str) -> bool:

@@ -11,7 +11,7 @@ import ipaddress
 import json
 import logging
 import socket
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Collection
 from functools import partial
 from typing import Any
 from urllib.parse import urlsplit
@@ -36,7 +36,7 @@ from bflnode.node.pages.site import Pages
 from bflnode.node.runtime.node import Node
 from bflnode.storage.errors import StorageError
 
-from .access import is_trusted, token_of, without_writes
+from .access import has_token, is_trusted, token_of, without_writes
 from .methods import RpcMethods, UnknownMethodError
 from .metrics import CONTENT_TYPE
 
@@ -100,7 +100,7 @@ async def serve(node: Node, *, task_status: "trio.TaskStatus[str]" = trio.TASK_S
     config.errorlog = _http_logger
     config.keep_alive_timeout = KEEP_ALIVE_S
     config.include_server_header = False
-    connections = Connections(make_application(RpcMethods(node, address), token_of(node.home)), config)
+    connections = Connections(make_application(RpcMethods(node, address), token_of(node.home), rpc.host_names), config)
     accepting = trio.SocketListener(trio.socket.from_stdlib_socket(listener))
     task_status.started(address)
     async with trio.open_nursery() as nursery:
@@ -214,10 +214,13 @@ def _listen(host: str, port: int) -> socket.socket:
     return listener
 
 
-def make_application(methods: RpcMethods, token: str | None = None) -> Starlette:
-    """The web application: JSON-RPC, probes and metrics."""
+def make_application(methods: RpcMethods, token: str | None = None, host_names: Collection[str] = ()) -> Starlette:
+    """The web application: JSON-RPC, probes and metrics. `host_names` is the setting `rpc.host_names`."""
+    guarded = partial(_guarded, token=token, host_names=host_names)
 
     def is_owner(request: Request) -> bool:
+        if not _is_literal(_host_name(request.headers.get("host", ""))):
+            return has_token(request.headers, token)  # it may come from a local proxy that adds no forwarding header
         return is_trusted("" if request.client is None else request.client.host, request.headers, token)
 
     async def page(path: str, request: Request) -> Response:
@@ -264,21 +267,25 @@ def make_application(methods: RpcMethods, token: str | None = None) -> Starlette
     public_pages = Pages(methods.call_for_others, methods.names.accounts).routes()
     return Starlette(
         routes=[
-            Route("/", _guarded(call), methods=["POST"]),
-            *(Route(path, _guarded(partial(page, path)), methods=["GET"]) for path in pages),
-            Route("/model", _guarded(model)),
-            Route("/livez", _guarded(live)),
-            Route("/readyz", _guarded(ready)),
-            Route("/metrics", _guarded(metrics)),
+            Route("/", guarded(call), methods=["POST"]),
+            *(Route(path, guarded(partial(page, path)), methods=["GET"]) for path in pages),
+            Route("/model", guarded(model)),
+            Route("/livez", guarded(live)),
+            Route("/readyz", guarded(ready)),
+            Route("/metrics", guarded(metrics)),
         ]
     )
 
 
-def _guarded(handler: Callable[[Request], Awaitable[Response]]) -> Callable[[Request], Awaitable[Response]]:
+def _guarded(
+    handler: Callable[[Request], Awaitable[Response]], token: str | None, host_names: Collection[str]
+) -> Callable[[Request], Awaitable[Response]]:
     """Refuse requests that a browser sends on behalf of a page from elsewhere."""
 
     async def guarded(request: Request) -> Response:
-        fault = browser_fault(request.headers.get("host", ""), request.headers.get("origin"))
+        host = request.headers.get("host", "")
+        names = (_host_name(host),) if has_token(request.headers, token) else host_names  # no such page has the token
+        fault = browser_fault(host, request.headers.get("origin"), names)
         if fault is not None:
             return PlainTextResponse(f"{fault}\n", status_code=403)
         return await handler(request)
@@ -286,20 +293,30 @@ def _guarded(handler: Callable[[Request], Awaitable[Response]]) -> Callable[[Req
     return guarded
 
 
-def browser_fault(host: str, origin: str | None) -> str | None:
+def browser_fault(host: str, origin: str | None, host_names: Collection[str] = ()) -> str | None:
     """Why a request could come from a page of another site, or None.
 
-    A name other than localhost may be one that an attacker's DNS points at this machine; numbers can't be rebound.
+    An attacker's DNS may point any name at this machine, except localhost and the operator's own `host_names`.
     """
-    try:
-        name = urlsplit(f"//{host}").hostname or ""
-    except ValueError:  # brackets without an address of IPv6
-        name = ""
-    if name != "localhost" and not _is_address(name):
-        return f"host {host[:80]!r} is not an address of this machine: use an IP address or localhost"
-    if origin is not None and origin != f"http://{host}":
+    name = _host_name(host)
+    if not _is_literal(name) and name.rstrip(".") not in host_names and name not in host_names:
+        return f"host {host[:80]!r} is not an address of this machine: use an IP address, or add it to rpc.host_names"
+    if origin not in (None, f"http://{host}", f"https://{host}"):
         return f"requests from pages of {origin[:80]!r} are refused"
     return None
+
+
+def _host_name(host: str) -> str:
+    """The Host header in lower case, without its port."""
+    try:
+        return urlsplit(f"//{host}").hostname or ""
+    except ValueError:  # brackets without an address of IPv6
+        return ""
+
+
+def _is_literal(name: str) -> bool:
+    """Whether a host is reached without DNS."""
+    return name == "localhost" or _is_address(name)
 
 
 def _is_address(name: str) -> bool:
@@ -322,12 +339,15 @@ async def _read_body(request: Request) -> bytes | None:
 async def answer_request(call: Callable[[str, dict[str, Any]], Awaitable[Any]], body: bytes) -> dict[str, Any] | None:
     """Answer one JSON-RPC request; None for a notification, which gets no answer."""
     identifier: Any = None
+    is_notification = False
     try:
         request = _parse(body)
-        identifier = _identifier(request)
+        identifier, is_notification = _identifier(request), "id" not in request
         method, params = _checked(request)
         result = await _called(call, method, params)
     except RequestError as error:
+        if is_notification and error.code != INVALID_REQUEST:  # JSON-RPC 2.0, sections 4.1 and 5
+            return None
         details = {"code": error.code, "message": str(error)}
         if error.data is not None:
             details["data"] = error.data

@@ -18,10 +18,12 @@ from bflnode.consensus.rejection import Premature
 from bflnode.consensus.staking import Standing, standing
 from bflnode.consensus.tables import ACCOUNTS, current_edition, current_validators
 from bflnode.consensus.transaction import Evidence
+from bflnode.consensus.types import AccountId
 from bflnode.node.bft.driver import AgreementDriver, Outlets
 from bflnode.node.bft.evidence_pool import Accusations
+from bflnode.node.bft.forwarding import Forwarder
 from bflnode.node.bft.mempool import Mempool
-from bflnode.node.bft.transaction_relay import TransactionRelay
+from bflnode.node.bft.transaction_relay import LEADERS, TransactionRelay
 from bflnode.node.clock import now_ms
 from bflnode.node.config.home import Home, HomeError
 from bflnode.node.config.settings import Configuration, shard_path
@@ -38,6 +40,7 @@ from bflnode.node.p2p.late_nursery import LateNursery
 from bflnode.node.p2p.local_discovery import announce_locally
 from bflnode.node.p2p.messages import (
     MAX_VERSION_LENGTH,
+    OPTIONAL_REQUESTS,
     PUSHES,
     RATES,
     REQUESTS,
@@ -48,6 +51,8 @@ from bflnode.node.p2p.messages import (
 from bflnode.node.p2p.network import Network, NetworkConfig, PeerId, TransportError
 from bflnode.node.p2p.network_key import load_network_key
 from bflnode.node.p2p.peers import RESERVED_FOR_VALIDATORS, OwnSide, make_peers
+from bflnode.node.p2p.relays import Relays
+from bflnode.node.p2p.tunnel import usable_proxy
 from bflnode.node.state.chain import Chain
 from bflnode.node.state.journal import Journal
 from bflnode.node.state.pruning import Pruner
@@ -56,8 +61,9 @@ from bflnode.node.sync.announcements import MAX_FINALS as MAX_FINALS  # as relea
 from bflnode.node.sync.announcements import TELL_PAUSE_S as TELL_PAUSE_S
 from bflnode.node.sync.announcements import FinalBlocks
 from bflnode.node.sync.announcements import check_commit as check_commit
-from bflnode.node.sync.exchange import Exchange
+from bflnode.node.sync.blob_relay import RelayingExchange
 from bflnode.node.sync.manifests import keep_manifests
+from bflnode.node.sync.peer_access import PeerAccess
 from bflnode.node.sync.snapshots import Snapshots
 from bflnode.node.sync.state_sync import parse_trust
 from bflnode.node.sync.synchroniser import Synchroniser
@@ -72,7 +78,7 @@ from .health_monitor import Watch
 from .router import MAX_VOTE_BYTES as MAX_VOTE_BYTES
 from .router import PENDING_TIMEOUT_S as PENDING_TIMEOUT_S
 from .router import SERVING_THREADS as SERVING_THREADS
-from .router import Switchboard
+from .router import MemberRouter
 from .standing_advice import advice
 
 _log = logging.getLogger(__name__)
@@ -115,26 +121,41 @@ class Node:
         self.network = Network(self._network_config(), self, LateNursery(), Bans(now_ms, home.bans_file))
         self.trainer = make_trainer(home.run, worker_starter(configuration.training.threads), stack)
         self.peers = make_peers(self.network, self._own_side(), home, configuration)
+        is_private, credential = bool(configuration.p2p.private_key_file), home.load_credential()
+        self.access: PeerAccess = PeerAccess(
+            self.chain, self.network, self.peers, is_private=is_private, credential=credential
+        )
+        self.relays = Relays(self.network, self.peers, self._validators_to_hear, self._has_account)
         self.mempool = Mempool(
             lambda transaction: self.chain.check(transaction, self.agreement.moment.expected_ms),
             lambda rejection: isinstance(rejection, Premature),
             trio.current_time,
+        )
+        self._forwarder = Forwarder(
+            self.network, self.relays, self.mempool, lambda: self.agreement.leader_accounts(LEADERS)
         )
         self.agreement = AgreementDriver(self.chain, self.key.account, self._wal, self.mempool, self._outlets())
         pin = configuration.sync.state_sync
         trusted = parse_trust(pin) if pin else None
         self.synchroniser = Synchroniser(self.chain, self.network, self.peers, self.agreement, trusted)
         turn_s = genesis.parameters.propose_timeout_ms / 1000
-        self.relay = TransactionRelay(genesis.chain_id, self.network, self.peers, self.mempool, self.agreement, turn_s)
+        self.relay = TransactionRelay(
+            genesis.chain_id, self.network, self.peers, self.mempool, self.agreement, turn_s, self.relays
+        )
         self.accusations = Accusations(home.evidence, self.chain, self.key, self.relay.submit)
-        self.exchange = Exchange(self.network, self.blobs, self.peers.most_wanted_first, [self.snapshots.store.blobs])
+        self.exchange = RelayingExchange(
+            self.network, self.blobs, self.peers, self._has_account, [self.snapshots.store.blobs]
+        )
         self.participant = self._make_participant(stack)
         self.final_blocks = FinalBlocks(
             self.key.account, self.chain, self.network, self.peers, self.agreement, self.synchroniser
         )
         self.watch = Watch(self)
         self._standing: Standing | None = None
-        self._switchboard = Switchboard(
+        self._switchboard = MemberRouter(
+            access=self.access,
+            relays=self.relays,
+            forwarder=self._forwarder,
             chain=self.chain,
             network=self.network,
             peers=self.peers,
@@ -153,12 +174,14 @@ class Node:
             listen=(f"{host_part(p2p.host)}/tcp/{p2p.port}",),
             topics=(transactions_topic(chain_id), blocks_topic(chain_id)),
             pushes=PUSHES,
-            requests=REQUESTS,
+            requests=(*REQUESTS, *OPTIONAL_REQUESTS),
             max_peers=p2p.max_peers,
             reserved_peers=RESERVED_FOR_VALIDATORS,
             max_connections_per_address=p2p.max_connections_per_address,
             network_key=load_network_key(self.home, self.configuration),
             rates=RATES,
+            proxy=usable_proxy(p2p),
+            is_served=lambda peer: self.access.is_served(peer),  # noqa: PLW0108 - `access` is created later
         )
 
     def _own_side(self) -> OwnSide:
@@ -169,10 +192,19 @@ class Node:
             height=lambda: self.chain.height,
             edition=lambda: current_edition(self.chain.tree),
             is_validator=lambda account: account in current_validators(self.chain.tree),
-            has_account=lambda account: ACCOUNTS.get(self.chain.tree, account) is not None,
+            has_account=self._has_account,
+            refusal=lambda account: self.access.refusal(account),  # noqa: PLW0108 - `access` is created later
             max_peers=self.configuration.p2p.max_peers,
             external_host=self.configuration.p2p.external_host,
         )
+
+    def _has_account(self, account: AccountId) -> bool:
+        return ACCOUNTS.get(self.chain.tree, account) is not None
+
+    def _validators_to_hear(self) -> set[AccountId]:
+        """The other validators; none while this node has no account, because no peer would relay for it."""
+        own = self.key.account
+        return set(current_validators(self.chain.tree).accounts) - {own} if self._has_account(own) else set()
 
     def _outlets(self) -> Outlets:
         return Outlets(
@@ -183,6 +215,7 @@ class Node:
             decided=self._decided,
             accuse=self._accuse,
             now_ms=now_ms,
+            verified=self._forwarder.forward_message,
         )
 
     def _make_participant(self, stack: AsyncExitStack) -> DutyRunner:
@@ -257,6 +290,8 @@ class Node:
             nursery.start_soon(self.scorer.run)
             nursery.start_soon(keep_manifests, self.chain, self.exchange)
             nursery.start_soon(self.peers.run)
+            nursery.start_soon(self.relays.run)
+            nursery.start_soon(self.access.run)
             nursery.start_soon(self.snapshots.run)
             nursery.start_soon(self.final_blocks.run)
             nursery.start_soon(self._follow_edition)

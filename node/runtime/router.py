@@ -5,6 +5,7 @@ Bytes become typed messages here or in that part; what follows from them is that
 
 import logging
 from collections.abc import Callable, Mapping
+from contextlib import nullcontext
 from dataclasses import dataclass, field
 
 import trio
@@ -13,6 +14,7 @@ from bflnode.consensus.agreement import MAX_STATUS_BYTES, AgreementStatus
 from bflnode.consensus.block import ProposalMessage, Vote
 from bflnode.consensus.rejection import Reason, Rejection
 from bflnode.node.bft.driver import AgreementDriver, MessageReceived, StatusReceived
+from bflnode.node.bft.forwarding import Forwarder
 from bflnode.node.bft.transaction_relay import TransactionRelay
 from bflnode.node.p2p.messages import (
     ABOUT,
@@ -22,13 +24,16 @@ from bflnode.node.p2p.messages import (
     CHUNKS,
     HELLO,
     LIGHT_CHAINS,
+    LOCATE,
     MANIFESTS,
     MAX_CERTIFICATE_BYTES,
     MAX_GOSSIP_BYTES,
     MAX_PUSH_BYTES,
+    MEMBERSHIP,
     PEERS,
     PENDING,
     PROPOSALS,
+    RELAY,
     SNAPSHOTS,
     STATUS,
     TRANSACTIONS,
@@ -40,9 +45,12 @@ from bflnode.node.p2p.messages import (
 )
 from bflnode.node.p2p.network import Network, PeerId, TransportError
 from bflnode.node.p2p.peers import Peers
+from bflnode.node.p2p.relays import Relays
 from bflnode.node.state.chain import Chain
 from bflnode.node.sync.announcements import FinalBlocks
+from bflnode.node.sync.blob_relay import RelayingExchange
 from bflnode.node.sync.exchange import Exchange
+from bflnode.node.sync.peer_access import PeerAccess
 from bflnode.node.sync.snapshots import Snapshots, serve_light_chain
 from bflnode.node.sync.synchroniser import Synchroniser, serve_blocks
 
@@ -106,8 +114,10 @@ class Switchboard:
 
     async def on_connected(self, peer: PeerId) -> None:
         """Greet a new connection, and learn what waits at its place."""
-        if not await self.peers.greet(peer):
-            return
+        if await self.peers.greet(peer):
+            await self._on_greeted(peer)
+
+    async def _on_greeted(self, peer: PeerId) -> None:
         known = self.peers.get(peer)
         if known is not None:
             self.synchroniser.notice(peer, known.height)
@@ -158,6 +168,49 @@ class Switchboard:
         status = AgreementStatus.from_bytes(data, max_bytes=MAX_STATUS_BYTES)
         self.synchroniser.notice(sender, status.height - 1)
         self.agreement.deliver(StatusReceived(status, sender))
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class MemberRouter(Switchboard):
+    """Adds the protocols that depend on a peer's account: access to a private network, and relaying."""
+
+    access: PeerAccess
+    relays: Relays
+    forwarder: Forwarder
+    exchange: RelayingExchange
+
+    def on_push(self, protocol: str, sender: PeerId, data: bytes) -> None:
+        """Take a pushed message, and forward a subscriber's transactions."""
+        with self.forwarder.forwarding_batch(data, sender) if protocol == TRANSACTIONS else nullcontext():
+            Switchboard.on_push(self, protocol, sender, data)
+
+    async def on_request(self, protocol: str, sender: PeerId, data: bytes) -> bytes:
+        """Answer a peer; one that is not served may only identify itself."""
+        if protocol in (HELLO, ABOUT) or self.peers.get(sender) is None:
+            return await Switchboard.on_request(self, protocol, sender, data)
+        if protocol == MEMBERSHIP:
+            return self.access.answer(sender, data)
+        self.access.require_served(sender)
+        if protocol == RELAY:
+            return self.relays.answer(sender, data)
+        if protocol == LOCATE:
+            return await self.exchange.answer_locate(sender, data)
+        try:
+            return await Switchboard.on_request(self, protocol, sender, data)
+        except Rejection as rejection:
+            if protocol not in (MANIFESTS, CHUNKS) or rejection.reason is not Reason.UNKNOWN_BLOB:
+                raise
+        return await self.exchange.pass_on(protocol, sender, data)
+
+    async def on_disconnected(self, peer: PeerId) -> None:
+        """A peer is gone, with its credential and subscriptions."""
+        self.access.forget(peer)
+        self.relays.forget(peer)
+        await Switchboard.on_disconnected(self, peer)
+
+    async def _on_greeted(self, peer: PeerId) -> None:
+        await self.access.introduce(peer)
+        await Switchboard._on_greeted(self, peer)
 
 
 _PUSHES: Mapping[str, Callable[[Switchboard, PeerId, bytes], None]] = {

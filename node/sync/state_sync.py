@@ -40,6 +40,7 @@ from bflnode.node.p2p.messages import (
     MAX_LIGHT_CHAIN_BYTES,
     MAX_OFFERS_BYTES,
     MAX_VERSION_LENGTH,
+    MEMBERSHIP,
     PUSHES,
     RATES,
     REQUESTS,
@@ -52,6 +53,7 @@ from bflnode.node.p2p.network import Network, NetworkConfig, PeerId, TransportEr
 from bflnode.node.p2p.network_key import load_network_key
 from bflnode.node.p2p.peer_slots import Worth
 from bflnode.node.p2p.peers import OwnSide, make_peers
+from bflnode.node.p2p.tunnel import usable_proxy
 from bflnode.node.state.stored_chain import open_store
 from bflnode.storage.chain_store import ChainStore
 from bflnode.storage.errors import CorruptStore, from_os_error
@@ -59,6 +61,7 @@ from bflnode.storage.home_lock import HomeLock
 from bflnode.storage.snapshot_store import SnapshotStore
 
 from .exchange import Exchange
+from .peer_access import present_credential
 
 _log = logging.getLogger(__name__)
 
@@ -210,10 +213,11 @@ def _network_config(home: Home, configuration: Configuration) -> NetworkConfig:
         listen=("/ip4/127.0.0.1/tcp/0",),
         topics=(),
         pushes=PUSHES,
-        requests=REQUESTS,
+        requests=(*REQUESTS, MEMBERSHIP),
         max_peers=configuration.p2p.max_peers,
         network_key=load_network_key(home, configuration),
         rates=RATES,
+        proxy=usable_proxy(configuration.p2p),
     )
 
 
@@ -259,6 +263,8 @@ class _Search:
         self.network = Network(_network_config(home, configuration), self, LateNursery(), bans)
         self.peers = make_peers(self.network, _own_side(home, configuration), home, configuration)
         self.peers.advertised = ()  # these connections end with the search: nobody need dial them again
+        self._is_private = bool(configuration.p2p.private_key_file)
+        self._credential = home.load_credential()
         self._joined = trio.Event()
         self._ignored: set[PeerId] = set()
         self._unfinished: dict[BlobId, None] = {}
@@ -421,6 +427,8 @@ class _Search:
     async def on_connected(self, peer: PeerId) -> None:
         """Greet a new connection."""
         if await self.peers.greet(peer):
+            if self._is_private:
+                await present_credential(self.network, self.peers, peer, self._credential)
             self._joined.set()
 
     async def on_disconnected(self, peer: PeerId) -> None:

@@ -32,11 +32,13 @@ from bflnode.fl.weights import InvalidWeights, Tensor, parse, read_table, serial
 from bflnode.node.p2p.about import chain_fault, genesis_digests, version_fault
 from bflnode.node.p2p.messages import (
     MAX_ABOUT_BYTES,
+    MAX_ACCOUNT_LIST_BYTES,
     MAX_CERTIFICATE_BYTES,
     MAX_PUSH_BYTES,
     About,
     AboutAnswer,
     AboutRequest,
+    AccountList,
     Batch,
     BlocksRequest,
     Certificate,
@@ -44,7 +46,9 @@ from bflnode.node.p2p.messages import (
     FinalBlock,
     FinalBlocks,
     Hello,
+    LocateRequest,
     ManifestRequest,
+    MembershipRequest,
     PeerAddresses,
     hello_payload,
 )
@@ -296,6 +300,9 @@ def wire_targets() -> dict[str, Target]:
         "peer-addresses": of_record(PeerAddresses, (PeerAddresses((f"/ip4/127.0.0.1/tcp/1/p2p/{PEER}",)),), 16 * 1024),
         "blocks-request": of_record(BlocksRequest, (BlocksRequest(1, 32),), 64),
         "manifest-request": of_record(ManifestRequest, (ManifestRequest(manifests()[0].id),), 256),
+        "account-list": of_record(AccountList, (AccountList((bytes(32),)),), MAX_ACCOUNT_LIST_BYTES),
+        "locate-request": of_record(LocateRequest, (LocateRequest(bytes(32), (bytes(32),)),), MAX_ACCOUNT_LIST_BYTES),
+        "membership-request": of_record(MembershipRequest, (MembershipRequest(bytes(64)),), 128),
         "chunk-request": of_record(ChunkRequest, (ChunkRequest(manifests()[0].id, 3),), 256),
         "manifest": of_record(BlobManifest, manifests(), MAX_MANIFEST_BYTES),
         "state-proof": Target(

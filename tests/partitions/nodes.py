@@ -1,5 +1,6 @@
 """A node in a namespace, as a process of the fork server."""
 
+import sys
 from collections.abc import Sequence
 
 from bflnode.node import daemon
@@ -11,3 +12,7 @@ def main(arguments: Sequence[str]) -> int:
     keeper, *home = arguments
     join(int(keeper), "net")
     return daemon.main(home)
+
+
+if __name__ == "__main__":
+    sys.exit(main(sys.argv[1:]))

@@ -98,7 +98,7 @@ async def test_a_transaction_that_misses_the_leaders_is_gossiped(
         holder = nodes[0]
         await holder.network.wait_for_mesh(transactions_topic(holder.chain.genesis.chain_id), timeout_s=DEADLINE_S)
         transaction = transfer(holder)
-        monkeypatch.setattr(holder.relay, "_push_to", lambda account, data: None)
+        monkeypatch.setattr(holder.relays, "next_hops", lambda _: ())
         holder.relay.submit(transaction)
         await until(nodes[1], lambda: nodes[1].mempool.was_included(transaction.id))
 

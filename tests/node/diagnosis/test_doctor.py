@@ -190,8 +190,9 @@ async def test_a_refused_hello_shows_with_its_reason_and_few_files_do(
         monkeypatch.setattr("resource.getrlimit", lambda _: (64, 64))
         found = await verdicts(ours.homes[0], running=node)
         assert "the genesis files differ" in found["refused"].text
-        assert "only 64 files may be open" in bad(found)["open-files"]
+        assert found["open-files"].verdict is CheckResult.OK, "the limit of the node counts, not that of the shell"
         assert found["peers"].verdict is CheckResult.WARNING
+    assert "only 64 files may be open" in bad(await verdicts(ours.homes[0]))["open-files"]
 
 
 def test_the_verb_prints_json_and_ends_with_1_where_something_is_wrong(tmp_path: Path) -> None:

@@ -272,8 +272,22 @@ async def test_malformed_request_is_answered_with_its_code(
 
 async def test_notification_gets_no_answer(validator: tuple[Home, Harness]) -> None:
     async with running(validator[0]) as asked:
-        answer = await asked.post({"jsonrpc": "2.0", "method": "status"})
-        assert (answer.status_code, answer.content) == (204, b"")
+        for request in ({"method": "status"}, {"method": "unknown"}, {"method": "status", "params": [1]}):
+            answer = await asked.post({"jsonrpc": "2.0", **request})
+            assert (answer.status_code, answer.content) == (204, b"")
+        assert (await asked.post({"jsonrpc": "2.0", "method": 1})).json()["error"]["code"] == INVALID_REQUEST
+
+
+async def test_host_name_needs_the_setting_or_the_token_and_is_never_local(
+    validator: tuple[Home, Harness], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("BFLNODE_RPC__HOST_NAMES", "Node.example.org")
+    ban = {"jsonrpc": "2.0", "id": 1, "method": "ban", "params": {"target": "192.0.2.7"}}
+    async with running(validator[0]) as asked:
+        token = validator[0].rpc_token_file.read_text().strip()
+        assert (await asked.post(ban, host="node.example.org:443")).json()["error"]["code"] == rpc.FORBIDDEN
+        assert (await asked.post(ban, host="other.example.org", authorization="Bearer wrong")).status_code == 403
+        assert "result" in (await asked.post(ban, host="other.example.org", authorization=f"Bearer {token}")).json()
 
 
 async def test_request_that_is_too_large_is_refused(validator: tuple[Home, Harness]) -> None:

@@ -1,0 +1,65 @@
+"""Forwards proposals, votes and transactions for the peers that have subscribed in `p2p.relays`.
+
+Only messages that this node has verified and found new are forwarded, so none circulates and no peer penalises it.
+"""
+
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+
+from bflnode.consensus.block import ProposalMessage, Vote
+from bflnode.consensus.types import AccountId, Signature
+from bflnode.node.p2p.messages import MAX_PUSH_BYTES, PROPOSALS, TRANSACTIONS, VOTES, Batch
+from bflnode.node.p2p.network import Network, PeerId
+from bflnode.node.p2p.relays import Relays
+
+from .mempool import Mempool
+
+MAX_REMEMBERED = 4096
+"""Signatures of forwarded messages: eight rounds of the largest validator set."""
+
+
+class Forwarder:
+    """The work of a relay. `leaders` gives the validators that propose the next blocks."""
+
+    def __init__(
+        self, network: Network, relays: Relays, mempool: Mempool, leaders: Callable[[], tuple[AccountId, ...]]
+    ) -> None:
+        self._network = network
+        self._relays = relays
+        self._mempool = mempool
+        self._leaders = leaders
+        self._forwarded: dict[Signature, None] = {}
+
+    def forward_message(self, message: ProposalMessage | Vote, sender: PeerId) -> None:
+        """Push a verified proposal or vote to the subscribers of its signer, once."""
+        if isinstance(message, Vote):
+            protocol, signer, signature = VOTES, message.validator, message.signature
+        else:
+            protocol, signer, signature = PROPOSALS, message.proposal.proposer, message.proposal.signature
+        receivers = [peer for peer in self._relays.subscribers_of(signer) if peer != sender]
+        if not receivers or signature in self._forwarded:
+            return
+        self._forwarded[signature] = None
+        if len(self._forwarded) > MAX_REMEMBERED:
+            del self._forwarded[next(iter(self._forwarded))]
+        data = message.to_bytes()
+        for peer in receivers:
+            self._network.push(peer, protocol, data)
+
+    @contextmanager
+    def forwarding_batch(self, data: bytes, sender: PeerId) -> Iterator[None]:
+        """Wrap the receipt of a batch: newly accepted transactions go on to the leaders that the sender cannot reach.
+
+        Raises:
+            Rejection: the batch is malformed.
+        """
+        unreachable = self._relays.unreachable_from(sender)
+        leaders = [account for account in self._leaders() if account in unreachable] if unreachable else []
+        batch = Batch.from_bytes(data, max_bytes=MAX_PUSH_BYTES).transactions if leaders else ()
+        unknown = {transaction.id: transaction for transaction in batch if transaction.id not in self._mempool}
+        yield
+        if accepted := tuple(filter(self._mempool.holds, unknown.values())):
+            forwarded = Batch(accepted).to_bytes()
+            for peer in self._relays.next_hops(leaders):
+                if peer != sender:
+                    self._network.push(peer, TRANSACTIONS, forwarded)

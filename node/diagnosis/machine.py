@@ -1,0 +1,122 @@
+"""The checks of `doctor` that need no network: limits, disk, file permissions, datasets and the signer."""
+
+import re
+import resource
+import shutil
+from collections.abc import Iterator
+from contextlib import suppress
+
+from bflnode.node.config.home import Home
+from bflnode.node.config.proxy import choose_proxy, split_credentials
+from bflnode.node.config.settings import Configuration, shard_path
+from bflnode.node.keys.private_files import is_open_to_all
+from bflnode.node.keys.signer_messages import SignerError
+from bflnode.node.p2p.tunnel import describe_proxy
+from bflnode.node.runtime.health import NEARLY_FULL_BYTES
+from bflnode.storage.errors import StorageError
+from bflnode.storage.home_lock import find_holder, running_pid
+
+from .checks import THIS_NODE, Check, CheckResult, Patient, failed, ok, warning
+from .data_faults import data_faults
+
+FREE_DISK_WARNING_BYTES = 2 * 1024**3
+"""A gigabyte is a few rounds of large models."""
+
+FREE_DISK_FAILED_BYTES = NEARLY_FULL_BYTES
+
+FILES_BESIDE_CONNECTIONS = 256
+"""Files that a node has open beside its connections: LevelDB's tables, logs, the trainer's."""
+
+
+def machine_checks(patient: Patient) -> list[Check]:
+    """Run all of these checks."""
+    state = "runs" if patient.running is not None else "is stopped: doctor dials its peers with the node's identity"
+    return [
+        ok("node", THIS_NODE, f"it {state}"),
+        _files_check(patient),
+        *_proxy_checks(patient.configuration),
+        _disk_check(patient.home),
+        private_data_check(patient.home, patient.configuration),
+        *(warning(fault.kind, THIS_NODE, fault.text, fault.advice) for fault in data_faults(patient.home)),
+        *(_signer_checks(patient.home) if patient.running is None else ()),
+    ]
+
+
+def _signer_checks(home: Home) -> Iterator[Check]:
+    """Whether a stopped node would find its signer, where it has one; a running one says it itself."""
+    key = home.load_remote_key()
+    if key is None:
+        return
+    try:
+        key.look()
+        yield ok("signer", THIS_NODE, f"its signer answers at {key.path}")
+    except SignerError as error:
+        text, _, advice = str(error).rpartition(": ")
+        yield failed("signer", THIS_NODE, text, advice)
+
+
+def _proxy_checks(configuration: Configuration) -> Iterator[Check]:
+    try:
+        if proxy := choose_proxy(configuration.p2p.proxy):
+            yield ok("proxy", THIS_NODE, describe_proxy(proxy))
+    except ValueError as error:
+        yield warning("proxy", THIS_NODE, str(error), 'set p2p.proxy to an HTTP proxy, or to "none"')
+
+
+def _files_check(patient: Patient) -> Check:
+    """Whether the system lets the node open as many files as it may have connections."""
+    running = patient.running
+    limits = _running_node_file_limits(patient.home) if running else resource.getrlimit(resource.RLIMIT_NOFILE)
+    wanted = 2 * (running["max_peers"] if running else patient.configuration.p2p.max_peers) + FILES_BESIDE_CONNECTIONS
+    if limits is None:
+        advice = f"make sure that it is at least {wanted}, or run doctor as the node's user and in its container"
+        return warning("open-files", THIS_NODE, "the running node's open file limit cannot be read", advice)
+    allowed, most = limits
+    if allowed == resource.RLIM_INFINITY or allowed >= wanted:
+        return ok("open-files", THIS_NODE, f"the open file limit is {allowed}, and {wanted} are enough")
+    advice = (
+        f"`ulimit -n {wanted}` before starting it (maximum {most}), LimitNOFILE= in systemd, or lower p2p.max_peers"
+    )
+    return failed("open-files", THIS_NODE, f"only {allowed} files may be open, but the node may need {wanted}", advice)
+
+
+def _disk_check(home: Home) -> Check:
+    free = shutil.disk_usage(home.root).free
+    text = f"{free / 1e9:.1f} GB are free on the disk of {home.root}"
+    if free < FREE_DISK_FAILED_BYTES:
+        return failed(
+            "disk",
+            THIS_NODE,
+            text,
+            "free disk space, for instance with `bflnode chain prune`: a node that cannot write stops",
+        )
+    if free < FREE_DISK_WARNING_BYTES:
+        return warning("disk", THIS_NODE, text, "free disk space, or set storage.blob_quota")
+    return ok("disk", THIS_NODE, text)
+
+
+def _running_node_file_limits(home: Home) -> tuple[int, int] | None:
+    """The soft and the hard limit; None if the process is not visible from here."""
+    with suppress(OSError, StorageError):
+        pid = running_pid(home.root)
+        process = None if pid is None else find_holder(home.root, pid)
+        limits = "" if process is None else (process.folder() / "limits").read_text(encoding="ascii")
+        if found := re.search(r"Max open files +(\d+) +(\d+)", limits):
+            return int(found[1]), int(found[2])
+    return None
+
+
+def private_data_check(home: Home, configuration: Configuration) -> Check:
+    """Whether other users of this machine can read keys, data or models; the own data may be outside the home."""
+    private = dict.fromkeys((*home.private, shard_path(home, configuration)))
+    credentials, _ = split_credentials(configuration.p2p.proxy)
+    with suppress(OSError):
+        if credentials and credentials.encode() in home.configuration_file.read_bytes():
+            private[home.configuration_file] = None
+    found = " ".join(str(path) for path in private if is_open_to_all(path))
+    if not found:
+        return Check(
+            "private-files", THIS_NODE, CheckResult.OK, "only this user, or a group, can read its data and keys"
+        )
+    text = f"every user of this machine can read {found}"
+    return Check("private-files", THIS_NODE, CheckResult.WARNING, text, f"`chmod go= {found}`")

@@ -20,6 +20,7 @@ from bflnode.consensus.keys import account_text
 from bflnode.node.config.home import Home, HomeError, read_secret_key
 from bflnode.node.keys.private_files import make_private_folder
 from bflnode.node.keys.signer_messages import LENGTH, MAX_REQUEST_BYTES, Answer, Outcome, frame
+from bflnode.node.stop_signals import stop_signals
 from bflnode.storage.home_lock import HomeLock
 from bflnode.storage.signer_wal import SignerWal
 
@@ -71,7 +72,7 @@ def begin_log(home: Home, height: int) -> None:
 
 
 async def run_signer(home: Home) -> None:
-    """Answer until SIGINT or SIGTERM.
+    """Answer until SIGINT, SIGTERM or SIGHUP.
 
     Raises:
         HomeError: this is no signer's home, or its log is lost.
@@ -85,7 +86,7 @@ async def run_signer(home: Home) -> None:
                 "(`bflnode status`), and run `bflnode signer begin HEIGHT` with the next one"
             )
         guard = Guard(key, genesis.chain_id, wal, permissions(home).allows)
-        with trio.open_signal_receiver(signal.SIGINT, signal.SIGTERM) as signals, _listening(home) as listening:
+        with trio.open_signal_receiver(*stop_signals()) as signals, _listening(home) as listening:
             async with trio.open_nursery() as nursery:
                 service = Service(guard, _owner(listening))
                 nursery.start_soon(trio.serve_listeners, service.serve, [trio.SocketListener(listening)])

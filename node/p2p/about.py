@@ -67,6 +67,11 @@ def chain_fault(ours: About, theirs: About) -> str | None:
     """How the other node's chain differs, and what to do; None where it is the same."""
     if ours.chain_id == theirs.chain_id:
         return None
+    if len(ours.genesis) <= genesis_parts().index("origin") < len(theirs.genesis):
+        return (
+            f"it is on chain {theirs.chain_id.hex()[:16]}, which continues a halted network: if that is this node's, "
+            "keep this home and run `bflnode join` with the new genesis"
+        )
     parts = differing_parts(ours, theirs)
     where = f"the genesis files differ in {', '.join(parts)}" if parts else "the genesis files have different forms"
     return (

@@ -39,6 +39,9 @@ def print_report(report: dict[str, Any]) -> None:
     _print_balances(report["balances"])
     for check in report["checks"]:
         click.echo(f"{mark(check['ok'])} {check['title']}: {printable(check['detail'])}")
+    if report.get("analysis"):
+        click.echo()
+        show_analysis(report["analysis"])
     failed = [check["id"] for check in report["checks"] if not check["ok"]]
     count = len(report["checks"])
     took = f" Took {_timings(report['timings'])}." if "timings" in report else ""
@@ -60,9 +63,7 @@ def _print_learning(report: dict[str, Any]) -> None:
         _print_sum_rounds(rounds)
     else:
         (_print_recipe_rounds if chain.get("is_recipe") else _print_classifier_rounds)(rounds)
-    if report.get("analysis"):
-        show_analysis(report["analysis"])
-    elif report.get("comparison"):
+    if report.get("comparison"):
         print_sites(report["comparison"], report["sites"])
     else:
         _print_worth([line["measured"] for line in rounds if line["measured"].get("post")][-1:])

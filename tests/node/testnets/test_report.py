@@ -292,7 +292,18 @@ def test_the_launchers_entry_writes_the_same_report(finished: testnet_homes.Test
 
     written = json.loads((tmp_path / "report.json").read_text())
     assert written == json.loads(json.dumps(make_report(finished).to_json()))
-    assert set(written) == {"passed", "directory", "chain", "options", "checks", "rounds", "balances"}
+    assert set(written) == {
+        "passed",
+        "directory",
+        "chain",
+        "options",
+        "checks",
+        "rounds",
+        "balances",
+        "sites",
+        "comparison",
+        "analysis",
+    }
 
 
 def test_the_printed_report_marks_what_fails(

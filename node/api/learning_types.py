@@ -90,6 +90,8 @@ class JournalEntry(Measured):
     """Test metrics by name, under `received`, `post` and `control`; empty where nothing was measured."""
     comparison: Comparison | None
     """For a tabular task, the evaluation of the model that this round produced."""
+    settled_height: NotRequired[int | None]
+    """Orders a `journal` of several tasks in time; None while the round runs."""
 
 
 # Tasks

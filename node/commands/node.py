@@ -1,5 +1,6 @@
 """The verbs of one node's life: start, stop, status, health, peers."""
 
+import math
 import os
 import shutil
 import signal
@@ -461,6 +462,7 @@ def journal(home: "Home", as_json: bool, tensorboard: Path | None) -> None:
 
 
 def _render_journal(entries: "list[learning_types.JournalEntry]") -> None:
+    entries = sorted(entries, key=lambda entry: entry.get("settled_height") or math.inf)
     compared = {entry["task"]: entry for entry in entries if entry.get("comparison")}
     newton = compared.keys() - {entry["task"] for entry in entries if entry["loss"] is not None}  # no training loss
     recipes = dict.fromkeys(one["task"] for one in entries if has_custom_metrics(one) and one["task"] not in newton)

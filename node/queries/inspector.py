@@ -59,11 +59,11 @@ from .manifests import manifest_json
 from .references import MIN_PREFIX as MIN_PREFIX  # as released, importable from here
 from .references import by_prefix, digest, find_task
 from .tasks import (
-    in_time_order,
     latest_entry,
     participation,
     publishing,
     rounds_ended,
+    settled_height,
     status_reason,
     task_json,
     task_line,
@@ -617,9 +617,13 @@ class Inspector:
         return found[0]
 
     def journal(self, count: int | None = None) -> list[learning_types.JournalEntry]:
-        """What this node measured in each learning round, or in so many last ones, oldest first."""
-        entries = in_time_order(self._state, self._sources.journal.entries(count))
-        return [inspection_rounds.entry_json(entry) for entry in entries]
+        """What this node measured in each learning round, or in so many last ones, by task and round."""
+        entries = self._sources.journal.entries(count)
+        lines = [inspection_rounds.entry_json(entry) for entry in entries]
+        if len({entry.task for entry in entries}) > 1:
+            for entry, line in zip(entries, lines, strict=True):
+                line["settled_height"] = settled_height(self._state, entry)
+        return lines
 
 
 def _is_of(task: str, number: int, found: LearningRound | SettledRound) -> bool:

@@ -158,14 +158,10 @@ def latest_entry(state: StateReader, entries: Iterable[RoundEntry]) -> RoundEntr
     return last[max(known, key=settled_ms)] if known else None
 
 
-def in_time_order(state: StateReader, entries: Sequence[RoundEntry]) -> Sequence[RoundEntry]:
-    """A journal's entries, which come sorted by task, in the order in which their learning rounds ended."""
-
-    def height(entry: RoundEntry) -> float:
-        settled = SETTLED.get(state, settled_key(Hash(bytes.fromhex(entry.task)), entry.number))
-        return math.inf if settled is None else settled.height
-
-    return sorted(entries, key=height) if entries and entries[0].task != entries[-1].task else entries
+def settled_height(state: StateReader, entry: RoundEntry) -> int | None:
+    """The block that ended a journal entry's learning round; None if there is none yet."""
+    settled = SETTLED.get(state, settled_key(Hash(bytes.fromhex(entry.task)), entry.number))
+    return None if settled is None else settled.height
 
 
 def publishing(

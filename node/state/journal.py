@@ -179,7 +179,7 @@ def _parse(data: bytes) -> RoundEntry:
         expected = _TYPES[field.name]
         if field.name in content and not isinstance(content[field.name], expected):
             raise ValueError(f"{field.name} is {content[field.name]!r}")
-    for name in ("model", "base"):
+    for name in ("task", "model", "base"):
         bytes.fromhex(content.get(name) or "")
     return RoundEntry(**content, reported=reported, comparison=comparison)
 

@@ -1,5 +1,6 @@
 """Status, journal and dashboard while several tasks run."""
 
+from bflnode.node.commands.node import _idle_text
 from bflnode.node.state.journal import Journal
 from tests.consensus.economy.test_concurrent_rounds import FIRST, SECOND, running
 from tests.node.command_line import read, run
@@ -25,3 +26,8 @@ def test_every_running_round_is_shown_and_the_journal_is_in_time_order(tmp_path)
         assert browser.get("/").text.count("is in the commit phase") == 2
     journal = run("journal", *here).stdout
     assert journal.index(ids[1][:12]) < journal.index(ids[0][:12])
+
+
+def test_a_node_with_a_pending_task_is_not_called_idle():
+    assert _idle_text({"pending_tasks": [{}]}) == "waiting for your decision on 1 task"
+    assert _idle_text({"pending_tasks": []}) == "nothing to do"

@@ -34,6 +34,7 @@ async def test_other_machines_get_no_local_metrics_of_a_protected_dataset(tmp_pa
     homes = founded(tmp_path, settings=f"rounds = 1\nepsilon = {epsilon}")
     async with running(homes, training={"control": False}) as [node]:
         await until_done([node])
+        await node.scorer.catch_up()
         training = replace(node.trainer.status(), note="epoch 1 of 9, loss 0.7110")
         monkeypatch.setattr(node.trainer, "status", lambda: training)
         assert "loss 0.7110" not in str(await RpcMethods(node, "").call_for_others("status", {}))
@@ -42,6 +43,7 @@ async def test_other_machines_get_no_local_metrics_of_a_protected_dataset(tmp_pa
                 for method, params in (("status", {}), ("journal", {}), ("round", {"number": "1"})):
                     answer = await http.post("/", json={"jsonrpc": "2.0", "id": 1, "method": method, "params": params})
                     assert ("result" in answer.json(), "post_accuracy" in answer.text) == (True, is_shown)
+                    assert ("calibration" in answer.text) == (address == "127.0.0.1")
                 assert ('part="journal"' in (await http.get("/metrics")).text) == is_shown
                 assert ("bflnode_accuracy{" in (await http.get("/metrics")).text) == is_shown
                 assert ("<th>log loss</th>" in (await http.get("/me")).text) == is_shown

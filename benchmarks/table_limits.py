@@ -67,7 +67,7 @@ def growing(folder: Path) -> Iterator[Path]:
 
 def statistics_files(folder: Path) -> Iterator[Path]:
     for suffix in STATISTICS_WRITERS:
-        for rows, columns in ((10_000, 20), (40_000, 20), (100, 1000), (100, 4000), (10, 20_000)):
+        for rows, columns in ((10_000, 20), (40_000, 20), (100, 1000), (100, 4000), (1, MAX_DRAFT_COLUMNS + 1)):
             yield write_table(folder / f"{rows}x{columns}{suffix}", rows, columns)
 
 

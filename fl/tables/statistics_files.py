@@ -61,6 +61,7 @@ def statistics_columns(
             rows, width = next(messages)
             check_shape(rows, width, reading.max_columns)
             for index, variable in enumerate(messages):
+                width = max(width, index + 1)
                 check_shape(len(variable["cells"]), width, reading.max_columns)
                 if len(variable["cells"]) < rows:
                     raise ParserFailure(f"it has {len(variable['cells'])} of {rows} rows")

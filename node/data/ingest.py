@@ -94,7 +94,7 @@ def tasks_of(genesis: Genesis, manifests: Iterable[bytes] = ()) -> tuple[Learnt,
 
 def has_fixed_scale(genesis: Genesis) -> bool:
     """Whether every task of the chain could set `intensity`."""
-    return rules_of(genesis.edition).has_manifests
+    return rules_of(genesis.first_edition).has_manifests
 
 
 def learnt_by(specification: TaskSpecification, terms: Terms | None, manifest: bytes = b"") -> Learnt:

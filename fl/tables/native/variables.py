@@ -7,14 +7,29 @@ from typing import Any
 from .process import serve
 
 
+class _ColumnCounter(str):
+    """An entry for `usecols` that matches no column, and counts the names that pyreadstat compares it with.
+
+    pyreadstat takes quadratic time in the selected columns, even for metadata, and reports only their number.
+    """
+
+    __hash__ = str.__hash__
+    columns = 0
+
+    def __eq__(self, other: object) -> bool:
+        self.columns += 1
+        return False
+
+
 def parse(path: str, kind: str, encoding: str | None, catalogue: str | None) -> Iterator[Any]:
     """Yield the declared shape, then each variable with its cells, value labels and user-defined missing values."""
     import pyreadstat
 
     read = getattr(pyreadstat, f"read_{kind}")
     options: dict[str, Any] = {"output_format": "dict"} | ({"encoding": encoding} if encoding else {})
-    _, metadata = read(path, metadataonly=True, **options)
-    yield metadata.number_rows or 0, metadata.number_columns or 0
+    counter = _ColumnCounter("none")
+    _, metadata = read(path, metadataonly=True, usecols=[counter], **options)
+    yield metadata.number_rows or 0, counter.columns
     formats = pyreadstat.read_sas7bcat(catalogue, **options)[1].value_labels if catalogue else {}
     formats = {_format_name(name): labels for name, labels in formats.items()}
     if kind in ("sav", "dta", "sas7bdat"):

@@ -68,3 +68,8 @@ def test_missing_extra_is_named(monkeypatch: pytest.MonkeyPatch) -> None:
 
     with pytest.raises(DatasetError, match=r"is an SPSS file: .*bflnode\[stats\]"):
         read_table(FILES / "a.sav")
+
+
+def test_columns_are_counted_before_any_is_read() -> None:
+    with pytest.raises(DatasetError, match="has 6 columns, over the limit of 2"):
+        read_table(FILES / "a.sav", Reading(max_columns=2))

@@ -57,7 +57,7 @@ class Schema:
     """
 
     target: str
-    classes: tuple[TargetClass, ...] = ()
+    classes: tuple[TargetClass, ...]
     columns: tuple[SchemaColumn, ...]
     clip: float = STANDARD_CLIP
     version: int = 1

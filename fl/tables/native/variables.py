@@ -6,18 +6,24 @@ from typing import Any
 
 from .process import serve
 
+BATCH_COLUMNS = 400
+"""Columns per pass over a file that declares no row count, where pyreadstat reserves 0.8 MB for each."""
 
-class _ColumnCounter(str):
-    """An entry for `usecols` that matches no column, and counts the names that pyreadstat compares it with.
 
-    pyreadstat takes quadratic time in the selected columns, even for metadata, and reports only their number.
+class _ColumnNames(str):
+    """An entry for `usecols` that matches no column, and collects the names that pyreadstat compares it with.
+
+    pyreadstat takes quadratic time in the selected columns, even for metadata, and reports no others.
     """
 
+    __slots__ = ("names",)
     __hash__ = str.__hash__
-    columns = 0
+
+    def __init__(self) -> None:
+        self.names: list[object] = []
 
     def __eq__(self, other: object) -> bool:
-        self.columns += 1
+        self.names.append(other)
         return False
 
 
@@ -27,14 +33,22 @@ def parse(path: str, kind: str, encoding: str | None, catalogue: str | None) -> 
 
     read = getattr(pyreadstat, f"read_{kind}")
     options: dict[str, Any] = {"output_format": "dict"} | ({"encoding": encoding} if encoding else {})
-    counter = _ColumnCounter("none")
-    _, metadata = read(path, metadataonly=True, usecols=[counter], **options)
-    yield metadata.number_rows or 0, counter.columns
+    seen = _ColumnNames()
+    _, metadata = read(path, metadataonly=True, usecols=[seen], **options)
+    yield metadata.number_rows or 0, len(seen.names)
     formats = pyreadstat.read_sas7bcat(catalogue, **options)[1].value_labels if catalogue else {}
     formats = {_format_name(name): labels for name, labels in formats.items()}
     if kind in ("sav", "dta", "sas7bdat"):
         options["user_missing"] = True
-    data, metadata = read(path, **options)
+    names = list(dict.fromkeys(seen.names))
+    if metadata.number_rows or len(names) <= BATCH_COLUMNS:
+        yield from _variables(*read(path, **options), formats=formats)
+        return
+    for start in range(0, len(names), BATCH_COLUMNS):
+        yield from _variables(*read(path, usecols=names[start : start + BATCH_COLUMNS], **options), formats=formats)
+
+
+def _variables(data: dict[str, Any], metadata: Any, *, formats: dict[str, Any]) -> Iterator[dict[str, Any]]:
     for name in list(data):
         cells = [
             "" if cell is None or (isinstance(cell, float) and math.isnan(cell)) else cell for cell in data.pop(name)

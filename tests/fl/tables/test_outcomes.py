@@ -19,7 +19,7 @@ from bflnode.fl.weights import InvalidWeights
 COLUMNS = (NumberColumn(name="age", centre=60, scale=5), CategoryColumn(name="sex", levels=("f", "m")))
 DAYS = NumberColumn(name="days", centre=100, scale=100)
 CLASSES = (TargetClass(name="no", values=("0",)), TargetClass(name="yes", values=("1",)))
-REGRESSION = Schema(target="days", numeric_target=DAYS, columns=COLUMNS, version=2)
+REGRESSION = Schema(target="days", classes=(), numeric_target=DAYS, columns=COLUMNS, version=2)
 SURVIVAL = Schema(target="died", classes=CLASSES, time=DAYS, columns=COLUMNS, version=2)
 
 

@@ -7,6 +7,7 @@ import pytest
 from bflnode.fl.samples import DatasetError
 from bflnode.fl.tables import statistics_files
 from bflnode.fl.tables.answers import Answers
+from bflnode.fl.tables.native import variables
 from bflnode.fl.tables.parsing import parse_table
 from bflnode.fl.tables.reading import read_table
 from bflnode.fl.tables.schema import Schema
@@ -73,3 +74,9 @@ def test_missing_extra_is_named(monkeypatch: pytest.MonkeyPatch) -> None:
 def test_columns_are_counted_before_any_is_read() -> None:
     with pytest.raises(DatasetError, match="has 6 columns, over the limit of 2"):
         read_table(FILES / "a.sav", Reading(max_columns=2))
+
+
+def test_reading_in_batches_of_columns_gives_the_same_variables(monkeypatch: pytest.MonkeyPatch) -> None:
+    whole = list(variables.parse(str(FILES / "a.xpt"), "xport", None, None))
+    monkeypatch.setattr(variables, "BATCH_COLUMNS", 4)
+    assert list(variables.parse(str(FILES / "a.xpt"), "xport", None, None)) == whole

@@ -24,7 +24,7 @@ def schema_for(method: str, columns: int) -> Schema:
     """Numeric columns, and the outcome that a method needs."""
     inputs = tuple(NumberColumn(name=f"x{index}") for index in range(columns))
     if method == "linear":
-        return Schema(target="y", columns=inputs, numeric_target=NumberColumn(name="y"))
+        return Schema(target="y", classes=(), columns=inputs, numeric_target=NumberColumn(name="y"))
     classes = tuple(TargetClass(name=name, values=(name,)) for name in "01")
     return Schema(target="y", columns=inputs, classes=classes, time=NumberColumn(name="days"))
 

@@ -233,6 +233,8 @@ class Gate:
             raise PolicyError(f"its requester may not use dataset {name}: see `bflnode data policy {name}`")
         if task.has_recipe:
             self._check_recipe(context, task, entry)
+        elif is_of_table(task.terms) and task.specification.classes == 1 and not sends_statistics(task.terms):
+            raise PolicyError('gradient training cannot fit a numeric target: ask for a task with solver = "newton"')
         if policy.unit and entry.version and not entry.unit and task.is_private:
             raise PolicyError(f"dataset {name} has lost its privacy unit: add it again with --unit {policy.unit}")
         has_noise = entry.cost is not None and (entry.cost > 0 or task.is_private)

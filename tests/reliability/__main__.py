@@ -13,7 +13,7 @@ from pathlib import Path
 
 from bflnode.storage.failpoints import names
 
-from . import damages, disks, failpoint_runs, kills
+from . import damages, disks, failpoint_runs, kills, masked_kills
 
 
 def main() -> int:
@@ -29,6 +29,7 @@ def main() -> int:
     disk.add_argument("faults", nargs="*", metavar="FAULT", help="only these; default all")
     damage = verbs.add_parser("damage", help="homes of nodes lose files, and single bits")
     damage.add_argument("damages", nargs="*", metavar="DAMAGE", help="only these; default all")
+    verbs.add_parser("masking", help="kill -9 of a client in each phase of a securely aggregated round")
     for verb in verbs.choices.values():
         verb.add_argument("--seed", type=int, default=1, help="of everything that is drawn (default 1)")
     options = parser.parse_args()
@@ -43,6 +44,9 @@ def main() -> int:
             if options.verb == "kill":
                 killed = kills.run(directory, cycles=options.cycles, seed=options.seed, say=say)
                 outcome, table = asdict(killed), kills.table(killed)
+            elif options.verb == "masking":
+                masked = masked_kills.run(directory, seed=options.seed, say=say)
+                outcome, table = asdict(masked), masked_kills.table(masked)
             elif options.verb == "disk":
                 failed = disks.run(directory, faults=options.faults or disks.ALL_FAULTS, seed=options.seed, say=say)
                 outcome, table = asdict(failed), disks.table(failed)

@@ -1,0 +1,172 @@
+"""A site's rules in tasks on sums, with its real duties on the real ledger."""
+
+from dataclasses import replace
+
+import numpy as np
+import pytest
+from safetensors.numpy import load, load_file
+
+from bflnode.consensus.economy.sum_terms import Method
+from bflnode.consensus.task import Phase, TaskStatus, Weighting
+from bflnode.fl.sums.newton_budget import budget_share
+from bflnode.node.privacy.enrolment import Consent, approve
+from bflnode.node.privacy.guarantee import budget_text, cost_text, epsilons_told, privacy_text, unconditional_epsilon
+from bflnode.node.privacy.held import HeldFiles, own_model_path
+from bflnode.node.privacy.overview import budget_json, privacy_status
+from bflnode.node.privacy.policy import PolicyError
+from bflnode.node.privacy.report import signed_report
+from bflnode.node.state.privacy_ledger import Event
+from tests.simulation.masking_world import ROWS, World, table
+
+from .sites import Site
+
+
+def budget(site):
+    return budget_json(site.gate, site.context(), "")
+
+
+def held(site):
+    return sorted(path.suffix for path in HeldFiles(site.home).folder.iterdir())
+
+
+def change_policy(site, **changes):
+    site.gate.store.set_policy("shard", site.gate.store.policy("shard").model_copy(update=changes))
+
+
+def consent(site, level=Consent.EXACT, name="shard"):
+    approve(site.gate, site.context(), site.task, name, level)
+
+
+async def test_unequal_rounds_cost_exactly_the_tasks_epsilon_also_after_a_restore(tmp_path):
+    world = World(tmp_path, 1)
+    [site] = world.sites
+    world.publish(epsilon=2, is_masked=False, shape={"clients_min": 1, "clients_start": 1})
+    await world.step()
+    site.back_up()
+    await world.play(rounds=2)
+    spent = budget(site)["epsilon"]
+    site.restore()
+    public = epsilons_told(world.chain.tree, world.chain.task)[site.account]
+    assert [budget(site)["epsilon"], public] == pytest.approx([spent, spent])
+    await world.play()
+    losses = [site.task.cost(0).models * budget_share(number, 3) for number in (1, 2, 3)]
+    assert [1 / total.noise_variance for total in world.totals.values()] == pytest.approx(losses, rel=1e-4)
+    assert (budget(site)["epsilon"], held(site)) == (pytest.approx(2), [])
+
+
+async def test_a_repeated_attempt_has_new_keys_but_one_update_one_charge_and_one_release(tmp_path):
+    world = World(tmp_path)
+    first, second, *_ = staying = world.sites[:3]
+    world.publish(epsilon=2, shape={"rounds": 1})
+    await world.step()
+    await world.step()
+    [old], context = first.duties(), first.context()
+    assert held(first) == [".key", ".update"]
+    assert (await first.do(replace(old, cohort=old.cohort[:2])), "too few" in first.refusal) == (None, True)
+    await world.step(staying)
+    assert (world.chain.phase, world.served, held(first)) == (Phase.COMMIT, {}, [".json", ".masked", ".update"])
+    next(HeldFiles(second.home).folder.glob("*.update")).unlink()
+    await world.step(staying)
+    assert first.duties()[0].cohort[0].key != old.cohort[0].key
+    await world.play(staying)
+    assert (world.chain.task.status, len(world.served)) == (TaskStatus.DONE, 3)
+    assert [len(*site.computed.values()) for site in staying] == [1, 2, 1]
+    assert [budget(site)["epsilon"] for site in staying] == pytest.approx([2, 2, 2])
+    released = next(entry for entry in first.gate.ledger.entries() if entry.event is Event.MASKED)
+    with pytest.raises(PolicyError, match="never masked again"):
+        first.gate.release(context, first.task, replace(released, blob="00"))
+    await first.work.discard_finished()
+    assert held(first) == []
+
+
+async def test_only_a_sites_own_policy_lets_it_rely_on_the_noise_of_others(tmp_path):
+    world = World(tmp_path, trusts_all=True)
+    trusting, _, wary, strict = world.sites
+    change_policy(wary, peers=wary.gate.store.policy("shard").peers[:3])
+    change_policy(strict, min_colluders=2)
+    world.publish(epsilon=2, shares_noise=True, shape={"rounds": 1})
+    await world.play()
+    terms, found = trusting.task.terms, budget(trusting)
+    assert world.totals[1].noise_variance * trusting.task.cost(0).models == pytest.approx(2 / 3 + 2, rel=1e-4)
+    assert ["shared_noise" in budget(site) for site in world.sites] == [True, True, False, False]
+    worst = unconditional_epsilon(terms, 4)
+    assert (found["epsilon"], found["shared_noise"]["unconditional_epsilon"]) == pytest.approx((2, worst))
+    assert (f"{worst:.3g}" in budget_text(found), f"{worst:.3g}" in privacy_text(terms, 4)) == (True, True)
+    trusting.lose_disk()
+    [use] = signed_report(trusting.gate, trusting.context(), world.chain.keys[0], bytes(32))["report"]["uses"]
+    assert (use["shared_noise"]["unconditional_epsilon"], len(use["cohort"])) == (pytest.approx(worst), 4)
+
+
+async def test_a_masked_task_learns_neither_class_counts_nor_local_metrics(tmp_path):
+    world = World(tmp_path, 1, privacy="optional")
+    [site] = world.sites
+    world.publish()
+    await world.step()
+    count = site.task.participant.samples
+    assert site.task.participant.histogram == (count // 2, (count + 1) // 2)
+    assert not site.gate.allows_metrics(site.context(), site.task.key)
+
+
+@pytest.mark.parametrize("privacy", ["optional", "default"])
+async def test_an_analysis_needs_consent_which_covers_nothing_else(tmp_path, privacy):
+    world = World(tmp_path, 1, privacy=privacy)
+    [site] = world.sites
+    world.publish(Method.LOGISTIC, shape={"rounds": 25})
+    [duty], [pending] = site.duties(), privacy_status(site.gate, site.context())["pending_tasks"]
+    assert (await site.do(duty), "--exact`" in pending["obstacle"], "EXACT" in cost_text(pending)) == (None, True, True)
+    for changes, reason in (({"privacy": "required"}, "data policy shard --exact"), ({"min_colluders": 2}, "needs 4")):
+        change_policy(site, **changes)
+        with pytest.raises(PolicyError, match=reason):
+            consent(site)
+        change_policy(site, privacy=privacy, min_colluders=1)
+    consent(site)
+    await world.step()
+    assert site.task.participant.histogram == (1, 1)
+    assert budget_text(privacy_status(site.gate, site.context())["privacy"]).startswith("NO GUARANTEE")
+    for task, is_allowed in (({"epsilon": 2}, True), ({}, privacy == "optional")):
+        world.publish(**task)
+        assert (await site.do(site.duties()[0]) is not None) == is_allowed
+
+
+async def test_analyses_are_pinned_across_tasks_names_and_restores_until_the_owner_overrides(tmp_path):
+    world = World(tmp_path, exact=True)
+    *staying, renaming = world.sites
+    world.publish(Method.DESCRIBE)
+    await world.play()
+    staying[0].lose_disk()
+    world.publish(Method.DESCRIBE)
+    renaming.gate.store.add("other", table(renaming.actor, ROWS - 1))
+    with pytest.raises(PolicyError, match="other rows"):
+        consent(renaming, name="other")
+    renaming.lose_disk()
+    renaming.withdraw_patient()
+    await world.step()
+    assert "not known to be the same" in renaming.refusal
+    await world.step(staying)
+    assert (["the cohort lacks" in site.refusal for site in staying], world.totals) == ([True] * 3, {})
+    for site in staying:
+        consent(site, Consent.DIFFERENCING)
+    await world.play(staying, rounds=1)
+    assert world.totals[1].sites == 3
+
+
+async def test_masked_dp_sgd_gives_the_weighted_mean_of_models_that_stay_at_home(tmp_path):
+    world = World(tmp_path, 3)
+    world.publish(Method.MEAN, 2, shape={"rounds": 1, "weighting": Weighting.SAMPLES, "learning_rate_micro": 10**5})
+    await world.play()
+    settled = world.chain.settled(1)
+    trained = [load_file(own_model_path(site.home, site.task.id)) for site in world.sites]
+    for name, output in load(world.public[settled.aggregation.outputs[0]]).items():
+        mean = np.average([one[name] for one in trained], axis=0, weights=[one.samples for one in settled.clients])
+        assert np.abs(output - mean).max() < 1e-6 < np.abs(mean).max()
+    assert world.served.keys() == {one.revealed.model for one in settled.clients}
+    assert budget(world.sites[0])["epsilon"] == pytest.approx(2)
+
+
+def test_the_owner_sets_and_clears_the_policy_for_sums(tmp_path):
+    site = Site(tmp_path)
+    found = site.command("data", "policy", "--exact", "--peers", "north", "--min-colluders", 3)
+    assert (found["exact"], len(found["peers"]), found["min_colluders"]) == (True, 1, 3)
+    assert site.command("data", "policy", "--no-exact")["exact"] is False
+    assert site.command("data", "policy", "--min-colluders", 0)["min_colluders"] == 0
+    assert site.command("data", "policy", "--peers", "none")["peers"] == []

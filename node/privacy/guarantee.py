@@ -237,12 +237,11 @@ WITHOUT_PRIVACY = (
 """What members could find out; the figures are those of `benchmarks/privacy.py`."""
 
 
-MECHANISM = "DP-SGD with the Gaussian mechanism, for adding or removing one row (with --unit, one person)"
+_RELATION = "with the Gaussian mechanism, for adding or removing one row (with --unit, one person)"
+
+MECHANISM = f"Newton's method or DP-SGD {_RELATION}"
 """Mechanism, neighbouring relation and unit, stated with every epsilon."""
 
-
-SUM_MECHANISM = "the Gaussian mechanism on clipped sums, for adding or removing one row (with --unit, one person)"
-"""The same for Newton's method."""
 
 EXACT = (
     "NO DIFFERENTIAL PRIVACY: the analysis publishes exact sums over all sites. Disclosure checks refuse small groups, "
@@ -275,13 +274,13 @@ def _masking_text(terms: Terms | None, clients: int) -> str:
 def _noise_text(terms: Terms | None) -> str:
     if is_analysis(terms):
         return EXACT
-    epsilon, mechanism = epsilon_asked(terms), SUM_MECHANISM if sends_statistics(terms) else MECHANISM
+    epsilon, method = epsilon_asked(terms), "Newton's method" if sends_statistics(terms) else "DP-SGD"
     if not epsilon:
         return WITHOUT_PRIVACY if is_of_table(terms) else ""
     delta = task_delta(terms, LEAST_COUNTED)
     stated = f"{delta:.2g} or less" + ("" if has_fixed_delta(terms) else " (n^-1.1 for n > 100 rows)")
     picks = picks_text(right_picks(cost_at(epsilon, delta)))
-    return f"epsilon {epsilon:g} over all rounds, at delta {stated}; {mechanism}. {picks.capitalize()}"
+    return f"epsilon {epsilon:g} over all rounds, at delta {stated}; {method} {_RELATION}. {picks.capitalize()}"
 
 
 def founding_privacy_text(genesis: Genesis) -> str:
@@ -374,7 +373,7 @@ def cost_text(offer: PendingTask) -> str:
         text += f", under secure aggregation (registered so far: {', '.join(offer['members']) or 'nobody'})"
     if shared := offer.get("shared_noise"):
         text += (
-            f", with noise shared among {', '.join(shared['members'])}: epsilon rises if more than "
+            f", with noise shared among {', '.join(shared['members'])}: the task's epsilon rises if more than "
             f"{shared['colluders']} of them collude or omit their noise, to "
             f"{shared['unconditional_epsilon']:.3g} if all do"
         )

@@ -1,7 +1,7 @@
-"""The files of running rounds that no peer may fetch. They are outside the blob store, and end with their round.
+"""The files of running rounds that no peer may fetch: outside the blob store, and outside what operators back up.
 
-data/privacy/held/TASK-ROUND-NAME   updates without masks, masking keys, masked updates before their release
-data/privacy/own/TASK.safetensors   the last model trained in a masked task, which stays for its owner
+data/held/TASK-ROUND-NAME   updates without masks, masking keys, masked updates before their release
+data/own/TASK.safetensors   the last model trained in a masked task, which stays for its owner
 """
 
 from pathlib import Path
@@ -17,7 +17,7 @@ from .context import Context
 
 def own_model_path(home: Home, task: Hash) -> Path:
     """The file of the last model that this node trained in a masked task; it may be missing."""
-    return home.privacy_ledger.parent / "own" / f"{task.hex()}.safetensors"
+    return home.own_models / f"{task.hex()}.safetensors"
 
 
 def ensure_folder(folder: Path) -> None:
@@ -32,7 +32,7 @@ class HeldFiles:
     """The held files of one home. Changes are durable on return; methods raise `StorageError`."""
 
     def __init__(self, home: Home) -> None:
-        self.folder = home.privacy_ledger.parent / "held"
+        self.folder = home.held
 
     def path(self, task: Hash, number: int, name: str) -> Path:
         """The place of one of a round's files."""

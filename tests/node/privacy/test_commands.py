@@ -109,7 +109,7 @@ def test_join_sets_the_approval_mode_and_states_the_real_limit(tmp_path, monkeyp
     [home] = founded(tmp_path, init=init, join=())
     said = run("join", tmp_path / "genesis.json", "--home", home.root, *join, typed=typed).stdout
 
-    assert "epsilon 2 over all rounds, at delta 1e-05 or less; DP-SGD with the Gaussian mechanism" in said
+    assert "epsilon 2 over all rounds, at delta 1e-05 or less; Newton's method with the Gaussian mechanism" in said
     assert "epsilon 4 at delta 1e-05 for all private tasks" in said
     status = read("status", "--home", home.root)
     assert (status["approval"], status["pending_tasks"], len(approved_tasks(home))) == (mode, [], mode == "manual")

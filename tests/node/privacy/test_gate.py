@@ -27,7 +27,7 @@ PLAIN = {"epsilon_milli": 0, "has_fixed_delta": False, "schema": NO_BLOB}
 
 @pytest.fixture
 def site(tmp_path):
-    return Site(tmp_path)
+    return Site(tmp_path, settings='rounds = 2\nsolver = "gradient"')
 
 
 def training_rows(path):

@@ -24,6 +24,8 @@ HOME/data/sets/                further data of the node (see `data.datasets`)
 HOME/data/recipes/             approved recipes, with their state and logs (see `data.recipes`)
 HOME/data/seals/               keys of this requester's validation sets (see `requester`)
 HOME/data/test.npz             the global test set, where there is one
+HOME/data/held/                keys and unreleased updates of running rounds on sums
+HOME/data/own/                 the last model trained in each masked task
 HOME/data/scratch/             files in the making
 HOME/data/peers.json           addresses at which peers were met
 HOME/data/bans.json            who is banned
@@ -163,6 +165,16 @@ class Home:
     def test_set(self) -> Path:
         """The global test set."""
         return self.root / "data" / "test.npz"
+
+    @property
+    def held(self) -> Path:
+        """Keys and unreleased updates of running rounds, which are never served."""
+        return self.root / "data" / "held"
+
+    @property
+    def own_models(self) -> Path:
+        """The last model trained in each masked task."""
+        return self.root / "data" / "own"
 
     @property
     def scratch(self) -> Path:

@@ -381,10 +381,12 @@ class _Reporter:
             return "paid without a COMMIT or REVEAL"
         revealed = client.revealed
         chain_id = self._genesis.chain_id
+        # A masked vector depends on the whole cohort, so its client commits to a key instead.
+        promised = revealed.model if client.committed.key is None else BlobId(client.committed.key)
         # A contract's later attempts go on with the commitments of the one that revealed the models.
         slots = (replace(record.slot, attempt=attempt) for attempt in range(record.slot.attempt, -1, -1))
         if client.committed.commitment not in (
-            model_commitment(chain_id, slot, client.account, revealed.model, revealed.salt) for slot in slots
+            model_commitment(chain_id, slot, client.account, promised, revealed.salt) for slot in slots
         ):
             return f"{_short(revealed.model)} does not match the commitment"
         # A client from outside the testnet keeps its own disk: then the committee's copies speak for it.

@@ -18,6 +18,7 @@ from concurrent.futures import Future, ProcessPoolExecutor
 from concurrent.futures.process import BrokenProcessPool
 from itertools import chain
 from multiprocessing.connection import wait
+from pathlib import Path
 from typing import TYPE_CHECKING, Any, Protocol, Self
 
 from bflnode.fl import runtime
@@ -128,6 +129,8 @@ class RayPool(_Closing):
         alone: dict[str, Any] = {"num_cpus": workers, "_node_ip_address": "127.0.0.1"}
         places = alone if local else {"address": address}
         _require_reachable(address)
+        if local:
+            _prevent_metadata_queries()
         try:
             ray.init(**places, log_to_driver=False, include_dashboard=False if local else None, logging_level="error")
         except Exception as error:  # a bare one where Ray starts too slowly
@@ -195,7 +198,25 @@ def make_pool(population: "Cohort", workers: int, ray_address: str | None, devic
     """
     if ray_address is not None:
         return RayPool(population, workers, ray_address, device)
-    return ProcessPool(population, workers) if workers > 1 else SamePool(population)
+    if workers > 1:
+        try:
+            return ProcessPool(population, workers)
+        except (OSError, NotImplementedError) as error:
+            _log.warning("continuing with --jobs 1: worker processes need a writable /dev/shm and pipes (%s)", error)
+    return SamePool(population)
+
+
+def _prevent_metadata_queries() -> None:
+    """Without this file a Ray head queries cloud metadata addresses, even with usage statistics disabled."""
+    path = Path("~/ray_bootstrap_config.yaml")
+    try:
+        if not (path := path.expanduser()).exists():
+            path.write_text("{}")
+    except (OSError, RuntimeError) as error:
+        raise ExperimentError(
+            f"cannot write {path}, without which Ray queries cloud metadata addresses ({error}): set HOME to a "
+            "writable folder, or use --jobs without --ray"
+        ) from error
 
 
 def _actor_resources(workers: int, gpus: int) -> dict[str, float]:

@@ -45,6 +45,7 @@ from .pool import Pool, make_pool
 from .results import combine_tables
 from .round import RoundRecord, Run, Simulation, training_config
 from .store import ExperimentFolder
+from .task import NUMERIC_TARGET, warn_of_other_solver
 
 if TYPE_CHECKING:
     from bflnode.fl.methods.method import Method
@@ -117,6 +118,7 @@ def _run_all(
     if not todo:
         return
     methods = checked_methods(experiment)
+    warn_of_other_solver(experiment.task_settings)
     if experiment.recipe and workers.ray_address is not None:
         raise ExperimentError("a recipe is never sent to other machines: use --jobs without --ray")
     with _refusals(experiment.name):
@@ -158,9 +160,13 @@ def _read_cohorts(
         if experiment.has_sites:
             return partial(recipe_cohort, folder, digest, data=None)
     if experiment.has_sites:
-        population = partial(population_of_sites, read_sites(folder, progress))
+        shards = read_sites(folder, progress)
+        population = partial(population_of_sites, shards)
     else:
-        population = partial(make_population, read_data(folder, progress))
+        shards = (read_data(folder, progress),)
+        population = partial(make_population, shards[0])
+    if any(shard.train.targets is not None for shard in shards):
+        raise DatasetError(NUMERIC_TARGET)
     if experiment.recipe:
         return lambda options: recipe_cohort(folder, digest, options, population(options))
     return lambda options: nullcontext(population(options))

@@ -1,5 +1,6 @@
 """The `[task]` table of an experiment: task-file settings, simulated as one more method."""
 
+import logging
 from collections.abc import Iterator, Mapping
 from typing import Any
 
@@ -13,14 +14,22 @@ from bflnode.node.tasks.builder import (
     optional_terms,
     unused_settings,
 )
+from bflnode.node.tasks.sums import resolve_method
 from bflnode.node.tasks.task_file import DEFAULTS, TaskSettings, flatten, merge_settings, nest, parse_settings
 from bflnode.node.workers.aggregation_jobs import choice_name
+
+_log = logging.getLogger(__name__)
 
 TASK_LABEL = "task"
 """The label of the method that simulates the task."""
 
 TASK_EDITION = 4
 """The edition that is simulated. It is fixed, so that stored runs keep their heads."""
+
+NUMERIC_TARGET = (
+    "a numeric target needs Newton's method, which experiments do not simulate: bin it into classes with data.cuts or "
+    "in the schema, or use `bflnode testnet run`"
+)
 
 EXPERIMENT_KEYS: Mapping[str, str] = {
     **{key: key for key in ("name", "architecture", "rounds", "encoder", "intensity", "recipe")},
@@ -73,10 +82,29 @@ def expand_task(document: Mapping[str, Any], default_clients: int) -> dict[str, 
     return merge_settings(nest(shared), document) | {"task": table, "methods": methods}
 
 
+def warn_of_other_solver(settings: TaskSettings) -> None:
+    """Warn if a network would run this task with Newton's method. Experiments always take gradient steps."""
+    if resolve_method(settings, has_sums=True).solver == "newton":
+        _log.warning(
+            "this experiment simulates gradient steps, but a network would run the task with Newton's method: set "
+            'solver = "gradient" for both, or try the task with `bflnode testnet run`'
+        )
+
+
 def _unsupported(settings: TaskSettings, outer: Mapping[str, Any]) -> Iterator[str]:
     remedy = "leave it out, or use `bflnode testnet run`"
-    if settings.times.model_fields_set:
-        yield f"times has no effect in an experiment, whose clients are never late: {remedy}"
+    if settings.times.model_fields_set or settings.wait_for_all:
+        key = "times" if settings.times.model_fields_set else "wait_for_all"
+        yield f"{key} has no effect in an experiment, whose clients are never late: {remedy}"
+    for setting, is_set in (
+        *((key, getattr(settings, key)) for key in ("evaluate", "analysis", "shared_noise", "secure_aggregation")),
+        *((key, settings.is_given(key)) for key in ("colluders", "columns", "site_effects")),
+        ('solver = "newton"', settings.solver == "newton"),
+    ):
+        if is_set:
+            yield f"{setting} is for tasks on sums, and experiments simulate only unmasked gradient steps: {remedy}"
+    if settings.columns is not None and settings.columns.numeric_target is not None:
+        yield NUMERIC_TARGET
     if settings.recipe and settings.pay == "shapley":
         yield f"Shapley pay for a recipe needs nodes that have approved it: {remedy}"
     if settings.recipe and settings.initial:

@@ -8,8 +8,14 @@ from types import SimpleNamespace
 import pytest
 
 from bflnode.fl import client_round
+from bflnode.node.experiments import pool
 from bflnode.node.experiments.file import ExperimentError
 from bflnode.node.experiments.pool import make_pool
+
+
+@pytest.fixture(autouse=True)
+def own_home(monkeypatch, tmp_path) -> None:
+    monkeypatch.setenv("HOME", str(tmp_path))
 
 
 @pytest.mark.parametrize("form", ["{}:{}", "ray://{}:{}"])
@@ -125,3 +131,30 @@ def test_actors_request_a_share_of_the_gpus_with_which_all_fit(monkeypatch, work
     make_pool(None, workers, "auto", device)
 
     assert cluster.requested == ({"num_cpus": 1} if share is None else {"num_cpus": 0, "num_gpus": share})
+
+
+@pytest.mark.parametrize("existing", ["", "max_workers: 2"])
+def test_a_local_ray_starts_only_with_the_file_that_prevents_metadata_queries(monkeypatch, tmp_path, existing) -> None:
+    cluster, file, seen = Cluster(set()), tmp_path / "ray_bootstrap_config.yaml", []
+    monkeypatch.setattr(cluster, "init", lambda **_: seen.append(file.read_text()))
+    monkeypatch.setitem(sys.modules, "ray", cluster)
+    if existing:
+        file.write_text(existing)
+
+    make_pool(None, 1, "local")
+    monkeypatch.setenv("HOME", str(tmp_path / "missing"))
+    with pytest.raises(ExperimentError, match="set HOME to a writable folder"):
+        make_pool(None, 1, "local")
+
+    assert seen == [existing or "{}"]
+
+
+def test_without_shared_memory_clients_train_in_this_process(monkeypatch, caplog) -> None:
+    def semaphore(*_arguments: object, **_options: object) -> None:
+        raise OSError(30, "Read-only file system")
+
+    monkeypatch.setattr("multiprocessing.synchronize.SemLock.__init__", semaphore)
+    monkeypatch.setattr(pool, "_player_for", lambda _: None)
+
+    assert isinstance(make_pool(None, 2, None), pool.SamePool)
+    assert "writable /dev/shm" in caplog.text

@@ -19,8 +19,9 @@ from bflnode.node.experiments.pool import SamePool
 from bflnode.node.experiments.report import write_report
 from bflnode.node.experiments.results import read_table
 from bflnode.node.experiments.round import Run
-from bflnode.node.experiments.run import make_configured_method, population_options, read_data
+from bflnode.node.experiments.run import Workers, make_configured_method, population_options, read_data, run_experiment
 from bflnode.node.experiments.store import ExperimentFolder, make_folder
+from bflnode.node.experiments.task import warn_of_other_solver
 
 Make = Callable[..., ExperimentFolder]
 
@@ -142,3 +143,43 @@ def test_an_aggregator_compares_models_on_its_own_samples(make: Make, monkeypatc
     assert len({result.triangle for result in results if result}) == 2
     with pytest.raises(ExperimentError, match="would publish raw samples"):
         make(OWN_PROBE | {"epsilon": 2})
+
+
+@pytest.mark.parametrize(
+    ("key", "value"),
+    [
+        ("solver", "newton"),
+        ("secure_aggregation", True),
+        ("shared_noise", True),
+        ("colluders", 2),
+        ("analysis", "describe"),
+        ("columns", ["age"]),
+        ("site_effects", False),
+        ("evaluate", "model.safetensors"),
+        ("wait_for_all", True),
+    ],
+)
+def test_settings_of_tasks_on_sums_are_refused(make: Make, key: str, value: object) -> None:
+    with pytest.raises(ExperimentError, match=f"task: {key} .* use `bflnode testnet run`"):
+        make({key: value})
+
+
+def test_a_numeric_target_is_refused_before_training(tmp_path: Path) -> None:
+    rows = (f"{'ab'[n % 2]},{n % 3},{n * 37 % 53 + 0.5}\n" for n in range(120))
+    (tmp_path / "all.csv").write_text("site,pain,cost\n" + "".join(rows))
+    folder = sites_experiment(tmp_path, {})
+    with pytest.raises(ExperimentError, match="a numeric target needs Newton's method"):
+        run_experiment(folder, Workers(), lambda _: None)
+
+
+@pytest.mark.parametrize("solver", [{}, {"solver": "gradient"}])
+def test_a_task_that_a_network_would_solve_otherwise_gets_a_warning(tmp_path: Path, caplog, solver) -> None:
+    schema = {"target": "cost", "classes": {"no": [0], "yes": [1]}, "columns": {"pain": {"levels": [0, 1, 2]}}}
+    warn_of_other_solver(sites_experiment(tmp_path, {"schema": schema, **solver}).experiment.task_settings)
+    assert ("Newton's method" in caplog.text) == (not solver)
+
+
+def sites_experiment(folder: Path, task: dict[str, Any]) -> ExperimentFolder:
+    data = {"kind": "sites", "path": "all.csv", "site": "site", "target": "cost"}
+    content, file = tomli_w.dumps({"name": "test", "data": data, "task": task}).encode(), folder / "experiment.toml"
+    return make_folder(folder / "out", file, parse_experiment(content, file), content)

@@ -14,25 +14,35 @@ from bflnode.fl.weights import Tensors
 
 from .linalg import Array
 from .local_fit import Fit, Problem, fit
-from .newton_design import linear_model, logit_count
+from .newton_design import linear_model, logit_count, predictions
 from .newton_sums import one_hot
 
 PENALTIES = tuple(0.04 * 3.0**power for power in range(11, -1, -1))
 """Ridge penalties from about 7,000 down to 0.04; each fit starts from the one before."""
 
-HOPELESS = 4.0
+WEAK_PENALTY, WEAK_PENALTY_COST = 10.0, 2.0
+"""Below this penalty a fit is charged so many nats per factor e, so that it counts only if the data calls for it."""
+
+HOPELESS = 5.0
 """A path ends once the leave-one-out loss is so many nats above its minimum."""
 
 INTERCEPT_PENALTY = 0.25
 """Keeps the intercept finite at a site that lacks a class."""
 
-SLOPE_VARIANCE = 0.1
-"""Prior variance of the factor on the global coefficients, which noise has shrunk. Its prior mean is 1."""
+SLOPE_VARIANCE = 0.3
+"""Prior variance of the factor on the global coefficients, whose scale noise distorts. Its prior mean is 1."""
 
-TEMPERATURE = 1.0
+ZERO_PENALTY = 3.0
+"""Fine-tuning also shrinks towards zero by up to this penalty: the global model has already seen the site's rows, and
+with few events a second fit to them exaggerates high risks."""
+
+SITE_VARIANCE = 0.04
+"""Prior variance of a site's offset from the global model, in logits, unless its rows show a larger offset."""
+
+TEMPERATURE = 2.0
 """A fit's weight falls by the factor e with so many nats of leave-one-out loss."""
 
-LOCAL_HANDICAP = 1.0
+LOCAL_HANDICAP = 3.0
 """Nats by which a local-only fit must beat a fine-tuned one to get equal weight: small sites' losses are noisy."""
 
 MAX_ROWS, MAX_WORK = 100_000, 2 * 10**9
@@ -55,7 +65,7 @@ class _Standardised:
 def local_only(train: LabelledData) -> Tensors:
     """The `linear` weights that the site's training rows give without any other site."""
     site = _standardised(train)
-    return _averaged(site, list(_path(site.problem)))
+    return _model(site, _averaged(list(_path(site.problem))))
 
 
 def fine_tuned(model: Tensors, train: LabelledData) -> Tensors:
@@ -66,9 +76,12 @@ def fine_tuned(model: Tensors, train: LabelledData) -> Tensors:
     if train.classes > 1:
         shared = shared[1:] - shared[:1] if train.classes == 2 else shared - shared.mean(axis=0)
     fits = [Fit(one.coefficients, one.loss + LOCAL_HANDICAP) for one in _path(site.problem)]
-    if np.abs(shared).max() < MAX_LOGIT:
-        fits += _path(site.problem, shared)
-    return _averaged(site, fits)
+    if not np.abs(shared).max() < MAX_LOGIT:
+        return _model(site, _averaged(fits))
+    coefficients = _averaged([*fits, *_path(site.problem, shared)])
+    if train.classes > 1:
+        coefficients[:, 0] -= _chance_offsets(site.problem, shared)
+    return _model(site, coefficients)
 
 
 def _standardised(data: LabelledData) -> _Standardised:
@@ -103,16 +116,31 @@ def _path(problem: Problem, shared: Array | None = None) -> Iterator[Fit]:
     for penalty in PENALTIES:
         # The inverse of the prior covariance I / penalty + SLOPE_VARIANCE b b', by the Sherman-Morrison formula.
         precision[:, 1:, 1:] = penalty * (np.eye(size - 1) - outer / (1 / (penalty * SLOPE_VARIANCE) + squares))
-        found = fit(problem, mean, precision, start)
-        yield found
+        ridge = 0.0 if shared is None else min(penalty, ZERO_PENALTY)
+        both = precision + np.diag([0.0, *[ridge] * (size - 1)])
+        found = fit(problem, np.linalg.solve(both, precision @ mean[:, :, None])[:, :, 0], both, start)
+        yield Fit(found.coefficients, found.loss + WEAK_PENALTY_COST * max(0.0, np.log(WEAK_PENALTY / penalty)))
         start, best = found.coefficients, min(best, found.loss)
         if found.loss > best + HOPELESS:
             return
 
 
-def _averaged(site: _Standardised, fits: Sequence[Fit]) -> Tensors:
+def _averaged(fits: Sequence[Fit]) -> Array:
     losses = np.array([one.loss for one in fits])
     weights = np.exp((losses.min() - losses) / TEMPERATURE)
-    coefficients = site.scale * np.average([one.coefficients for one in fits], axis=0, weights=weights)
-    slopes = coefficients[:, 1:]
-    return linear_model(site.centre + coefficients[:, 0] - slopes @ site.means, slopes, site.problem.classes)
+    mean: Array = np.average([one.coefficients for one in fits], axis=0, weights=weights)
+    return mean
+
+
+def _chance_offsets(problem: Problem, shared: Array) -> Array:
+    """The part of the site's offset from the global model, in logits, that is probably chance in its class counts."""
+    expected, curvatures = predictions(problem.inputs @ shared.T, problem.classes)
+    variances = 1 / (curvatures.sum(axis=0) + 1)
+    offsets = (problem.responses - expected).sum(axis=0) * variances
+    chance: Array = offsets * variances / np.maximum(SITE_VARIANCE + variances, offsets**2)
+    return chance * (1 - 1 / problem.classes if problem.classes > 2 else 1.0)
+
+
+def _model(site: _Standardised, coefficients: Array) -> Tensors:
+    intercepts, slopes = site.centre + site.scale * coefficients[:, 0], site.scale * coefficients[:, 1:]
+    return linear_model(intercepts - slopes @ site.means, slopes, site.problem.classes)

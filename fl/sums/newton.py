@@ -25,7 +25,7 @@ from .newton_sums import sensitivity, site_sums
 from .ring import SpoiltSumError, Total, Vector
 from .task import SumTask
 
-DEFAULT_ROUNDS = 10
+DEFAULT_ROUNDS = 8
 """More rounds gain little on the tables of `benchmarks/tabular_defaults.py`."""
 
 MAX_INPUTS = 500

@@ -19,7 +19,7 @@ CORRELATION_VARIANCE = 0.02
 SIGNIFICANT = 9.0
 """A squared deviation beyond so many noise variances widens the prior: three standard deviations."""
 
-DAMPING = 1.0
+DAMPING = 1.3
 """Added to the diagonal, in units of the remaining error of the covariance's row."""
 
 MIN_COUNT, MIN_VARIANCE = 0.1, 1e-6

@@ -18,22 +18,22 @@ from .newton_sums import CALIBRATION_CURVATURE, CALIBRATION_RESIDUAL, DEVIATION
 PRIOR_VARIANCE = 0.1
 """Of a coefficient, before the data says more."""
 
-COMMON_WEIGHT, COLUMN_WEIGHT = 1.0, 1.0
+COMMON_WEIGHT, COLUMN_WEIGHT = 3.0, 2.0
 """In well-determined coefficients: the pull of `PRIOR_VARIANCE` on the common variance, and of that on a column's."""
 
 MAX_STEP = 2.0
 """The largest change of a classifier's coefficient in one round: the quadratic model holds no further."""
 
-HEADROOM, HEADROOM_RANGE = 0.6, (0.8, 8.0)
+HEADROOM, HEADROOM_RANGE = 0.4, (0.8, 8.0)
 """The clipping bound rises until the noise is about this fraction of the sampling error, within the range."""
 
-CALIBRATION_ERROR, MAX_CALIBRATION = 0.003, 32.0
-"""The same for the calibration sums, whose noise is then about 1.5 % of the rarer class."""
+CALIBRATION_ERROR, MAX_CALIBRATION = 0.006, 16.0
+"""The same for the calibration sums, whose noise is then about 3 % of the rarer class."""
 
-OFFSET_VARIANCE = 0.02
+OFFSET_VARIANCE = 0.002
 """Prior variance of the error that clipping weights cause in the intercept."""
 
-RECENCY = 1.3
+RECENCY = 1.1
 """Favours the newest sums over the minimum-variance average, because older ones come from worse coefficients."""
 
 SURPRISE = 2.0

@@ -54,7 +54,7 @@ class Blocks:
 FIRST_SHARES = Blocks(residual=0.1, gradient=0.3, count=0.1, means=0.35, squares=0.05, products=0.1)
 """How a typical row divides its squared norm in the first round, which must find the base rate and the centre."""
 
-LATER_SHARES = Blocks(residual=0.08, gradient=0.72, count=0.02, means=0.05, squares=0.03, products=0.1)
+LATER_SHARES = Blocks(residual=0.1, gradient=0.79, count=0.01, means=0.04, squares=0.01, products=0.05)
 """The same in later rounds. Noise in the Hessian only slows convergence; noise in the gradient stays in the model."""
 
 
@@ -79,9 +79,9 @@ def site_sums(design: Design, state: State, data: LabelledData, *, is_private: b
         residuals = _responses(design, data, rows) - expected
         fit, calibration = weights[rows].T
         sums[:, :size] += (residuals.T * fit) @ inputs
-        for hessian, curvature in zip(hessians, curvatures.T, strict=True):
+        for index, curvature in enumerate(curvatures.T):
             weighted = inputs * np.sqrt(fit * curvature)[:, None]
-            hessian += weighted.T @ weighted
+            hessians[index] += weighted.T @ weighted
         if design.classes == 1:
             sums[:, DEVIATION] += fit @ np.abs(residuals)
         sums[:, CALIBRATION_RESIDUAL] += calibration @ residuals

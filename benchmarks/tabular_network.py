@@ -1,0 +1,47 @@
+"""A Newton task in one process, with a node's accounting, noise and fixed-point sum. Masks would cancel."""
+
+from collections.abc import Iterator, Sequence
+from typing import Literal
+
+from bflnode.fl.privacy import MIN_COUNT, noisy_count, task_cost
+from bflnode.fl.samples import Shard
+from bflnode.fl.splitting import unit_count
+from bflnode.fl.sums import ring
+from bflnode.fl.sums.engine import RoundResult, RoundStart
+from bflnode.fl.sums.newton import DEFAULT_ROUNDS, NewtonEngine, newton_engine
+from bflnode.fl.sums.noise import noisy_words, variance_share
+from bflnode.fl.sums.task import NEWTON, SumTask
+from bflnode.fl.tables.schema import Schema
+
+Noise = Literal["local", "shared", "none"]
+
+EPSILON, COLLUDERS = 2.0, 1
+
+
+def engine_of(schema: Schema, rounds: int = DEFAULT_ROUNDS, *, is_private: bool = True) -> NewtonEngine:
+    model = f"linear/1x1x{schema.features}/{len(schema.class_names)}"
+    return newton_engine(
+        SumTask(method=NEWTON, architecture_id=model, schema=schema.to_bytes(), rounds=rounds, is_private=is_private)
+    )
+
+
+def run_task(
+    schema: Schema, sites: Sequence[Shard], noise: Noise, seed: int, rounds: int = DEFAULT_ROUNDS, *, first: int = 1
+) -> Iterator[RoundResult]:
+    """The result of each round; the rounds before `first` fail."""
+    engine, result = engine_of(schema, rounds, is_private=noise != "none"), RoundResult({})
+    counting = task_cost(EPSILON, MIN_COUNT, is_fixed=True).count
+    counts = [noisy_count(unit_count(one.train), counting, f"{seed} {site}".encode()) for site, one in enumerate(sites)]
+    budgets = [task_cost(EPSILON, count, is_fixed=True).models for count in counts]
+    for number in range(first, rounds + 1):
+        start = RoundStart(number, result.model, result.state)
+        variances = [0.0 if noise == "none" else 1 / (budget * engine.budget_share(number)) for budget in budgets]
+        if noise == "shared":
+            common, honest = max(variances), len(sites) - COLLUDERS
+            variances = [variance_share(own, common, honest, relies_on_peers=True) for own in variances]
+        vectors = (
+            noisy_words(engine.statistic(start, shard), variances[site], f"{seed} {site} {number}".encode()).tobytes()
+            for site, shard in enumerate(sites)
+        )
+        result = engine.advance(start, ring.total(vectors, engine.length))
+        yield result

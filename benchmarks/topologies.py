@@ -52,8 +52,10 @@ def measure(options: TestnetOptions, reachable: int) -> tuple[list[float], int, 
 @click.option("--nodes", default=4, type=click.IntRange(3), help="Number of validators.")
 @click.option("--reachable", default=[1], type=click.IntRange(1), multiple=True, help="Nodes that accept connections.")
 @click.option("--rounds", default=12, type=click.IntRange(2), help="Learning rounds per topology.")
-def main(nodes: int, reachable: tuple[int, ...], rounds: int) -> None:
-    options = TestnetOptions(validators=nodes, rounds=rounds, epochs=1, control=False)
+@click.option("--secure-aggregation", is_flag=True, help="Mask the updates.")
+def main(nodes: int, reachable: tuple[int, ...], rounds: int, secure_aggregation: bool) -> None:
+    agreed = {"secure_aggregation": True} if secure_aggregation else {}
+    options = TestnetOptions(validators=nodes, rounds=rounds, min_clients=nodes, epochs=1, control=False, agreed=agreed)
     click.echo("| reachable nodes | round, s: median (range) | ratio | messages | of these, to find relays |")
     click.echo("|---|---|---|---|---|")
     medians = []

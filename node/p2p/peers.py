@@ -212,6 +212,12 @@ class Peers:
         """The peer that speaks for an account."""
         return next((peer for peer in self._peers.values() if peer.account == account), None)
 
+    def id_of(self, account: AccountId) -> PeerId | None:
+        """The id of the node that speaks for an account: a connected peer, or this node."""
+        if account == self.own_account:
+            return self._network.peer_id
+        return peer.id if (peer := self.of_account(account)) else None
+
     def refusals(self) -> tuple[Refusal, ...]:
         """Why connections didn't become peers of late, the newest last."""
         return self._refusals.all()

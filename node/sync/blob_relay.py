@@ -82,8 +82,8 @@ class RelayingExchange(Exchange):
     async def _try_peers(self, blob: BlobId, max_bytes: int, first: PeerId | None, *, is_durable: bool = True) -> bool:
         if await super()._try_peers(blob, max_bytes, first, is_durable=is_durable):
             return True
-        if first is not None and self._network.is_connected(first):
-            return False  # the blob's author is connected, and will serve it
+        if first is not None and (first == self._network.peer_id or self._network.is_connected(first)):
+            return False  # the blob's author needs no relay, and has not released it yet
         relay = await self._find_relay(blob)
         return relay is not None and await super()._try_peers(blob, max_bytes, relay, is_durable=is_durable)
 

@@ -102,3 +102,11 @@ async def test_nothing_is_relayed_for_a_peer_without_an_account(tmp_path: Path) 
         for protocol, request in requests.items():
             with pytest.raises(RemoteRefusal, match="unknown-account"):
                 await stranger.ask(protocol, request.to_bytes())
+
+
+async def test_no_relay_is_asked_while_the_author_is_connected_or_this_node(tmp_path: Path) -> None:
+    async with star(tmp_path, 2) as nodes:
+        for author in nodes:
+            first = nodes[1].peers.id_of(author.key.account)
+            assert not await nodes[1].exchange._try_peers(manifest_of([b"withheld"]).id, 8, first)
+        assert sent(nodes, LOCATE) == 0

@@ -162,8 +162,7 @@ class ValidatorWork(Work):
 
     async def _fetch_model(self, offered: OfferedModel, model: TaskModel | SumTerms) -> bool:
         """Have a model in the store; whether it is a model of the task at all."""
-        peer = self._tools.peers.of_account(offered.account)
-        first = peer.id if peer else None
+        first = self._tools.peers.id_of(offered.account)
 
         while True:
             try:

@@ -92,7 +92,7 @@ def run_testnet(directory: Path, options: TestnetOptions, view: View) -> dict[st
         view.step("learning")
         _watch(testnet, view)
         timings.lap("learning")
-        if not options.recipe:  # nodes train no baseline for a recipe
+        if not (options.recipe or is_analysis(testnet.homes[0].load_genesis().tasks[0].terms)):  # no baselines
             view.step("evaluating the last local-only baselines")
             _wait_for_measurements(testnet)
         timings.lap("measuring")
@@ -200,8 +200,7 @@ def _wait_for_measurements(testnet: Testnet) -> None:
             return entry["number"] > found.status["settled_rounds"] and entry["loss"] is not None  # a void last round
         return not testnet.options.control or entry["loss"] is None or entry["control_accuracy"] is not None
 
-    if not is_analysis(terms):
-        processes.poll(lambda: all(map(has_measured, processes.statuses(testnet))) or None, MEASURING_DEADLINE_S)
+    processes.poll(lambda: all(map(has_measured, processes.statuses(testnet))) or None, MEASURING_DEADLINE_S)
 
 
 def _report(testnet: Testnet, client: LauncherClient) -> dict[str, Any]:

@@ -38,7 +38,7 @@ def test_the_draft_for_tables_has_their_schema_and_the_defaults_for_them(tmp_pat
     spelt_out = agreement(tmp_path, re.sub(r"^# (?=\[|\w+ = )", "", text, flags=re.MULTILINE)).network
 
     assert plain.columns == read_schema(schema)
-    assert (plain.architecture, plain.rounds, plain.epsilon) == ("linear", 10, 2)
+    assert (plain.architecture, plain.rounds, plain.epsilon) == ("linear", 8, 2)
     assert (plain.training.epochs, plain.training.learning_rate) == (1, 0.3)
     assert dict(spelt_out) == {**dict(plain), "admits": "north", "election": "stake"}
 

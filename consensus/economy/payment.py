@@ -10,6 +10,8 @@ BFLN's formula is in `rewards`.
 from collections.abc import Sequence
 from dataclasses import dataclass
 
+from bflnode.consensus.rewards import bfln_payout
+from bflnode.consensus.specification import TaskSpecification
 from bflnode.consensus.types import Amount
 
 from .terms import WHOLE, Pay, Terms
@@ -58,6 +60,14 @@ def round_payment(terms: Terms, reward: Amount, standings: Sequence[int]) -> Rou
     clients = in_proportion(reward * terms.reputation // WHOLE, standings)
     reserved = reward * (terms.value + terms.centre) // WHOLE
     return RoundPayment(clients, reward - reserved - sum(clients), reserved)
+
+
+def net_round_pay(specification: TaskSpecification, terms: Terms | None, registered: int = 0) -> int:
+    """A participant's micro-tokens per round after fees, with equal shares among the registered or expected ones."""
+    clients = max(registered, specification.clients_start)
+    if terms is not None and terms.pay is Pay.SHAPLEY:
+        return specification.reward * (terms.value + terms.reputation) // WHOLE // clients
+    return bfln_payout([0] * clients, specification.reward, specification.rho).clients[0].net
 
 
 def comfort(terms: Terms, reward: Amount, clients: int) -> Amount:

@@ -120,7 +120,7 @@ class Tasks(_Section):
     requesters: tuple[Annotated[str, AfterValidator(_checked_account)], ...] = ()
     """Accounts for which this node works; for everybody when empty."""
     least_reward: Annotated[float, Field(ge=0, allow_inf_nan=False)] = 0.0
-    """Tokens that a learning round must pay to all its clients together."""
+    """This node's minimum net pay per learning round in tokens, assuming equal shares."""
     longest_round: Annotated[int, Field(ge=1)] = 3600
     """Seconds that the phases of a learning round may take in all: no other task learns meanwhile."""
     largest_model: Annotated[ByteSize, Field(ge=0)] = ByteSize(0)

@@ -4,9 +4,9 @@ from collections.abc import Iterable
 from contextlib import suppress
 from math import floor
 
-from bflnode.consensus.economy.terms import NO_BLOB, WHOLE, Pay, manifest_id
+from bflnode.consensus.economy.payment import net_round_pay
+from bflnode.consensus.economy.terms import NO_BLOB, manifest_id
 from bflnode.consensus.keys import account_text
-from bflnode.consensus.rewards import bfln_payout
 from bflnode.fl.architectures import UnknownArchitecture
 from bflnode.fl.privacy import delta_for, epsilon_at, right_picks
 from bflnode.node.api import chain_types
@@ -143,9 +143,5 @@ def offer(gate: Gate, context: Context, task: TaskView, name: str, obstacle: str
 def net_pay(task: TaskView) -> int:
     """Micro-tokens for the remaining rounds after fees, if all expected participants get equal shares."""
     specification, terms = task.specification, task.terms
-    clients = max(task.clients + (not task.takes_part), specification.clients_start)
-    if terms is not None and terms.pay is Pay.SHAPLEY:
-        per_round = specification.reward * (terms.value + terms.reputation) // WHOLE // clients
-    else:
-        per_round = bfln_payout([0] * clients, specification.reward, specification.rho).clients[0].net
+    per_round = net_round_pay(specification, terms, task.clients + (not task.takes_part))
     return per_round * (specification.rounds - task.round + 1)

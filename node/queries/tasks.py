@@ -10,6 +10,7 @@ from typing import cast
 
 from bflnode.consensus.economy.book import POINT, settled_rounds, standing
 from bflnode.consensus.economy.contracts import MAX_TASKS_OF_REQUESTER, can_open, is_accepted, publishing_price
+from bflnode.consensus.economy.payment import net_round_pay
 from bflnode.consensus.economy.tables import MAX_OPEN_TASKS, VALUATIONS
 from bflnode.consensus.economy.terms import is_analysis, is_masked, is_valued_by_recipe
 from bflnode.consensus.economy.turns import open_tasks
@@ -25,7 +26,6 @@ from bflnode.node.api import chain_types, learning_types
 from bflnode.node.formatting import plain_tokens
 from bflnode.node.privacy.guarantee import epsilons_told, privacy_text
 from bflnode.node.state.journal import RoundEntry
-from bflnode.node.tasks.policy import net_round_pay
 from bflnode.storage.blob_store import BlobStore
 
 from .manifests import known_model, model_label, task_class_names

@@ -8,9 +8,9 @@ from collections.abc import Iterable, Iterator
 
 from bflnode.consensus.duties import AcceptTask, Duty, Register
 from bflnode.consensus.economy.book import present_entry
-from bflnode.consensus.economy.terms import WHOLE, Pay, Terms, update_bytes
+from bflnode.consensus.economy.payment import net_round_pay
+from bflnode.consensus.economy.terms import Pay, Terms, update_bytes
 from bflnode.consensus.keys import account_text
-from bflnode.consensus.rewards import bfln_payout
 from bflnode.consensus.specification import Deadlines
 from bflnode.consensus.state import StateReader
 from bflnode.consensus.tables import TASKS
@@ -84,14 +84,6 @@ class TaskPolicy:
                 f"its requester is unknown here and pays for contributions only after {unpaid} learning rounds, "
                 f"tasks.most_unpaid is {settings.most_unpaid}"
             )
-
-
-def net_round_pay(specification: TaskSpecification, terms: Terms | None, registered: int = 0) -> int:
-    """A participant's micro-tokens per round after fees, with equal shares among the registered or expected ones."""
-    clients = max(registered, specification.clients_start)
-    if terms is not None and terms.pay is Pay.SHAPLEY:
-        return specification.reward * (terms.value + terms.reputation) // WHOLE // clients
-    return bfln_payout([0] * clients, specification.reward, specification.rho).clients[0].net
 
 
 def costs_against(settings: Tasks, specification: TaskSpecification, terms: Terms | None = None) -> Iterator[str]:

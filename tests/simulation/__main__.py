@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from statistics import median
 
 from . import cost, hunt
+from .consortium import simulate_consortium
 from .mutants import MUTANTS
 from .ordinary import draw_story, simulate_ordinary
 from .schedule import Report, simulate
@@ -35,6 +36,7 @@ def main() -> int:
     parser.add_argument("--processes", type=int, default=os.cpu_count() or 1, help="processes (default: all cores)")
     parser.add_argument("--replay", type=int, metavar="SEED", help="run one schedule and print what happens")
     parser.add_argument("--ordinary", action="store_true", help="ordinary people's networks: see ordinary.py")
+    parser.add_argument("--consortium", action="store_true", help="decisions and concurrent tasks: see consortium.py")
     parser.add_argument("--mutants", action="store_true", help="look for what notices each planted defect")
     parser.add_argument("--cost", type=int, nargs="+", metavar="NODES", help="count what rounds of such networks cost")
     options = parser.parse_args()
@@ -44,17 +46,18 @@ def main() -> int:
     if options.ordinary:
         seeds = range(options.first, options.first + options.seeds)
         return replay_ordinary(options.replay) if options.replay is not None else run_ordinary(seeds, options.processes)
+    run = simulate_consortium if options.consortium else simulate
     if options.replay is not None:
-        return replay(options.replay)
+        return replay(options.replay, run)
     if options.mutants:
         return show_mutants(range(options.first, options.first + options.seeds))
-    return run_many(range(options.first, options.first + options.seeds), options.processes)
+    return run_many(range(options.first, options.first + options.seeds), options.processes, run)
 
 
-def replay(seed: int) -> int:
+def replay(seed: int, run=simulate) -> int:
     """Print what happens in one schedule: virtual milliseconds, node, event."""
     try:
-        report = simulate(seed, trace=print)
+        report = run(seed, trace=print)
     except AssertionError as error:
         print(f"\n{type(error).__name__}: {error}")
         return 1
@@ -91,16 +94,17 @@ def _run_ordinary(seed: int) -> Failure | None:
     return None
 
 
-def run_many(seeds: range, processes: int) -> int:
+def run_many(seeds: range, processes: int, run=simulate) -> int:
     """Run schedules on several cores, and say how it goes."""
     started = time.monotonic()
     reports: list[Report] = []
     failures: list[Failure] = []
     shown = started
-    for done, result in _results(seeds, processes):
+    for done, result in _results(seeds, processes, run):
         if isinstance(result, Failure):
             failures.append(result)
-            print(f"{result.error}\n  python -m tests.simulation --replay {result.seed}", flush=True)
+            flag = " --consortium" if run is simulate_consortium else ""
+            print(f"{result.error}\n  python -m tests.simulation{flag} --replay {result.seed}", flush=True)
         else:
             reports.append(result)
         if time.monotonic() > shown + 10:
@@ -114,23 +118,23 @@ def run_many(seeds: range, processes: int) -> int:
     return 1 if failures else 0
 
 
-def _results(seeds: range, processes: int) -> Iterator[tuple[int, Report | Failure]]:
+def _results(seeds: range, processes: int, run) -> Iterator[tuple[int, Report | Failure]]:
     batches = [seeds[start : start + BATCH] for start in range(0, len(seeds), BATCH)]
     done = 0
     with ProcessPoolExecutor(max_workers=processes) as pool:
-        for future in as_completed([pool.submit(run_batch, batch) for batch in batches]):
+        for future in as_completed([pool.submit(run_batch, batch, run) for batch in batches]):
             for result in future.result():
                 done += 1
                 yield done, result
 
 
-def run_batch(seeds: range) -> list[Report | Failure]:
-    return [_run(seed) for seed in seeds]
+def run_batch(seeds: range, run=simulate) -> list[Report | Failure]:
+    return [_run(seed, run) for seed in seeds]
 
 
-def _run(seed: int) -> Report | Failure:
+def _run(seed: int, run) -> Report | Failure:
     try:
-        return simulate(seed)
+        return run(seed)
     except AssertionError as error:
         return Failure(seed, f"seed {seed}: {type(error).__name__}: {error}")
 
@@ -153,7 +157,8 @@ def summary(reports: list[Report]) -> str:
         f"recovery in virtual ms: median {median(recoveries):.0f}, longest {max(recoveries)}; "
         f"at most {max(shares)} % of its bound",
     )
-    return "\n".join(lines)
+    covered = sum((Counter(dict(report.covered)) for report in reports), Counter())
+    return "\n".join((*lines, *(f"{name}: {count}" for name, count in sorted(covered.items()))))
 
 
 def show_mutants(seeds: range) -> int:

@@ -13,11 +13,12 @@ from typing import Protocol
 from bflnode.consensus import duties as owed
 from bflnode.consensus.clustering import cluster, triangle_from_matrix
 from bflnode.consensus.duties import Duty, OfferedModel, duties
+from bflnode.consensus.economy.terms import is_masked
 from bflnode.consensus.genesis import Genesis
 from bflnode.consensus.keys import SecretKey
 from bflnode.consensus.rejection import Rejection
 from bflnode.consensus.state import StateTree
-from bflnode.consensus.tables import ACCOUNTS
+from bflnode.consensus.tables import ACCOUNTS, is_contract
 from bflnode.consensus.task import PERMILLE, ProbeMode, Rule
 from bflnode.consensus.transaction import (
     AggregateBody,
@@ -26,10 +27,13 @@ from bflnode.consensus.transaction import (
     Body,
     Commit,
     Fault,
+    MaskedCommit,
     Probe,
     ProbeOpening,
     Reveal,
     Slot,
+    SumAggregate,
+    SumOutcome,
     TaskRegister,
     Transaction,
     bitmap,
@@ -173,6 +177,11 @@ class Learner:
                 return self._commit(duty)
             case owed.RevealModel():
                 return None if habit is Habit.SECRETIVE else self._reveal(duty.slot, duty.commitment)
+            case owed.MaskUpdate():
+                update = Reveal(duty.slot, self._model(duty.slot), MODEL_BYTES, self._salt(duty.slot))
+                return None if habit is Habit.SECRETIVE else update
+            case owed.ReleaseUpdate():
+                return None
             case owed.FetchAndVote():
                 held = set() if habit is Habit.CONTRARY else {m.index for m in duty.models if self._can_fetch(m)}
                 return Available(duty.slot, bitmap(held, duty.clients))
@@ -186,6 +195,9 @@ class Learner:
                 raise AssertionError(duty)
 
     def _commit(self, duty: owed.Train) -> Commit:
+        if is_masked(duty.terms):
+            key = self._client.key.derive_salt("mask", duty.slot.to_bytes())
+            return MaskedCommit(duty.slot, self._commitment(duty.slot, key), key)
         return Commit(duty.slot, self._commitment(duty.slot, self._model(duty.slot)))
 
     def _commitment(self, slot: Slot, model: BlobId) -> Hash:
@@ -199,7 +211,8 @@ class Learner:
     def _model(self, slot: Slot) -> BlobId:
         is_copied = self._client.habit is Habit.COPIER
         trainer = self._client.genesis.validators[0].account if is_copied else self._client.account
-        return BlobId(sha256(b"model" + trainer + slot.number.to_bytes(8, "big")).digest())
+        task = slot.task if is_contract(self._state(), slot.task) else b""
+        return BlobId(sha256(b"model" + trainer + task + slot.number.to_bytes(8, "big")).digest())
 
     def _salt(self, slot: Slot) -> Hash:
         return self._client.key.derive_salt("commit", slot.to_bytes())
@@ -218,13 +231,15 @@ class Learner:
 
     def _aggregate(self, duty: owed.Aggregate) -> AggregateBody:
         matrix = [[_similarity(one, other) for other in duty.models] for one in duty.models]
-        found = sorted(set(cluster(matrix, duty.specification.clusters)))
+        found = sorted(set(cluster(matrix, duty.specification.clusters))) + [0] * duty.is_contract
         is_false = self._client.habit is Habit.FALSE_AGGREGATOR
         seed = duty.slot.to_bytes() + self._client.account
         specification = duty.specification
         is_for_all = specification.rule is Rule.PRIOR_ROWS and specification.shared_permille == PERMILLE
         outputs = (sha256(seed + bytes([0 if is_for_all else label])).digest() for label in found)
         marked = (FALSE_OUTPUT + output[len(FALSE_OUTPUT) :] if is_false else output for output in outputs)
+        if is_masked(duty.terms):
+            return SumAggregate(duty.slot, b"", tuple(marked), None, SumOutcome.CONTINUES)
         is_public = specification.probe_mode is ProbeMode.PUBLIC
         opening = None if is_public else self._opening(duty.slot)
         return AggregateBody(

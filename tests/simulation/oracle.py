@@ -7,7 +7,7 @@ of an earlier round needs one too. So a broken rule shows in runs in which it do
 
 from collections import defaultdict
 from collections.abc import Collection
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from bflnode.consensus import ledger
 from bflnode.consensus.agreement import Step
@@ -23,15 +23,16 @@ from bflnode.consensus.block import (
     VoteKind,
 )
 from bflnode.consensus.genesis import Genesis
+from bflnode.consensus.membership import is_removed
 from bflnode.consensus.quorum import ValidatorSet
 from bflnode.consensus.rejection import Rejection
 from bflnode.consensus.state import StateTree
 from bflnode.consensus.tables import (
     SETTLED,
     all_tasks,
-    current_round,
     current_validators,
     previous_validators,
+    round_of,
     stake_of,
 )
 from bflnode.consensus.task import LearningRound, SettledRound, TaskStatus
@@ -270,9 +271,11 @@ class Bookkeeper:
         except AssertionError as error:
             raise MoneyError(f"height {chain.height}: {error}") from error
         previous = chain.point.previous
-        current = None if previous is None else current_round(previous.tree)
         for key, settled in SETTLED.scan(chain.tree):
+            current = None if previous is None else round_of(previous.tree, settled.slot.task)
             if current is not None and SETTLED.get(previous.tree, key) is None and settled.aggregation is not None:
+                if any(is_removed(chain.tree, member.account) for member in current.committee):
+                    current = replace(current, committee=chain.validators.validators)  # renewed in this block
                 self._check_settled(current, settled)
 
     def _check_settled(self, current: LearningRound, settled: SettledRound) -> None:

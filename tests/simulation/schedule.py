@@ -73,6 +73,7 @@ class Report:
     recovery_ms: int
     bound_ms: int
     digest: str
+    covered: tuple[tuple[str, int], ...] = ()
 
 
 def draw_stakes(random: Random, count: int) -> tuple[int, ...]:
@@ -525,12 +526,17 @@ def simulate(
             recovery_ms = schedule.run()
             check_times(world)
         world.oracle.judge()
+    return report_of(schedule, recovery_ms)
+
+
+def report_of(schedule: Schedule, recovery_ms: int) -> Report:
+    world, setting = schedule.world, schedule.world.setting
     nodes = [world.nodes[number] for number in world.honest]
     longest = max((world.nodes[number].chain for number in world.honest), key=lambda chain: chain.height)
     settled, cancelled = world.bookkeeper.endings(longest)
     return Report(
-        seed=seed,
-        style=style.value,
+        seed=schedule.seed,
+        style=schedule.style.value,
         validators=len(setting.keys),
         faults=tuple(sorted(fault.value for fault in setting.faults.values())),
         heights=len(world.oracle.decided),

@@ -73,11 +73,12 @@ class Cast:
         queue: the packing queue.
         clients: further accounts, with money but without a stake.
         payers: accounts that only send money.
-        rounds: learning rounds of the only task; no task at all where it is 0.
+        rounds: learning rounds of the first task, which is omitted where it is 0.
         probe_mode: of that task.
         rule: of that task.
         parameters: of the chain.
         deadlines: of the task.
+        tasks: further ones.
     """
 
     validators: tuple[tuple[AccountId, int], ...]
@@ -89,6 +90,7 @@ class Cast:
     parameters: Parameters = PARAMETERS
     deadlines: Deadlines = DEADLINES
     payers: tuple[AccountId, ...] = ()
+    tasks: tuple[GenesisTask, ...] = ()
 
 
 def genesis_of(cast: Cast) -> Genesis:
@@ -105,7 +107,7 @@ def genesis_of(cast: Cast) -> Genesis:
         queue=cast.queue,
         admission_key=SecretKey(bytes(32)).account,
         admission_pool=10 * TOKEN,
-        tasks=tuple(_task(cast, validators[0].account) for _ in range(min(1, cast.rounds))),
+        tasks=tuple(_task(cast, validators[0].account) for _ in range(min(1, cast.rounds))) + cast.tasks,
         beacon=Hash(bytes(32)),
         edition=LATEST_EDITION,
     )

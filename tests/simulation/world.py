@@ -6,7 +6,7 @@ from enum import Enum
 from hashlib import sha256
 from random import Random
 
-from bflnode.consensus.genesis import Parameters
+from bflnode.consensus.genesis import GenesisTask, Parameters
 from bflnode.consensus.keys import SecretKey
 from bflnode.consensus.task import Deadlines, ProbeMode, Rule
 from bflnode.consensus.transaction import Transaction
@@ -61,6 +61,8 @@ class Setting:
         payers: keys of accounts without a node.
         collects: whether leaders collect votes.
         company_ms: how long leaders wait for more transactions.
+        tasks: further tasks of the genesis.
+        newcomers: how many of the last clients have no account in the genesis.
     """
 
     keys: tuple[SecretKey, ...]
@@ -82,6 +84,8 @@ class Setting:
     payers: tuple[SecretKey, ...] = ()
     collects: bool = False
     company_ms: int = 0
+    tasks: tuple[GenesisTask, ...] = ()
+    newcomers: int = 0
 
     @property
     def cast(self) -> Cast:
@@ -89,7 +93,8 @@ class Setting:
         return Cast(
             validators=tuple(zip(accounts, self.stakes, strict=True)),
             queue=tuple(accounts[number] for number in self.queue),
-            clients=tuple(key.account for key in self.clients),
+            clients=tuple(key.account for key in self.clients[: len(self.clients) - self.newcomers]),
+            tasks=self.tasks,
             rounds=self.rounds,
             probe_mode=self.probe_mode,
             rule=self.rule,

@@ -1,0 +1,23 @@
+"""Decisions and concurrent rounds under random schedules; `make simulate` runs 2,000."""
+
+import pytest
+
+from .consortium import GovernanceError, simulate_consortium
+
+
+def test_no_schedule_breaks_a_rule():
+    covered = {name for seed in range(1, 6) for name, count in simulate_consortium(seed).covered if count}
+    assert covered >= {"blocks with concurrent rounds", "REMOVE_MEMBER", "ADD_MEMBER"}
+
+
+@pytest.mark.parametrize(
+    ("name", "defect"),
+    [
+        ("decisions.is_quorum", lambda *_: True),
+        ("succession._renew_committee", lambda _work, current, _account: current),
+    ],
+)
+def test_a_planted_defect_is_found(name, defect, monkeypatch):
+    monkeypatch.setattr(f"bflnode.consensus.{name}", defect)
+    with pytest.raises(GovernanceError):
+        list(map(simulate_consortium, range(1, 40)))

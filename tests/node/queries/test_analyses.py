@@ -11,9 +11,11 @@ from markupsafe import escape
 
 from bflnode.consensus.blob import manifest_of
 from bflnode.consensus.economy.sum_terms import Method
+from bflnode.consensus.economy.terms import NO_BLOB
 from bflnode.consensus.proof_file import AnalysisClaim, decode_proof, encode_proof
 from bflnode.consensus.sums import sum_outputs
 from bflnode.consensus.transaction import SumOutcome
+from bflnode.fl.architectures import architecture
 from bflnode.node.pages.analysis_plots import forest_plot
 from bflnode.storage.blob_store import BlobStore
 from tests.consensus.economy.contract_harness import REQUESTER, ordered
@@ -31,6 +33,13 @@ def in_empty_folder(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
 
 
+def settle_with(harness, outcome, model, state):
+    release(harness)
+    vote(harness)
+    harness.block(aggregate(harness, outcome, sum_outputs(model, state)))
+    harness.block(*(harness.attest(actor) for actor in ALL))
+
+
 def analysed(root, method, columns=COLUMNS, *, is_final=True, spoilt_rounds=0, is_stored=True):
     """A home whose chain has one round with the state of a real analysis, and that analysis' findings."""
     study = Study(columns, DIED, SITE, DAYS)
@@ -38,11 +47,8 @@ def analysed(root, method, columns=COLUMNS, *, is_final=True, spoilt_rounds=0, i
     files = (study.schema.to_bytes(), study.states[-1 if is_final else 0])
     schema, state = (manifest_of([content]).id for content in files)
     harness = ordered(replace(terms(Method[method.upper()], 0), schema=schema), ALL, **SHAPE)
-    release(harness)
-    vote(harness)
     outcome = SumOutcome.FINISHED if is_final else SumOutcome.CONTINUES
-    harness.block(aggregate(harness, outcome, sum_outputs(harness.round.clients[0].base, state)))
-    harness.block(*(harness.attest(actor) for actor in ALL))
+    settle_with(harness, outcome, harness.round.clients[0].base, state)
     for _ in range(spoilt_rounds):
         settle(harness, SumOutcome.SPOILT)
     home = home_of(root / "home", harness, REQUESTER)
@@ -81,6 +87,27 @@ def test_json_has_the_findings_and_asking_again_keeps_the_first_proof(cox):
     assert decode_proof(first).chain.anchor.height == 2
     assert (again.exit_code, "hazard ratio" in again.stdout, Path("order.proof").read_bytes()) == (0, True, first)
     assert "already exists" in complaint(run(*command, "-o", "order.proof"), 1)
+
+
+def test_the_genesis_is_the_suggested_anchor_until_it_expires(cox, monkeypatch):
+    monkeypatch.setattr("bflnode.consensus.light.trusting_period_ms", lambda _: 10**13)
+    answer = read("task", "result", "--home", cox[0].root)
+    checked = read("proof", "check", answer["proof"], "--trust", answer["trust"])
+
+    assert (answer["trust"], answer["lasting_trust"]) == (checked["chain_id"], "{height}:{block}".format(**checked))
+
+
+def test_a_masked_task_whose_last_round_was_spoilt_gives_the_model_before_it(tmp_path):
+    model = architecture("linear/1x1x3/2").initial_weights(0)
+    harness = ordered(terms(), ALL, **{**SHAPE, "rounds": 2})
+    settle_with(harness, SumOutcome.CONTINUES, manifest_of([model]).id, NO_BLOB)
+    settle(harness, SumOutcome.SPOILT)
+    home = home_of(tmp_path / "home", harness, REQUESTER)
+    BlobStore(home.blobs).put(model)
+
+    shown = run("task", "result", "--home", home.root).stdout
+
+    assert "global model of learning round 1 of 2" in run(*printed_check(shown)).stdout
 
 
 @pytest.mark.parametrize("change", [(b'"control","drug"', b'"drug","control"'), (b"[300.0]", b"[900.0]")])

@@ -73,5 +73,9 @@ def design_matrix(terms: Sequence[Term], rows: Rows) -> Vector:
     is_in_place = [term.position for term in terms] == list(range(len(rows.values)))
     design = rows.values if is_in_place else np.empty((len(terms), len(rows)))
     for index, term in enumerate(terms):
-        design[index] = term.values(rows)
+        if is_in_place and term.code is None:
+            design[index] -= term.centre
+            design[index] /= term.scale
+        else:
+            design[index] = term.values(rows)
     return design

@@ -63,10 +63,7 @@ def cox(design: Vector, event: Vector, time: Vector, coefficients: Vector) -> Li
     totals = (weights * np.cumsum(risks)[last_rows]).sum(axis=0)
     weights /= totals
     expected = risks * np.cumsum(np.bincount(last_rows.ravel(), weights.ravel(), len(event))[::-1])[::-1]
-    centres = design.mean(axis=1)
-    gradient, information = design @ (event - expected), _gram(design, expected, centres)
-    for term, centre in zip(design, centres, strict=True):
-        np.cumsum(np.multiply(np.subtract(term, centre, out=term), risks, out=term), out=term)
+    gradient = design @ (event - expected)
     # The risk-set means of tied events are combinations of the same two prefix sums. So two vectors per event time give
     # their cross-products: the weights' 2 x 2 Gram matrix is factorised, in units in which it cannot overflow.
     whole, partial = weights * np.repeat(totals[first], ties)
@@ -74,26 +71,41 @@ def cox(design: Vector, event: Vector, time: Vector, coefficients: Vector) -> Li
     shared = np.add.reduceat(whole * partial, first) / length
     rest = np.sqrt(np.maximum(np.add.reduceat(partial * partial, first) - shared * shared, 0))
     factors = np.array([length, shared, rest]) / totals[first]
-    information -= _mean_products(design, last_rows[:, first], factors)
+    information = _cox_information(design, risks, expected, last_rows[:, first], factors)
     log_totals = np.log(totals)
     value = float((log_risks[events] - log_totals).sum())
     return Likelihood(value, gradient, information, bool(log_totals.min() < 0.9 * MIN_LOG_RISK))
 
 
-def _mean_products(prefix_sums: Vector, last_rows: NDArray[np.intp], factors: Vector) -> Vector:
-    """The cross-products of all risk-set means. `last_rows` is (2, event times), and `factors` (3, event times)."""
-    products = np.zeros((len(prefix_sums), len(prefix_sums)))
-    for start in range(0, last_rows.shape[1], BLOCK_ROWS):
-        with_ties, without_ties = last_rows[:, start : start + BLOCK_ROWS]
-        length, shared, rest = factors[:, start : start + BLOCK_ROWS]
-        means = prefix_sums[:, with_ties] * length
+def _cox_information(
+    design: Vector, risks: Vector, expected: Vector, last_rows: NDArray[np.intp], factors: Vector
+) -> Vector:
+    """Second moments minus the cross-products of risk-set means, in one pass that leaves prefix sums in `design`.
+
+    `last_rows` is (2, event times), and `factors` is (3, event times).
+    """
+    information, carried = np.zeros((len(design), len(design))), np.zeros(len(design))
+    centres, roots = design[:, :BLOCK_ROWS].mean(axis=1, keepdims=True), np.sqrt(expected)
+    with_ties, without_ties = np.ascontiguousarray(last_rows)
+    for start in range(0, len(risks), BLOCK_ROWS):
+        rows = slice(start, start + BLOCK_ROWS)
+        block = design[:, rows] - centres
+        weighted = block * roots[rows]
+        block *= risks[rows]
+        block[:, 0] += carried
+        design[:, rows] = np.cumsum(block, axis=1, out=block)
+        carried = block[:, -1].copy()
+        times = slice(*np.searchsorted(with_ties, (rows.start, rows.stop)))
+        length, shared, rest = factors[:, times]
+        means = block.take(with_ties[times] - start, axis=1)
+        means *= length
         if len(tied := np.flatnonzero(shared)):
-            earlier = prefix_sums[:, without_ties[tied]]
+            earlier = design[:, without_ties[times][tied]]
             means[:, tied] += earlier * shared[tied]
             earlier *= rest[tied]
-            products += earlier @ earlier.T
-        products += means @ means.T
-    return products
+            information -= earlier @ earlier.T
+        information += weighted @ weighted.T - means @ means.T
+    return information
 
 
 def _gram(design: Vector, weights: Vector, means: Vector) -> Vector:

@@ -73,7 +73,7 @@ def test_every_import_of_the_source_is_declared():
     ("source", "expected"),
     [
         ("import os, PIL.Image\nfrom . import sibling", set()),
-        ("from scipy.stats import norm", {"scipy"}),
+        ("from joblib.memory import Memory", {"joblib"}),
         ("importlib.import_module('sympy')", {"sympy"}),
         ("import pyarrow", {"pyarrow"}),
         ("def read():\n import pyarrow, openpyxl", {"openpyxl"}),

@@ -34,10 +34,11 @@ def find_copies(work: Workspace, current: LearningRound) -> frozenset[int]:
     revealed = [position for position in candidates if current.clients[position].revealed is not None]
     elsewhere = _revealed_elsewhere(work, current)
     for position in sorted(revealed, key=lambda index: _committed(current.clients[index]).order):
-        model = _model(current.clients[position])
-        is_old = any(_is_old(work, other, current.clients[position], trained) for other in others)
-        is_old = is_old or any(_precedes(other, current.clients[position]) for other in elsewhere.get(model, ()))
-        if model in found or is_old or _is_seen(work, current, current.clients[position]):
+        client = _with_first_commit(work, current, current.clients[position])
+        model = _model(client)
+        is_old = any(_is_old(work, other, client, trained) for other in others)
+        is_old = is_old or any(_precedes(other, client) for other in elsewhere.get(model, ()))
+        if model in found or is_old or _is_seen(work, current, client):
             copies.add(position)
         else:
             found.add(model)
@@ -65,6 +66,14 @@ def remember_model(work: Workspace, task: Hash, model: BlobId, seen: SeenModel) 
 def ordering_height(work: Workspace) -> int:
     """What a COMMIT or a seen model records of this block; 0 where one round runs at a time."""
     return work.context.height if work.rules.runs_concurrently else 0
+
+
+def _with_first_commit(work: Workspace, current: LearningRound, client: RoundClient) -> RoundClient:
+    """A client that repeats its model after a void attempt keeps the height of its first COMMIT."""
+    seen = MODELS.get(work.view, model_key(current.slot.task, _model(client)))
+    if seen is None or seen.owner != client.account:
+        return client
+    return replace(client, committed=replace(_committed(client), height=seen.height))
 
 
 def _revealed_elsewhere(work: Workspace, current: LearningRound) -> dict[BlobId, list[RoundClient]]:

@@ -270,7 +270,8 @@ def _slash(work: Workspace, account: AccountId, offence: Offence) -> None:
     assert pool is not None, "every state has an admission pool"
     ADMISSION_POOL.put(work.view, Tokens(pool.amount + slashed))
     key = offence_key(account, work.context.height, offence.kind)
-    OFFENCES.put(work.view, key, replace(offence, time_ms=work.context.time_ms, slashed=slashed))
+    earlier = OFFENCES.get(work.view, key) or offence  # concurrent rounds can condemn one aggregator in one block
+    OFFENCES.put(work.view, key, replace(earlier, time_ms=work.context.time_ms, slashed=earlier.slashed + slashed))
     work.note(EventKind.SLASHED, detail=f"{slashed} micro-tokens for {offence.kind.name}", account=account)
 
 

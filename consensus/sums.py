@@ -16,6 +16,7 @@ from nacl.bindings import crypto_scalarmult
 from nacl.exceptions import CryptoError
 
 from .economy.terms import NO_BLOB, is_masked, sums_of
+from .membership import current_key
 from .rejection import Reason, Rejection
 from .state import StateReader
 from .tables import PARTICIPANTS, SETTLED, settled_key
@@ -113,7 +114,7 @@ def pin_cohort(work: Workspace, current: LearningRound) -> None:
     task = work.task(current.slot.task)
     if task.terms is None or not is_masked(task.terms) or task.terms.epsilon_milli or task.cohort:
         return
-    cohort = tuple(client.account for client in current.clients if client.is_candidate)
+    cohort = tuple(sorted(current_key(work.view, client.account) for client in current.clients if client.is_candidate))
     others = {entry.account for _, entry in PARTICIPANTS.scan(work.view, task.id)} - set(cohort)
     work.put_task(without_clients(work, replace(task, cohort=cohort), others, "not in the pinned cohort"))
 

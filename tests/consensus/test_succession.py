@@ -16,6 +16,7 @@ from tests.consensus.deciding import decision, member, removal, replace_key
 from tests.consensus.economy.contract_harness import REQUESTER, VALUED_TERMS, ordered, valuation_of
 from tests.consensus.harness import Harness, at_phase
 from tests.consensus.setups import PARAMETERS
+from tests.consensus.test_sums import ALL, commit, masked, play, reveal
 
 
 def finish(harness: Harness) -> None:
@@ -107,6 +108,17 @@ def test_heirs_inherit_open_tasks_pending_pay_and_reputation() -> None:
     expected = BookEntry(good=1, bad=0, tasks=1, noted=1)
     assert present_entry(harness.tree, owner, account) == expected
     assert steps(noted_tasks(harness.tree, owner), account)[-1].entry == expected
+
+
+def test_heir_of_a_key_that_has_revealed_joins_the_pinned_cohort() -> None:
+    harness = masked(epsilon_milli=0)
+    play(harness, commit, ALL)
+    harness.block(reveal(harness, 0))
+
+    heir = replace_key(harness, 0)
+    play(harness, reveal, ALL[1:])
+
+    assert (harness.account(heir) in harness.task.cohort, harness.task.clients) == (True, 4)
 
 
 def test_valuation_passes_over_a_removed_centre() -> None:

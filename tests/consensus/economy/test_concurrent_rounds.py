@@ -9,8 +9,9 @@ from bflnode.consensus.economy.treasury import treasury_account
 from bflnode.consensus.ledger import next_deadline_ms
 from bflnode.consensus.rejection import Reason, Rejection
 from bflnode.consensus.supply import money
-from bflnode.consensus.tables import ACCOUNTS, running_rounds
+from bflnode.consensus.tables import ACCOUNTS, OFFENCES, running_rounds
 from bflnode.consensus.task import Exclusion, Phase, TaskStatus
+from bflnode.consensus.transaction import Fault
 from tests.consensus.harness import Harness, opened
 from tests.consensus.setups import DEADLINES, SPECIFICATION, Setup
 
@@ -85,6 +86,37 @@ def test_the_earliest_commit_wins_across_tasks(is_author_first):
     assert (harness.round.clients[1].exclusion is Exclusion.COPY) == is_author_first
     harness.task_id = slow
     assert harness.play_round().included == (0, 1, 2)
+
+
+def test_an_author_keeps_its_precedence_after_a_void_attempt():
+    harness = network(actors=6, specifications=(replace(SPECIFICATION, clients_start=3, clients_min=3),))
+    harness.registers, plain = False, harness.task_id
+    harness.block(*(harness.register(actor) for actor in range(3)))
+    harness.play_to(Phase.REVEAL)
+    model = harness.model(0)
+    harness.block(harness.reveal(0))
+    harness.wait_until_due()
+    order(harness, FIRST)
+    harness.block(harness.commit(0), harness.commit(1, model), harness.commit(2))
+    harness.block(harness.reveal(1, model))
+    harness.task_id = plain
+    for act in (harness.commit, harness.reveal):
+        harness.block(*map(act, range(3)))
+    assert (harness.slot.attempt, harness.phase) == (1, Phase.AVAILABLE)
+
+
+def test_two_slashes_of_one_aggregator_in_one_block_are_both_recorded():
+    harness = network(actors=6, stakes=(1, 1, 10_000))
+    harness.registers, verdicts = False, []
+    for task in order(harness, FIRST, SECOND):
+        harness.task_id = task
+        harness.play_to(Phase.ATTEST)
+        verdicts.append(harness.attest(2, Fault.OUTPUT_MISMATCH))
+    harness.block(*verdicts)
+    assert (harness.stake(2).bonded, sum(offence.slashed for _, offence in OFFENCES.scan(harness.tree))) == (
+        2_500,
+        7_500,
+    )
 
 
 def test_nobody_waits_for_a_client_that_has_left():

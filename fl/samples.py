@@ -119,11 +119,11 @@ class LabelledData:
                     "give one uint64 per sample"
                 )
         if (targets := self.targets) is not None and not (
-            (targets.dtype, targets.shape, self.classes) == (np.float32, self.labels.shape, 1)
+            (targets.dtype, targets.shape, self.classes) == (np.dtype(np.float32), self.labels.shape, 1)
             and (np.abs(targets) <= MAX_TARGET).all()
         ):
             raise DatasetError("invalid numeric targets: give one float32 within ±2^64 per sample, and one class name")
-        if (exact := self.exact) is not None and (exact.dtype, exact.shape[:-1]) != (np.float64, self.labels.shape):
+        if (exact := self.exact) is not None and (exact.dtype != np.float64 or exact.shape[:-1] != self.labels.shape):
             raise DatasetError(f"exact is {exact.dtype} of shape {exact.shape}: give one row of float64 per sample")
         if not self.class_names or any(not name or len(name) > MAX_CLASS_NAME for name in self.class_names):
             raise DatasetError(f"class names must have 1 to {MAX_CLASS_NAME} characters, got {self.class_names[:5]}")

@@ -118,7 +118,9 @@ def _path(problem: Problem, shared: Array | None = None) -> Iterator[Fit]:
         precision[:, 1:, 1:] = penalty * (np.eye(size - 1) - outer / (1 / (penalty * SLOPE_VARIANCE) + squares))
         ridge = 0.0 if shared is None else min(penalty, ZERO_PENALTY)
         both = precision + np.diag([0.0, *[ridge] * (size - 1)])
-        found = fit(problem, np.linalg.solve(both, precision @ mean[:, :, None])[:, :, 0], both, start)
+        found = fit(
+            problem, np.linalg.solve(both, precision @ mean[:, :, None])[:, :, 0].astype(np.float64), both, start
+        )
         yield Fit(found.coefficients, found.loss + WEAK_PENALTY_COST * max(0.0, np.log(WEAK_PENALTY / penalty)))
         start, best = found.coefficients, min(best, found.loss)
         if found.loss > best + HOPELESS:

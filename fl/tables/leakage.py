@@ -61,7 +61,7 @@ def numeric_leakage_warning(found: Translated, target: Translated) -> str:
     """As `leakage_warning`, for a numeric target."""
     is_known = ~np.isnan(found.values) & ~np.isnan(target.values)
     ranks = [np.searchsorted(np.sort(values), values) for values in (found.values[is_known], target.values[is_known])]
-    if min(map(np.count_nonzero, ranks)) < MIN_ERRORS or abs(np.corrcoef(ranks)[0, 1]) < MIN_RANK_CORRELATION:
+    if min(map(np.count_nonzero, ranks)) < MIN_ERRORS or abs(np.corrcoef(ranks).flat[1]) < MIN_RANK_CORRELATION:
         return ""
     return f"possible target leakage, since it nearly determines {target.column.name}: {_ADVICE}"
 

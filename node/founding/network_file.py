@@ -265,8 +265,8 @@ def first_task(
     """
     expected = min(max(participants, network.min_participants or 1), network.max_participants or MAX_CLIENTS)
     defaults = {"participants": expected, "seed": seed}
-    settings = network.model_copy(update={key: defaults[key] for key in defaults.keys() - network.model_fields_set})
-    settings = resolve_method(settings, has_sums)
+    filled = network.model_copy(update={key: defaults[key] for key in defaults.keys() - network.model_fields_set})
+    settings = resolve_method(filled, has_sums)
     if settings.analysis and not settings.architecture:
         raise OrderError("founders prepare their data by the network file: add the model's schema or architecture")
     check_publishable(settings)

@@ -42,8 +42,8 @@ def tokens(amount: int | None) -> str:
 
 def worth(journal: Sequence[JournalEntry]) -> str:
     """What the last measured round says about joining; empty where nothing was measured."""
-    if compared := [found for entry in journal if (found := entry.get("comparison"))]:
-        return verdict(compared[-1])
+    if comparisons := [found for entry in journal if (found := entry.get("comparison"))]:
+        return verdict(comparisons[-1])
     if recipe_entries := [entry for entry in journal if has_custom_metrics(entry)]:
         return _recipe_summary(recipe_entries)
     known = [

@@ -3,8 +3,9 @@
 from collections.abc import Iterable
 
 from bflnode.consensus.keys import account_text
-from bflnode.node.config.account_names import SHORT_ID, Names
+from bflnode.node.config.account_names import Names
 from bflnode.node.config.home import Home
+from bflnode.node.formatting import SHORT_ID
 from bflnode.node.state.privacy_ledger import Entry, Event
 
 from .context import TaskView

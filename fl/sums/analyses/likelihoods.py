@@ -62,7 +62,8 @@ def cox(design: Vector, event: Vector, time: Vector, coefficients: Vector) -> Li
     risks = np.exp(np.maximum(log_risks, MIN_LOG_RISK))
     totals = (weights * np.cumsum(risks)[last_rows]).sum(axis=0)
     weights /= totals
-    expected = risks * np.cumsum(np.bincount(last_rows.ravel(), weights.ravel(), len(event))[::-1])[::-1]
+    hazards = np.bincount(last_rows.ravel(), weights.ravel(), len(event))
+    expected = risks * np.cumsum(hazards[::-1], dtype=np.float64)[::-1]
     gradient = design @ (event - expected)
     # The risk-set means of tied events are combinations of the same two prefix sums. So two vectors per event time give
     # their cross-products: the weights' 2 x 2 Gram matrix is factorised, in units in which it cannot overflow.

@@ -72,7 +72,7 @@ class SumClientWork(ClientWork):
         """Serve the masked update."""
         context, task = self._task(duty.task, duty.specification, duty.terms)
         data = await self._step(task, partial(self._masking.release, context, task, duty))
-        await self._tools.exchange.bundles.offer(await trio.to_thread.run_sync(self._tools.blobs.put, data))
+        await self._tools.exchange.announce(await trio.to_thread.run_sync(self._tools.blobs.put, data))
 
     async def discard_finished(self) -> None:
         """Delete the held files of rounds that are over."""

@@ -64,6 +64,7 @@ class Exchange:
         self._peers = peers
         self._slots = trio.CapacityLimiter(MAX_PARALLEL_BLOBS)
         self._running: dict[BlobId, trio.Event] = {}
+        self._announced = trio.Event()
         self._recent: dict[bytes, bytes] = {}
         self._unsynced: dict[BlobId, None] = {}
 
@@ -96,11 +97,18 @@ class Exchange:
             finally:
                 del self._running[blob]
                 done.set()
-            if not fetched:
-                await trio.sleep(RETRY_DELAY_S)
+            if not fetched and not self._blobs.has(blob):
+                with trio.move_on_after(RETRY_DELAY_S):
+                    await self._announced.wait()
         if is_durable and blob in self._unsynced:
             await trio.to_thread.run_sync(self._blobs.sync, blob)
             self._unsynced.pop(blob, None)
+
+    async def announce(self, blob: BlobId) -> None:
+        """Offer a blob that this node has just stored, and wake its own fetches, which may be waiting for it."""
+        self._announced.set()
+        self._announced = trio.Event()
+        await self.bundles.offer(blob)
 
     async def gather(self, makers: Mapping[BlobId, PeerId]) -> frozenset[BlobId]:
         """Have most of many small blobs at once, without waiting for the disk; see `Bundles.gather`."""

@@ -70,7 +70,7 @@ class Site:
         self.world, self.actor, self.home = world, actor, Home(folder)
         self.account = world.chain.account(actor)
         self.computed, self.refusal, self.stale_context = {}, "", None
-        self.bundles = SimpleNamespace(offer=self.fetch)
+        self.bundles, self.announce = SimpleNamespace(offer=self.fetch), self.fetch
         self.home.data_key_file.parent.mkdir(parents=True)
         write_seed(self.home.data_key_file, bytes([actor]) * 32)
         DatasetStore(self.home).add("shard", table(actor), policy)

@@ -120,8 +120,6 @@ class LoadOptions:
         preprocessing: the task's encoder and intensity range.
         text: the column that a text encoder reads from a table.
         labels: the labels table of images, and its columns.
-        has_fixed_scale: without an intensity range, refuse images that the fixed default does not suit, and floats
-            whose scale would depend on other samples. Otherwise their scale is inferred, as editions 1 to 3 need.
     """
 
     seed: int = 0
@@ -135,7 +133,6 @@ class LoadOptions:
     preprocessing: Preprocessing = NO_PREPROCESSING
     text: str = ""
     labels: LabelOptions = NO_LABELS
-    has_fixed_scale: bool = False
 
 
 DEFAULT_OPTIONS = LoadOptions()
@@ -243,8 +240,7 @@ def load_npz(path: Path, options: LoadOptions = DEFAULT_OPTIONS) -> Shard:
                 raise DatasetError(f"labels go up to {highest}: number the classes from 0 without gaps")
             class_names = numbered_classes(1 + highest)
         inputs = {key: _as_inputs(key, _scaled(key, arrays[key], options.preprocessing.intensity)) for key, _ in pairs}
-        floats = {key: array for key, array in inputs.items() if array.dtype != np.uint8}
-        inputs |= scaled_together(floats, is_strict=options.has_fixed_scale)
+        inputs |= scaled_together({key: array for key, array in inputs.items() if array.dtype != np.uint8})
         parts = [LabelledData(inputs[key], values, class_names) for (key, _), values in zip(pairs, labels, strict=True)]
         if len(parts) == 1:
             return split_off_tests(parts[0], options.seed, options.test_share)
@@ -378,7 +374,6 @@ def _load_images(path: Path, options: LoadOptions) -> Shard:
         is_for_new_model=options.is_for_new_model,
         intensity=options.preprocessing.intensity,
         labels=options.labels,
-        has_fixed_scale=options.has_fixed_scale,
     )
     with naming(path):
         if images.test is not None:

@@ -24,7 +24,16 @@ from pydicom.pixels.processing import apply_color_lut, apply_modality_lut, apply
 from pydicom.pixels.utils import pixel_array
 
 from .image_formats import EXPORT_SLICES, UnsupportedImage
-from .image_intensity import HOUNSFIELD_RANGE, Intensity, Remark, default_range, scale_greys, to_uint8
+from .image_intensity import (
+    HOUNSFIELD_RANGE,
+    SATURATED_SHARE,
+    Intensity,
+    Remark,
+    default_range,
+    scale_greys,
+    to_uint8,
+    value_extent,
+)
 
 MAX_INFLATED_SIZE = 2**27
 """Bytes of a deflated file once unpacked: the largest image at 16 bits."""
@@ -44,8 +53,10 @@ logging.getLogger("pydicom").propagate = False
 
 def read_dicom(
     content: bytes, intensity: Intensity | None, max_pixels: int, remarks: set[Remark]
-) -> tuple[NDArray[np.uint8], str]:
-    """Return the pixels, (height, width) or (height, width, 3), and the patient ID.
+) -> tuple[NDArray[np.uint8], str, Intensity | None]:
+    """Return the pixels, (height, width) or (height, width, 3), the patient ID and the extent.
+
+    The extent is the `value_extent` of a grey image of more than 8 bits, other than CT, that is read without a range.
 
     Raises:
         UnsupportedImage: the file is damaged, too large, not a single image, or needs another package.
@@ -56,7 +67,8 @@ def read_dicom(
         stored = _stored_values(dataset, max_pixels)
         if dataset.get("BurnedInAnnotation") == "YES":
             remarks.add(Remark.BURNED_IN)
-        return _displayed(dataset, stored, intensity, remarks), str(dataset.get("PatientID") or "")
+        levels, extent = _displayed(dataset, stored, intensity, remarks)
+        return levels, str(dataset.get("PatientID") or ""), extent
     except (UnsupportedImage, MemoryError):
         raise
     except Exception as error:  # pydicom parses lazily, and its errors have no common base class
@@ -122,7 +134,7 @@ def _check_frame_size(dataset: Dataset) -> None:
 
 def _displayed(
     dataset: Dataset, stored: NDArray[Any], intensity: Intensity | None, remarks: set[Remark]
-) -> NDArray[np.uint8]:
+) -> tuple[NDArray[np.uint8], Intensity | None]:
     bits, photometric = dataset.get("BitsStored") or dataset.BitsAllocated, dataset.PhotometricInterpretation
     if photometric == "PALETTE COLOR":
         stored = apply_color_lut(stored, dataset)[..., :3]
@@ -131,11 +143,13 @@ def _displayed(
         remarks.add(Remark.UNSCALED)
         intensity = None
     if stored.ndim == 3:  # pydicom has converted YBR to RGB
-        return to_uint8(stored, (0, 2**bits - 1))
+        return to_uint8(stored, (0, 2**bits - 1)), None
     values = _rescaled(_functional_group(dataset, "PixelValueTransformationSequence"), stored)
     is_ct = dataset.get("Modality") == "CT" and bits > 8
     if intensity is not None:
         levels = scale_greys(values, intensity, remarks)
+        if not is_ct and Remark.CLIPPED not in remarks and np.mean(values > intensity[1]) > SATURATED_SHARE:
+            remarks.add(Remark.SATURATED)
     elif is_ct:  # a window would give the same tissue another grey at each site
         levels = scale_greys(values, HOUNSFIELD_RANGE, remarks)
     elif window := _window(dataset, values):
@@ -144,7 +158,8 @@ def _displayed(
         levels = scale_greys(stored, _stored_range(stored, bits, remarks), remarks)
     if intensity is None and bits > 8 and remarks.isdisjoint((Remark.TWELVE_BIT, Remark.SIXTEEN_BIT)):
         remarks.add(Remark.HOUNSFIELD if is_ct else Remark.OWN_HEADER)
-    return np.invert(levels) if photometric == "MONOCHROME1" else levels
+    extent = value_extent(values) if intensity is None and bits > 8 and not is_ct else None
+    return np.invert(levels) if photometric == "MONOCHROME1" else levels, extent
 
 
 def _rescaled(source: Dataset, stored: NDArray[Any]) -> NDArray[Any]:

@@ -72,11 +72,13 @@ class DecodedImage:
         pixels: (channels, height, width).
         remarks: observations for warnings.
         patient: DICOM's patient ID, only to warn that it repeats; it is never stored or shown.
+        extent: see `read_dicom`.
     """
 
     pixels: NDArray[np.uint8]
     remarks: frozenset[Remark]
     patient: str = field(default="", repr=False)
+    extent: Intensity | None = None
 
 
 def decode(content: bytes, shape: tuple[int, int, int] | None, *, grey_bits: int = 16) -> NDArray[np.uint8]:
@@ -109,9 +111,9 @@ def _decode(
     remarks: set[Remark] = set()
     try:
         if is_dicom(content):
-            levels, patient = _read_dicom(content, intensity, remarks)
+            levels, patient, extent = _read_dicom(content, intensity, remarks)
             whole = Image.fromarray(levels)
-            return DecodedImage(_in_shape(whole, whole, shape), frozenset(remarks), patient)
+            return DecodedImage(_in_shape(whole, whole, shape), frozenset(remarks), patient, extent)
         with Image.open(io.BytesIO(content), formats=IMAGE_FORMATS) as image:
             width, height = image.size
             if width * height > MAX_IMAGE_PIXELS:
@@ -134,7 +136,9 @@ def _decode(
         raise UnreadableImage(f"is not a readable image ({printable(str(error))})") from error
 
 
-def _read_dicom(content: bytes, intensity: Intensity | None, remarks: set[Remark]) -> tuple[NDArray[np.uint8], str]:
+def _read_dicom(
+    content: bytes, intensity: Intensity | None, remarks: set[Remark]
+) -> tuple[NDArray[np.uint8], str, Intensity | None]:
     try:
         from .image_dicom import read_dicom
     except ImportError as error:

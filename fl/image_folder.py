@@ -63,7 +63,6 @@ def load_image_folder(
     is_for_new_model: bool = False,
     intensity: Intensity | None = None,
     labels: LabelOptions = NO_LABELS,
-    has_fixed_scale: bool = False,
 ) -> ImageFolder:
     """Read images as uint8.
 
@@ -81,7 +80,6 @@ def load_image_folder(
             model, to `MODEL_SIDE`.
         intensity: the task's range for grey images of more than 8 bits; None for the default.
         labels: the labels table and its columns.
-        has_fixed_scale: without `intensity`, refuse images that the default range does not suit.
 
     Raises:
         DatasetError: names the file, what is wrong and what to do.
@@ -98,7 +96,7 @@ def load_image_folder(
                 raise
             reader = ImageReader(listing, (0, MODEL_SIDE, MODEL_SIDE), intensity)
             rows = _read(listing, reader, progress, MODEL_SIDE)
-        return reader.labelled(rows, has_fixed_scale=has_fixed_scale)
+        return reader.labelled(rows)
 
 
 def load_images(

@@ -4,7 +4,8 @@ The result depends on one image and on the task's range, never on other images.
 """
 
 import enum
-from collections.abc import Iterable, Mapping
+import math
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 
 import numpy as np
@@ -25,6 +26,9 @@ MAX_OUTLIER_SHARE = 0.05
 HEAVY_CLIPPING = 0.9
 """Share of clipped pixels that is reported. A CT window rightly clips all air and bone, often most of a slice."""
 
+SATURATED_SHARE = 0.1
+"""Share of pixels above the task's range that is reported for MR and X-ray, whose scale differs between devices."""
+
 FEW_LEVELS = 16
 """So few grey levels are reported: 12-bit values have no more on a 16-bit scale."""
 
@@ -39,6 +43,7 @@ class Remark(enum.Enum):
     SIXTEEN_BIT = enum.auto()
     OUTLIERS = enum.auto()
     CLIPPED = enum.auto()
+    SATURATED = enum.auto()
     FLAT = enum.auto()
     UNSCALED = enum.auto()
     HOUNSFIELD = enum.auto()
@@ -64,7 +69,7 @@ def default_range(values: NDArray[Any], remarks: set[Remark]) -> Intensity:
     """The range of a 16-bit image for which neither task nor file states one.
 
     Models of tasks without a range exist for both depths and do not record theirs, so a single default would turn the
-    inputs of some of them white or black. From edition 4, tasks accept only `TWELVE_BITS`: see `LoadOptions`.
+    inputs of some of them white or black.
     """
     above = np.count_nonzero(values > TWELVE_BITS[1])
     if above > max(1, MAX_OUTLIER_SHARE * values.size):
@@ -77,14 +82,32 @@ def default_range(values: NDArray[Any], remarks: set[Remark]) -> Intensity:
     return TWELVE_BITS
 
 
-def suggest_range(counts: Mapping[Remark, int]) -> Intensity | None:
-    """A standard range for a new task, given the number of images with each remark when read without a range.
+def value_extent(values: NDArray[Any]) -> Intensity:
+    """The 1st and the 99th percentile of an image, which ignore hot pixels and small markers."""
+    step = max(1, min(values.shape) // 256)
+    low, high = np.quantile(np.nan_to_num(values[::step, ::step]), (0.01, 0.99), method="nearest")
+    return float(low), float(high)
 
-    None for 8-bit images, and for DICOM other than CT, whose values have no common unit.
+
+def _covering_range(extents: Sequence[Intensity]) -> Intensity | None:
+    """A range that covers 0 and most images. Its ends are powers of two, so that it reveals no image's values."""
+    if not extents:
+        return None
+    ends = np.quantile([(-low, high) for low, high in extents], 1 - MAX_OUTLIER_SHARE, axis=0, method="lower")
+    below, above = (2 ** math.ceil(math.log2(end)) if end > 0 else 0 for end in ends)
+    return (-below, above) if below or above else None
+
+
+def suggest_range(counts: Mapping[Remark, int], extents: Sequence[Intensity] = ()) -> Intensity | None:
+    """A range for a new task, by the most frequent kind of image of more than 8 bits; None without any.
+
+    Args:
+        counts: the number of images with each remark when read without a range, except those in `extents`.
+        extents: the `value_extent` of each DICOM image other than CT, whose values have no standard range.
     """
     narrow, wide = counts.get(Remark.TWELVE_BIT, 0), counts.get(Remark.SIXTEEN_BIT, 0)
     by_range: dict[Intensity | None, int] = {
-        None: counts.get(Remark.OWN_HEADER, 0),
+        _covering_range(extents): len(extents),
         HOUNSFIELD_RANGE: counts.get(Remark.HOUNSFIELD, 0),
         SIXTEEN_BITS if not narrow or wide > max(1, MAX_OUTLIER_SHARE * narrow) else TWELVE_BITS: narrow + wide,
     }

@@ -20,7 +20,6 @@ from .image_file import MODES, DecodedImage, UnreadableImage, decode_image
 from .image_intensity import Intensity, Remark, suggest_range
 from .image_listing import ImageEntry, ImageListing
 from .image_report import (
-    describe_default_misfit,
     describe_default_scaling,
     describe_left_out,
     describe_remarks,
@@ -79,6 +78,7 @@ class ImageReader:
         self._record_digests: dict[PurePosixPath, int] = {}
         self._copies: dict[PurePosixPath, PurePosixPath] = {}
         self._remarks: dict[Remark, list[PurePosixPath]] = {}
+        self._extents: dict[PurePosixPath, Intensity] = {}
         self._header_patients: dict[PurePosixPath, str] = {}
 
     def images(
@@ -109,11 +109,9 @@ class ImageReader:
         self._warn(len(names), describe_unknown_depth(self._remarks))
         return [str(name) for name in names], np.stack([rows[name] for name in names])
 
-    def labelled(self, rows: Rows, *, has_fixed_scale: bool = False) -> ImageFolder:
-        """Return the dataset without copies, and log the warnings; `has_fixed_scale` is as in `load_image_folder`."""
+    def labelled(self, rows: Rows) -> ImageFolder:
+        """Return the dataset without copies, and log the warnings."""
         listing, entries = self._listing, self._entries(rows)
-        if has_fixed_scale and (misfit := describe_default_misfit(self._remarks, len(entries))):
-            raise DatasetError(f"{listing.path}: {misfit}")
         self._find_copies(entries)
         entries = [entry for entry in entries if entry.path not in self._copies]
         used = {entry.label for entry in entries}
@@ -142,9 +140,9 @@ class ImageReader:
             with naming(listing.path):
                 return LabelledData(inputs, labels, listing.class_names, units=units, digests=digests)
 
-        own_scales = {Remark.OWN_HEADER: self._remarks.get(Remark.OWN_HEADER, [])} if has_fixed_scale else self._remarks
-        self._warn(len(entries), (*describe_default_scaling(own_scales), *self._undeclared_patients(entries)))
-        suggested = suggest_range({remark: len(names) for remark, names in self._remarks.items()})
+        self._warn(len(entries), (*describe_default_scaling(self._remarks), *self._undeclared_patients(entries)))
+        counts = {remark: len(set(names) - self._extents.keys()) for remark, names in self._remarks.items()}
+        suggested = suggest_range(counts, list(self._extents.values()))
         return ImageFolder(stacked(train), stacked(test) if test else None, listing.unit, suggested)
 
     def _collect(self, name: PurePosixPath, job: Future[DecodedImage] | None) -> Iterator[StreamedImage]:
@@ -158,6 +156,8 @@ class ImageReader:
             return
         for remark in decoded.remarks:
             self._remarks.setdefault(remark, []).append(name)
+        if decoded.extent is not None:
+            self._extents[name] = decoded.extent
         if decoded.patient:
             self._header_patients[name] = decoded.patient
         yield StreamedImage(name, self._digests[name], decoded.pixels)

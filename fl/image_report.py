@@ -5,7 +5,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from pathlib import PurePosixPath
 
 from .image_formats import REMEDIES, full_suffix
-from .image_intensity import FEW_LEVELS, HEAVY_CLIPPING, Remark
+from .image_intensity import FEW_LEVELS, HEAVY_CLIPPING, SATURATED_SHARE, Remark
 from .samples import printable
 
 MAX_EXAMPLES = 3
@@ -27,6 +27,10 @@ _WARNINGS = {
         f"{_SET_RANGE}, or {_GIVE_RANGE}",
     ),
     Remark.CLIPPED: (f"have over {HEAVY_CLIPPING * 100:.0f} % of their pixels clipped to black or white", _SET_RANGE),
+    Remark.SATURATED: (
+        f"have over {SATURATED_SHARE * 100:.0f} % of their pixels above the task's `intensity`",
+        "unless that is intended, use a task with a wider range",
+    ),
     Remark.FLAT: (f"keep at most {FEW_LEVELS} grey levels", _SET_RANGE),
     Remark.UNSCALED: (
         "have 8 bits or colour, so the task's `intensity` does not apply",
@@ -84,20 +88,6 @@ def describe_default_scaling(remarks: Mapping[Remark, Sequence[PurePosixPath]]) 
             f"{count} images of more than 8 bits are each scaled by their own bit depth or DICOM window. For one scale "
             f"at all sites, {_SET_RANGE}"
         )
-
-
-def describe_default_misfit(remarks: Mapping[Remark, Sequence[PurePosixPath]], images: int) -> str:
-    """Why the fixed default range would ruin these images; empty if it suits them."""
-    if wide := remarks.get(Remark.SIXTEEN_BIT):
-        return (
-            f"{len(wide)} of {images} images exceed the default range 0 to 4095 ({examples(wide)}): set `intensity = "
-            "[0, 65535]` in the task, or convert them to 8 bits"
-        )
-    deep = {name for one in (Remark.TWELVE_BIT, Remark.HOUNSFIELD, Remark.OWN_HEADER) for name in remarks.get(one, ())}
-    flat = [name for one in (Remark.FLAT, Remark.CLIPPED) for name in remarks.get(one, ()) if name in deep]
-    if len(flat) > images / 2:
-        return f"the default range flattens {len(flat)} of {images} images ({examples(flat)}): {_SET_RANGE}"
-    return ""
 
 
 def describe_unknown_depth(remarks: Mapping[Remark, Sequence[PurePosixPath]]) -> Iterator[str]:

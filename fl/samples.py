@@ -64,8 +64,8 @@ FOLDER_KEY = "recipe_folder"
 _UNUSUAL_RANGE = "%s goes up to %g: divide it by its highest possible value, models expect 0 to 1"
 
 _MIXED_RANGES = (
-    "%s: no sample is divided by 255, because sample %d is outside 0 to 255: give uint8 or floats from 0 to 1, or use "
-    "a task that sets `intensity`"
+    "%s: %s sample is divided by 255, but %d of %d would be scaled differently in a file of their own: give uint8 or "
+    "floats from 0 to 1, or set `intensity = [low, high]` in the task"
 )
 
 _log = logging.getLogger(__name__)
@@ -247,28 +247,32 @@ def floats_of(name: str, array: NDArray[Any]) -> NDArray[np.float32]:
     """
     with np.errstate(over="ignore"):
         floats = np.ascontiguousarray(array, dtype=np.float32)
-    if floats.size and floats.ndim == 4:
-        lows, highs = floats.min(axis=(1, 2, 3)), floats.max(axis=(1, 2, 3))
-        is_outside = (lows < 0) | (highs > 255)
-        if is_outside.any() and (highs[~is_outside] > MAX_UNSCALED).any():
-            _log.warning(_MIXED_RANGES, name, is_outside.argmax())
-            return floats
-    if not floats.size or not floats.min() >= 0:
+    if not floats.size or np.isnan(floats).any():
         return floats
-    highest = floats.max()
-    if MAX_UNSCALED < highest <= 255:
-        return floats / np.float32(255.0)
-    if 2 < highest < np.inf:
-        _log.warning(_UNUSUAL_RANGE, name, highest)
-    return floats
+    samples = floats.reshape(len(floats), -1)
+    return floats / np.float32(255.0) if _is_byte_range(name, samples.min(axis=1), samples.max(axis=1)) else floats
 
 
-def scaled_together(arrays: Mapping[str, NDArray[Any]], *, is_strict: bool = False) -> dict[str, NDArray[np.float32]]:
+def _is_byte_range(name: str, lowest: NDArray[Any], highest: NDArray[Any]) -> bool:
+    """Whether to divide a file by 255, given each sample's extremes. Warns if a sample alone would be read otherwise.
+
+    Deciding per sample would make a dark image 255 times as bright as the others, and tear feature vectors apart.
+    """
+    is_inside = (lowest >= 0) & (highest <= 255)
+    is_bright = is_inside & (highest > MAX_UNSCALED)
+    is_divided = bool(is_inside.all() and is_bright.any())
+    if dependent := np.count_nonzero((is_bright != is_divided) & (highest > 0)):
+        _log.warning(_MIXED_RANGES, name, "every" if is_divided else "no", dependent, len(highest))
+    elif not is_divided and lowest.min(initial=0) >= 0 and 2 < highest.max(initial=0) < np.inf:
+        _log.warning(_UNUSUAL_RANGE, name, highest.max())
+    return is_divided
+
+
+def scaled_together(arrays: Mapping[str, NDArray[Any]]) -> dict[str, NDArray[np.float32]]:
     """Apply `floats_of` with one scale to all float arrays of a dataset.
 
     Args:
         arrays: by name, each (samples, channels, height, width).
-        is_strict: refuse to divide a sample only because of others, or to leave most undivided because of a few.
 
     Raises:
         DatasetError: a single sample decides the scale of the others, which differential privacy does not allow.
@@ -288,16 +292,8 @@ def scaled_together(arrays: Mapping[str, NDArray[Any]], *, is_strict: bool = Fal
             f"{sample} alone decides whether all samples are divided by 255: "
             "correct that sample, or save uint8, or divide the floats by their highest possible value"
         )
-    is_mixed = is_bright.sum() > len(is_bright) / 2 if is_outside.any() else highest[~is_bright].any()
-    if is_strict and is_bright.any() and is_mixed:
-        raise DatasetError(
-            f"only {is_bright.sum()} of {len(is_bright)} samples seem to range from 0 to 255: set `intensity = [low, "
-            "high]` in the task, or save uint8 or floats from 0 to 1"
-        )
-    if is_bright.any() and not is_outside.any():
+    if _is_byte_range(" or ".join(floats), lowest, highest):
         return {name: array / np.float32(255.0) for name, array in floats.items()}
-    if not lowest.any() and highest.max(initial=0) > 2:
-        _log.warning(_UNUSUAL_RANGE, " or ".join(floats), highest.max())
     return floats
 
 

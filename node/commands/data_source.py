@@ -82,7 +82,7 @@ def task_inputs(home: "Home", reference: str) -> "tuple[Learnt, bool]":
     from bflnode.consensus.economy.terms import NO_BLOB
     from bflnode.consensus.types import BlobId
     from bflnode.fl.manifest import is_recipe
-    from bflnode.node.data.ingest import Learnt, has_fixed_scale
+    from bflnode.node.data.ingest import Learnt
     from bflnode.node.queries.manifests import query_model
 
     with reading(home) as reader:
@@ -93,7 +93,7 @@ def task_inputs(home: "Home", reference: str) -> "tuple[Learnt, bool]":
     schema, manifest = (BlobId(bytes.fromhex(terms.get(key, "")) or NO_BLOB) for key in ("schema", "manifest"))
     names = model.manifest.class_names or tuple(terms.get("class_names", ()))
     inputs = Learnt(task["name"], model.network, names, schema, manifest, model.manifest.preprocessing)
-    return replace(inputs, has_fixed_scale=has_fixed_scale(home.load_genesis())), bool(terms.get("epsilon_milli"))
+    return inputs, bool(terms.get("epsilon_milli"))
 
 
 def read_dataset(

@@ -10,7 +10,6 @@ from pathlib import Path
 
 from bflnode.consensus.blob import manifest_of
 from bflnode.consensus.economy.terms import NO_BLOB, Terms, manifest_id
-from bflnode.consensus.edition import rules_of
 from bflnode.consensus.genesis import Genesis
 from bflnode.consensus.specification import TaskSpecification
 from bflnode.consensus.types import BlobId
@@ -43,7 +42,6 @@ class Learnt:
         schema: by which tables have to be encoded; `NO_BLOB` where samples are none.
         manifest: the id of its manifest, or `NO_BLOB`.
         preprocessing: its encoder and intensity range; None if they are in a manifest that is not here.
-        has_fixed_scale: see `LoadOptions`; False if the task may be older than the setting `intensity`.
     """
 
     task: str
@@ -52,7 +50,6 @@ class Learnt:
     schema: BlobId = NO_BLOB
     manifest: BlobId = NO_BLOB
     preprocessing: Preprocessing | None = NO_PREPROCESSING
-    has_fixed_scale: bool = True
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -85,16 +82,10 @@ def tasks_of(genesis: Genesis, manifests: Iterable[bytes] = ()) -> tuple[Learnt,
         HomeError: this version doesn't know a task's model.
     """
     known = {manifest_of([content]).id: content for content in manifests if content}
-    tasks = (
+    return tuple(
         learnt_by(entry.specification, entry.terms, known.get(manifest_id(entry.terms), b""))
         for entry in genesis.founding_tasks
     )
-    return tuple(replace(task, has_fixed_scale=has_fixed_scale(genesis)) for task in tasks)
-
-
-def has_fixed_scale(genesis: Genesis) -> bool:
-    """Whether every task of the chain could set `intensity`."""
-    return rules_of(genesis.first_edition).has_manifests
 
 
 def learnt_by(specification: TaskSpecification, terms: Terms | None, manifest: bytes = b"") -> Learnt:
@@ -162,7 +153,6 @@ def load_options(source: Source, task: Learnt | None) -> datasets.LoadOptions:
         class_names=source.class_names or (None if task.manifest == NO_BLOB else task.class_names),
         input_shape=None if task.preprocessing.encoder else task.model.input_shape,
         preprocessing=task.preprocessing,
-        has_fixed_scale=task.has_fixed_scale,
     )
 
 

@@ -1,4 +1,3 @@
-from dataclasses import replace
 from pathlib import Path
 
 import numpy as np
@@ -12,7 +11,7 @@ from bflnode.fl.image_intensity import Intensity, to_uint8
 from bflnode.fl.manifest import Preprocessing
 from bflnode.fl.unlabelled import read_unlabelled
 from bflnode.node.data.ingest import Learnt, Source, load_options
-from tests.fl.scans import scan
+from tests.fl.scans import dicom, scan
 from tests.fl.test_image_folder import write_tree
 
 RAMP = np.arange(64).reshape(8, 8)
@@ -59,9 +58,10 @@ def test_task_range_makes_signed_and_float_tiff_readable(dtype: type) -> None:
         (scan(RAMP * 66), None, "outside the default range 0 to 4095, which are clipped (odd.png)"),
         (scan(RAMP * 999), None, "1 images read as 12-bit (usual.png) and 1 read as 16-bit (odd.png)"),
         (scan(RAMP * 999), (0, 4000), "over 90 % of their pixels clipped to black or white (odd.png)"),
+        (dicom(np.uint16(RAMP * 99)), (0, 4000), "over 10 % of their pixels above the task's `intensity` (odd.png)"),
         (scan(RAMP, dtype=np.uint8), (0, 4000), "`intensity` does not apply (odd.png)"),
     ],
-    ids=["flat", "outliers", "mixed", "clipped", "8-bit"],
+    ids=["flat", "outliers", "mixed", "clipped", "saturated", "8-bit"],
 )
 def test_poor_scaling_is_reported(
     tmp_path: Path, caplog: pytest.LogCaptureFixture, content: bytes, intensity: Intensity | None, message: str
@@ -76,21 +76,27 @@ def test_poor_scaling_is_reported(
 @pytest.mark.parametrize(
     ("kind", "factors", "reason"),
     [
-        ("imagefolder", [60, 999], "4 of 8 images exceed the default range 0 to 4095"),
-        ("imagefolder", [1, 2], "the default range flattens 8 of 8 images"),
-        ("npz", [0.1, 4], "only 4 of 8 samples seem to range from 0 to 255"),
+        ("imagefolder", [60, 999], "4 read as 16-bit"),
+        ("imagefolder", [1, 2], "8 of 8 images keep at most 16 grey levels"),
+        ("imagefolder", [998, 999], "scaled by their own bit depth"),
+        ("npz", [0.1, 4], "every sample is divided by 255, but 4 of 8"),
+        ("npz", [4.0, 5.0], "no sample is divided by 255, but 4 of 8"),
     ],
 )
-def test_only_older_tasks_infer_a_scale(tmp_path: Path, kind: str, factors: list[float], reason: str) -> None:
+def test_default_scale_warns_and_is_the_same_in_every_command(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture, kind: str, factors: list[float], reason: str
+) -> None:
     images, task = [RAMP * factor for factor in factors * 4], Learnt("scans", architecture("cnn/1x8x8/2"), ())
     if kind == "npz":
-        np.savez(path := tmp_path / "a.npz", x=images, y=[0, 1] * 4)
+        np.savez(path := tmp_path / "a.npz", x=images, inputs=np.array(images)[:, None], y=[0, 1] * 4)
     else:
         path = write_tree(tmp_path, {f"{row % 2}/{row}.png": scan(image) for row, image in enumerate(images)})
-    with pytest.raises(DatasetError, match=f"{reason}.*`intensity = "):
-        load(kind, path, load_options(Source(), task))
-    for other in (replace(task, has_fixed_scale=False), replace(task, preprocessing=Preprocessing(intensity=(0, 999)))):
-        assert len(load(kind, path, load_options(Source(), other)).train) == 6
+    predicted = sorted(map(bytes, read_unlabelled(path, (1, 8, 8)).inputs))
+    for known in (task, None):
+        caplog.clear()
+        shard = load(kind, path, load_options(Source(), known))
+        assert sorted(map(bytes, (*shard.train.inputs, *shard.test.inputs))) == predicted
+        assert any(reason in text and "`intensity = " in text for text in caplog.messages)
 
 
 def test_stated_range_gives_a_dark_image_the_scale_of_a_16_bit_model(tmp_path: Path) -> None:

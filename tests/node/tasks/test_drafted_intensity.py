@@ -32,7 +32,9 @@ def scans(place: Path, contents: list[bytes]) -> Path:
         ([scan(RAMP * 60)] * 9 + [scan(RAMP * 999)], [0, 4095]),
         ([scan(RAMP * 60), scan(RAMP * 999)] * 5, [0, 65535]),
         ([dicom(RAMP, Modality="CT", WindowCenter=40, WindowWidth=80)] * 10, [-1024, 3071]),
-        ([dicom(RAMP, Modality="MR", WindowCenter=40, WindowWidth=80)] * 10, None),
+        ([dicom(RAMP, Modality="MR", WindowCenter=40, WindowWidth=80)] * 10, [0, 64]),
+        ([dicom(RAMP * 200, Modality="DX", BitsStored=14)] * 9 + [dicom(RAMP * 999)], [0, 16384]),
+        ([dicom(RAMP * 60, Modality="MR", RescaleSlope=8, RescaleIntercept=-1000)] * 10, [-1024, 32768]),
         ([scan(RAMP, dtype=np.uint8)] * 10, None),
     ],
 )

@@ -292,7 +292,8 @@ def scaled_together(arrays: Mapping[str, NDArray[Any]]) -> dict[str, NDArray[np.
             f"{sample} alone decides whether all samples are divided by 255: "
             "correct that sample, or save uint8, or divide the floats by their highest possible value"
         )
-    if _is_byte_range(" or ".join(floats), lowest, highest):
+    is_signed = np.count_nonzero(lowest < 0) > len(lowest) / 5  # standardised data, which needs no warning
+    if not is_signed and _is_byte_range(" or ".join(floats), lowest, highest):
         return {name: array / np.float32(255.0) for name, array in floats.items()}
     return floats
 

@@ -113,6 +113,14 @@ class Schema:
         return tuple(column for column in (self.numeric_target, self.time) if column is not None)
 
     @property
+    def format_4_keys(self) -> tuple[str, ...]:
+        """The keys in use that nodes of formats 1 to 3 refuse."""
+        document = self.to_document()
+        used = set(document).union(*document["columns"].values())
+        newer = ("codes", "numeric_target", "rises_with", "source", "suspect", "time", "transform", "version")
+        return tuple(key for key in newer if key in used)
+
+    @property
     def feature_names(self) -> tuple[str, ...]:
         """Of the inputs after encoding: "age", "chol missing", "cp 4"."""
         return tuple(name for column in self.columns for name in column.features)

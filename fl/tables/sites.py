@@ -13,9 +13,9 @@ import numpy as np
 from bflnode.fl.samples import DatasetError
 
 from . import guessing
-from .answers import NOTHING_ANSWERED
+from .answers import NOTHING_ANSWERED, Answers
 from .cells import is_number
-from .code_hints import with_hints
+from .code_hints import check_hints, with_hints
 from .coding import shifted_codes
 from .columns import NumberColumn, SchemaColumn, comparable
 from .draft_options import AUTOMATIC, DraftOptions
@@ -78,12 +78,32 @@ def common_schema(
         _log.warning("drafted schema: %s", line)
     schema = draft.schema
     usual = (
-        _with_usual_numbers(column, largest, [_own(table, column.name) for table in tables])
+        _with_usual_numbers(
+            replace(column, codes=(), rises_with=""), largest, [_own(table, column.name) for table in tables]
+        )
         for column in schema.columns
     )
     numeric_target, time = (_usual_outcome(column, largest) for column in (schema.numeric_target, schema.time))
     schema = replace(schema, columns=tuple(usual), numeric_target=numeric_target, time=time)
-    return with_hints(schema, ensure_parsed(largest, schema, NOTHING_ANSWERED))
+    hinted = with_hints(schema, ensure_parsed(largest, schema, NOTHING_ANSWERED))
+    for table in tables:
+        _warn_of_other_codes(table, hinted)
+    return schema
+
+
+def _warn_of_other_codes(table: Table, hinted: Schema) -> None:
+    """Non-IID sites can contradict hints too, so hints that nobody has reviewed stop no site."""
+    columns = tuple(one for one in hinted.columns if (one.codes or one.rises_with) and table.has(one.name))
+    if not columns:
+        return
+    schema, answers = (
+        replace(hinted, columns=columns),
+        Answers(column={} if table.has(hinted.target) else {hinted.target: ""}),
+    )
+    text = "%s: %s may have other codes than at the largest site. If so, write a schema and map them: %s"
+    with suppress(DatasetError):  # an ambiguous column name, which the site's own check reports
+        for finding in check_hints(ensure_parsed(table, schema, answers), schema, answers):
+            _log.warning(text, table.path, finding.column, "; ".join(finding.answers))
 
 
 def parted(table: Table, column: str, *, keep_column: bool = False) -> Mapping[str, Table]:

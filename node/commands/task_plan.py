@@ -37,8 +37,8 @@ NO_MANIFESTS = (
 )
 
 NEW_SCHEMA = (
-    "Warning: this chain is before edition 4, so some nodes may be too old to read a version 2 schema. Upgrade them, "
-    "or remove `version`, `transform` and `source` from the schema."
+    "Warning: this chain is before edition 4, so some nodes may be too old to read this schema. Upgrade them, "
+    "or remove these keys from it: {keys}."
 )
 
 
@@ -59,8 +59,8 @@ def draft_for_chain(
     settings, has_manifests = with_default_participants(settings, sites), rules.has_manifests
     if manifest_setting(settings) and not (has_manifests or dry_run):
         raise CommandError(NO_MANIFESTS)
-    if not has_manifests and settings.columns is not None and settings.columns.version > 1:
-        click.echo(NEW_SCHEMA, err=True)
+    if not has_manifests and settings.columns is not None and (keys := settings.columns.format_4_keys):
+        click.echo(NEW_SCHEMA.format(keys=", ".join(keys)), err=True)
     with reading_bar() as progress, TemporaryDirectory() as scratch:
         if settings.evaluate and settings.initial != settings.evaluate:
             raise CommandError("evaluate and initial name different models: leave out initial")

@@ -1,5 +1,7 @@
 """Other codings whose values are all valid under the schema."""
 
+from dataclasses import replace
+
 import numpy as np
 import pytest
 
@@ -38,12 +40,24 @@ def test_other_coding_stops_training_until_it_is_mapped_or_confirmed(tmp_path, n
     columns = SOUTH | {name: RECODED[name]}
     (finding,) = checked(table_of(**columns), SCHEMA).findings
     assert (finding.column, finding.is_serious, finding.is_safe) == (name, True, False)
-    assert not checked(table_of(**columns), common_schema([NORTH, table_of(**columns)], "y")).fits
     assert len(load_rows(csv_of(tmp_path / "a.csv", **columns), SCHEMA).inputs) == 200
     confirmed = [f"value.{name}.{code} = {code}" for code in set(RECODED[name])]
     for lines in (finding.answers, confirmed):
         site = read_site(csv_of(tmp_path / "a.csv", "\n".join(lines), **columns), TableOptions(schema=SCHEMA))
         assert name not in [one.column for one in site.check(SCHEMA).findings]
+
+
+@pytest.mark.parametrize("name", RECODED)
+def test_schema_drafted_for_all_sites_only_warns(caplog, name):
+    south = table_of(**SOUTH | {name: RECODED[name]})
+    assert checked(south, common_schema([NORTH, south], "y")).fits
+    assert f"{name} may have other codes than at the largest site" in caplog.text
+
+
+def test_hints_need_new_nodes_even_in_a_version_1_schema():
+    assert SCHEMA.format_4_keys == ("codes", "rises_with", "version")
+    assert replace(SCHEMA, version=1).format_4_keys == ("codes", "rises_with")
+    assert not replace(common_schema([NORTH, NORTH], "y"), version=1).format_4_keys
 
 
 def test_label_skew_and_small_sites_are_not_stopped():

@@ -21,7 +21,7 @@ def test_a_schema_has_the_levels_classes_and_gaps_of_all_sites() -> None:
     assert schema.columns == (
         NumberColumn(name="age", centre=50, scale=20),
         NumberColumn(name="chol", centre=230, scale=20, suspect=(0,), has_indicator=True),
-        CategoryColumn(name="pain", levels=("1", "2", "3"), rises_with="1"),
+        CategoryColumn(name="pain", levels=("1", "2", "3")),
     )
     assert all(checked(table, schema).fits for table in (NORTH, SOUTH))
 

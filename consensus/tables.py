@@ -16,7 +16,7 @@ What belongs here: tables, cells and the small records that only state holds. Wh
     cell/edition                    which corrected rules hold; absent for the first edition
     task/<task>                     tasks
     participant/<task><account>     registered clients
-    round/<task>                    the learning round that runs (at most one in all)
+    round/<task>                    the task's running learning round
     settled/<task><number>          settled learning rounds, for ever
     model/<task><blob>              models seen of late, to tell copies
 """

@@ -21,7 +21,7 @@ class Outlets:
         decided: called after each block with the block and its commit.
         accuse: called with the proof that a validator signed two different messages for one slot.
         now_ms: wall clock, milliseconds since the epoch.
-        verified: called with each new proposal or vote whose signatures are valid, and the peer that sent it.
+        verified: called with each new, correctly signed proposal or vote of a near round, and the peer that sent it.
     """
 
     push: Callable[[PeerId, str, bytes], bool]

@@ -17,6 +17,7 @@ from typing import TypeAlias, assert_never
 import trio
 
 from bflnode.consensus.agreement import (
+    ROUNDS_AHEAD,
     AgreementStatus,
     BlockBuilt,
     BuildBlock,
@@ -364,7 +365,10 @@ class AgreementDriver:
         received = self._reception.receive(message, sender)
         if received is None:
             return
-        self._outlets.verified(message, sender)
+        round_ = message.round if isinstance(message, Vote) else message.proposal.round
+        # A faulty validator can sign ever later rounds, and each of them is new.
+        if isinstance(received, LatePrecommit) or round_ <= self._machine.round + ROUNDS_AHEAD:
+            self._outlets.verified(message, sender)
         if isinstance(received, VoteReceived):
             received = replace(received, sender=self._outlets.peers().get(sender))
         signer = message.validator if isinstance(message, Vote) else message.proposal.proposer

@@ -6,7 +6,7 @@ Only messages that this node has verified and found new are forwarded, so none c
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
-from bflnode.consensus.block import ProposalMessage, Vote
+from bflnode.consensus.block import Proposal, ProposalMessage, Vote, VoteKind
 from bflnode.consensus.types import AccountId, Signature
 from bflnode.node.p2p.messages import MAX_PUSH_BYTES, PROPOSALS, TRANSACTIONS, VOTES, Batch
 from bflnode.node.p2p.network import Network, PeerId
@@ -15,7 +15,11 @@ from bflnode.node.p2p.relays import Relays
 from .mempool import Mempool
 
 MAX_REMEMBERED = 4096
-"""Signatures of forwarded messages: eight rounds of the largest validator set."""
+"""Slots of forwarded messages: eight rounds of the largest validator set."""
+
+MAX_PER_SLOT = 2
+"""Messages per signer, height, round and kind: two prove equivocation. More would let a faulty validator use up this
+node's rate limit at every subscriber."""
 
 
 class Forwarder:
@@ -28,18 +32,23 @@ class Forwarder:
         self._relays = relays
         self._mempool = mempool
         self._leaders = leaders
-        self._forwarded: dict[Signature, None] = {}
+        self._forwarded: dict[tuple[AccountId, int, int, VoteKind | None], set[Signature]] = {}
 
     def forward_message(self, message: ProposalMessage | Vote, sender: PeerId) -> None:
         """Push a verified proposal or vote to the subscribers of its signer, once."""
+        signed: Vote | Proposal
+        kind: VoteKind | None
         if isinstance(message, Vote):
-            protocol, signer, signature = VOTES, message.validator, message.signature
+            protocol, signer, signed, kind = VOTES, message.validator, message, message.kind
         else:
-            protocol, signer, signature = PROPOSALS, message.proposal.proposer, message.proposal.signature
+            protocol, signer, signed, kind = PROPOSALS, message.proposal.proposer, message.proposal, None
         receivers = [peer for peer in self._relays.subscribers_of(signer) if peer != sender]
-        if not receivers or signature in self._forwarded:
+        if not receivers:
             return
-        self._forwarded[signature] = None
+        known = self._forwarded.setdefault((signer, signed.height, signed.round, kind), set())
+        if signed.signature in known or len(known) >= MAX_PER_SLOT:
+            return
+        known.add(signed.signature)
         if len(self._forwarded) > MAX_REMEMBERED:
             del self._forwarded[next(iter(self._forwarded))]
         data = message.to_bytes()

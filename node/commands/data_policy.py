@@ -122,10 +122,27 @@ def _account(home: "Home", text: str, option: str) -> str:
 
     known = Names(home.names_file).accounts()
     try:
-        return known.get(text) or account_text(parse_account(text))
+        account = known.get(text) or account_text(parse_account(text))
     except ValueError as error:
         names = f", or one of {', '.join(sorted(known))}" if known else ""
         raise click.BadParameter(f"{error}: give a full account id{names}", param_hint=option) from error
+    if account in _removed_accounts(home):
+        fault = f"a decision has removed or replaced the key of {text}"
+        raise click.BadParameter(f"{fault}: give a current id from `bflnode decision list`", param_hint=option)
+    return account
+
+
+def _removed_accounts(home: "Home") -> list[str]:
+    from bflnode.node.api.errors import RpcError, UnreachableError
+    from bflnode.node.queries.reader import open_reader
+
+    if not home.chain.exists():
+        return []
+    try:
+        with open_reader(home) as reader:
+            return reader.decisions()["removed"]
+    except (RpcError, UnreachableError):  # a node of an earlier version, or one that is starting
+        return []
 
 
 @click.command(

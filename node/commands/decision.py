@@ -122,8 +122,9 @@ def _actions(reader: "Reader", chain: "Decisions", names: dict[str, str], given:
 
     for name, reference, stake in given["add_member"]:
         account = find_member(reference, names, chain)
-        if not (name.isascii() and 0 < len(name) <= MAX_MEMBER_NAME):
-            raise click.BadParameter(f"a name has 1 to {MAX_MEMBER_NAME} ASCII characters", param_hint="--add-member")
+        if not (name.isascii() and 0 < len(name) <= MAX_MEMBER_NAME and name == name.strip() and "," not in name):
+            fault = f"a name has 1 to {MAX_MEMBER_NAME} ASCII characters, without commas or surrounding spaces"
+            raise click.BadParameter(fault, param_hint="--add-member")
         if names.setdefault(name, account_text(account)) != account_text(account):
             raise CommandError(f"another member is named {name}: choose another name, or use --replace-key")
         amount = _equal_stake(chain, names[name]) if stake == EQUAL else _tokens(stake, "--add-member")
@@ -135,6 +136,8 @@ def _actions(reader: "Reader", chain: "Decisions", names: dict[str, str], given:
     for reference, tokens in given["grant"]:
         yield Action(ActionKind.GRANT, find_member(reference, names, chain), _tokens(tokens, "--grant"))
     for reference in given["stop_task"]:
+        if not reference.strip():  # the node would choose the current task
+            raise click.BadParameter("give the task's number, name or id", param_hint="--stop-task")
         yield Action(ActionKind.STOP_TASK, task=Hash(bytes.fromhex(reader.task(reference)["id"])))
     if given["retire_admission"]:
         yield Action(ActionKind.RETIRE_ADMISSION)
@@ -250,7 +253,7 @@ def approve(path: Path, out: Path | None, force: bool, yes: bool, home: "Home", 
     if not yes:
         require_terminal("review the decision, then give --yes")
         click.confirm("Sign this decision?", abort=True, err=True)
-    for key in keys:
+    for key in dict.fromkeys(keys):
         file = file.approved_by(read_account_key(key))
     _write(out or path, file)
     answer = _described(file) | {"effects": answer["effects"], "file": str(out or path)}

@@ -71,7 +71,10 @@ def attempts_at(home: Home, chain_id: str, body: Body) -> Iterator[Attempts]:
 
 def is_unconfirmed(home: Home, chain_id: str, body: Body) -> bool:
     """Whether an earlier command has sent this payment without learning its outcome."""
-    return _path(home, chain_id, body).exists()
+    try:
+        return _path(home, chain_id, body).stat().st_size > 0  # empty if the command failed before it signed
+    except OSError:
+        return False
 
 
 def _path(home: Home, chain_id: str, body: Body) -> Path:

@@ -146,6 +146,11 @@ def check_continuation(home: Home, continuation: Continuation) -> None:
     with open_store(home) as store:
         tip, state = store.tip(), store.load_state()
         require_third(state, founders)
+        if tip.height > origin.height + 1:  # votes from before the halt can finalise one block
+            raise FoundingError(
+                f"the genesis continues block {origin.height}, but this home has block {tip.height}, so it would undo "
+                "final blocks: the founders must fetch them from this node and sign again"
+            )
         is_checkable = tip.height == origin.height and home.load_account() not in founders
         if is_checkable and continued_genesis(store.genesis, tip, state, founders) != genesis:
             raise FoundingError("the genesis does not follow from this home's chain: use the founders' version")

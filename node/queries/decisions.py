@@ -1,10 +1,10 @@
 """The consortium's members and decisions, and the dry run of a draft, as JSON-ready values."""
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 
 from bflnode.consensus.decisions import check_draft, check_presence, electorate, minted_by, stakes_after
 from bflnode.consensus.economy.treasury import treasury_account
-from bflnode.consensus.keys import account_text
+from bflnode.consensus.keys import account_text, parse_account
 from bflnode.consensus.membership import (
     DECISIONS,
     REMOVED,
@@ -19,6 +19,7 @@ from bflnode.consensus.quorum import is_quorum
 from bflnode.consensus.record_json import record_to_json
 from bflnode.consensus.rejection import Reason, Rejection
 from bflnode.consensus.staking import choose_validators
+from bflnode.consensus.state import StateReader
 from bflnode.consensus.tables import ACCOUNTS, current_rules, current_validators, stake_of
 from bflnode.consensus.transaction import MAX_TRANSACTION_BYTES, ActionKind, Decide
 from bflnode.consensus.types import AccountId
@@ -60,6 +61,20 @@ def decisions(inspector: Inspector) -> decision_types.Decisions:
         "removed": [account_text(AccountId(key)) for key, _ in REMOVED.scan(state)],
         "decisions": [_decision_json(inspector, record) for record in applied],
     }
+
+
+def display_names(state: StateReader, own: Mapping[str, str]) -> Mapping[str, str]:
+    """Each name's account, from decisions and the owner's names, which take precedence. Names pass to heirs."""
+    if not governance(state).decisions:
+        return own
+    actions = (action for _, record in DECISIONS.scan(state) for action in record.actions)
+    named = [(action.name, action.account) for action in actions if action.name and action.name not in own]
+    names: dict[str, str] = {}
+    for name, account in (*named, *((name, parse_account(text)) for name, text in own.items())):
+        current, *earlier = lineage(state, current_key(state, account))
+        names |= {f"{name} (old key {number})": account_text(key) for number, key in enumerate(reversed(earlier), 1)}
+        names[name] = account_text(current)
+    return names
 
 
 def _decision_json(inspector: Inspector, record: AppliedDecision) -> decision_types.Decision:

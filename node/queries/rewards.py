@@ -13,10 +13,11 @@ from bflnode.consensus.economy.book import POINT
 from bflnode.consensus.economy.division import expected_division, is_by_worth
 from bflnode.consensus.economy.history import found_worths
 from bflnode.consensus.economy.tables import WORTH
+from bflnode.consensus.edition import rules_of
 from bflnode.consensus.keys import account_text
 from bflnode.consensus.rewards import Payout, Ratio, bfln_payout
 from bflnode.consensus.state import StateReader, StateTree
-from bflnode.consensus.tables import PARTICIPANTS
+from bflnode.consensus.tables import PARTICIPANTS, current_rules
 from bflnode.consensus.task import (
     Exclusion,
     LearningRound,
@@ -42,9 +43,8 @@ NO_STATE = StateTree()
 
 REASONS = {
     Exclusion.NO_COMMIT: (
-        "The client sent no COMMIT before the phase closed: it was offline, its training failed, or it was a "
-        "straggler. Once enough clients have committed, the others get a grace period, or a multiple of their last "
-        "training time if that is longer. A task with `wait_for_all = true` waits until the commit deadline."
+        "The client sent no COMMIT before the phase closed: it was offline, had left the task, or its training failed "
+        "or was too slow."
     ),
     Exclusion.NO_REVEAL: (
         "The client sent a COMMIT but no valid REVEAL before the phase closed; that costs a reputation point."
@@ -262,6 +262,7 @@ def _client_sentences(
             "The client received no payout.",
             REASONS.get(client.exclusion, "The client's model was not aggregated."),
             *_evidence(store, settled, task, position),
+            *(_straggler_rule(store, state, task) if client.exclusion is Exclusion.NO_COMMIT else ()),
         ]
     payout = _payout(settled, task)
     if payout is None:
@@ -295,6 +296,23 @@ def _unaggregated_sentences(settled: SettledRound, client: SettledClient) -> lis
     who = f"only the {paid} clients whose models were available were paid" if paid else "nobody was paid"
     void = f"Every attempt of learning round {settled.slot.number} was void, so {who}."
     return [void] if why is None else [void, f"In the last attempt: {why}"]
+
+
+def _straggler_rule(store: ChainStore, state: StateReader, task: Task) -> Iterator[str]:
+    """How long COMMIT waits. A round does not record its edition, so a task that may span an upgrade gets both."""
+    if task.terms is not None and task.terms.waits_for_all:
+        yield "This task waits for all clients until the deadline that `times.training` sets."
+        return
+    began_on_first = task.terms is None and not rules_of(store.genesis.edition).waits_by_heads
+    if began_on_first:
+        yield "On edition 1, a grace period starts once clients with over two thirds of the samples have committed."
+    if not began_on_first or current_rules(state).waits_by_heads:
+        yield (
+            f"{'Since the upgrade, once' if began_on_first else 'Once'} enough clients have committed, the others get "
+            "a grace period, or a multiple of their last training time if that is longer."
+        )
+    if current_rules(state).skips_leavers:
+        yield "A task with `wait_for_all = true` waits until the commit deadline."
 
 
 def _evidence(store: ChainStore, settled: SettledRound, task: Task, position: int) -> list[str]:

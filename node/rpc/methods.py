@@ -6,13 +6,14 @@ verify its chain. HTTP and JSON-RPC are `server`'s.
 
 import math
 import os
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import asdict
 from typing import Any, TypeVar, cast
 
 import trio
 
 from bflnode.consensus.keys import account_text
+from bflnode.consensus.membership import governance
 from bflnode.consensus.transaction import MAX_AGGREGATE_BYTES, Transaction
 from bflnode.consensus.types import BlobId, Hash
 from bflnode.fl.tables.schema import MAX_BYTES as MAX_SCHEMA_BYTES
@@ -25,6 +26,7 @@ from bflnode.node.config.settings import shard_path
 from bflnode.node.data.datasets import DataSets
 from bflnode.node.privacy.overview import privacy_status
 from bflnode.node.queries.analyses import locate_analysis
+from bflnode.node.queries.decisions import display_names
 from bflnode.node.queries.dispatch import INSPECTIONS, bind
 from bflnode.node.queries.inspector import Inspector, Sources, transaction_details, transaction_line
 from bflnode.node.queries.manifests import known_model
@@ -78,6 +80,7 @@ class RpcMethods:
         self._pricing = trio.CapacityLimiter(1)
         self._looking = trio.Lock()
         self.names = Names(node.home.names_file)
+        self._named: tuple[object, Mapping[str, str]] = (None, {})
         self._rested_s = -math.inf
         self._audited: list[int] | None = None
         self._measured_s = -math.inf
@@ -108,6 +111,13 @@ class RpcMethods:
             "create_snapshot": self.create_snapshot,
             "delete_snapshot": self.delete_snapshot,
         }
+
+    def named_accounts(self) -> Mapping[str, str]:
+        """The dashboard's names for accounts. Cached, because a page asks once for every account that it shows."""
+        own, state = self.names.accounts(), self._node.chain.tree
+        if self._named[0] != (basis := (own, governance(state).decisions)):
+            self._named = basis, display_names(state, own)
+        return self._named[1]
 
     async def call(self, method: str, params: dict[str, Any]) -> Any:
         """Answer a method.

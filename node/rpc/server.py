@@ -263,8 +263,8 @@ def make_application(methods: RpcMethods, token: str | None = None, host_names: 
         answer = await answer_request(allowed, body)
         return Response(status_code=204) if answer is None else Response(encoded(answer), media_type="application/json")
 
-    pages = Pages(methods.call, methods.names.accounts).routes()
-    public_pages = Pages(methods.call_for_others, methods.names.accounts).routes()
+    pages = Pages(methods.call, methods.named_accounts).routes()
+    public_pages = Pages(methods.call_for_others, methods.named_accounts).routes()
     return Starlette(
         routes=[
             Route("/", guarded(call), methods=["POST"]),

@@ -2,9 +2,11 @@
 
 from pathlib import Path
 
+import click
 import pytest
 
 from bflnode.consensus.keys import account_text
+from bflnode.node.commands.data_policy import changed_policy
 from bflnode.node.config.account_names import add_names
 from bflnode.node.config.home import Home, write_seed
 from bflnode.node.signing.rotation import next_key_file
@@ -66,6 +68,22 @@ def test_approver_reads_the_actions_and_their_effects_before_anything_is_signed(
 )
 def test_invalid_draft_is_refused_with_the_next_step(actions: str, words: str) -> None:
     assert words in complaint(run("decision", "draft", *actions.split(), "-o", "draft.json"), 1)
+
+
+@pytest.mark.parametrize("action", [("--stop-task", ""), *(("--add-member", name, NEW, 0) for name in (" ", "a,b"))])
+def test_empty_task_and_unusable_names_are_refused(action: tuple[str, ...]) -> None:
+    assert action[0] in complaint(run("decision", "draft", *action, "-o", "draft.json"), 2)
+
+
+def test_policy_cannot_name_a_replaced_key() -> None:
+    harness = Harness()
+    heir = account_text(harness.account(replace_key(harness, 1)))
+    home = home_of(Path("later"), harness)
+    add_names(home, {"south": account_text(harness.account(1))})
+
+    with pytest.raises(click.BadParameter, match="replaced the key of south"):
+        changed_policy(home, "shard", peers="south")
+    assert changed_policy(home, "shard", peers=heir).peers == (heir,)
 
 
 def test_changed_mixed_and_foreign_files_and_approvers_without_stake_are_refused(harness: Harness) -> None:

@@ -6,7 +6,7 @@ from bflnode.consensus.transaction import Transaction, Transfer
 from bflnode.node.api.errors import RpcError
 from bflnode.node.commands import sending
 from bflnode.node.commands.options import CommandError
-from bflnode.node.commands.unconfirmed import attempts_at
+from bflnode.node.commands.unconfirmed import attempts_at, is_unconfirmed
 from bflnode.node.config.home import make_home
 from bflnode.node.rpc.server import NOT_FOUND
 
@@ -70,3 +70,10 @@ def test_a_command_that_is_still_running_is_not_resumed(node):
     with attempts_at(node.home, CHAIN, TRANSFER):
         node.pay()
     assert len(node.included) == 2
+
+
+def test_a_command_that_failed_before_signing_leaves_no_unconfirmed_payment(node):
+    other = Transfer(bytes(32), 6)
+    with attempts_at(node.home, CHAIN, other):
+        pass
+    assert [is_unconfirmed(node.home, CHAIN, body) for body in (TRANSFER, other)] == [True, False]

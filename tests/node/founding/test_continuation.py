@@ -85,6 +85,16 @@ def test_founders_stop_signing_before_any_member_can_join(harness: Harness, monk
     read("init", "--genesis", "genesis.json", "--home", "new")
 
 
+def test_member_refuses_a_continuation_from_outdated_homes(harness: Harness) -> None:
+    assert [sign(harness, home, 0, 1).exit_code for home in (0, 1)] == [0, 0]
+    read("found", "--continue", "0.consent", "1.consent")
+    harness.block()
+    harness.block()
+    home_of(Path("ahead"), harness, 2)
+
+    assert "would undo final blocks" in complaint(run("join", "genesis.json", "--yes", "--home", "ahead"), 1)
+
+
 def test_stake_refunds_and_pending_pay_become_balances() -> None:
     harness = ordered(VALUED_TERMS)
     harness.play_round()

@@ -8,7 +8,10 @@ from pathlib import Path
 import pytest
 import trio
 
+from bflnode.consensus.agreement import ROUNDS_AHEAD
 from bflnode.consensus.blob import CHUNK_BYTES, manifest_of
+from bflnode.consensus.block import NIL, VoteKind, sign_vote
+from bflnode.consensus.tables import current_validators
 from bflnode.consensus.transaction import Transfer
 from bflnode.node.bft.status_exchange import Statuses
 from bflnode.node.bft.transaction_relay import TransactionRelay
@@ -70,6 +73,21 @@ async def test_a_star_decides_without_pulling_gossip_or_timeouts(
         await eventually(
             lambda: not any(node.relays.subscribers_of(spoke.key.account) for node in nodes for spoke in spokes)
         )
+
+
+async def test_a_relay_bounds_the_messages_of_one_validator(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    async with opened([home_with(tmp_path / "hub", genesis_of(4), key_of(0))]) as [hub]:
+        pushed, chain_id = [], hub.chain.genesis.chain_id
+        monkeypatch.setattr(hub.relays, "subscribers_of", lambda _: ["subscriber"])
+        monkeypatch.setattr(hub.network, "push", lambda *message: pushed.append(message))
+        hub.agreement._reception.begin(hub.agreement.machine, current_validators(hub.chain.tree))
+        for round_ in range(20):
+            vote = sign_vote(key_of(1), chain_id, VoteKind.PREVOTE, height=1, round_=round_, block_id=NIL)
+            hub.agreement._take_message(vote, "sender")
+        assert len(pushed) == ROUNDS_AHEAD + 1
+        for number in range(20):
+            hub._forwarder.forward_message(replace(vote, signature=bytes([number] * 64)), "sender")
+        assert len(pushed) == ROUNDS_AHEAD + 3
 
 
 @pytest.mark.parametrize("size", [100, 2 * CHUNK_BYTES + 1])

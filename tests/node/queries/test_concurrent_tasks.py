@@ -1,8 +1,11 @@
 """Status, journal and dashboard while several tasks run."""
 
+import pytest
+
 from bflnode.node.commands.node import _idle_text
 from bflnode.node.state.journal import Journal
 from tests.consensus.economy.test_concurrent_rounds import FIRST, SECOND, running
+from tests.consensus.harness import opened
 from tests.node.command_line import read, run
 from tests.node.pages.test_site import visitor
 from tests.node.stored_homes import home_of
@@ -31,3 +34,12 @@ def test_every_running_round_is_shown_and_the_journal_is_in_time_order(tmp_path)
 def test_a_node_with_a_pending_task_is_not_called_idle():
     assert _idle_text({"pending_tasks": [{}]}) == "waiting for your decision on 1 task"
     assert _idle_text({"pending_tasks": []}) == "nothing to do"
+
+
+@pytest.mark.parametrize("edition", [1, 3, 4])
+def test_a_straggler_is_told_the_rule_of_its_edition(tmp_path, edition):
+    harness = opened(edition=edition)
+    harness.play_round((1, 2, 3))
+    text = " ".join(read("reward", "explain", "--home", home_of(tmp_path / "home", harness).root)["explanation"])
+    told = [words in text for words in ("of the samples", "last training time", "wait_for_all")]
+    assert told == [edition == 1, edition > 1, edition == 4]

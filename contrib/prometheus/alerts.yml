@@ -21,12 +21,48 @@ groups:
           runbook: docs/how-to/troubleshooting.md#a-node-is-down
 
       - alert: BflnodeProblem
-        expr: bflnode_problem{cause!="syncing"} == 1
+        # Every cause that has no alert of its own.
+        expr: bflnode_problem{cause!~"syncing|duty|training-late|jailed|no-account|removed"} == 1
         for: 2m
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }}: {{ $labels.cause }}"
           description: "The dashboard and `bflnode health` describe the problem, who can fix it and how."
+          runbook: docs/how-to/troubleshooting.md#health-check-causes
+
+      - alert: BflnodeDutyFailing
+        expr: bflnode_duty_failures and on (instance) bflnode_problem{cause="duty"} == 1
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }}: the duty {{ $labels.duty }} keeps failing"
+          description: "Run `bflnode health` on the node's machine: it shows the error and the remedy."
+          runbook: docs/how-to/troubleshooting.md#failing-duties
+
+      - alert: BflnodeTrainingLate
+        expr: bflnode_problem{cause="training-late"} + bflnode_warning{cause="training-late"} > 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }}: training does not finish in time"
+          description: "The task needs wait_for_all, a longer times.training or fewer epochs, or this node more training.threads."
+          runbook: docs/how-to/troubleshooting.md#training-misses-the-deadline
+
+      - alert: BflnodeAccount
+        expr: bflnode_problem{cause=~"no-account|removed"} == 1 or bflnode_warning{cause="no-account"} == 1
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }}: the account cannot take part ({{ $labels.cause }})"
+          description: "The account was never opened, or a decision removed it. Ask the members to add it, or run `bflnode keys switch` after a key replacement."
+          runbook: docs/how-to/troubleshooting.md#health-check-causes
+
+      - alert: BflnodeTaskCancelled
+        expr: bflnode_warning{cause="task-cancelled"} == 1
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }}: a task was cancelled within the last day"
+          description: "`bflnode health` names the task and the reason. Its requester can publish it again."
           runbook: docs/how-to/troubleshooting.md#health-check-causes
 
       - alert: BflnodeSyncing
@@ -63,7 +99,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }}: this validator is jailed"
-          description: It was offline for too long. It votes and earns as a validator again after `bflnode validator unjail`.
+          description: It was offline for too long. It unjails itself after the jail period; if it does not, `bflnode health` says why.
           runbook: docs/how-to/troubleshooting.md#missed-commits-and-jail
 
       - alert: BflnodeSlashed
@@ -122,6 +158,6 @@ groups:
         expr: bflnode_recent_learning_rounds{outcome="void"} >= 2
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }}: {{ $value }} of the last ten learning rounds were void for all clients"
+          summary: "{{ $labels.instance }}: {{ $value }} of the last ten attempts at a learning round were void for all clients"
           description: Too few clients submitted a model in time, or no validator aggregated the models.
           runbook: docs/how-to/troubleshooting.md#excluded-from-learning-rounds

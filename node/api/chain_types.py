@@ -211,12 +211,26 @@ class Status(ChainStatus, PrivacyStatus):
     network: Traffic | None
 
 
+class FailingDuty(TypedDict):
+    """A duty whose last try failed. `error_type` is empty for a missed deadline, and `round` 0 outside rounds."""
+
+    duty: str
+    task: str | None
+    round: int
+    failures: int
+    error_type: str
+
+
 class Health(TypedDict):
     """Whether a node takes part as it should; `reasons` are the findings as sentences."""
 
     ready: bool
     reasons: list[str]
     findings: list[Finding]
+    warnings: NotRequired[list[Finding]]
+    """Findings that leave the node ready; absent if there are none."""
+    duties: NotRequired[list[FailingDuty]]
+    """For the owner only; absent if no duty is failing."""
 
 
 class Peer(TypedDict):

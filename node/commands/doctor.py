@@ -32,10 +32,11 @@ def doctor(addresses: tuple[str, ...], home: "Home", as_json: bool) -> None:
     """
     import trio
 
-    from bflnode.node.diagnosis.doctor import CheckResult, examine, patient_of
+    from bflnode.node.diagnosis.doctor import CheckResult, examine, patient_of, warning_checks
 
-    information, findings = _ask_running(home.require())
-    checks = trio.run(examine, patient_of(home, information, findings), addresses)
+    information, health = _ask_running(home.require())
+    findings, warnings = (None, []) if health is None else (health.get("findings"), health.get("warnings", []))
+    checks = [*trio.run(examine, patient_of(home, information, findings), addresses), *warning_checks(warnings)]
     is_well = all(check.verdict is not CheckResult.FAILED for check in checks)
     answer = {
         "ok": is_well,
@@ -55,7 +56,7 @@ def doctor(addresses: tuple[str, ...], home: "Home", as_json: bool) -> None:
         click.get_current_context().exit(FAILURE)
 
 
-def _ask_running(home: "Home") -> "tuple[chain_types.Network | None, list[chain_types.Finding] | None]":
+def _ask_running(home: "Home") -> "tuple[chain_types.Network | None, chain_types.Health | None]":
     """What the running node says of its peers, and finds wrong with itself; None where it is stopped.
 
     One that was started before this version was installed doesn't look at itself.
@@ -67,7 +68,7 @@ def _ask_running(home: "Home") -> "tuple[chain_types.Network | None, list[chain_
     if running is None:
         return None, None
     with RpcClient(running.rpc) as client:
-        return client.net_info(), client.health().get("findings")
+        return client.net_info(), client.health()
 
 
 def _render(answer: dict[str, Any]) -> None:

@@ -406,7 +406,8 @@ def _round_text(answer: "chain_types.RoundProgress") -> str:
 def health(home: "Home", as_json: bool) -> None:
     """Check whether the node is ready.
 
-    Exit code 0 if the node is ready, 5 if it is not, 3 if it is unreachable.
+    Exit code 0 if the node is ready, 5 if it is not, 3 if it is unreachable. Warnings, such as a cancelled task, go to
+    standard error and do not change the exit code.
     """
     from bflnode.node.api.client import RpcClient
     from bflnode.node.config.account_names import Names, with_names
@@ -422,6 +423,9 @@ def health(home: "Home", as_json: bool) -> None:
         answer = client.health()
     reasons = with_names("\n".join(answer["reasons"]), Names(home.names_file).accounts())
     emit(answer, as_json, lambda found: click.echo("ready" if found["ready"] else reasons))
+    for warning in () if as_json else answer.get("warnings", ()):
+        text = f"warning: {warning['text']}: {warning['remedy']}"
+        click.echo(with_names(text, Names(home.names_file).accounts()), err=True)
     if not answer["ready"]:
         raise CommandError("the node is not ready", NOT_READY)
 

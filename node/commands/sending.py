@@ -83,7 +83,7 @@ def send(reader: "Reader", home: "Home", body: "Body", own: "chain_types.Account
                 err=True,
             )
         if wait:
-            answer = _wait_for_block(reader, answer["id"])
+            answer = wait_for_block(reader, answer["id"])
         if answer["status"] == "included" or not attempts.earlier:
             attempts.clear()
         return answer
@@ -111,10 +111,11 @@ def _resume(reader: "Reader", earlier: "Sequence[Transaction]", nonce: int, now_
 def hand_in(reader: "Reader", transaction: "Transaction", *, wait: bool) -> "chain_types.Sent":
     """Hand a signed transaction to the running node, and wait for its block; raises as `send`."""
     answer = reader.broadcast_tx(transaction=transaction.encoded.hex())
-    return _wait_for_block(reader, answer["id"]) if wait else answer
+    return wait_for_block(reader, answer["id"]) if wait else answer
 
 
-def _wait_for_block(reader: "Reader", identifier: str) -> "chain_types.Sent":
+def wait_for_block(reader: "Reader", identifier: str) -> "chain_types.Sent":
+    """Wait until a block includes a transaction; raises `CommandError`."""
     from bflnode.node.api.errors import RpcError
 
     deadline, obstacle = time.monotonic() + WAIT_S, None

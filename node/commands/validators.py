@@ -7,11 +7,12 @@ import click
 
 from .options import CommandError, examples, reading, reading_options
 from .output import emit, facts, moment, percent, short, table
-from .sending import emit_sent, require_running, send, sending_options
+from .sending import emit_sent, require_running, send, sending_options, wait_for_block
 
 if TYPE_CHECKING:
     from bflnode.node.api import chain_types
     from bflnode.node.config.home import Home
+    from bflnode.node.queries.reader import Reader
 
 
 ALL = "all"
@@ -142,7 +143,8 @@ def unbond(amount: str, wait: bool, home: "Home", as_json: bool) -> None:
 def unjail(wait: bool, home: "Home", as_json: bool) -> None:
     """Unjail this validator once its jail period is over.
 
-    The node votes again from the next block on.
+    The node votes again from the next block on. It also unjails itself unless signing.auto_unjail is off; the command
+    then reports that transaction.
     """
     from bflnode.consensus.transaction import Unjail
 
@@ -151,6 +153,9 @@ def unjail(wait: bool, home: "Home", as_json: bool) -> None:
         found, chain = reader.validator(), reader.status()
         if found["tombstoned"]:
             raise CommandError(f"tombstoned: {found['advice']}")
+        if sent := _automatic_unjail(reader, home, is_jailed=found["jailed"]):
+            emit_sent(wait_for_block(reader, sent["id"]) if wait else sent, as_json)
+            return
         if not found["jailed"]:
             raise CommandError(f"not-jailed: the account's standing is {found['standing']}: nothing to do")
         if chain["syncing"]:
@@ -161,6 +166,20 @@ def unjail(wait: bool, home: "Home", as_json: bool) -> None:
             )
         answer = send(reader, home, Unjail(), reader.account(), wait=wait)
     emit_sent(answer, as_json)
+
+
+def _automatic_unjail(reader: "Reader", home: "Home", *, is_jailed: bool) -> "chain_types.Sent | None":
+    """The UNJAIL with which the node was quicker than this command. It is reported once, as if it were sent now."""
+    from bflnode.node.api.errors import RpcError
+
+    try:
+        found = reader.tx(reference=home.unjail_receipt.read_text("ascii", "replace"))
+        home.unjail_receipt.unlink()
+    except (OSError, RpcError):
+        return None
+    if is_jailed and found["status"] == "included" and reader.validator()["jailed"]:
+        return None  # it ended an earlier jail period
+    return {"id": found["id"], "status": found["status"], "height": found["height"]}
 
 
 def _amount(text: str) -> int:

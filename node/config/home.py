@@ -217,6 +217,11 @@ class Home:
         return self.run / "node.json"
 
     @property
+    def unjail_receipt(self) -> Path:
+        """The id of the last UNJAIL that the node sent by itself."""
+        return self.run / "unjail.id"
+
+    @property
     def rpc_token_file(self) -> Path:
         """What somebody on another machine needs to change this node over RPC."""
         return self.run / "rpc.token"

@@ -89,6 +89,8 @@ class Signing(_Section):
 
     new_log: Literal["wait", "vote"] = "wait"
     """With an empty signer's log on a chain that has blocks: wait for the next block before voting, or vote at once."""
+    auto_unjail: bool = True
+    """Send UNJAIL once the jail period is over and the node is able to vote."""
 
 
 class Training(_Section):
@@ -99,6 +101,8 @@ class Training(_Section):
     """The node's own data as .npz, a path from the home on; `data/shard.npz` when empty."""
     device: Literal["auto", "cpu", "cuda"] = "auto"
     threads: Annotated[int, Field(ge=1, le=256)] = 1
+    parallel_jobs: Annotated[int, Field(ge=1, le=64)] = 4
+    """Tasks that train at the same time, each in a process. Validation and valuation each have the same limit."""
     control: bool = True
     """Also train a model on the own data alone each round, to compare with what the network gives."""
     epsilon: Annotated[float, Field(ge=0, allow_inf_nan=False)] = 4.0
@@ -122,7 +126,7 @@ class Tasks(_Section):
     least_reward: Annotated[float, Field(ge=0, allow_inf_nan=False)] = 0.0
     """This node's minimum net pay per learning round in tokens, assuming equal shares."""
     longest_round: Annotated[int, Field(ge=1)] = 3600
-    """Seconds that the phases of a learning round may take in all: no other task learns meanwhile."""
+    """Seconds that the phases of a learning round may take in all."""
     largest_model: Annotated[ByteSize, Field(ge=0)] = ByteSize(0)
     """Such as "50MiB"; 0 for any."""
     most_unpaid: Annotated[int, Field(ge=0)] = 1_000_000

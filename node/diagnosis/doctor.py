@@ -475,6 +475,11 @@ def _peer_checks(patient: Patient, targets: Sequence[str]) -> list[Check]:
     return checks
 
 
+def warning_checks(warnings: Sequence[chain_types.Finding]) -> list[Check]:
+    """The running node's warnings, none of which fails the examination."""
+    return [warning(one["cause"], one["whose"], one["text"], one["remedy"]) for one in warnings]
+
+
 def _own_checks(patient: Patient) -> list[Check]:
     """What the running node finds wrong with itself, but for what was looked at here."""
     if patient.findings is None:

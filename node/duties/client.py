@@ -13,7 +13,7 @@ import trio
 from bflnode.consensus.duties import Register, RevealModel, Train
 from bflnode.consensus.hashing import tagged_hash
 from bflnode.consensus.rejection import Rejection
-from bflnode.consensus.task import PERMILLE, SettledClient, TaskSpecification
+from bflnode.consensus.task import MAX_ATTEMPTS, PERMILLE, SettledClient, TaskSpecification
 from bflnode.consensus.transaction import Commit, Reveal, Slot, TaskRegister, model_commitment
 from bflnode.consensus.types import BlobId, Hash
 from bflnode.fl.architectures import UnknownArchitecture
@@ -202,7 +202,8 @@ class ClientWork(Work):
         if recipe is None:
             return job
         data = await self._look_at_data(duty.specification, partial(recipe_input, Path(job.shard_path)))
-        timeout_s = duty.specification.deadlines.commit_ms / 1000
+        # Training may span all attempts at a round, each extended once; it is cancelled when the round ends.
+        timeout_s = 2 * MAX_ATTEMPTS * duty.specification.deadlines.commit_ms / 1000
         return replace(job, shard_path=str(data), recipe=replace(recipe, round=duty.slot.number, timeout_s=timeout_s))
 
     async def _ahead(self, duty: Train, last: SettledClient | None) -> LookAhead | None:

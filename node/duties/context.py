@@ -26,7 +26,7 @@ from bflnode.node.privacy.gate import Gate, Plan
 from bflnode.node.privacy.store import DatasetStore
 from bflnode.node.state.journal import Journal
 from bflnode.node.sync.exchange import Exchange
-from bflnode.node.workers.trainer import Trainer
+from bflnode.node.workers.trainer import JobRunner
 from bflnode.storage.blob_store import BlobStore
 from bflnode.storage.errors import disk_errors, from_os_error
 
@@ -47,7 +47,7 @@ class Tools:
     blobs: BlobStore
     exchange: Exchange
     peers: Peers
-    trainer: Trainer
+    trainer: JobRunner
     journal: Journal
     shard: Path
     scratch: Path

@@ -18,12 +18,12 @@ from bflnode.consensus.transaction import Slot
 from bflnode.consensus.types import BlobId
 from bflnode.fl.samples import DatasetError
 from bflnode.node.data.datasets import summary
-from bflnode.node.workers.trainer import Trainer, TrainerError
+from bflnode.node.workers.trainer import Trainer
 from bflnode.node.workers.worker_protocol import EvaluateJob, Noise
-from bflnode.storage.errors import MissingError, QuotaError
 
 from .client import training_job
 from .context import Tools
+from .failures import error_line, is_disk_failure
 
 _log = logging.getLogger(__name__)
 
@@ -46,12 +46,17 @@ class Trained:
 
 
 class Controls:
-    """Trains the control model and evaluates received models, one round at a time."""
+    """Trains the control model and evaluates received models, one round at a time.
+
+    Attributes:
+        problem: why the last round was not measured, for the owner only; otherwise empty.
+    """
 
     def __init__(self, tools: Tools, trainer: Trainer, test_set: Path | None) -> None:
         self._tools = tools
         self._trainer = trainer
         self._test_set = test_set
+        self.problem = ""
         self._send, self._receive = trio.open_memory_channel[Trained](MAX_WAITING)
 
     def note(self, trained: Trained) -> None:
@@ -72,7 +77,11 @@ class Controls:
                 continue
             try:
                 await self._measure(trained)
-            except (TrainerError, MissingError, QuotaError) as error:
+                self.problem = ""
+            except Exception as error:
+                if is_disk_failure(error):
+                    raise
+                self.problem = f"the local-only baseline of round {trained.slot.number}: {error_line(error)}"
                 _log.warning("learning round %d is not evaluated: %s", trained.slot.number, error)
 
     async def _measure(self, trained: Trained) -> None:

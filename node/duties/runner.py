@@ -2,14 +2,15 @@
 
 After each block the duties are read from the state anew. A new one is started, one that has gone is cancelled, so a
 restarted node goes on where it was. Each duty ends in a transaction, which is submitted again until a block has it.
-How each duty is done is in `duties.handlers` and `valuing`.
+Only training outlives its duty, while another attempt at the round could use the result. Every failure is recorded in
+`failures`. How each duty is done is in `handlers` and `valuation`.
 """
 
 import contextlib
 import logging
 import math
 from collections.abc import Callable
-from dataclasses import replace
+from dataclasses import dataclass, field, replace
 from typing import assert_never
 
 import trio
@@ -35,32 +36,35 @@ from bflnode.consensus.duties import (
     last_part,
 )
 from bflnode.consensus.economy.tables import VALUATIONS
-from bflnode.consensus.economy.terms import is_masked
+from bflnode.consensus.economy.terms import Terms, is_masked
 from bflnode.consensus.economy.turns import open_tasks
 from bflnode.consensus.economy.valuation import valued_rounds
 from bflnode.consensus.rejection import Rejection
-from bflnode.consensus.tables import ACCOUNTS, TASKS, all_tasks, current_validators
-from bflnode.consensus.task import SettledRound
+from bflnode.consensus.tables import ACCOUNTS, PARTICIPANTS, TASKS, all_tasks, current_validators, participant_key
+from bflnode.consensus.task import SettledRound, TaskSpecification
 from bflnode.consensus.transaction import FREE_KINDS, Body, Transaction, sign_transaction
 from bflnode.consensus.types import Hash, Signature
 from bflnode.fl.manifest import is_recipe
 from bflnode.node.bft.transaction_relay import TransactionRelay
 from bflnode.node.config.home import HomeError
 from bflnode.node.config.settings import Tasks
+from bflnode.node.exception_groups import first_leaf
 from bflnode.node.keys.async_signing import asked
 from bflnode.node.keys.signer_messages import SignerError
 from bflnode.node.privacy.context import Context, ContextReader
 from bflnode.node.privacy.guarantee import epsilon_asked, sends_statistics
 from bflnode.node.privacy.history import import_history
 from bflnode.node.state.chain import Chain
+from bflnode.node.state.privacy_ledger import Event
 from bflnode.node.tasks.policy import TaskPolicy
 from bflnode.node.workers.trainer import JobError, TrainerError
 from bflnode.node.workers.worker_protocol import WarmUpJob
-from bflnode.storage.errors import MissingError, QuotaError
+from bflnode.storage.errors import StorageError
 
 from .acceptance import Acceptance, missing_files
 from .context import Tools
 from .errors import CannotFulfilError, DatasetUnusableError
+from .failures import FailureLog, is_disk_failure, is_enrolled, is_learning, task_of
 from .handlers import DutyWork
 from .local_baseline import Controls, Trained
 from .requester import SealKeys
@@ -86,8 +90,35 @@ DECISION_POLL_S = 1.0
 RECONSIDER_S = 5.0
 """How often a refused use of a dataset is tried again: a policy may change, or another task may free its budget."""
 
+REPLAY_S = 10.0
+"""A duty of an old block ends within this time while the node catches up."""
+
 RETRY_MAX_S = 30.0
 """Each further failure in a row doubles the pause up to this: training in vain keeps a machine busy."""
+
+
+@dataclass(slots=True)
+class _Progress:
+    """A duty in progress.
+
+    Attributes:
+        live_from_s: an earlier end is no missed deadline, because the node may have been replaying old blocks.
+        is_computing: whether its handler is running.
+    """
+
+    live_from_s: float
+    is_computing: bool = False
+    scope: trio.CancelScope = field(default_factory=trio.CancelScope)
+    ended: trio.Event = field(default_factory=trio.Event)
+
+
+def late_training_remedy(specification: TaskSpecification, terms: Terms | None) -> str:
+    """The settings that let a slow client finish in time."""
+    waiting = "" if terms is not None and terms.waits_for_all else "wait_for_all = true, "
+    return (
+        f"the task needs {waiting}a longer times.training (now {specification.deadlines.commit_ms / 1000:g} s) or "
+        "fewer epochs; training.threads and training.device can make this node faster"
+    )
 
 
 class DutyRunner:
@@ -99,6 +130,7 @@ class DutyRunner:
         epsilon: the limit of each privacy budget; 0 for none.
         delta: at which that limit holds; see `training.delta`.
         gate: releases everything that is derived from a dataset.
+        failures: the duties that are failing.
         is_far_behind: whether the state is that of long ago: nothing is begun then, since it has been done.
     """
 
@@ -144,7 +176,10 @@ class DutyRunner:
         self._policy = TaskPolicy(self._settings, tools.key.account, self.gate.ledger, len(chain.genesis.tasks))
         self._seals = seals
         self._controls = controls
-        self._running: dict[Duty, trio.CancelScope] = {}
+        self._running: dict[Duty, _Progress] = {}
+        self._overrunning: dict[Train, _Progress] = {}
+        self._time_ms = tools.time_ms
+        self.failures = FailureLog()
         self._obstacles: dict[Duty, str] = {}
         self._unusable: dict[Hash, str] = {}
         self._nonces = trio.Lock()
@@ -178,6 +213,7 @@ class DutyRunner:
     async def run(self) -> None:
         """Fulfil duties until cancelled."""
         self._running.clear()  # what an earlier run was cancelled at is owed still
+        self._overrunning.clear()
         async with trio.open_nursery() as nursery:
             if self._controls is not None:
                 nursery.start_soon(self._controls.run)
@@ -188,20 +224,74 @@ class DutyRunner:
             while True:
                 changed = self._chain.changed
                 owed = self._owed()
-                for duty in self._running.keys() - set(owed):
-                    self._running.pop(duty).cancel()
-                    self._obstacles.pop(duty, None)
+                self._retire(owed)
                 if self.is_far_behind():
                     with trio.move_on_after(LOOK_AGAIN_S):
                         await changed.wait()
                     continue
                 for duty in owed:
                     if duty not in self._running:
-                        self._running[duty] = trio.CancelScope()
+                        self._running[duty] = _Progress(trio.current_time() + (0 if self._is_current() else REPLAY_S))
                         nursery.start_soon(self._fulfil, duty, self._running[duty])
                 # Approvals arrive without a block.
                 with trio.move_on_after(DECISION_POLL_S if self._policy.reasons else math.inf):
                     await changed.wait()
+
+    async def send(self, body: Body) -> Transaction:
+        """Sign and submit a transaction that is no duty; raises `Rejection` or `SignerError`."""
+        transaction = await self._sign(body)
+        self._relay.submit(transaction)
+        return transaction
+
+    def _retire(self, owed: tuple[Duty, ...]) -> None:
+        """End the duties that are no longer owed, except for training that is still of use."""
+        for duty in self._running.keys() - set(owed):
+            progress, obstacle = self._running.pop(duty), self._obstacles.pop(duty, None)
+            if progress.is_computing and trio.current_time() >= progress.live_from_s and obstacle is None:
+                self._note_unfinished(duty)
+            # A duty that only waits for an earlier attempt's training has nothing to keep.
+            if isinstance(duty, Train) and progress.is_computing and self._earlier_training(duty) is None:
+                self._overrunning[duty] = progress
+            else:
+                progress.scope.cancel()
+        for training, progress in list(self._overrunning.items()):
+            if progress.ended.is_set():
+                del self._overrunning[training]
+            elif not self._is_of_use(training):
+                progress.scope.cancel()
+        self.failures.expire(self._chain.tree, self._key.account, owed)
+
+    def _note_unfinished(self, duty: Duty) -> None:
+        """Record a missed deadline. A vote that the quorum did not need ends earlier, and is no failure."""
+        if not isinstance(duty, Train):
+            if self._time_ms() >= getattr(duty, "deadline_ms", math.inf):
+                _log.warning("%s did not finish before its deadline", type(duty).__name__)
+                self.failures.record(duty, None)
+        elif is_enrolled(self._chain.tree, duty.slot.task, self._key.account):
+            _log.warning(
+                "training for learning round %d of task %r did not finish in time, so this node was left out%s: %s",
+                duty.slot.number,
+                duty.specification.name,
+                "; it continues in case the round is repeated" if self._is_of_use(duty) else "",
+                late_training_remedy(duty.specification, duty.terms),
+            )
+            self.failures.record(duty, None)
+
+    def _is_of_use(self, duty: Train) -> bool:
+        """Whether another attempt could ask this node to train the same round from the same base."""
+        state, account = self._chain.tree, self._key.account
+        task = TASKS.get(state, duty.slot.task)
+        participant = PARTICIPANTS.get(state, participant_key(duty.slot.task, account))
+        if task is None or participant is None or not is_learning(task):
+            return False
+        return (task.round, participant.base) == (duty.slot.number, duty.base) and is_enrolled(state, task.id, account)
+
+    def _earlier_training(self, duty: Train) -> _Progress | None:
+        """The task's training that has outlived its attempt."""
+        for other, progress in self._overrunning.items():
+            if other != duty and other.slot.task == duty.slot.task and not progress.ended.is_set():
+                return progress
+        return None
 
     async def _discard_held_files(self) -> None:
         """Delete keys and unreleased updates whenever a learning round or a task ends."""
@@ -237,28 +327,74 @@ class DutyRunner:
         )
         return self._policy.chosen(self._chain.tree, owed)
 
-    async def _fulfil(self, duty: Duty, scope: trio.CancelScope) -> None:
-        """Work on a duty until it is cancelled, because the state no longer asks for it."""
-        name = type(duty).__name__
+    async def _fulfil(self, duty: Duty, progress: _Progress) -> None:
+        """Work on a duty until the state no longer asks for it."""
         pause_s = RETRY_S
-        with scope:
-            while True:
-                try:
-                    await self._submit_until_included(name, await self._do(duty))
-                except CannotFulfilError as reason:
-                    if self._obstacles.get(duty) != str(reason):
-                        level = logging.INFO if isinstance(duty, Register) else logging.WARNING  # few fit every task
-                        _log.log(level, "%s: %s", name, reason)
-                    self._obstacles[duty] = str(reason)
-                    if not isinstance(duty, Register) and not isinstance(reason, DatasetUnusableError):
-                        await trio.sleep_forever()
-                    with trio.move_on_after(RECONSIDER_S):
-                        await self._work.new_data()
-                except (TrainerError, MissingError, QuotaError, SignerError) as error:
-                    _log.error("%s failed, trying again in %g s: %s", name, pause_s, error)
-                    self._obstacles[duty] = str(error)
+        with progress.scope:
+            while self._running.get(duty) is progress:
+                error = await self._try(duty, progress)
+                if error is None:
+                    continue
+                if self._running.get(duty) is not progress:  # the next attempt's duty tries again
+                    _log.error("%s failed after its deadline: %s", type(duty).__name__, error)
+                elif isinstance(error, CannotFulfilError):
+                    await self._wait_out(duty, error)
+                else:
+                    self._note_error(duty, error, pause_s)
                     await trio.sleep(pause_s)
                     pause_s = min(RETRY_MAX_S, 2 * pause_s)
+        progress.ended.set()
+
+    async def _try(self, duty: Duty, progress: _Progress) -> BaseException | None:
+        """Do a duty once, and return its error. Only a failing disk stops the node."""
+        try:
+            progress.is_computing = True
+            body = await self._do(duty)
+            progress.is_computing = False
+            if self._running.get(duty) is progress:
+                await self._submit_until_included(duty, body)
+        except Exception as raised:  # one task must not stop consensus or the other tasks
+            progress.is_computing = False
+            error = first_leaf(raised) if isinstance(raised, ExceptionGroup) else raised
+            if is_disk_failure(error):
+                raise
+            return error
+        return None
+
+    def _note_error(self, duty: Duty, error: BaseException, pause_s: float) -> None:
+        is_expected = isinstance(error, (TrainerError, StorageError, SignerError))
+        traceback = None if is_expected or duty in self._obstacles else error
+        _log.error("%s failed, trying again in %g s: %s", type(duty).__name__, pause_s, error, exc_info=traceback)
+        # Others can read obstacles, and an unexpected message may quote data.
+        self._obstacles[duty] = str(error) if is_expected else "an unexpected error: see `bflnode health`"
+        self.failures.record(duty, error)
+
+    async def _wait_out(self, duty: Duty, reason: CannotFulfilError) -> None:
+        """Record why a duty cannot be done, and return when that may have changed."""
+        if self._obstacles.get(duty) != str(reason):
+            level = logging.INFO if isinstance(duty, Register) else logging.WARNING  # few fit every task
+            _log.log(level, "%s: %s", type(duty).__name__, reason)
+        self._obstacles[duty] = str(reason)
+        is_abandoned = not isinstance(duty, Register) and not isinstance(reason, DatasetUnusableError)
+        if self._may_decline(duty):
+            self.failures.clear(duty)
+        else:
+            self.failures.record(duty, reason, is_abandoned=is_abandoned)
+        if is_abandoned:
+            await trio.sleep_forever()
+        with trio.move_on_after(RECONSIDER_S):
+            await self._work.new_data()
+
+    def _may_decline(self, duty: Duty) -> bool:
+        """Whether a duty is only an offer: a task that does not suit this node must not make it unhealthy."""
+        task = task_of(duty)
+        if task is None or not isinstance(duty, (Register, PostProbe)):
+            return isinstance(duty, AcceptTask)
+        try:
+            is_approved = self.gate.ledger.decision(task.hex()) is Event.APPROVED and bool(self._work.data.state())
+        except HomeError:
+            return False
+        return not is_approved and not is_enrolled(self._chain.tree, task, self._key.account)
 
     async def _catch_up(self) -> None:
         """Wait until the chain has been current once: before that, a restored home does not know what it has spent."""
@@ -292,6 +428,7 @@ class DutyRunner:
                 await self._catch_up()
                 await self._work.release(duty)
                 self._obstacles.pop(duty, None)
+                self.failures.clear(duty)
                 return await trio.sleep_forever()  # it has no transaction, and ends with the round
             case FetchAndVote():
                 return await self._work.fetch_and_vote(duty)
@@ -323,19 +460,13 @@ class DutyRunner:
         return body
 
     async def _train(self, duty: Train) -> bodies.Commit:
+        if earlier := self._earlier_training(duty):
+            await earlier.ended.wait()  # the handler then finds its result
         task = TASKS.get(self._chain.tree, duty.slot.task)
         assert task is not None, "a learning round has a task"
         has_recipe = is_recipe(duty.specification.architecture)
         try:
             body = await self._work.train(duty, last_part(self._chain.tree, task, self._key.account))
-        except trio.Cancelled:
-            if duty not in self._running:  # otherwise the node is stopping
-                text = (
-                    "learning round %d of task %r went on before this node had finished training, so it was left out: "
-                    "if this repeats, the task needs wait_for_all = true or a longer times.training"
-                )
-                _log.warning(text, duty.slot.number, duty.specification.name)
-            raise
         except CannotFulfilError as error:
             self._unusable[task.id] = str(error)
             raise
@@ -344,6 +475,8 @@ class DutyRunner:
                 self._unusable[task.id] = f"learning round {duty.slot.number} failed: {error.explanation}"
             raise
         self._unusable.pop(task.id, None)
+        if duty in self._overrunning:  # the attempt that commits to the model measures it
+            return body
         # A second copy of a recipe's large model may not fit in memory.
         if self._controls is not None and not has_recipe and not sends_statistics(duty.terms):
             data, is_private = await self._work.data_of(duty), epsilon_asked(duty.terms) > 0
@@ -364,7 +497,7 @@ class DutyRunner:
         account = ACCOUNTS.get(self._chain.tree, self._key.account)
         return 0 if account is None else account.nonce
 
-    async def _submit_until_included(self, name: str, body: Body) -> None:
+    async def _submit_until_included(self, duty: Duty, body: Body) -> None:
         """Sign a transaction and submit it every few seconds; the duty's cancellation ends this.
 
         A transaction that can't be valid any more returns, so that the duty is done anew. Those that take the account's
@@ -376,10 +509,13 @@ class DutyRunner:
                 try:
                     self._relay.submit(transaction)
                 except Rejection as rejection:
-                    _log.info("%s is refused: %s", name, rejection)
+                    _log.info("%s is refused: %s", type(duty).__name__, rejection)
+                    refusal = rejection
                     break
+                self.failures.clear(duty)
                 await trio.sleep(RESUBMIT_S)
         await trio.sleep(RETRY_S)
+        self.failures.record(duty, refusal)  # not before the pause, in which a duty that has just ended is cancelled
 
 
 Participant = DutyRunner  # as released, importable from here

@@ -12,9 +12,9 @@ import trio
 
 from bflnode.consensus.duties import last_part
 from bflnode.consensus.economy.book import settled_rounds
+from bflnode.consensus.economy.sum_terms import Method
 from bflnode.consensus.economy.terms import NO_BLOB, is_analysis, sums_of
 from bflnode.consensus.economy.turns import task_index
-from bflnode.consensus.rejection import Rejection
 from bflnode.consensus.tables import PARTICIPANTS, SETTLED, all_tasks, participant_key, settled_key
 from bflnode.consensus.task import SettledRound, Task, TaskStatus
 from bflnode.consensus.types import BlobId, Hash
@@ -22,19 +22,16 @@ from bflnode.fl.comparison import Score
 from bflnode.fl.interpolation import MEMORY
 from bflnode.fl.metrics import Metrics
 from bflnode.fl.samples import DatasetError
-from bflnode.fl.sums.task import NEWTON
 from bflnode.fl.tables.schema import MAX_BYTES as MAX_SCHEMA_BYTES
-from bflnode.node.config.home import HomeError
 from bflnode.node.data.datasets import summary
 from bflnode.node.privacy.guarantee import epsilon_asked
-from bflnode.node.queries.sum_tasks import method_name
 from bflnode.node.state.chain import Chain
 from bflnode.node.workers.aggregation_jobs import has_prior
 from bflnode.node.workers.trainer import JobError, Trainer, TrainerError
 from bflnode.node.workers.worker_protocol import CompareJob, CompareResult, Memory
-from bflnode.storage.errors import MissingError, QuotaError
 
 from .context import Tools
+from .failures import error_line, is_disk_failure
 
 _log = logging.getLogger(__name__)
 
@@ -61,6 +58,9 @@ class Scorer:
         tools: the node's stores and its trainer.
         background: the low-priority trainer. Without it the node's trainer is used, and no baseline is fitted.
         test_set: the global test set, if the node has one.
+
+    Attributes:
+        problem: why the last evaluation failed, for the owner only; otherwise empty.
     """
 
     def __init__(self, chain: Chain, tools: Tools, background: Trainer | None, test_set: Path | None = None) -> None:
@@ -71,6 +71,7 @@ class Scorer:
         self._test_set = test_set
         self._done: dict[Hash, int] = {}
         self._failures = 0
+        self.problem = ""
         self._last: tuple[CompareJob, CompareResult] | None = None
 
     async def run(self) -> None:
@@ -93,7 +94,11 @@ class Scorer:
                     is_complete = False
                     continue
                 await self._evaluate(task, last, model)
-            except (TrainerError, DatasetError, HomeError, MissingError, QuotaError, Rejection, OSError) as error:
+                self.problem = ""
+            except Exception as error:
+                if is_disk_failure(error):
+                    raise
+                self.problem = f"round {last} of task {task.number}: {error_line(error)}"
                 _log.warning("round %d of task %s is not evaluated: %s", last, task.id.hex()[:12], error)
                 self._failures += 1
                 is_transient = isinstance(error, TrainerError) and not isinstance(error, JobError)
@@ -107,7 +112,7 @@ class Scorer:
         """Tasks with a new model for this node, the number of their last round, and that model."""
         state = self._chain.tree
         for task in all_tasks(state):
-            is_wanted = task.status in _ENDED or method_name(task) == NEWTON
+            is_wanted = task.status in _ENDED or _is_newton(task)
             if not is_wanted or is_analysis(task.terms) or self._done.get(task.id) == task.round:
                 continue
             is_closed = task.terms is not None and task.status in (TaskStatus.DONE, TaskStatus.CANCELLED)
@@ -152,7 +157,7 @@ class Scorer:
         path = self._gate.store.path(binding.dataset) if binding and binding.dataset else self._tools.shard
         if misfit := summary(path).misfit(specification, task.terms):
             raise DatasetError(f"{path} {misfit}")
-        is_newton, is_private, test_set = method_name(task) == NEWTON, epsilon_asked(task.terms) > 0, self._test_set
+        is_newton, is_private, test_set = _is_newton(task), epsilon_asked(task.terms) > 0, self._test_set
         has_test_set = is_newton and test_set is not None and not summary(test_set).misfit(specification, task.terms)
         job = CompareJob(
             specification.architecture,
@@ -179,6 +184,11 @@ class Scorer:
         if self._last is None or self._last[0] != job:  # a round's base is the output of the round before
             self._last = job, await (self._background or self._tools.trainer).run(job)
         return self._last[1]
+
+
+def _is_newton(task: Task) -> bool:
+    sums = sums_of(task.terms)
+    return sums is not None and sums.method is Method.NEWTON
 
 
 def _stages(before: CompareResult | None, after: CompareResult) -> dict[str, object]:

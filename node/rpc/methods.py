@@ -143,6 +143,8 @@ class RpcMethods:
     async def call_for_others(self, method: str, params: dict[str, Any]) -> Any:
         """`call` for somebody who is not the owner: without the journal entries that the privacy gate withholds."""
         answer = await self.call(method, params)
+        if method == "health":
+            return self._health(is_owner=False)
         if method == "journal":
             return await self._shareable(answer)
         if method == "round":
@@ -202,7 +204,7 @@ class RpcMethods:
         node, known = self._node, self._inspector.status()
         return {
             **known,
-            "advice": "; ".join(filter(None, (known["advice"], *self.unready_reasons()))),
+            "advice": "; ".join(filter(None, dict.fromkeys((known["advice"], *self.unready_reasons())))),
             "running": True,
             "name": node.configuration.name,
             "home": str(node.home.root.absolute()),
@@ -234,16 +236,33 @@ class RpcMethods:
 
     async def health(self) -> chain_types.Health:
         """Whether the node takes part as it should, and if not, why: in sentences, and each of them in its parts."""
-        findings = self._node.watch.look()
-        return {
+        return self._health(is_owner=True)
+
+    def _health(self, *, is_owner: bool) -> chain_types.Health:
+        findings = self._node.watch.look(is_owner=is_owner)
+        answer: chain_types.Health = {
             "ready": not findings,
             "reasons": [str(finding) for finding in findings],
             "findings": [cast(chain_types.Finding, asdict(finding)) for finding in findings],
         }
+        if warnings := self._node.watch.warnings(is_owner=is_owner):
+            answer["warnings"] = [cast(chain_types.Finding, asdict(warning)) for warning in warnings]
+        if is_owner and (failures := self._node.participant.failures.all()):
+            answer["duties"] = [
+                {
+                    "duty": failure.duty,
+                    "task": None if failure.task is None else failure.task.hex(),
+                    "round": failure.round,
+                    "failures": failure.count,
+                    "error_type": failure.error_type,
+                }
+                for failure in failures
+            ]
+        return answer
 
     def unready_reasons(self) -> list[str]:
-        """Why the node isn't ready; empty if it is."""
-        return [str(finding) for finding in self._node.watch.look()]
+        """Why the node is not ready, as anybody may read it; empty if it is."""
+        return [str(finding) for finding in self._node.watch.look(is_owner=False)]
 
     async def net_info(self) -> chain_types.Network:
         """The peers, who was refused or is banned, and the traffic."""

@@ -8,27 +8,28 @@ in words is the business of `runtime.health`.
 import shutil
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping
-from itertools import islice
+from itertools import islice, repeat
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 from prometheus_client.core import GaugeMetricFamily
 from prometheus_client.metrics_core import Metric
 
+from bflnode.consensus.economy.turns import open_tasks
 from bflnode.consensus.staking import Standing, standing
 from bflnode.consensus.state import StateReader
 from bflnode.consensus.tables import (
     OFFENCES,
     SETTLED,
-    all_tasks,
     current_attendance,
     current_validators,
     settled_key,
 )
-from bflnode.consensus.task import SettledRound, TaskStatus
+from bflnode.consensus.task import SettledRound, Task
 from bflnode.consensus.types import AccountId
+from bflnode.node.duties.failures import is_enrolled, is_learning
 from bflnode.node.queries.validators import validators_away
-from bflnode.node.runtime.health import Cause, diagnose
+from bflnode.node.runtime.health import Cause
 
 if TYPE_CHECKING:
     from bflnode.node.runtime.node import Node
@@ -65,7 +66,7 @@ def vital_signs(
     yield _labelled("home_bytes", "Disk usage of each part of the home", "part", parts)
     yield from _memory()
     rounds = recent_rounds(node.chain.tree, node.key.account)
-    text = f"Outcomes of this node's last {RECENT_ROUNDS} learning rounds in running tasks"
+    text = f"Outcomes of this node's last {RECENT_ROUNDS} attempts at learning rounds, per open task"
     yield _labelled("recent_learning_rounds", text, "outcome", rounds)
 
 
@@ -82,12 +83,19 @@ def _labelled(name: str, text: str, label: str, values: Mapping[str, float]) -> 
 
 def _readiness(node: "Node") -> Iterator[Metric]:
     facts = node.watch.facts()
-    causes = {finding.cause for finding in diagnose(facts)}
+    causes = {finding.cause for finding in node.watch.look(is_owner=False)}
     yield _gauge("ready", "1 while the node is healthy, as reported by `/readyz`", not causes)
     problems = {cause.value: cause in causes for cause in Cause}
     yield _labelled(
         "problem", "1 for each active problem, labelled with its cause in `bflnode health`", "cause", problems
     )
+    warned = {finding.cause for finding in node.watch.warnings(is_owner=False)}
+    warnings = {cause.value: cause in warned for cause in Cause}
+    yield _labelled("warning", "1 for each warning of `bflnode health`, labelled with its cause", "cause", warnings)
+    failures = GaugeMetricFamily("bflnode_duty_failures", "Consecutive failures of a duty", labels=["duty", "task"])
+    for failure in node.participant.failures.all():
+        failures.add_metric([failure.duty, (failure.task or b"").hex()], failure.count)
+    yield failures
     yield _gauge("head_age_seconds", "Time since the last block, by this machine's clock", -facts.date_ahead_ms / 1000)
     yield _gauge("block_late_seconds", "Time by which the next block is overdue", facts.late_s)
     clock_s = node.watch.clock_offset_ms / 1000
@@ -139,20 +147,25 @@ def _memory() -> Iterator[Metric]:
 
 
 def recent_rounds(state: StateReader, account: AccountId) -> dict[str, int]:
-    """How the last learning rounds of an account ended, in tasks that run: included, left out, or void for all."""
-    found = Counter(included=0, left_out=0, void=0)
-    found.update(_outcome(settled, account) for settled in islice(_settled(state, account), RECENT_ROUNDS))
-    return dict(found)
+    """How a client's last attempts ended: included, left out, or void for all.
+
+    Each count is the highest among its open tasks, so that a quick task cannot hide the failures of a slow one.
+    """
+    found: Counter[str] = Counter()
+    for task in open_tasks(state):
+        if is_learning(task) and is_enrolled(state, task.id, account):
+            found |= Counter(islice(_outcomes(state, task, account), RECENT_ROUNDS))
+    return {outcome: found[outcome] for outcome in ("included", "left_out", "void")}
 
 
-def _settled(state: StateReader, account: AccountId) -> Iterable[SettledRound]:
-    """Of the last rounds of each task that runs, those with this client, newest first."""
-    for task in reversed(all_tasks(state)):
-        if task.status is TaskStatus.RUNNING:
-            for number in range(task.round, max(0, task.round - 1 - RECENT_ROUNDS), -1):
-                settled = SETTLED.get(state, settled_key(task.id, number))
-                if settled is not None and any(client.account == account for client in settled.clients):
-                    yield settled
+def _outcomes(state: StateReader, task: Task, account: AccountId) -> Iterable[str]:
+    """Newest first. Only a round's last attempt is archived; its number says how many were void before it."""
+    yield from repeat("void", task.slot.attempt)
+    for number in range(task.round - 1, 0, -1)[:RECENT_ROUNDS]:
+        settled = SETTLED.get(state, settled_key(task.id, number))
+        if settled is not None and any(client.account == account for client in settled.clients):
+            yield _outcome(settled, account)
+            yield from repeat("void", settled.slot.attempt)
 
 
 def _outcome(settled: SettledRound, account: AccountId) -> str:

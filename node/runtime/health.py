@@ -39,6 +39,16 @@ class Cause(StrEnum):
     CLOCKS = "clocks"
     DATE = "date"
     STANDSTILL = "standstill"
+    DUTY = "duty"
+    TRAINING_LATE = "training-late"
+    LEFT_OUT = "left-out"
+    TASK_CANCELLED = "task-cancelled"
+    EVALUATION = "evaluation"
+    NO_ACCOUNT = "no-account"
+    REMOVED = "removed"
+    JAILED = "jailed"
+    TOMBSTONED = "tombstoned"
+    PEER_JAILED = "peer-jailed"
 
 
 @dataclass(frozen=True, slots=True)

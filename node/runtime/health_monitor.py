@@ -1,13 +1,14 @@
 """Looks at a running node, now and again, and says once when something begins to be wrong and once when it ends.
 
 What belongs here: collecting the facts, some of which only show over time, and the lines in the log. What follows from
-the facts is `findings`' business.
+the facts is in `health` and `duty_health`.
 """
 
 import logging
 import math
 import random
 import shutil
+from collections.abc import Iterator
 from statistics import median_low
 from typing import Protocol
 
@@ -20,6 +21,7 @@ from bflnode.consensus.types import AccountId
 from bflnode.node.bft.driver import AgreementDriver
 from bflnode.node.clock import now_ms
 from bflnode.node.config.home import Home
+from bflnode.node.duties.runner import DutyRunner
 from bflnode.node.formatting import duration
 from bflnode.node.keys.async_signing import KeyWatch
 from bflnode.node.p2p.peers import Peer, Peers
@@ -27,7 +29,9 @@ from bflnode.node.state.chain import Chain
 from bflnode.node.sync.synchroniser import Synchroniser
 from bflnode.storage.blob_store import BlobStore
 
+from .duty_health import Rated, account_findings, failure_finding, jail_findings, task_findings
 from .health import Cause, Facts, Finding, Voter, diagnose
+from .unjailing import Unjailer
 
 _log = logging.getLogger(__name__)
 
@@ -77,8 +81,14 @@ class MonitoredNode(Protocol):
     home: Home
     key: AccountKey
     key_watch: KeyWatch
+    participant: DutyRunner
     peers: Peers
+    started_ms: int
     synchroniser: Synchroniser
+    unjailer: Unjailer
+
+    def evaluation_problems(self) -> list[str]:
+        """Why local metrics are missing."""
 
 
 class Watch:
@@ -94,10 +104,44 @@ class Watch:
         self._ask_again_s = -math.inf
         self._pause_s = 0.0
         self._clocks_ms: dict[AccountId, int] = {}
+        self._task_findings: tuple[int, tuple[Rated, ...]] = (-1, ())
 
-    def look(self) -> tuple[Finding, ...]:
-        """What is wrong with the node now."""
-        return diagnose(self.facts())
+    def look(self, *, is_owner: bool = True) -> tuple[Finding, ...]:
+        """The problems that make the node not ready now. Only the owner gets error messages, which may quote data."""
+        return (*diagnose(self.facts()), *(one.finding for one in self._rated(is_owner) if one.is_problem))
+
+    def warnings(self, *, is_owner: bool = True) -> tuple[Finding, ...]:
+        """The findings that leave the node ready."""
+        return tuple(one.finding for one in self._rated(is_owner) if not one.is_problem)
+
+    def can_vote(self) -> bool:
+        """Whether nothing is known that would keep this node's votes out of blocks."""
+        return all(finding.cause is Cause.MODELS_QUOTA for finding in diagnose(self.facts()))
+
+    def _rated(self, is_owner: bool) -> Iterator[Rated]:
+        node, chain, account = self._node, self._node.chain, self._node.key.account
+        genesis, state = chain.genesis, chain.tree
+        has_credential = node.participant.credential is not None
+        yield from account_findings(genesis, state, account, has_credential=has_credential, refusals=self._refusals())
+        if node.synchroniser.is_far_behind:
+            return
+        yield from jail_findings(genesis, state, account, node.unjailer.obstacle)
+        for failure in node.participant.failures.all():
+            yield failure_finding(state, failure, is_owner=is_owner)
+        if self._task_findings[0] != chain.height:
+            found = task_findings(genesis, state, account, started_ms=node.started_ms, time_ms=chain.tip_time_ms)
+            self._task_findings = chain.height, tuple(found)
+        yield from self._task_findings[1]
+        for problem in node.evaluation_problems() if is_owner else ():
+            remedy = "correct the cause in the error; only this node's own metrics are affected"
+            yield Rated(Finding(Cause.EVALUATION, "this node", f"local evaluation failed ({problem})", remedy))
+
+    def _refusals(self) -> list[str]:
+        """Peers' reasons for refusing this node. Any peer can claim one, so none counts while a validator serves it."""
+        peers, validators = self._node.peers, current_validators(self._node.chain.tree)
+        reasons = {refusal.peer: refusal.reason for refusal in peers.refusals() if not refusal.by_us}
+        is_served = any(peer.account in validators and peer.id not in reasons for peer in peers.all())
+        return [] if is_served else list(reasons.values())
 
     async def run(self) -> None:
         """Look, and tell the log what is new, until cancelled."""
@@ -205,7 +249,7 @@ class Watch:
         validators = current_validators(node.chain.tree)
         speakers = {peer.account: peer for peer in node.peers.all()}
         self._seen = {account for account in (*self._seen, *speakers) if account in validators}
-        voices = agreement.machine.voices
+        voices, relayed = agreement.machine.voices, agreement.relayed_validators
         found = []
         for validator in validators.validators:
             account, peer = validator.account, speakers.get(validator.account)
@@ -218,7 +262,7 @@ class Watch:
                     stake=validator.stake,
                     is_connected=peer is not None,
                     has_voted=account in voices,
-                    has_left=peer is None and account in self._seen,
+                    has_left=peer is None and account in self._seen and account not in relayed,
                     blocks_behind=0 if peer is None else max(0, node.chain.height - peer.height),
                     unheard_s=None if heard_s is None else now_s - heard_s,
                     clock_ms=None if peer is None else self._clocks_ms.get(account),

@@ -67,6 +67,7 @@ from bflnode.node.sync.peer_access import PeerAccess
 from bflnode.node.sync.snapshots import Snapshots
 from bflnode.node.sync.state_sync import parse_trust
 from bflnode.node.sync.synchroniser import Synchroniser
+from bflnode.node.workers.pool import TrainerPool
 from bflnode.node.workers.trainer import make_trainer
 from bflnode.node.workers.worker_start import worker_starter
 from bflnode.storage.blob_store import BlobStore, Quota
@@ -80,6 +81,7 @@ from .router import PENDING_TIMEOUT_S as PENDING_TIMEOUT_S
 from .router import SERVING_THREADS as SERVING_THREADS
 from .router import MemberRouter
 from .standing_advice import advice
+from .unjailing import Unjailer
 
 _log = logging.getLogger(__name__)
 
@@ -119,7 +121,8 @@ class Node:
         begin_log(self._wal, self.chain, self.key.account, votes_anyway=votes_anyway)
 
         self.network = Network(self._network_config(), self, LateNursery(), Bans(now_ms, home.bans_file))
-        self.trainer = make_trainer(home.run, worker_starter(configuration.training.threads), stack)
+        training = configuration.training
+        self.trainer = TrainerPool(home.run, worker_starter(training.threads), stack, training.parallel_jobs)
         self.peers = make_peers(self.network, self._own_side(), home, configuration)
         is_private, credential = bool(configuration.p2p.private_key_file), home.load_credential()
         self.access: PeerAccess = PeerAccess(
@@ -150,6 +153,7 @@ class Node:
         self.final_blocks = FinalBlocks(
             self.key.account, self.chain, self.network, self.peers, self.agreement, self.synchroniser
         )
+        self.unjailer = self._make_unjailer()
         self.watch = Watch(self)
         self._standing: Standing | None = None
         self._switchboard = MemberRouter(
@@ -240,6 +244,7 @@ class Node:
             test_set = self.home.test_set if self.home.test_set.exists() else None
             background = make_trainer(self.home.run / "control", starter, stack)
             controls = Controls(tools, background, test_set)
+        self._controls = controls
         self.scorer = Scorer(self.chain, tools, background, test_set)
         return DutyRunner(
             self.chain,
@@ -255,6 +260,14 @@ class Node:
             is_far_behind=lambda: self.synchroniser.is_far_behind,
             is_current=self._is_current,
         )
+
+    def _make_unjailer(self) -> Unjailer:
+        receipt, is_enabled = self.home.unjail_receipt, self.configuration.signing.auto_unjail
+        return Unjailer(self.chain, self.key.account, self.participant.send, receipt, is_enabled=is_enabled)
+
+    def evaluation_problems(self) -> list[str]:
+        """Why local metrics are missing; for the owner only."""
+        return [part.problem for part in (self.scorer, self._controls) if part is not None and part.problem]
 
     def _is_current(self) -> bool:
         """Whether the chain is up to date, by a recent block or by a quorum of validators: one peer may lag too."""
@@ -296,6 +309,8 @@ class Node:
             nursery.start_soon(self.final_blocks.run)
             nursery.start_soon(self._follow_edition)
             nursery.start_soon(self.watch.run)
+            nursery.start_soon(self.trainer.stop_idle_workers)
+            nursery.start_soon(self.unjailer.run, self.watch.can_vote, lambda: self.agreement.moment.chain_ms)
             if self.configuration.p2p.mdns:
                 nursery.start_soon(
                     announce_locally, self.network, self.chain.genesis.chain_id, self.peers.discovery.suggest

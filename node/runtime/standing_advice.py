@@ -28,7 +28,7 @@ def advice(genesis: Genesis, reader: StateReader, account: AccountId) -> str:
             return (
                 f"jailed for missing {genesis.parameters.missed_to_jail} of {genesis.parameters.attendance_window} "
                 "commits: it doesn't vote; once the node has caught up (`bflnode status`) and the jail period is "
-                "over, send `bflnode validator unjail`"
+                "over, it unjails itself; with signing.auto_unjail off, run `bflnode validator unjail`"
             )
         case Standing.WAITING if stake.bonded < minimum:
             return (

@@ -13,13 +13,13 @@ from bflnode.consensus.economy.terms import Pay, Terms, update_bytes
 from bflnode.consensus.keys import account_text
 from bflnode.consensus.specification import Deadlines
 from bflnode.consensus.state import StateReader
-from bflnode.consensus.tables import TASKS
+from bflnode.consensus.tables import PARTICIPANTS, TASKS, participant_key
 from bflnode.consensus.task import Task, TaskSpecification
 from bflnode.consensus.types import TOKEN, AccountId, Hash
 from bflnode.node.config.home import HomeError
 from bflnode.node.config.settings import Tasks
 from bflnode.node.formatting import tokens_text
-from bflnode.node.state.privacy_ledger import Event, Ledger
+from bflnode.node.state.privacy_ledger import Approval, Event, Ledger
 
 _log = logging.getLogger(__name__)
 
@@ -59,10 +59,14 @@ class TaskPolicy:
             return next(reasons, "")
         try:
             decision = None if self._ledger is None else self._ledger.decision(duty.task.hex())
+            binding = None if self._ledger is None else self._ledger.binding(duty.task.hex())
         except HomeError as error:
             return str(error)
         if decision is not None:
             return "" if decision is Event.APPROVED else "the owner has rejected it"
+        was_dropped = PARTICIPANTS.get(reader, participant_key(task.id, self._account)) is not None
+        if was_dropped and binding is not None and binding.approval is Approval.MANUAL:
+            return ""  # the owner registered by command, and has not left
         if not self._settings.automatic:
             return "it waits for your approval: run `bflnode task approve`, or register with `bflnode task register`"
         if task.terms is None or task.number < self._founding_tasks:

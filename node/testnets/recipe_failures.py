@@ -49,8 +49,8 @@ def _training_obstacle(node: NodeStatus) -> str:
         return ""
     try:
         with RpcClient(node.rpc) as client:
-            reason = client.tasks()[0].get("obstacle") or ""
+            failing = {(one["duty"], one["round"], one["error_type"]) for one in client.health().get("duties", ())}
+            has_failed = ("Train", node.status["round"], "JobError") in failing
+            return client.tasks()[0]["obstacle"] if has_failed else ""
     except (UnreachableError, RpcError):
         return ""
-    # A node shows an earlier round's failure until it has trained again.
-    return reason if reason.startswith(f"learning round {node.status['round']} failed") else ""

@@ -9,6 +9,7 @@ import logging
 import os
 import socket
 import tempfile
+from abc import ABC, abstractmethod
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from contextlib import AsyncExitStack, asynccontextmanager, contextmanager
 from dataclasses import dataclass
@@ -146,30 +147,8 @@ class _LiveWorker:
     log_start: int
 
 
-class Trainer:
-    """Runs jobs in one worker process, one at a time, in the order in which they were asked for."""
-
-    def __init__(self, listener: trio.SocketListener, socket_path: Path, log_path: Path, start: StartWorker) -> None:
-        self._listener = listener
-        self._socket_path = socket_path
-        self._log_path = log_path
-        self._start = start
-        self._turn = trio.StrictFIFOLock()
-        self._worker: _LiveWorker | None = None
-        self._next_number = 0
-        self._job: Job | None = None
-        self._fraction = 0.0
-        self._note = ""
-
-    def status(self) -> TrainerStatus:
-        """What is going on right now."""
-        return TrainerStatus(
-            job=type(self._job).__name__ if self._job else None,
-            fraction=self._fraction,
-            note=self._note,
-            waiting=self._turn.statistics().tasks_waiting,
-            process_id=self._worker.process.pid if self._worker else None,
-        )
+class JobRunner(ABC):
+    """Runs jobs outside the node's process: one trainer, or a pool of them."""
 
     @overload
     async def run(self, job: TrainJob, on_progress: OnProgress | None = None) -> TrainResult: ...
@@ -207,6 +186,46 @@ class Trainer:
             JobError: the job's input is at fault, or too large.
             TrainerError: the process couldn't be started, or crashed during the job.
         """
+        return await self._execute(job, on_progress)
+
+    @abstractmethod
+    def status(self) -> TrainerStatus:
+        """The job in progress."""
+
+    @abstractmethod
+    async def stop(self) -> None:
+        """End the worker processes; the next job starts another."""
+
+    @abstractmethod
+    async def _execute(self, job: Job, on_progress: OnProgress | None) -> Result: ...
+
+
+class Trainer(JobRunner):
+    """Runs jobs in one worker process, one at a time, in the order in which they were asked for."""
+
+    def __init__(self, listener: trio.SocketListener, socket_path: Path, log_path: Path, start: StartWorker) -> None:
+        self._listener = listener
+        self._socket_path = socket_path
+        self._log_path = log_path
+        self._start = start
+        self._turn = trio.StrictFIFOLock()
+        self._worker: _LiveWorker | None = None
+        self._next_number = 0
+        self._job: Job | None = None
+        self._fraction = 0.0
+        self._note = ""
+
+    def status(self) -> TrainerStatus:
+        """What is going on right now."""
+        return TrainerStatus(
+            job=type(self._job).__name__ if self._job else None,
+            fraction=self._fraction,
+            note=self._note,
+            waiting=self._turn.statistics().tasks_waiting,
+            process_id=self._worker.process.pid if self._worker else None,
+        )
+
+    async def _execute(self, job: Job, on_progress: OnProgress | None) -> Result:
         async with self._turn:
             self._job, self._fraction, self._note = job, 0.0, "starting"
             is_answered = False

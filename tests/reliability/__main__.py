@@ -13,7 +13,7 @@ from pathlib import Path
 
 from bflnode.storage.failpoints import names
 
-from . import damages, disks, failpoint_runs, kills, masked_kills
+from . import alerts, concurrency, damages, disks, failpoint_runs, kills, masked_kills
 
 
 def main() -> int:
@@ -30,6 +30,9 @@ def main() -> int:
     damage = verbs.add_parser("damage", help="homes of nodes lose files, and single bits")
     damage.add_argument("damages", nargs="*", metavar="DAMAGE", help="only these; default all")
     verbs.add_parser("masking", help="kill -9 of a client in each phase of a securely aggregated round")
+    alerting = verbs.add_parser("alerts", help="cause the failure of each Prometheus alert, and check that it fires")
+    alerting.add_argument("scenarios", nargs="*", metavar="SCENARIO", help="only these; default all")
+    verbs.add_parser("concurrency", help="time a quick task alone, and beside a task whose clients are silent")
     for verb in verbs.choices.values():
         verb.add_argument("--seed", type=int, default=1, help="of everything that is drawn (default 1)")
     options = parser.parse_args()
@@ -47,6 +50,12 @@ def main() -> int:
             elif options.verb == "masking":
                 masked = masked_kills.run(directory, seed=options.seed, say=say)
                 outcome, table = asdict(masked), masked_kills.table(masked)
+            elif options.verb == "alerts":
+                fired = alerts.run(directory, scenarios=options.scenarios, say=say)
+                outcome, table = {"fired": fired, "verdict": f"{len(fired)} alerts fired"}, "\n".join(fired)
+            elif options.verb == "concurrency":
+                timed = concurrency.run(directory, seed=options.seed, say=say)
+                outcome, table = asdict(timed), timed.verdict
             elif options.verb == "disk":
                 failed = disks.run(directory, faults=options.faults or disks.ALL_FAULTS, seed=options.seed, say=say)
                 outcome, table = asdict(failed), disks.table(failed)

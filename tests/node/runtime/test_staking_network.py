@@ -18,11 +18,12 @@ from bflnode.consensus.transaction import Bond, Transfer, Unjail
 from bflnode.consensus.types import AccountId, BlockId
 from bflnode.node.p2p.messages import VOTES
 from bflnode.node.queries.inspector import Inspector, Sources
+from bflnode.node.runtime import unjailing
 from bflnode.node.runtime.node import Node
 from bflnode.node.testnets import homes as testnet_homes
 from bflnode.node.testnets.homes import STAKE, add_node
 from tests.node.networks import eventually
-from tests.node.nodes import going, opened, send, small_network, until
+from tests.node.nodes import by_command, going, opened, send, small_network, until
 from tests.node.strangers import stranger_of
 from tests.waiting import DEADLINE_S
 
@@ -96,9 +97,12 @@ async def test_a_newcomer_bonds_and_then_signs_blocks(tmp_path: Path, monkeypatc
                 await send(nodes[0], Transfer(own, 1))
 
 
+@pytest.mark.parametrize("is_automatic", [False, True])
 async def test_a_stopped_validator_is_jailed_comes_back_and_unjails(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture, is_automatic: bool
 ) -> None:
+    monkeypatch.setattr(unjailing, "STABLE_S", 0.5 if is_automatic else DEADLINE_S)
+    monkeypatch.setattr(unjailing, "POLL_S", 0.1)
     net = network(tmp_path, monkeypatch, attendance_window=6, missed_to_jail=5, jail_ms=1_000, heartbeat_ms=500)
     *staying, sleeper = net.homes
     account = sleeper.load_account_key().account
@@ -117,7 +121,13 @@ async def test_a_stopped_validator_is_jailed_comes_back_and_unjails(
         until_ms = stake_of(late.chain.tree, account).jailed_until_ms
         assert until_ms is not None
         await until(late, lambda: late.chain.tip_time_ms >= until_ms)
-        await send(late, Unjail())
+        if is_automatic:
+            await until(late, lambda: standing_at(late, account) is Standing.ACTIVE)
+            assert "is in block" in (await by_command(late, "validator", "unjail")).stdout
+        else:
+            await eventually(lambda: [finding.cause for finding in late.watch.look()] == ["jailed"])
+            assert [finding.cause for finding in nodes[0].watch.warnings()] == ["peer-jailed"]
+            await send(late, Unjail())
         assert standing_at(late, account) is Standing.ACTIVE
         signed = current_validators(late.chain.tree).index_of(account)
         await until(nodes[0], lambda: signed in {entry.index for entry in nodes[0].chain.tip_commit.signatures})

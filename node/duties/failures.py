@@ -1,0 +1,158 @@
+"""Records the duties whose last try failed, whatever the cause. `runtime.duty_health` reports them."""
+
+from dataclasses import dataclass, replace
+
+from bflnode.consensus.duties import (
+    AcceptTask,
+    Admit,
+    Duty,
+    JudgeLosses,
+    MaskUpdate,
+    PostProbe,
+    Register,
+    ReleaseUpdate,
+    RevealModel,
+    Train,
+    UnsealData,
+    ValueModels,
+)
+from bflnode.consensus.state import StateReader
+from bflnode.consensus.tables import PARTICIPANTS, TASKS, participant_key
+from bflnode.consensus.task import MISSES_BEFORE_LEAVING, Task, TaskStatus
+from bflnode.consensus.types import AccountId, Hash
+from bflnode.node.workers.trainer import JobError, TrainerError
+from bflnode.node.workers.worker_protocol import RefusalReason
+from bflnode.storage.errors import MissingError, QuotaError, StorageError
+
+PERSISTENT_FAILURES = 2
+"""Failures in a row that make a node unhealthy. A single one is usually repaired by the retry."""
+
+MAX_ERROR_LENGTH = 600
+"""Characters of an error that are kept; the log has all of it."""
+
+_CLIENT_DUTIES = frozenset(kind.__name__ for kind in (Train, RevealModel, MaskUpdate, ReleaseUpdate, PostProbe))
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Failure:
+    """Consecutive failures of one kind of duty in one task.
+
+    Attributes:
+        duty: the duty's class name.
+        task: None for a duty that belongs to no task.
+        round: the learning round of the last failure; 0 outside learning rounds.
+        count: failures in a row.
+        error_type: the exception's class name; empty if the duty missed its deadline.
+        error: the exception's first line. It may quote private data, so only the owner may see it.
+        remedy: the next step, for errors that do not state one.
+        is_abandoned: whether the duty is still owed but is not tried again.
+    """
+
+    duty: str
+    task: Hash | None
+    round: int
+    count: int
+    error_type: str = ""
+    error: str = ""
+    remedy: str = ""
+    is_abandoned: bool = False
+
+    @property
+    def is_persistent(self) -> bool:
+        """Whether retries have not helped, or there are none."""
+        return self.is_abandoned or self.count >= PERSISTENT_FAILURES
+
+
+class FailureLog:
+    """The failures that are not over, one for each kind of duty and task."""
+
+    def __init__(self) -> None:
+        self._failures: dict[tuple[str, Hash | None], Failure] = {}
+
+    def all(self) -> tuple[Failure, ...]:
+        """The failures, oldest first."""
+        return tuple(self._failures.values())
+
+    def record(self, duty: Duty, error: BaseException | None, *, is_abandoned: bool = False) -> None:
+        """Count a failure. Without an error, the duty missed its deadline."""
+        key = name, task = _key(duty)
+        self._failures[key] = Failure(
+            duty=name,
+            task=task,
+            round=_position(duty)[1],
+            count=self._failures[key].count + 1 if key in self._failures else 1,
+            error_type="" if error is None else type(error).__name__,
+            error="" if error is None else error_line(error),
+            remedy=_remedy(error),
+            is_abandoned=is_abandoned,
+        )
+
+    def clear(self, duty: Duty) -> None:
+        """The duty has succeeded."""
+        self._failures.pop(_key(duty), None)
+
+    def expire(self, state: StateReader, account: AccountId, owed: tuple[Duty, ...]) -> None:
+        """Forget the failures of duties that are neither owed nor about to be owed again."""
+        for key in self._failures.keys() - set(map(_key, owed)):
+            if _may_recur(state, account, self._failures[key]):
+                self._failures[key] = replace(self._failures[key], is_abandoned=False)
+            else:
+                del self._failures[key]
+
+
+def error_line(error: BaseException) -> str:
+    """An error in one printable line."""
+    line = str(error).partition("\n")[0].removesuffix(" ends with:")[:MAX_ERROR_LENGTH]
+    return "".join(letter if letter.isprintable() else " " for letter in line)
+
+
+def is_disk_failure(error: BaseException) -> bool:
+    """Whether an error stops the node: after a failed write, only a restart finds out what is durable."""
+    return isinstance(error, StorageError) and not isinstance(error, (MissingError, QuotaError))
+
+
+def is_learning(task: Task) -> bool:
+    """Whether a task is in a learning round or waits for one."""
+    return task.status in (TaskStatus.REGISTRATION, TaskStatus.RUNNING)
+
+
+def is_enrolled(state: StateReader, task: Hash, account: AccountId) -> bool:
+    """Whether an account is a client of a task, or was dropped for missed rounds and is going to register again."""
+    participant = PARTICIPANTS.get(state, participant_key(task, account))
+    return participant is not None and (not participant.is_leaving or participant.misses == MISSES_BEFORE_LEAVING)
+
+
+def task_of(duty: Duty) -> Hash | None:
+    """The id of a duty's task, if it has one."""
+    return _position(duty)[0]
+
+
+def _position(duty: Duty) -> tuple[Hash | None, int]:
+    if isinstance(duty, Admit):
+        return None, 0
+    if isinstance(duty, ReleaseUpdate):
+        return duty.task, duty.number
+    if isinstance(duty, (Register, AcceptTask, UnsealData, ValueModels, JudgeLosses)):
+        return duty.task, 0
+    return duty.slot.task, duty.slot.number
+
+
+def _key(duty: Duty) -> tuple[str, Hash | None]:
+    return type(duty).__name__, task_of(duty)
+
+
+def _may_recur(state: StateReader, account: AccountId, failure: Failure) -> bool:
+    task = TASKS.get(state, failure.task) if failure.task and failure.round else None
+    if task is None or not is_learning(task):
+        return False
+    if failure.duty in _CLIENT_DUTIES:  # a client that registers again skips a round
+        return is_enrolled(state, task.id, account) and task.round <= failure.round + 2
+    return task.round <= failure.round + 1
+
+
+def _remedy(error: BaseException | None) -> str:
+    if isinstance(error, JobError) and error.reason is not RefusalReason.OUT_OF_MEMORY:
+        return "correct the cause in the error; trainer.log in the home's run folder has the traceback"
+    if isinstance(error, TrainerError):
+        return "if memory ran out (`journalctl -k`), free some, or lower training.parallel_jobs"
+    return ""

@@ -1,0 +1,196 @@
+"""Whether a node does its job: findings from its failing duties, its account, and the outcomes of its tasks.
+
+Pure, like `health`, which covers consensus and the machine. A problem makes the node not ready. A warning does not: it
+reports a failure that is over, may not repeat, or is another operator's.
+"""
+
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+
+from bflnode.consensus.duties import Train
+from bflnode.consensus.genesis import Genesis
+from bflnode.consensus.membership import admission_obstacle, is_removed
+from bflnode.consensus.staking import Standing, standing
+from bflnode.consensus.state import StateReader
+from bflnode.consensus.tables import ACCOUNTS, SETTLED, STAKES, TASKS, all_tasks, settled_key, stake_of
+from bflnode.consensus.task import MAX_PROPOSED_MS, Exclusion, SettledRound, Task, TaskStatus
+from bflnode.consensus.transaction import SumOutcome
+from bflnode.consensus.types import AccountId
+from bflnode.node.duties.failures import PERSISTENT_FAILURES, Failure, is_enrolled, is_learning
+from bflnode.node.duties.runner import late_training_remedy
+from bflnode.node.formatting import moment
+from bflnode.node.sync.peer_access import NOT_A_MEMBER, REMOVED
+
+from .health import Cause, Finding
+from .standing_advice import advice
+
+REPORTED_MS = 86_400_000
+"""How long a cancelled task is reported: an operator who looks once a day sees it."""
+
+OWNER_ONLY = "run `bflnode health` on the node's machine to see the error"
+
+_ACTIVITIES = {
+    "Admit": "opening the account",
+    "Register": "registration",
+    "AcceptTask": "acceptance",
+    "UnsealData": "unsealing the validation set",
+    "PostProbe": "choosing probe samples",
+    "Train": "training",
+    "RevealModel": "revealing the model",
+    "MaskUpdate": "masking the update",
+    "ReleaseUpdate": "releasing the masked update",
+    "FetchAndVote": "the availability vote",
+    "Aggregate": "aggregation",
+    "AttestTo": "attestation",
+    "ValueModels": "contribution evaluation",
+    "JudgeLosses": "verifying contributions",
+}
+
+_EXCLUSIONS = {
+    Exclusion.NO_COMMIT: ("its update did not arrive in time", "keep the node running and connected"),
+    Exclusion.NO_REVEAL: ("it did not reveal its update in time", "keep the node running and connected"),
+    Exclusion.COPY: ("its model equals another one", "check that training changes the model (`bflnode journal`)"),
+    Exclusion.UNAVAILABLE: (
+        "validators could not download its update, or found it invalid",
+        "check the upload bandwidth, and run `bflnode doctor`",
+    ),
+}
+
+
+@dataclass(frozen=True, slots=True)
+class Rated:
+    """A finding, and whether it is a problem or a warning."""
+
+    finding: Finding
+    is_problem: bool = False
+
+
+def failure_finding(state: StateReader, failure: Failure, *, is_owner: bool) -> Rated:
+    """Describe any duty's failure. Only the owner learns anything about the error."""
+    task = None if failure.task is None else TASKS.get(state, failure.task)
+    subject = _ACTIVITIES.get(failure.duty, failure.duty) + (f" for {_label(task)}" if task else "")
+    times = "once" if failure.count == 1 else f"{failure.count} times in a row"
+    cause, text = Cause.DUTY, f"{subject} failed {times}"
+    if not failure.error_type:
+        text = f"{subject} did not finish in time, {times}"
+        remedy = "check this machine's load and bandwidth, or ask the requester for longer deadlines in [times]"
+        if task is not None and failure.duty == Train.__name__:
+            cause, remedy = Cause.TRAINING_LATE, late_training_remedy(task.specification, task.terms)
+    elif is_owner:
+        text += f" ({failure.error_type}: {failure.error})"
+        remedy = failure.remedy or "correct the cause in the error; the node's log has the details"
+    else:
+        remedy = OWNER_ONLY
+    goes_on = "this clears when the duty succeeds or is no longer owed"
+    return Rated(Finding(cause, "this node", text, remedy, goes_on), failure.is_persistent)
+
+
+def account_findings(
+    genesis: Genesis, state: StateReader, account: AccountId, *, has_credential: bool, refusals: Sequence[str]
+) -> Iterator[Rated]:
+    """A removed, unopened or tombstoned account.
+
+    `refusals` are peers' reasons for not serving this node: a removed member may never get the block that removed it.
+    """
+    if is_removed(state, account):
+        yield Rated(Finding(Cause.REMOVED, "this node", advice(genesis, state, account)), is_problem=True)
+    elif any(REMOVED in reason for reason in refusals):
+        yield Rated(Finding(Cause.REMOVED, "this node", f"peers report that {REMOVED}"), is_problem=True)
+    elif ACCOUNTS.get(state, account) is None:
+        text = "this node's account is not open, so it cannot train or vote"
+        remedy = "ask a member to run `bflnode decision draft --add-member`"
+        is_refused = any(NOT_A_MEMBER in reason for reason in refusals)
+        obstacle = admission_obstacle(genesis, state)
+        if is_refused:
+            text += ", and peers do not serve it"
+        elif obstacle is not None:
+            text += f", and no credential can open it ({obstacle})"
+        elif has_credential:
+            remedy = "wait until a block includes its admission"
+        else:
+            remedy = f"get a credential (`bflnode keys admit`), or {remedy}"
+        # Without a credential it may be meant to follow the chain only.
+        is_problem = is_refused or (has_credential and obstacle is not None)
+        yield Rated(Finding(Cause.NO_ACCOUNT, "the network's members", text, remedy), is_problem)
+    elif standing(state, account) is Standing.TOMBSTONED and stake_of(state, account).bonded:
+        yield Rated(Finding(Cause.TOMBSTONED, "this node", advice(genesis, state, account)), is_problem=True)
+
+
+def jail_findings(genesis: Genesis, state: StateReader, account: AccountId, obstacle: str) -> Iterator[Rated]:
+    """Jailed validators that have kept their stake. `obstacle` says why this node does not unjail itself."""
+    for key, stake in STAKES.scan(state):
+        if stake.jailed_until_ms is None or stake.is_tombstoned or stake.bonded < genesis.parameters.minimum_stake:
+            continue
+        if key == account:
+            text = f"this validator is jailed for downtime, at least until {moment(stake.jailed_until_ms)}"
+            goes_on = "" if obstacle else "it unjails itself after that, once it is able to vote"
+            finding = Finding(Cause.JAILED, "this node", text, obstacle or "keep the node running", goes_on)
+            yield Rated(finding, is_problem=True)
+        else:
+            name = key.hex()[:12]
+            text = f"validator {name} is jailed, so the network tolerates fewer outages"
+            remedy = "its operator has to start it, or run `bflnode health` there"
+            yield Rated(Finding(Cause.PEER_JAILED, f"the operator of {name}", text, remedy))
+
+
+def task_findings(
+    genesis: Genesis, state: StateReader, account: AccountId, *, started_ms: int, time_ms: int
+) -> Iterator[Rated]:
+    """Rounds that left this client out, and recently cancelled tasks that it requested, joined or was founded with."""
+    for task in all_tasks(state):
+        is_client = is_enrolled(state, task.id, account)
+        if is_learning(task):
+            if is_client:
+                yield from _left_out(state, task, account, started_ms)
+        elif task.status is TaskStatus.CANCELLED or task.is_cancelled:
+            last = SETTLED.get(state, settled_key(task.id, task.round))
+            ended_ms = task.header_ms if last is None else last.settled_header_ms
+            is_concerned = is_client or task.requester == account or task.number < len(genesis.tasks)
+            if is_concerned and time_ms < ended_ms + REPORTED_MS:
+                reason, remedy = _cancellation(task, last)
+                text = f"{_label(task)} was cancelled {reason}"
+                yield Rated(Finding(Cause.TASK_CANCELLED, "the task's requester", text, remedy))
+
+
+def _left_out(state: StateReader, task: Task, account: AccountId, started_ms: int) -> Iterator[Rated]:
+    missed: list[tuple[SettledRound, Exclusion]] = []
+    for number in range(task.round - 1, 0, -1)[:PERSISTENT_FAILURES]:
+        settled = SETTLED.get(state, settled_key(task.id, number))
+        own = next((one for one in settled.clients if one.account == account), None) if settled else None
+        if settled is None or own is None or own.exclusion is Exclusion.NONE:
+            break
+        missed.append((settled, own.exclusion))
+    if missed:
+        reason, remedy = _EXCLUSIONS[missed[0][1]]
+        text = f"learning round {task.round - 1} of {_label(task)} left this node out, because {reason}"
+        # A missing COMMIT is a problem only while the Train duty fails, and a restart may have removed any cause.
+        current = sum(why is not Exclusion.NO_COMMIT and one.opened_header_ms > started_ms for one, why in missed)
+        yield Rated(Finding(Cause.LEFT_OUT, "this node", text, remedy), current == PERSISTENT_FAILURES)
+
+
+def _cancellation(task: Task, last: SettledRound | None) -> tuple[str, str]:
+    """The reason and the remedy. The state does not store the reason, so it is inferred."""
+    if last is not None and last.aggregation is None:
+        committed = sum(client.committed is not None for client in last.clients)
+        reason = f"after learning round {task.round} was void"
+        if committed < task.fewest_clients:
+            reason += f": {committed} of {len(last.clients)} clients finished training before the deadline"
+            return (
+                reason,
+                "check the clients' logs, and publish it again, with a longer times.training if they are slow",
+            )
+        return reason, "check the logs of its clients and of the validators, and publish it again"
+    if last is not None and last.aggregation is not None and last.aggregation.outcome is SumOutcome.SPOILT:
+        return "because the sum of the clients' vectors was invalid", "check the clients' logs, and publish it again"
+    remedy = "`bflnode task show` at a node says why it declines an open task; publish it again"
+    if last is None and task.clients < task.fewest_clients:
+        if task.is_extended and task.clock_ms >= task.registration_deadline_ms:
+            return f"because {task.clients} of the {task.fewest_clients} required clients registered in time", remedy
+        proposed_ms = min(task.specification.deadlines.registration_ms, MAX_PROPOSED_MS)
+        if not task.is_extended and not task.clients and task.clock_ms >= task.opened_ms + proposed_ms:
+            return "before any client registered, probably because too few validators accepted it", remedy
+    return "by its requester or by a decision", "publish it again if it is still needed"
+
+
+def _label(task: Task) -> str:
+    return f"task {task.number} ({task.specification.name!r})"

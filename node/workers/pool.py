@@ -1,0 +1,137 @@
+"""Runs a node's jobs in as few worker processes as possible, without making a short job wait for a long one.
+
+Each lane has its own limit, so neither training nor a requester's recipe can occupy the workers that validation needs.
+The processes themselves are shared: a node that does one thing at a time has one.
+"""
+
+import math
+from contextlib import AsyncExitStack
+from dataclasses import dataclass, replace
+from enum import Enum, auto
+from pathlib import Path
+
+import trio
+
+from .trainer import JobRunner, OnProgress, StartWorker, Trainer, TrainerError, TrainerStatus, make_trainer
+from .worker_protocol import CoalitionsJob, CompareJob, EvaluateJob, Job, Result, StatisticJob, TrainJob, WarmUpJob
+
+SHORT_JOB_S = 1.0
+"""A job that began less than this long ago is waited for: starting another process takes at least as long."""
+
+WARM_UP_S = 60.0
+"""The same for the import of torch, which another process would have to repeat."""
+
+IDLE_S = 300.0
+"""An additional process is stopped after this long without a job, which frees its memory."""
+
+
+class Lane(Enum):
+    """Jobs wait for each other only within a lane."""
+
+    TRAINING = auto()
+    STATISTICS = auto()
+    VALUATION = auto()
+    VALIDATION = auto()
+
+
+_LANES: dict[type, Lane] = {
+    TrainJob: Lane.TRAINING,
+    StatisticJob: Lane.STATISTICS,
+    CompareJob: Lane.STATISTICS,
+    EvaluateJob: Lane.STATISTICS,
+    CoalitionsJob: Lane.VALUATION,
+}
+
+
+@dataclass(slots=True)
+class _Member:
+    """A trainer, its job, and the time at which it last became busy or idle."""
+
+    trainer: Trainer
+    job: Job | None = None
+    since_s: float = -math.inf
+
+    @property
+    def has_process(self) -> bool:
+        return self.trainer.status().process_id is not None
+
+
+class TrainerPool(JobRunner):
+    """The trainers of a node.
+
+    Args:
+        run_directory: has the first trainer's socket and log. Those of the others are in `worker-N` below it.
+        start: starts a process.
+        stack: ends all processes.
+        parallel_jobs: the limit of each lane.
+    """
+
+    def __init__(self, run_directory: Path, start: StartWorker, stack: AsyncExitStack, parallel_jobs: int) -> None:
+        self._directory = run_directory
+        self._start = start
+        self._stack = stack
+        self._members = [_Member(make_trainer(run_directory, start, stack))]
+        self._lanes = {lane: trio.Semaphore(parallel_jobs) for lane in Lane}
+        self._released = trio.Event()
+        self._jobs = 0
+
+    def status(self) -> TrainerStatus:
+        """The job that has run longest, and the number of jobs that have not begun."""
+        busy = [member for member in self._members if member.job is not None]
+        idle = next((member for member in self._members if member.has_process), self._members[0])
+        shown = min(busy, key=lambda member: member.since_s, default=idle)
+        return replace(shown.trainer.status(), waiting=self._jobs - len(busy))
+
+    async def stop(self) -> None:
+        """End all processes; the next job starts another."""
+        for member in self._members:
+            await member.trainer.stop()
+
+    async def stop_idle_workers(self) -> None:
+        """Stop unused processes other than the first, until cancelled."""
+        while True:
+            await trio.sleep(IDLE_S / 10)
+            for member in [member for member in self._members if member.has_process][1:]:
+                if member.job is None and trio.current_time() >= member.since_s + IDLE_S:
+                    await member.trainer.stop()
+
+    async def _execute(self, job: Job, on_progress: OnProgress | None) -> Result:
+        self._jobs += 1
+        try:
+            async with self._lanes[_LANES.get(type(job), Lane.VALIDATION)]:
+                member = await self._idle_member()
+                member.job, member.since_s = job, trio.current_time()
+                try:
+                    return await member.trainer.run(job, on_progress)
+                finally:
+                    member.job, member.since_s = None, trio.current_time()
+                    self._released.set()
+                    self._released = trio.Event()
+        finally:
+            self._jobs -= 1
+
+    async def _idle_member(self) -> _Member:
+        """A running process if one is idle or may be so in a moment; otherwise a trainer that starts a new one."""
+        asked_s = trio.current_time()
+        while True:
+            idle = [member for member in self._members if member.job is None]
+            if running := next((member for member in idle if member.has_process), None):
+                return running
+            busy = [member for member in self._members if member.job is not None]
+            is_warming_up = any(isinstance(member.job, WarmUpJob) for member in busy)
+            began_s = min(asked_s, max((member.since_s for member in busy), default=-math.inf))
+            until_s = began_s + (WARM_UP_S if is_warming_up else SHORT_JOB_S)
+            if trio.current_time() >= until_s:
+                return idle[0] if idle else self._add_member()
+            with trio.move_on_at(until_s):
+                await self._released.wait()
+                if is_warming_up:
+                    asked_s = trio.current_time()
+
+    def _add_member(self) -> _Member:
+        directory = self._directory / f"worker-{len(self._members)}"
+        try:
+            self._members.append(_Member(make_trainer(directory, self._start, self._stack)))
+        except OSError as error:
+            raise TrainerError(f"cannot start another trainer process in {directory}: {error}") from error
+        return self._members[-1]

@@ -1,0 +1,95 @@
+"""Failing and late duties show in every view of a node's health, and stop counting once they are over."""
+
+import json
+
+import pytest
+import trio
+
+from bflnode.consensus.tables import all_tasks
+from bflnode.consensus.task import MISSES_BEFORE_LEAVING
+from bflnode.node.duties import runner
+from bflnode.node.rpc.methods import RpcMethods
+from bflnode.node.runtime.duty_health import account_findings, task_findings
+from bflnode.node.state.privacy_ledger import Event
+from bflnode.node.sync.peer_access import NOT_A_MEMBER, REMOVED
+from bflnode.node.workers.worker_protocol import TrainJob
+from tests.consensus.harness import Harness
+from tests.node.duties.test_runner import fail_first
+from tests.node.networks import eventually
+from tests.node.nodes import by_command, going, let_pass, opened, settled_rounds, small_network, until_done
+from tests.reliability.alerts import get
+
+
+async def test_any_exception_is_reported_until_the_duty_succeeds_and_only_the_owner_reads_it(tmp_path, monkeypatch):
+    monkeypatch.setattr(runner, "RETRY_S", 0.05)
+    monkeypatch.setattr(runner, "RETRY_MAX_S", 0.2)
+    async with opened(small_network(tmp_path, validators=1, rounds=1000).homes) as [node]:
+        defect, methods = pytest.MonkeyPatch(), RpcMethods(node, "")
+        fail_first(node, defect, ExceptionGroup("", [KeyError("patient Meier")]), times=10**6)
+        async with going([node]):
+            await eventually(node.watch.look)
+            for command, exit_code in (("health", 5), ("doctor", 1)):
+                result = await by_command(node, command)
+                assert (result.exit_code, "KeyError: 'patient Meier'" in result.stdout) == (exit_code, True)
+            assert "patient Meier" in await get(node, "/")
+            public = [json.dumps(await methods.call_for_others(name, {})) for name in ("health", "status")]
+            for text in (*public, await get(node, "/", via="proxy"), await get(node, "/readyz")):
+                assert "times in a row" in text
+                assert "Meier" not in text
+            defect.undo()
+            await eventually(lambda: not node.watch.look())
+
+
+@pytest.mark.parametrize("command", ["approve", "register"])
+async def test_late_private_training_survives_being_dropped_under_manual_approval(tmp_path, monkeypatch, command):
+    homes = small_network(tmp_path, validators=1, agreed={"epsilon": 2, "architecture": "linear"}).homes
+    async with opened(homes, tasks={"automatic": False}, training={"epsilon": 2}) as [node]:
+        trainings, may_finish, run = [], trio.Event(), node.trainer.run
+
+        async def slowly(job):
+            if isinstance(job, TrainJob):
+                trainings.append(job)
+                await may_finish.wait()
+            return await run(job)
+
+        def events():
+            return [entry.event for entry in node.participant.gate.ledger.entries()]
+
+        monkeypatch.setattr(node.trainer, "run", slowly)
+        async with going([node]):
+            result = await by_command(node, "task", command, "0")
+            assert result.exit_code == 0, result.output
+            await eventually(lambda: trainings)
+            await let_pass([node], monkeypatch, lambda: all_tasks(node.chain.tree)[0].attempt == MISSES_BEFORE_LEAVING)
+            await eventually(lambda: events().count(Event.REGISTRATION) == 2 and "Train" in node.participant.activity)
+            [finding] = node.watch.look()
+            assert (finding.cause, "times.training" in finding.remedy) == ("training-late", True)
+            may_finish.set()
+            await until_done([node])
+            assert node.watch.look() == ()
+        assert (len(trainings), events().count(Event.MODEL), events().count(Event.COUNT)) == (1, 1, 1)
+        assert settled_rounds(node)[0].slot.attempt == MISSES_BEFORE_LEAVING
+
+
+@pytest.mark.parametrize(
+    ("refusals", "expected"),
+    [([], ("no-account", False)), ([NOT_A_MEMBER], ("no-account", True)), ([REMOVED], ("removed", True))],
+)
+def test_a_node_without_an_account_is_ready_only_while_peers_serve_it(refusals, expected):
+    harness = Harness()
+    [found] = account_findings(harness.genesis, harness.tree, bytes(32), has_credential=False, refusals=refusals)
+    assert (found.finding.cause, found.is_problem) == expected
+
+
+def test_a_task_without_clients_is_reported_as_cancelled_for_a_day():
+    harness = Harness()
+    while harness.task.status.name != "CANCELLED":
+        harness.wait(60_000)
+
+    def findings(hours):
+        time_ms = harness.task.header_ms + hours * 3_600_000
+        return list(task_findings(harness.genesis, harness.tree, harness.account(0), started_ms=0, time_ms=time_ms))
+
+    [found] = findings(23)
+    assert ("required clients registered in time" in found.finding.text, found.is_problem) == (True, False)
+    assert findings(25) == []

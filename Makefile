@@ -23,7 +23,7 @@ export PIP_DISABLE_PIP_VERSION_CHECK := 1
 # Tests start hundreds of processes, each of which would compile the sources anew.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: help demo test test-lowest lint check bench simulate reliability fuzz interop pictures view install install-dev system-check clean
+.PHONY: help demo test test-lowest lint check bench simulate reliability fuzz interop pictures view install install-dev compile system-check clean
 
 help:  ## list the targets
 	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/^([a-z-]+):.*## */\1\t/' | expand -t 14
@@ -85,11 +85,16 @@ clean:  ## remove .venv, caches and build outputs
 
 # One pip command for everything: torch and torchvision have to be chosen together. pip itself would compile 15,000 modules
 # one after the other, which took half of the installation; a few are templates that are no Python.
-# The packages' own tests and transformers' hundreds of models are compiled only if they are imported.
+# Large packages of which little is used are compiled only as far as they are imported.
+RARELY_USED = tests|testing|test|transformers/models|ray|_inductor|distributed|mypyc?|networkx|fontTools|onnxruntime|lexers
+COMPILE = $(BIN)/python -m compileall -q -j 0 -x '/($(RARELY_USED))/' $(VENV)/lib >/dev/null 2>&1 || true
 define install
 	$(BIN)/python -m pip install --quiet --no-compile -c constraints.txt -e '$(1)'
-	@$(BIN)/python -m compileall -q -j 0 -x '/(tests|transformers/models)/' $(VENV)/lib >/dev/null 2>&1 || true
+	@$(COMPILE)
 endef
+
+compile:
+	@$(COMPILE)
 
 $(VENV)/.installed: pyproject.toml constraints.txt | $(BIN)/python
 	$(call install,.)

@@ -21,13 +21,20 @@ predicting that there are none."""
 
 
 def newton_coalitions(task: SumTask, start: RoundStart, vectors: Sequence[bytes]) -> Coalitions:
-    """The coalitions of a round, from the sites' encoded vectors. In a spoilt round nobody has contributed."""
-    engine, started = newton_engine(task), [start.model] * len(vectors)
+    """The coalitions of a round, from the sites' encoded vectors. In a spoilt round nobody has contributed.
+
+    Steps are measured from the model that a zero gradient gives. The rest of the round's change, such as round 1's move
+    to the base rate, counts for nobody: it would pay a site that sends zeros nearly as much as the others.
+    """
+    engine = newton_engine(task)
     try:
         own = [total([vector], engine.length).values for vector in vectors]
-        return Coalitions(started, engine.site_models(start, total(vectors, engine.length), own))
+        summed = total(vectors, engine.length)
+        idle, _ = engine.site_models(start, summed, [np.zeros(engine.length), summed.values])
+        return Coalitions([idle] * len(own), engine.site_models(start, summed, own))
     except SpoiltSumError:
-        return Coalitions(started, started)
+        unchanged = [start.model] * len(vectors)
+        return Coalitions(unchanged, unchanged)
 
 
 def validation_loss(model: Tensors, data: LabelledData) -> int:

@@ -1,7 +1,6 @@
-"""Agreement with statsmodels and lifelines on public data, in the folder that REFERENCE_TABLES names."""
+"""Agreement with statsmodels and lifelines on public data."""
 
 import csv
-import os
 from functools import cache
 from pathlib import Path
 
@@ -10,9 +9,9 @@ import pytest
 
 from tests.fl.sums.analyses.sites import Study, values_of
 
-FOLDER = os.environ.get("REFERENCE_TABLES", "")
+FOLDER = Path(__file__).parents[5] / "shared" / "data"
 
-pytestmark = pytest.mark.skipif(not FOLDER, reason="REFERENCE_TABLES does not name the public tables")
+pytestmark = pytest.mark.skipif(not FOLDER.is_dir(), reason="../shared/data is not installed")
 
 
 @cache

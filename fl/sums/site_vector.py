@@ -17,9 +17,14 @@ MaskStream = Callable[[int, int], bytes]
 def serialize_statistic(statistic: Statistic, max_weight: float = 1.0) -> bytes:
     """The number of rows (8 bytes), then the values and any sensitivities as rows of little-endian float64.
 
+    Values that will get noise are clamped, which cannot raise their sensitivity. Failing on them would show other
+    members, without noise, whether a sum exceeds the limit.
+
     Raises:
         OutOfRangeError: with a weight up to `max_weight`, the values would not fit into the ring.
     """
+    if statistic.sensitivity is not None:
+        statistic = Statistic(np.clip(statistic.values, -LIMIT / 2, LIMIT / 2), statistic.sensitivity)
     if not np.abs(statistic.values).max(initial=0.0) * max_weight < LIMIT:
         raise OutOfRangeError("a value to be summed is too large or not finite: check input scales and learning rate")
     rows = [row for row in (statistic.values, statistic.sensitivity) if row is not None]

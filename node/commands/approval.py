@@ -52,7 +52,9 @@ def task_pending(home: "Home", as_json: bool) -> None:
 @click.argument("reference", metavar="TASK")
 @click.option("--data", "name", default="", metavar="NAME", help="The dataset to use; needed if several are usable.")
 @click.option(
-    "--exact", is_flag=True, help="Consent to an exact analysis, which gives up differential privacy for the dataset."
+    "--exact",
+    is_flag=True,
+    help="Consent to exact sums, as in an analysis, giving up differential privacy for the dataset.",
 )
 @click.option(
     "--allow-differencing",
@@ -77,8 +79,8 @@ def task_approve(
     with reading(home) as reader:
         gate, context = open_gate(home, reader)
         task, is_running = _open_task(reader, context, reference), reader.is_running
-    if exact and not task.is_analysis:
-        raise CommandError(f"task {printable(task.specification.name)} is not an exact analysis: omit --exact")
+    if exact and not task.has_exact_sums:
+        raise CommandError(f"task {printable(task.specification.name)} publishes no exact sums: omit --exact")
     with refusals(f"cannot approve task {task.specification.name}"):
         _require_room(context, task)
         binding = gate.ledger.binding(task.key)

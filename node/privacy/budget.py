@@ -116,9 +116,10 @@ def models_cost(task: TaskView, entries: Sequence[Entry]) -> float:
     return _recorded(entries) + recovered_cost(task, entries)
 
 
-def round_cost(entries: Sequence[Entry], number: int) -> float:
-    """The privacy loss that one round's updates were charged, given the task's entries."""
-    return sum(entry.cost or 0.0 for entry in entries if (entry.event, entry.round) == (Event.MODEL, number))
+def round_cost(entries: Sequence[Entry], update: Entry) -> float:
+    """The privacy loss that an update's budget was charged for its round, given the task's entries."""
+    wanted = (Event.MODEL, update.round, update.budget)
+    return sum(entry.cost or 0.0 for entry in entries if (entry.event, entry.round, entry.budget) == wanted)
 
 
 def shared_cost(task: TaskView, entries: Sequence[Entry]) -> float:

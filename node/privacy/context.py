@@ -8,7 +8,6 @@ from collections.abc import Collection, Iterator
 from dataclasses import dataclass, replace
 from typing import Annotated, Any, Self
 
-from bflnode.consensus.bitmaps import has_bit
 from bflnode.consensus.economy.sum_terms import SumTerms
 from bflnode.consensus.economy.terms import NO_BLOB, Terms, is_analysis, is_masked, sums_of
 from bflnode.consensus.edition import rules_of
@@ -34,7 +33,7 @@ from bflnode.fl.privacy import TaskCost, task_cost
 from bflnode.node.api import chain_types
 from bflnode.node.config.settings import Configuration
 
-from .guarantee import epsilon_asked, has_fixed_delta, rounds_share, summed_cohort
+from .guarantee import epsilon_asked, has_exact_sums, has_fixed_delta, rounds_in, rounds_share, summed_cohort
 
 NO_TASK = Hash(bytes(32))
 """Stands for the id of a founding task before there is a genesis."""
@@ -89,6 +88,11 @@ class TaskView(Record):
     def is_analysis(self) -> bool:
         """Whether the task computes exact statistics."""
         return is_analysis(self.terms)
+
+    @property
+    def has_exact_sums(self) -> bool:
+        """Whether the task is an analysis, or uses Newton's method without noise."""
+        return has_exact_sums(self.terms)
 
     @property
     def has_recipe(self) -> bool:
@@ -188,7 +192,7 @@ class ContextReader:
             view = TaskView(task.id, task.specification, task.terms, task.requester, is_open=False)
             if own := next((client for client in task.clients if client.account in self._keys), None):
                 record = Participant(own.account, own.samples, (), own.data_commitment, NO_BLOB, 0, True, 0)
-                rounds = tuple(number for number in range(8 * len(own.revealed)) if has_bit(own.revealed, number))
+                rounds = rounds_in(own.revealed)
                 view = replace(view, participant=record, revealed=rounds, cohort=task.cohort if own.is_summed else ())
             yield view
 

@@ -29,7 +29,7 @@ from .store import FIRST
 
 
 class Consent(IntEnum):
-    """The risks of an exact analysis that an approval accepts."""
+    """The risks of exact sums that an approval accepts."""
 
     NONE = 0
     EXACT = 1
@@ -70,7 +70,7 @@ def approval_entry(gate: Gate, context: Context, task: TaskView, name: str, cons
     """
     _require_fit(gate, task, name)
     entry = replace(gate.store.describe(Event.APPROVED, name), task=task.key, approval=Approval.MANUAL)
-    if task.is_analysis and consent:
+    if task.has_exact_sums and consent:
         others = other_analyses(gate.store, context, task, entry.budget) if consent is Consent.DIFFERENCING else ()
         return replace(entry, is_exact=True, overrides=tuple(other.key for other in others))
     if not task.is_private:
@@ -91,7 +91,7 @@ def approve(gate: Gate, context: Context, task: TaskView, name: str, consent: Co
             f"it is bound to dataset {binding.dataset}: leave it with `bflnode task leave` before you register another"
         )
     entry = approval_entry(gate, context, task, name, consent)
-    if task.takes_part and not task.is_analysis:  # which has no reservation, and resumes once it has the consent
+    if task.takes_part and not task.has_exact_sums:  # which has no reservation, and resumes once it has the consent
         _resume(gate, context, task, name, Approval.MANUAL)
     gate.release(context, task, replace(entry, event=Event.APPROVED))
 

@@ -24,17 +24,24 @@ from .policy import PolicyError
 from .store import DatasetStore, version_of
 
 
+def check_consent(store: DatasetStore, task: TaskView, entry: Entry) -> None:
+    """Raise `PolicyError` unless the owner has consented to exact sums, for this task or for all."""
+    name, policy = entry.dataset, store.policy(entry.dataset)
+    if not policy.exact and (policy.privacy == "required" or _approval(store, task, entry) is None):
+        remedy = f"bflnode data policy {name} --exact" if policy.privacy == "required" else _approve_command(task)
+        raise PolicyError(f"exact sums are not differentially private, and need your consent: run `{remedy}`")
+
+
 def check_analysis(store: DatasetStore, context: Context, task: TaskView, entry: Entry) -> None:
     """Raise `PolicyError` unless a dataset may take this step of an exact analysis."""
+    assert task.sums is not None, "an analysis sums vectors"
+    check_consent(store, task, entry)
     name, policy, approval = entry.dataset, store.policy(entry.dataset), _approval(store, task, entry)
-    approve = f"bflnode task approve {task.key[:12]} --exact"
-    if not policy.exact and (policy.privacy == "required" or approval is None):
-        remedy = f"bflnode data policy {name} --exact" if policy.privacy == "required" else approve
-        raise PolicyError(f"exact sums are not differentially private, and need your consent: run `{remedy}`")
-    if task.specification.clients_min < policy.min_colluders + 2:
+    if task.sums.colluders < policy.min_colluders:  # the disclosure checks count sites by the task's threshold
         raise PolicyError(
-            f"it may run with {task.specification.clients_min} sites, and dataset {name} needs "
-            f"{policy.min_colluders + 2}: ask for a task with more, or see `bflnode data policy {name} --min-colluders`"
+            f"it may publish sums over {task.sums.min_cohort} sites, and dataset {name} needs "
+            f"{policy.min_colluders + 2}: ask for a task with colluders = {policy.min_colluders}, or see "
+            f"`bflnode data policy {name} --min-colluders`"
         )
     cohort = set(entry.cohort or map(account_text, task.members))
     if policy.peers and (unknown := strangers(policy, task, cohort)):
@@ -52,7 +59,7 @@ def check_analysis(store: DatasetStore, context: Context, task: TaskView, entry:
             raise PolicyError(
                 f"compared with the analysis {other.specification.name!r} ({other.key[:12]}), {'; '.join(found)}. "
                 "Subtracting their exact sums can expose single records or this site's totals (a differencing "
-                f"attack): to accept that risk, run `{approve} --allow-differencing`"
+                f"attack): to accept that risk, run `{_approve_command(task)} --allow-differencing`"
             )
 
 
@@ -92,6 +99,10 @@ def _footprint(path: Path, _version: str, specification: TaskSpecification, term
         )
     except (DatasetError, ValueError) as error:
         return str(error)
+
+
+def _approve_command(task: TaskView) -> str:
+    return f"bflnode task approve {task.key[:12]} --exact"
 
 
 def _approval(store: DatasetStore, task: TaskView, entry: Entry) -> Entry | None:

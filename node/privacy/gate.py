@@ -26,7 +26,7 @@ from bflnode.node.workers.worker_protocol import Noise
 from .budget import TOLERANCE, balance, last_registration, models_cost, round_cost
 from .cohorts import check_masked
 from .context import NO_TASK, Context, TaskView
-from .exact import check_analysis
+from .exact import check_analysis, check_consent
 from .guarantee import is_of_table, sends_statistics
 from .policy import PolicyError
 from .recovery import recover
@@ -183,7 +183,7 @@ class Gate:
         if task.is_private:
             # A lost model is trained again with new noise and charged again; the later rounds share what remains.
             # Under masks only one update of a round ever leaves, so a lost one is replaced for free.
-            charged, share = round_cost(entries, number) if task.is_masked else 0.0, task.share([number])
+            charged, share = round_cost(entries, plan.entry) if task.is_masked else 0.0, task.share([number])
             usual, remaining = registration.reserved * share, registration.reserved - models_cost(task, entries)
             ahead = max(share, task.share(range(number, specification.rounds + 1)))
             cost = charged or min(usual, remaining * share / ahead)
@@ -246,6 +246,8 @@ class Gate:
                 f"dataset {name} requires differential privacy, and the task {fault}: ask for a task with an "
                 f"epsilon, or give up the guarantee with `bflnode data policy {name} --privacy optional`"
             )
+        elif task.has_exact_sums and not task.is_founding:  # an owner accepts a founding task's risks by joining
+            check_consent(self.store, task, entry)
 
     def _check_recipe(self, context: Context, task: TaskView, entry: Entry) -> None:
         """The node adds no noise to a recipe's output, so the owner's approval of the code is the only protection."""

@@ -9,7 +9,9 @@ from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass
 from functools import partial
 from math import ceil, floor
+from typing import cast
 
+from bflnode.consensus.bitmaps import has_bit
 from bflnode.consensus.economy.sum_terms import MAX_COHORT, Method
 from bflnode.consensus.economy.terms import NO_BLOB, Terms, is_analysis, is_masked, sums_of, terms_in_force
 from bflnode.consensus.edition import rules_of
@@ -85,11 +87,21 @@ def sends_statistics(terms: Terms | None) -> bool:
     return sums is not None and sums.method is not Method.MEAN
 
 
+def has_exact_sums(terms: Terms | None) -> bool:
+    """Whether such sums have no noise: in an analysis, and in Newton's method without an epsilon."""
+    return sends_statistics(terms) and not epsilon_asked(terms)
+
+
 def rounds_share(terms: Terms | None, rounds: int, numbers: Collection[int]) -> float:
     """The part of the models' privacy loss that some of a task's rounds take. Newton's rounds are unequal."""
     if sends_statistics(terms):
         return sum(budget_share(number, rounds) for number in numbers)
     return len(numbers) / rounds
+
+
+def rounds_in(bitmap: bytes) -> tuple[int, ...]:
+    """The rounds that a continued genesis records for a client."""
+    return tuple(number for number in range(8 * len(bitmap)) if has_bit(bitmap, number))
 
 
 def summed_cohort(learning: LearningRound | SettledRound) -> tuple[AccountId, ...]:
@@ -186,7 +198,7 @@ def exposure(
     keys = lineage(reader, account)
     for old in past:
         for own in (client for client in old.clients if client.account in keys and epsilon_asked(old.terms)):
-            share = int.from_bytes(own.revealed).bit_count() / old.specification.rounds
+            share = rounds_share(old.terms, old.specification.rounds, rounds_in(own.revealed))
             told = agreed = told + _loss(old.terms, own.samples, share)
             most, is_fixed = max(most, own.samples), is_fixed and has_fixed_delta(old.terms)
     for task in all_tasks(reader):
@@ -248,6 +260,11 @@ EXACT = (
     "but rare combinations of values can still identify a person"
 )
 
+EXACT_NEWTON = (
+    "NO DIFFERENTIAL PRIVACY: Newton's method without noise publishes exact sums without disclosure checks, which can "
+    "show the whole row of a person with a rare value"
+)
+
 
 def privacy_text(terms: Terms | None, clients: int = 0) -> str:
     """What members find out from the models of a task, for who is asked to take part.
@@ -272,8 +289,8 @@ def _masking_text(terms: Terms | None, clients: int) -> str:
 
 
 def _noise_text(terms: Terms | None) -> str:
-    if is_analysis(terms):
-        return EXACT
+    if has_exact_sums(terms):
+        return EXACT if is_analysis(terms) else EXACT_NEWTON
     epsilon, method = epsilon_asked(terms), "Newton's method" if sends_statistics(terms) else "DP-SGD"
     if not epsilon:
         return WITHOUT_PRIVACY if is_of_table(terms) else ""
@@ -323,7 +340,8 @@ def exposure_json(told: Exposure, limit: float) -> PrivacyBudget | None:
         return None
     left = max(0.0, cost_at(limit, told.delta) - told.agreed)
     left_epsilon = epsilon_at(left, told.delta) if limit else None
-    return {**known, "limit": limit or None, "left_epsilon": left_epsilon, "tasks_without_noise": []}
+    budget = {**known, "limit": limit or None, "left_epsilon": left_epsilon, "tasks_without_noise": []}
+    return cast("PrivacyBudget", budget)
 
 
 def told_text(found: PrivacyTold) -> str:

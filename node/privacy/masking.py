@@ -123,7 +123,7 @@ class MaskingClient:
         assert sums is not None, "a masked task sums vectors"
         if not task.is_private or sums.method is Method.MEAN:
             return 0.0, 0.0
-        cost = round_cost(self._gate.ledger.entries(task.key), entry.round)
+        cost = round_cost(self._gate.ledger.entries(task.key), entry)
         if not sums.shares_noise:
             return 1 / cost, 0.0
         largest = max(member.samples for member in duty.cohort)  # has the smallest delta

@@ -35,8 +35,8 @@ def privacy_status(gate: Gate, context: Context) -> chain_types.PrivacyStatus:
     try:
         shared = budget_json(gate, context, "")
         names = sorted({policy.budget for policy in load_policies(gate.store.home).values()} - {""})
-        has_analysis = any(task.is_analysis and task.key in shared["tasks_without_noise"] for task in context.tasks)
-        status["privacy"] = shared if shared["agreed_epsilon"] or has_analysis else None
+        is_exact = any(task.has_exact_sums and task.key in shared["tasks_without_noise"] for task in context.tasks)
+        status["privacy"] = shared if shared["agreed_epsilon"] or is_exact else None
         status["separate_budgets"] = {name: budget_json(gate, context, name) for name in names}
         status["pending_tasks"] = pending_tasks(gate, context)
     except HomeError as error:
@@ -89,12 +89,12 @@ def pending_tasks(gate: Gate, context: Context) -> list[chain_types.PendingTask]
     for task in context.tasks:
         decision, has_manifest = gate.ledger.decision(task.key), manifest_id(task.terms) != NO_BLOB
         needs_decision = decision is None and not context.is_automatic
-        may_wait = needs_decision or ((has_manifest or task.is_analysis) and decision is not Event.REJECTED)
+        may_wait = needs_decision or ((has_manifest or task.has_exact_sums) and decision is not Event.REJECTED)
         if not (may_wait and task.is_open and task.participant is None):
             continue
         with suppress(UnknownArchitecture):
             found = candidates(gate, context, task)
-            if found and (needs_decision or ((task.has_recipe or task.is_analysis) and all(found.values()))):
+            if found and (needs_decision or ((task.has_recipe or task.has_exact_sums) and all(found.values()))):
                 folders = gate.store.folders() if task.has_recipe else {}
                 name = min(found, key=lambda name: (bool(found[name]), name not in folders))
                 pending.append(offer(gate, context, task, name, found[name]))
@@ -125,9 +125,10 @@ def offer(gate: Gate, context: Context, task: TaskView, name: str, obstacle: str
         "obstacle": obstacle,
         "model_label": task.specification.architecture if model is None else model.label,
     }
+    if task.is_masked or task.has_exact_sums:
+        answer["is_exact"] = task.has_exact_sums
     if task.terms is not None and task.sums is not None and task.is_masked:
         policy = gate.store.policy(name)
-        answer["is_exact"] = task.is_analysis
         answer["members"] = member_names(gate.store.home, map(account_text, task.members))
         if relies_on_peers(policy, task, ()):
             peers = set(policy.peers) - {account_text(gate.store.home.load_account())}

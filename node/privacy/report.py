@@ -45,7 +45,8 @@ def signed_report(gate: Gate, context: Context, key: AccountKey, chain_id: Chain
             for name in names
         ],
         "uses": uses,
-        "ledger": [asdict(entry) for entry in entries],
+        # The unsalted digest of one column can be inverted by trying all values, as for a rare outcome.
+        "ledger": [asdict(entry) | {"footprint": ()} for entry in entries],
     }
     return {"report": report, "signature": key.sign(KIND, chain_id, _payload(report)).hex()}
 
@@ -133,7 +134,7 @@ def _use(gate: Gate, task: TaskView | None, entries: Sequence[Entry]) -> Json:
         "task_epsilon": (epsilon_asked(task.terms) or None) if task else None,
         "epsilon": None if without_noise else epsilon_at(cost, delta),
         "delta": None if without_noise or not cost else delta,
-        "is_exact": task is not None and task.is_analysis,
+        "is_exact": task is not None and task.has_exact_sums,
         "cohort": [] if task is None else sorted(released_cohort(gate.store, task)),
         "differencing_accepted": sorted({key for entry in entries for key in entry.overrides}),
         "shared_noise": None if task is None else shared_noise_json(gate, [task], cost, delta),

@@ -32,7 +32,7 @@ MAX_STEPS = 40
 """Phases after which the requester cancels a task."""
 
 SCENARIOS = {
-    "no noise": ({"privacy": "optional"}, [{}]),
+    "no noise": ({"privacy": "optional", "exact": True}, [{}]),
     "local noise": ({}, [{"epsilon": 2}]),
     "shared noise": ({"trusts_all": True}, [{"epsilon": 2, "shares_noise": True}]),
     "two analyses": ({"exact": True}, [{"method": Method.DESCRIBE}] * 2),

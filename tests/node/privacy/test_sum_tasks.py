@@ -8,14 +8,18 @@ from safetensors.numpy import load, load_file
 
 from bflnode.consensus.economy.sum_terms import Method
 from bflnode.consensus.task import Phase, TaskStatus, Weighting
+from bflnode.fl.sums.engine import Statistic
 from bflnode.fl.sums.newton_budget import budget_share
-from bflnode.node.privacy.enrolment import Consent, approve
+from bflnode.fl.sums.noise import noisy_words
+from bflnode.fl.sums.ring import LIMIT, total
+from bflnode.fl.sums.site_vector import parse_statistic, serialize_statistic
+from bflnode.node.privacy.enrolment import Consent, approve, register
 from bflnode.node.privacy.guarantee import budget_text, cost_text, epsilons_told, privacy_text, unconditional_epsilon
 from bflnode.node.privacy.held import HeldFiles, own_model_path
 from bflnode.node.privacy.overview import budget_json, privacy_status
-from bflnode.node.privacy.policy import PolicyError
+from bflnode.node.privacy.policy import Policy, PolicyError
 from bflnode.node.privacy.report import signed_report
-from bflnode.node.state.privacy_ledger import Event
+from bflnode.node.state.privacy_ledger import Approval, Event
 from tests.simulation.masking_world import ROWS, World, table
 
 from .sites import Site
@@ -98,7 +102,7 @@ async def test_only_a_sites_own_policy_lets_it_rely_on_the_noise_of_others(tmp_p
 
 
 async def test_a_masked_task_learns_neither_class_counts_nor_local_metrics(tmp_path):
-    world = World(tmp_path, 1, privacy="optional")
+    world = World(tmp_path, 1, privacy="optional", exact=True)
     [site] = world.sites
     world.publish()
     await world.step()
@@ -111,7 +115,7 @@ async def test_a_masked_task_learns_neither_class_counts_nor_local_metrics(tmp_p
 async def test_an_analysis_needs_consent_which_covers_nothing_else(tmp_path, privacy):
     world = World(tmp_path, 1, privacy=privacy)
     [site] = world.sites
-    world.publish(Method.LOGISTIC, shape={"rounds": 25})
+    world.publish(Method.LOGISTIC, shape={"rounds": 25, "clients_min": 4, "clients_start": 4})
     [duty], [pending] = site.duties(), privacy_status(site.gate, site.context())["pending_tasks"]
     assert (await site.do(duty), "--exact`" in pending["obstacle"], "EXACT" in cost_text(pending)) == (None, True, True)
     for changes, reason in (({"privacy": "required"}, "data policy shard --exact"), ({"min_colluders": 2}, "needs 4")):
@@ -122,10 +126,45 @@ async def test_an_analysis_needs_consent_which_covers_nothing_else(tmp_path, pri
     consent(site)
     await world.step()
     assert site.task.participant.histogram == (1, 1)
+    report = str(signed_report(site.gate, site.context(), world.chain.keys[0], bytes(32)))
+    assert dict(site.gate.ledger.binding(site.task.key).footprint)["target"] not in report
     assert budget_text(privacy_status(site.gate, site.context())["privacy"]).startswith("NO GUARANTEE")
-    for task, is_allowed in (({"epsilon": 2}, True), ({}, privacy == "optional")):
+    for task, is_allowed in (({"epsilon": 2}, True), ({"method": Method.MEAN}, privacy == "optional"), ({}, False)):
         world.publish(**task)
         assert (await site.do(site.duties()[0]) is not None) == is_allowed
+
+
+@pytest.mark.parametrize("is_masked", [True, False])
+async def test_newtons_method_without_noise_needs_optional_privacy_and_consent(tmp_path, is_masked):
+    world = World(tmp_path, 1)
+    [site] = world.sites
+    world.publish(is_masked=is_masked)
+    with pytest.raises(PolicyError, match="requires differential privacy"):
+        consent(site)
+    change_policy(site, privacy="optional")
+    [duty], [pending] = site.duties(), privacy_status(site.gate, site.context())["pending_tasks"]
+    assert (await site.do(duty), "--exact`" in site.refusal, "EXACT" in cost_text(pending)) == (None, True, True)
+    assert "whole row" in privacy_text(site.task.terms)
+    consent(site)
+    assert await site.do(duty) is not None
+
+
+async def test_a_masked_round_is_charged_again_to_another_budget(tmp_path):
+    world = World(tmp_path, 3)
+    site = world.sites[0]
+    world.publish(epsilon=2)
+    await world.step()
+    await site.do(*site.duties())
+    assert site.gate.plan_model(site.context(), site.task, 1).entry.cost == 0
+    site.gate.store.add("other", table(9), Policy(budget="other"))
+    register(site.gate, site.context(), site.task, "other", Approval.MANUAL)
+    assert site.gate.plan_model(site.context(), site.task, 1).entry.cost > 0
+
+
+def test_whether_a_private_vector_can_be_sent_does_not_depend_on_its_values():
+    stored = serialize_statistic(Statistic(np.array([1.0, -LIMIT, 1e20]), np.full(3, 1e3)))
+    sent = total([noisy_words(parse_statistic(stored), 1.0, bytes(32)).tobytes()], 3)
+    assert sent.values == pytest.approx([1, -LIMIT / 2, LIMIT / 2], abs=1e4)
 
 
 async def test_analyses_are_pinned_across_tasks_names_and_restores_until_the_owner_overrides(tmp_path):

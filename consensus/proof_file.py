@@ -25,7 +25,7 @@ from .merkle import MAX_PROOF_HASHES, leaf_hash, verify_inclusion
 from .records import Record
 from .rejection import Reason, Rejection
 from .state_proof import MAX_PROOF_BYTES, StateProof, verify_proof
-from .sums import state_after
+from .sums import has_failed, state_after
 from .tables import ACCOUNTS, SETTLED, TASKS, Account, settled_key
 from .task import Rule, SettledClient, SettledRound, Task, Weighting
 from .transaction import MAX_AGGREGATE_BYTES, Fault, Transaction
@@ -347,6 +347,8 @@ def describe_model(task: Task, settled: SettledRound, account: AccountId) -> Pro
     if client is None or client.cluster < 0 or aggregation is None:
         left_out = "not a client of this round" if client is None else client.exclusion.name.lower()
         raise Rejection(Reason.NOT_PARTICIPANT, client=account, number=settled.slot.number, left_out=left_out)
+    if has_failed(settled):
+        raise Rejection(Reason.NOT_PARTICIPANT, client=account, number=settled.slot.number, left_out="spoilt_sum")
     if client.revealed is None or client.cluster >= len(aggregation.outputs):
         raise Rejection(Reason.MALFORMED, fault="the learning round contradicts itself", number=settled.slot.number)
     is_of_all = task.specification.rule is Rule.PRIOR_ROWS

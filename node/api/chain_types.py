@@ -514,6 +514,8 @@ class Participation(TypedDict):
     reputation: int
     misses: int
     is_leaving: bool
+    is_analysis: NotRequired[bool]
+    """If true, `samples` and `histogram` are placeholders: an analysis publishes no site's counts."""
 
 
 class BalanceChange(TypedDict):

@@ -201,10 +201,7 @@ def _render_account(answer: "chain_types.Account") -> None:
             ("stake", tokens_text(answer["stake"])),
             ("nonce", answer["nonce"]),
             ("packing queue", "not queued" if position is None else f"position {position}"),
-            *(
-                (f"task {task['name']}", f"{task['samples']} samples, reputation {task['reputation']}")
-                for task in answer["tasks"]
-            ),
+            *((f"task {task['name']}", _participation_text(task)) for task in answer["tasks"]),
             *([("privacy budget", told_text(told))] if told else []),
         ]
     )
@@ -213,6 +210,11 @@ def _render_account(answer: "chain_types.Account") -> None:
         [(change["height"], plain_tokens(change["balance"])) for change in answer["history"]],
         empty="the balance has never changed",
     )
+
+
+def _participation_text(task: "chain_types.Participation") -> str:
+    samples = "" if task.get("is_analysis") else f"{task['samples']} samples, "
+    return f"{samples}reputation {task['reputation']}"
 
 
 @click.command(epilog=examples("bflnode queue", "bflnode queue --json"))

@@ -19,7 +19,7 @@ from bflnode.consensus.proof_file import (
 from bflnode.consensus.record_json import record_to_json
 from bflnode.consensus.rejection import Reason, Rejection
 from bflnode.node.formatting import tokens_text
-from bflnode.node.workers.aggregation_jobs import rule_text
+from bflnode.node.queries.sum_tasks import strategy_text
 
 SHOWN_FIELD = 160
 """Characters of a field of a transaction's body in a terminal: a similarity matrix has 130,000."""
@@ -123,7 +123,7 @@ def _model_json(proven: ProvenModel) -> dict[str, Any]:
         "settled_height": settled.height,
         "settled_ms": settled.settled_header_ms,
         "cluster": client.cluster,
-        "rule": rule_text(specification),
+        "rule": strategy_text(proven.task),
         "members": proven.members,
         "weight": list(proven.weight),
         "gross": client.gross,

@@ -577,11 +577,13 @@ class Inspector:
                 raise InspectionError(f"{found[:12]} is the {origin}, not a model: see `bflnode model list`")
         elif client or cluster is not None:
             record, owner = self.find_round(number or "latest", self.model_task(task).id.hex())
-            if sums_of(owner.terms) is not None and (client or cluster):
-                raise InspectionError(
-                    f"task {owner.specification.name} sums its clients' vectors, so a round has only the global model: "
-                    "choose cluster 0"
-                )
+            if sums_of(owner.terms) is not None:
+                if client or cluster not in (0, 1):  # the number after the last cluster means the global model
+                    raise InspectionError(
+                        f"task {owner.specification.name} sums its clients' vectors, so a round has only the global "
+                        'model: choose cluster 0 (client models need solver = "gradient" without secure aggregation)'
+                    )
+                cluster = 0
             account = self.resolve_account(client) if client else None
             chosen = inspection_models.choose(record, account, cluster)
             if chosen is None:

@@ -138,6 +138,7 @@ def participation(task: Task, entry: Participant) -> chain_types.Participation:
         "reputation": entry.reputation,
         "misses": entry.misses,
         "is_leaving": entry.is_leaving,
+        "is_analysis": is_analysis(task.terms),
     }
 
 

@@ -11,6 +11,7 @@ from bflnode.node.queries.sum_tasks import SPOILT
 from tests.consensus.economy.contract_harness import REQUESTER
 from tests.consensus.harness import blob
 from tests.consensus.test_sums import ALL, masked, settle
+from tests.node.command_line import run
 from tests.node.pages.test_site import visitor
 from tests.node.stored_homes import home_of
 
@@ -31,12 +32,21 @@ def test_a_spoilt_round_is_explained_and_does_not_count_as_the_result(home):
             assert (found["id"], found["round"], found["method"]) == (blob("model", 1).hex(), 1, "newton")
 
 
+def test_a_model_proof_names_the_method_and_needs_a_sum_that_was_used(home, tmp_path):
+    with open_reader(home) as reader:
+        client = reader.models(number="1")[0]["client"]
+    command = ("proof", "model", "--client", client, "--home", home.root, "-o", tmp_path / "proof", "--round")
+    assert "spoilt sum" in run(*command, 2).output
+    assert "by Newton's method" in run(*command, 1).output
+
+
 def test_vectors_and_solver_states_are_listed_but_are_not_models(home):
     with open_reader(home) as reader:
         lines = reader.models(number="1")
         assert [line["kind"] for line in lines] == [*["vector"] * 4, "solver-state", "cluster"]
         assert reader.clusters("1")["similarities"] == []
-        for choice in {"client": lines[0]["client"]}, {"cluster": 1}:
+        assert [reader.model(cluster=label, number="1")["id"] for label in (0, 1)] == [lines[-1]["id"]] * 2
+        for choice in {"client": lines[0]["client"]}, {"cluster": 2}:
             with pytest.raises(InspectionError, match="only the global model"):
                 reader.model(**choice)
         with pytest.raises(InspectionError, match="solver state of round 1, not a model"):
@@ -62,3 +72,13 @@ def test_an_analysis_shows_its_cohort_and_is_never_served(tmp_path, capsys):
     shown = " ".join(capsys.readouterr().out.split())
     assert "method exact logistic regression" in shown
     assert f"cohort {', '.join(harness.account(actor).hex()[:12] for actor in ALL)}" in shown
+
+
+@pytest.mark.parametrize(("method", "has_count"), [(Method.NEWTON, True), (Method.LOGISTIC, False)])
+def test_an_account_shows_no_placeholder_count_for_an_analysis(tmp_path, method, has_count):
+    harness = masked(method, 0)
+    home = home_of(tmp_path / "home", harness)
+    with visitor(home) as browser:
+        page = browser.get(f"/accounts/{harness.account(0).hex()}").raise_for_status().text
+    for text in page, run("account", "--home", home.root).stdout:
+        assert (" samples" in text) == has_count

@@ -153,9 +153,8 @@ def keys_accept(file: Path, home: "Home") -> None:
     credential = check_credential(file, home.load_genesis(), account)
     take_network_key(file, home)
     write_credential(home, account, credential)
-    click.echo(
-        f"{home.admission_file if home.admission_file.exists() else 'the admission'} is in place: (re)start the node to join"
-    )
+    installed = home.admission_file if home.admission_file.exists() else "the admission"
+    click.echo(f"{installed} is in place: (re)start the node to join")
 
 
 @click.command(epilog=examples("bflnode account", "bflnode account 3fa9", "bflnode account --all --json"))

@@ -3,21 +3,13 @@
 from bflnode.consensus.economy.sum_terms import Method
 from bflnode.consensus.economy.terms import sums_of
 from bflnode.consensus.task import Task
+from bflnode.node.tasks.notes import method_text
 from bflnode.node.workers.aggregation_jobs import rule_text
 
 SPOILT = (
     "The sum of the clients' vectors was invalid, so the round changed nothing: at least one client sent a faulty "
     "vector. Two such rounds in a row cancel the task."
 )
-
-_METHODS = {
-    Method.NEWTON: "Newton's method",
-    Method.DESCRIBE: "descriptive statistics",
-    Method.LINEAR: "exact linear regression",
-    Method.LOGISTIC: "exact logistic regression",
-    Method.COX: "exact Cox regression",
-    Method.EVALUATE: "federated evaluation",
-}
 
 
 def method_name(task: Task) -> str:
@@ -28,7 +20,4 @@ def method_name(task: Task) -> str:
 
 def strategy_text(task: Task) -> str:
     """How a task aggregates, in a few words."""
-    sums = sums_of(task.terms)
-    if sums is None:
-        return rule_text(task.specification)
-    return _METHODS.get(sums.method, "FedAvg") + (" with secure aggregation" if sums.is_masked else "")
+    return rule_text(task.specification) if sums_of(task.terms) is None else method_text(task.terms)

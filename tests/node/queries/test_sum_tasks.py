@@ -57,7 +57,7 @@ def test_pages_show_sum_rounds(home):
     with visitor(home) as browser:
         assert "<td>spoilt</td>" in browser.get("/").text
         assert "similarity matrix" not in browser.get("/rounds/1").raise_for_status().text
-        assert "method with secure aggregation" in browser.get("/tasks/order").text
+        assert "method on sums, with secure aggregation" in browser.get("/tasks/order").text
 
 
 def test_an_analysis_shows_its_cohort_and_is_never_served(tmp_path, capsys):
@@ -70,7 +70,7 @@ def test_an_analysis_shows_its_cohort_and_is_never_served(tmp_path, capsys):
         with pytest.raises(InspectionError, match="is an analysis and has no model"):
             reader.model(task="order")
     shown = " ".join(capsys.readouterr().out.split())
-    assert "method exact logistic regression" in shown
+    assert "method logistic regression" in shown
     assert f"cohort {', '.join(harness.account(actor).hex()[:12] for actor in ALL)}" in shown
 
 

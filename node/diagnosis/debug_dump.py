@@ -121,7 +121,10 @@ def write_dump(home: Home, target: Path) -> Dumped:
     parts.add("files.txt", lambda: _files_text(home))
     parts.add("data-faults.json", lambda: [asdict(fault) for fault in data_faults(home)])
     parts.add("disk.json", lambda: disk_use(home))
-    parts.add("journal.json", lambda: [asdict(entry) for entry in Journal(home.rounds).entries()])
+    # The calibration bins of a comparison can hold single records.
+    parts.add(
+        "journal.json", lambda: [asdict(entry) | {"comparison": None} for entry in Journal(home.rounds).entries()]
+    )
     for log in _logs(home):
         parts.add("logs/" + "-".join(log.relative_to(home.run).parts), _tail_of(log))
     running = parts.attempt("process", lambda: find_running(home, patience_s=1.0))

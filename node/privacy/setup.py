@@ -52,13 +52,16 @@ def member_rows(home: Home, founding: TaskPublish) -> int:
 def consent_to_sums(
     home: Home, *, exact: bool = False, peers: Iterable[AccountId] = (), min_colluders: int | None = None
 ) -> None:
-    """Add consent to exact analyses, or to sharing noise with these peers, to the first dataset's policy."""
+    """Add consent to exact analyses, or to sharing noise with these peers, to the first dataset's policy.
+
+    Peers that the owner has named stay, and the collusion threshold never falls.
+    """
     store = DatasetStore.of(home)
     policy = store.policy(FIRST)
     changes = {
         "exact": exact or policy.exact,
-        "peers": tuple(map(account_text, peers)) or policy.peers,
-        "min_colluders": policy.min_colluders if min_colluders is None else min_colluders,
+        "peers": policy.peers or tuple(map(account_text, peers)),
+        "min_colluders": max(policy.min_colluders, min_colluders or 0),
     }
     store.set_policy(FIRST, policy.model_copy(update=changes))
 

@@ -143,9 +143,11 @@ def _check_unit(
     elif guessing.distance(numbers, column) >= guessing.UNLIKE:
         factor = column.centre / median if median else 0.0
         ratio = max(factor, 1 / factor) if factor > 0 else 0.0
+        if 0 < ratio < MIN_UNIT_RATIO:
+            return
         is_far = ratio >= MIN_UNIT_RATIO and abs(median - column.centre) > schema.clip * column.scale
         is_rescaled = ratio >= CLEAR_UNIT_RATIO and guessing.distance(numbers * factor, column) <= guessing.LIKE
-        estimate = f" (the typical values suggest about {factor:.2g})" if ratio >= MIN_UNIT_RATIO else ""
+        estimate = f" (the typical values suggest about {factor:.2g})" if ratio else ""
         text += f". If it is in another unit, write {mapping_line('factor', name, 1)[:-1]}…{estimate}. {keep}"
         yield Finding(name, text, is_serious=is_training and len(numbers) >= guessing.FEW and (is_far or is_rescaled))
     elif stated and column.unit and unit_key(stated) != unit_key(column.unit):

@@ -306,6 +306,8 @@ def split_off_tests(data: LabelledData, seed: int = 0, test_share: float = TEST_
     generator = np.random.default_rng(seed)
     if data.units is None:
         train, test = split_by_class(data.labels, test_share, generator)
+        if data.exact is not None and len(train) > 1 and not len(test):  # an analysis needs even the smallest site
+            train, test = train[:-1], train[-1:]
     else:
         _, first_rows, units = np.unique(data.units, return_index=True, return_inverse=True)
         is_test = np.isin(units, split_by_class(data.labels[first_rows], test_share, generator)[1])

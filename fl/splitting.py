@@ -71,6 +71,11 @@ def all_records(shard: Shard) -> LabelledData:
     return shard.train if shard.split.endswith(_NO_TEST_ROWS) else concatenated([shard.train, shard.test])
 
 
+def held_out(shard: Shard) -> LabelledData:
+    """The test data without the stand-in row, so possibly none."""
+    return shard.test.take(np.arange(0)) if shard.split.endswith(_NO_TEST_ROWS) else shard.test
+
+
 def subkey(key: bytes, purpose: str) -> bytes:
     """Derive an independent 32-byte key for one purpose from a key of any length."""
     return blake2b(purpose.encode(), key=sha256(key).digest(), digest_size=32).digest()

@@ -6,6 +6,7 @@ from typing import TypeAlias
 import numpy as np
 
 from bflnode.fl.samples import DatasetError, Shard
+from bflnode.fl.splitting import held_out
 from bflnode.fl.sums.engine import RoundResult, RoundStart, Statistic, UnsupportedTaskError
 from bflnode.fl.sums.ring import SpoiltSumError, Total
 from bflnode.fl.sums.task import ANALYSES, SumTask
@@ -69,7 +70,7 @@ class AnalysisEngine:
         if state.status is not Status.RUNNING:
             raise AnalysisError(state.status)
         self.analysis.check(state)
-        own_rows = len(shard.test) + (0 if self.task.method == "evaluate" else len(shard.train))
+        own_rows = len(held_out(shard)) + (0 if self.task.method == "evaluate" else len(shard.train))
         if state.number("rows") + state.number("dropped") < own_rows:
             raise DatasetError("the pooled counts do not include this dataset's rows: publish the analysis again")
         return self.analysis.statistic(state, start.model, shard)

@@ -7,6 +7,7 @@ import numpy as np
 
 from bflnode.fl.evaluation import MAX_SAMPLE_LOSS, log_probabilities
 from bflnode.fl.samples import DatasetError, LabelledData, Shard
+from bflnode.fl.splitting import held_out
 from bflnode.fl.sums.engine import UnsupportedTaskError
 from bflnode.fl.sums.linalg import dot
 from bflnode.fl.sums.ring import Vector
@@ -78,6 +79,8 @@ class ModelEvaluation:
     def statistic(self, state: State, model: Tensors, shard: Shard) -> Parts:
         """The site's errors, losses or binned scores."""
         test = self._test(shard)
+        if not len(test):
+            return {}
         outputs = self._outputs(model, test)
         if self.numeric_target is not None:
             assert test.targets is not None, "the dataset has the task's schema"
@@ -128,7 +131,7 @@ class ModelEvaluation:
         fits = (shard.input_shape, shard.classes) == (self.network.input_shape, self.network.classes)
         if not fits or self.task.schema not in (b"", shard.schema):
             raise DatasetError(f"the dataset does not fit the model {self.network.id}: add it again for this task")
-        return shard.test
+        return held_out(shard)
 
     def _outputs(self, model: Tensors, test: LabelledData) -> Vector:
         if self.network.name == "linear":

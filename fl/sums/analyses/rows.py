@@ -6,6 +6,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from bflnode.fl.samples import EXACT_TARGET, EXACT_TIME, DatasetError, Shard, printable
+from bflnode.fl.splitting import held_out
 from bflnode.fl.sums.engine import UnsupportedTaskError
 from bflnode.fl.sums.ring import Vector
 from bflnode.fl.sums.task import SumTask
@@ -58,10 +59,11 @@ class Selection:
         """
         if shard.schema != self._task.schema:
             raise DatasetError("the dataset was read with another schema: add it again with the task's schema")
-        if shard.train.exact is None or shard.test.exact is None:
+        train, test = shard.train.exact, held_out(shard).exact
+        if train is None or test is None:
             raise DatasetError("the dataset holds only rounded, clipped values: add it again with `data add --force`")
         _refuse_repeated_units(shard)
-        train, test, wanted = shard.train.exact, shard.test.exact, [*self.positions, EXACT_TARGET, EXACT_TIME]
+        wanted = [*self.positions, EXACT_TARGET, EXACT_TIME]
         order = np.arange(len(train) + len(test))
         if by_time:
             event, time = (np.concatenate([train[:, at], test[:, at]]) for at in (EXACT_TARGET, EXACT_TIME))
@@ -100,7 +102,7 @@ def varying_rows(values: Vector) -> int:
 
 
 def _refuse_repeated_units(shard: Shard) -> None:
-    units = [part.units for part in (shard.train, shard.test) if part.units is not None]
+    units = [part.units for part in (shard.train, held_out(shard)) if part.units is not None]
     if units and not np.diff(np.sort(np.concatenate(units))).all():
         raise DatasetError(
             f"several rows have the same {printable(shard.unit) or 'person'}, but standard errors and disclosure "

@@ -49,12 +49,12 @@ groups:
           runbook: docs/how-to/troubleshooting.md#training-misses-the-deadline
 
       - alert: BflnodeAccount
-        expr: bflnode_problem{cause=~"no-account|removed"} == 1 or bflnode_warning{cause="no-account"} == 1
+        expr: bflnode_problem{cause=~"no-account|removed"} == 1
         for: 5m
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }}: the account cannot take part ({{ $labels.cause }})"
-          description: "The account was never opened, or a decision removed it. Ask the members to add it, or run `bflnode keys switch` after a key replacement."
+          description: "The account cannot be opened, or a decision removed it. Ask the members to add it, or run `bflnode keys switch` after a key replacement."
           runbook: docs/how-to/troubleshooting.md#health-check-causes
 
       - alert: BflnodeTaskCancelled

@@ -5,6 +5,7 @@ from dataclasses import dataclass, replace
 from bflnode.consensus.duties import (
     AcceptTask,
     Admit,
+    Aggregate,
     Duty,
     JudgeLosses,
     MaskUpdate,
@@ -30,6 +31,7 @@ PERSISTENT_FAILURES = 2
 MAX_ERROR_LENGTH = 600
 """Characters of an error that are kept; the log has all of it."""
 
+_ROTATING_DUTIES = frozenset(kind.__name__ for kind in (Aggregate, PostProbe))
 _CLIENT_DUTIES = frozenset(kind.__name__ for kind in (Train, RevealModel, MaskUpdate, ReleaseUpdate, PostProbe))
 
 
@@ -46,6 +48,7 @@ class Failure:
         error: the exception's first line. It may quote private data, so only the owner may see it.
         remedy: the next step, for errors that do not state one.
         is_abandoned: whether the duty is still owed but is not tried again.
+        is_dormant: whether the duty rotates among validators, and is another's now.
     """
 
     duty: str
@@ -56,11 +59,12 @@ class Failure:
     error: str = ""
     remedy: str = ""
     is_abandoned: bool = False
+    is_dormant: bool = False
 
     @property
     def is_persistent(self) -> bool:
         """Whether retries have not helped, or there are none."""
-        return self.is_abandoned or self.count >= PERSISTENT_FAILURES
+        return self.is_abandoned or (self.count >= PERSISTENT_FAILURES and not self.is_dormant)
 
 
 class FailureLog:
@@ -95,7 +99,9 @@ class FailureLog:
         """Forget the failures of duties that are neither owed nor about to be owed again."""
         for key in self._failures.keys() - set(map(_key, owed)):
             if _may_recur(state, account, self._failures[key]):
-                self._failures[key] = replace(self._failures[key], is_abandoned=False)
+                self._failures[key] = replace(
+                    self._failures[key], is_abandoned=False, is_dormant=key[0] in _ROTATING_DUTIES
+                )
             else:
                 del self._failures[key]
 

@@ -40,8 +40,16 @@ from bflnode.consensus.economy.terms import Terms, is_masked
 from bflnode.consensus.economy.turns import open_tasks
 from bflnode.consensus.economy.valuation import valued_rounds
 from bflnode.consensus.rejection import Rejection
-from bflnode.consensus.tables import ACCOUNTS, PARTICIPANTS, TASKS, all_tasks, current_validators, participant_key
-from bflnode.consensus.task import SettledRound, TaskSpecification
+from bflnode.consensus.tables import (
+    ACCOUNTS,
+    PARTICIPANTS,
+    TASKS,
+    all_tasks,
+    current_validators,
+    participant_key,
+    round_of,
+)
+from bflnode.consensus.task import Phase, SettledRound, TaskSpecification
 from bflnode.consensus.transaction import FREE_KINDS, Body, Transaction, sign_transaction
 from bflnode.consensus.types import Hash, Signature
 from bflnode.fl.manifest import is_recipe
@@ -263,11 +271,15 @@ class DutyRunner:
 
     def _note_unfinished(self, duty: Duty) -> None:
         """Record a missed deadline. A vote that the quorum did not need ends earlier, and is no failure."""
+        is_overdue = self._time_ms() >= getattr(duty, "deadline_ms", math.inf)
         if not isinstance(duty, Train):
-            if self._time_ms() >= getattr(duty, "deadline_ms", math.inf):
+            if is_overdue:
                 _log.warning("%s did not finish before its deadline", type(duty).__name__)
                 self.failures.record(duty, None)
-        elif is_enrolled(self._chain.tree, duty.slot.task, self._key.account):
+            return
+        task = TASKS.get(self._chain.tree, duty.slot.task)
+        is_stopped = task is None or not (is_learning(task) or is_overdue)
+        if not is_stopped and is_enrolled(self._chain.tree, duty.slot.task, self._key.account):
             _log.warning(
                 "training for learning round %d of task %r did not finish in time, so this node was left out%s: %s",
                 duty.slot.number,
@@ -284,6 +296,9 @@ class DutyRunner:
         participant = PARTICIPANTS.get(state, participant_key(duty.slot.task, account))
         if task is None or participant is None or not is_learning(task):
             return False
+        current = round_of(state, task.id)
+        if task.terms is not None and current is not None and current.phase > Phase.REVEAL:
+            return False  # further attempts only repeat the aggregation
         return (task.round, participant.base) == (duty.slot.number, duty.base) and is_enrolled(state, task.id, account)
 
     def _earlier_training(self, duty: Train) -> _Progress | None:

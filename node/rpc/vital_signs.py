@@ -29,6 +29,7 @@ from bflnode.consensus.task import SettledRound, Task
 from bflnode.consensus.types import AccountId
 from bflnode.node.duties.failures import is_enrolled, is_learning
 from bflnode.node.queries.validators import validators_away
+from bflnode.node.runtime.duty_health import was_expelled
 from bflnode.node.runtime.health import Cause
 
 if TYPE_CHECKING:
@@ -153,7 +154,7 @@ def recent_rounds(state: StateReader, account: AccountId) -> dict[str, int]:
     """
     found: Counter[str] = Counter()
     for task in open_tasks(state):
-        if is_learning(task) and is_enrolled(state, task.id, account):
+        if is_learning(task) and (is_enrolled(state, task.id, account) or was_expelled(state, task, account)):
             found |= Counter(islice(_outcomes(state, task, account), RECENT_ROUNDS))
     return {outcome: found[outcome] for outcome in ("included", "left_out", "void")}
 

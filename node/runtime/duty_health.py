@@ -8,11 +8,23 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
 from bflnode.consensus.duties import Train
+from bflnode.consensus.economy.terms import is_masked
 from bflnode.consensus.genesis import Genesis
 from bflnode.consensus.membership import admission_obstacle, is_removed
+from bflnode.consensus.registration import has_broken_too_often
 from bflnode.consensus.staking import Standing, standing
 from bflnode.consensus.state import StateReader
-from bflnode.consensus.tables import ACCOUNTS, SETTLED, STAKES, TASKS, all_tasks, settled_key, stake_of
+from bflnode.consensus.tables import (
+    ACCOUNTS,
+    PARTICIPANTS,
+    SETTLED,
+    STAKES,
+    TASKS,
+    all_tasks,
+    participant_key,
+    settled_key,
+    stake_of,
+)
 from bflnode.consensus.task import MAX_PROPOSED_MS, Exclusion, SettledRound, Task, TaskStatus
 from bflnode.consensus.transaction import SumOutcome
 from bflnode.consensus.types import AccountId
@@ -26,6 +38,9 @@ from .standing_advice import advice
 
 REPORTED_MS = 86_400_000
 """How long a cancelled task is reported: an operator who looks once a day sees it."""
+
+SEARCHED_ROUNDS = 10
+"""Settled rounds in which a former client's last part is looked for; each has to be decoded."""
 
 OWNER_ONLY = "run `bflnode health` on the node's machine to see the error"
 
@@ -142,6 +157,10 @@ def task_findings(
         if is_learning(task):
             if is_client:
                 yield from _left_out(state, task, account, started_ms)
+            elif was_expelled(state, task, account):
+                text = f"{_label(task)} has expelled this node, because it did not deliver updates that it committed to"
+                remedy = "see `bflnode reward explain`, and run `bflnode doctor` before the next task"
+                yield Rated(Finding(Cause.LEFT_OUT, "this node", text, remedy))
         elif task.status is TaskStatus.CANCELLED or task.is_cancelled:
             last = SETTLED.get(state, settled_key(task.id, task.round))
             ended_ms = task.header_ms if last is None else last.settled_header_ms
@@ -150,6 +169,17 @@ def task_findings(
                 reason, remedy = _cancellation(task, last)
                 text = f"{_label(task)} was cancelled {reason}"
                 yield Rated(Finding(Cause.TASK_CANCELLED, "the task's requester", text, remedy))
+
+
+def was_expelled(state: StateReader, task: Task, account: AccountId) -> bool:
+    """Whether a client had to leave a task for broken commitments, or recently for a lost masked update."""
+    participant = PARTICIPANTS.get(state, participant_key(task.id, account))
+    if task.terms is None or participant is None or not participant.is_leaving:
+        return False
+    numbers = range(task.round - 1, 0, -1)[:SEARCHED_ROUNDS] if is_masked(task.terms) else ()
+    rounds = filter(None, (SETTLED.get(state, settled_key(task.id, number)) for number in numbers))
+    exclusions = (one.exclusion for settled in rounds for one in settled.clients if one.account == account)
+    return has_broken_too_often(participant) or next(exclusions, None) is Exclusion.UNAVAILABLE
 
 
 def _left_out(state: StateReader, task: Task, account: AccountId, started_ms: int) -> Iterator[Rated]:

@@ -141,7 +141,8 @@ class Watch:
         peers, validators = self._node.peers, current_validators(self._node.chain.tree)
         reasons = {refusal.peer: refusal.reason for refusal in peers.refusals() if not refusal.by_us}
         is_served = any(peer.account in validators and peer.id not in reasons for peer in peers.all())
-        return [] if is_served else list(reasons.values())
+        decides_alone = validators.is_quorum(validators.stake_of(self._node.key.account))
+        return [] if is_served or decides_alone else list(reasons.values())
 
     async def run(self) -> None:
         """Look, and tell the log what is new, until cancelled."""

@@ -1,18 +1,23 @@
 """Failing and late duties show in every view of a node's health, and stop counting once they are over."""
 
 import json
+from dataclasses import replace
 
 import pytest
 import trio
 
-from bflnode.consensus.tables import all_tasks
+from bflnode.consensus.duties import Aggregate
+from bflnode.consensus.state import StateView
+from bflnode.consensus.tables import PARTICIPANTS, all_tasks, participant_key
 from bflnode.consensus.task import MISSES_BEFORE_LEAVING
 from bflnode.node.duties import runner
+from bflnode.node.duties.failures import FailureLog
 from bflnode.node.rpc.methods import RpcMethods
 from bflnode.node.runtime.duty_health import account_findings, task_findings
 from bflnode.node.state.privacy_ledger import Event
 from bflnode.node.sync.peer_access import NOT_A_MEMBER, REMOVED
 from bflnode.node.workers.worker_protocol import TrainJob
+from tests.consensus.economy.contract_harness import ordered
 from tests.consensus.harness import Harness
 from tests.node.duties.test_runner import fail_first
 from tests.node.networks import eventually
@@ -93,3 +98,23 @@ def test_a_task_without_clients_is_reported_as_cancelled_for_a_day():
     [found] = findings(23)
     assert ("required clients registered in time" in found.finding.text, found.is_problem) == (True, False)
     assert findings(25) == []
+
+
+def test_a_client_that_is_expelled_for_broken_commitments_is_told():
+    harness = ordered()
+    account, state = harness.account(0), StateView(harness.tree)
+    key = participant_key(harness.task.id, account)
+    for reputation, causes in ((0, []), (-3, ["left-out"])):
+        PARTICIPANTS.put(state, key, replace(PARTICIPANTS.get(state, key), is_leaving=True, reputation=reputation))
+        found = task_findings(harness.genesis, state, account, started_ms=0, time_ms=2**60)
+        assert [one.finding.cause for one in found] == causes
+
+
+def test_a_failed_aggregation_is_a_problem_only_while_it_is_owed():
+    harness, log = ordered(), FailureLog()
+    duty = Aggregate(harness.task.slot, harness.task.specification, (), bytes(32), None, 0)
+    for _ in range(2):
+        log.record(duty, MemoryError())
+    for owed in ((duty,), ()):
+        log.expire(harness.tree, harness.account(0), owed)
+        assert [failure.is_persistent for failure in log.all()] == [bool(owed)]

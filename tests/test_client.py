@@ -25,7 +25,7 @@ def stored(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
     folder = tmp_path_factory.mktemp("stored")
     for kind in ("demo", "experiment"):
         with tarfile.open(FROZEN / f"{kind}.tar.xz") as files:
-            files.extractall(folder, filter="data")
+            files.extractall(folder)
     return folder
 
 

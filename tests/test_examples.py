@@ -32,7 +32,7 @@ def stored(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """The folder that one is in has a network, `net`, and an experiment, `digits`."""
     for kind, name in (("demo", "net"), ("experiment", "experiment")):
         with tarfile.open(FROZEN / f"{kind}.tar.xz") as files:
-            files.extractall(tmp_path / name, filter="data")
+            files.extractall(tmp_path / name)
     (tmp_path / "experiment" / "results").rename(tmp_path / "digits")
     monkeypatch.chdir(tmp_path)
 

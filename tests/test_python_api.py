@@ -40,7 +40,7 @@ def folder(tmp_path_factory: pytest.TempPathFactory) -> Path:
     root = tmp_path_factory.mktemp("examples")
     for kind, target in (("demo", root / "net"), ("experiment", root)):
         with tarfile.open(ROOT / f"tests/compat/frozen/1/{kind}.tar.xz") as archive:
-            archive.extractall(target, filter="data")
+            archive.extractall(target)
     (root / "results").rename(root / "digits")
     return root
 

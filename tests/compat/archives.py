@@ -18,7 +18,7 @@ PORT = re.compile(r"(?<=port = )\d+|(?<=/tcp/)\d+")
 def unpack(name: str, folder: Path) -> Path:
     """Extract an archive such as "3/tabular" into a folder, and return the folder."""
     with tarfile.open(FROZEN / f"{name}.tar.xz") as files:
-        files.extractall(folder, filter="data")
+        files.extractall(folder)
     return folder
 
 

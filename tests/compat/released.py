@@ -56,7 +56,7 @@ class Released:
         archive = subprocess.run(["git", "-C", str(REPOSITORY), "archive", commit], capture_output=True, check=True)
         with tarfile.open(fileobj=BytesIO(archive.stdout)) as files:
             wanted = [entry for entry in files if entry.name.partition("/")[0] in (*PACKAGES, "package", "tests")]
-            files.extractall(folder, wanted, filter="data")
+            files.extractall(folder, wanted)
         if (folder / "package").exists():
             (folder / "package").rename(folder / "bflnode")
         for package in PACKAGES:

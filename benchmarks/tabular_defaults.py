@@ -43,14 +43,23 @@ def alone(train: LabelledData) -> Tensors:
     present, counts = np.unique(train.labels, return_counts=True)
     model = dict(constant([train]))
     if len(present) > 1:
-        folds = min(5, counts.min())
-        tuned = LogisticRegressionCV(Cs=np.logspace(-3, 1, 9), cv=folds, scoring="neg_log_loss")
+        folds, is_large = min(5, counts.min()), inputs.size > 500_000
+        solver = "lbfgs" if is_large else "newton-cholesky"
+        tuned = LogisticRegressionCV(Cs=np.logspace(-3, 1, 9), cv=folds, scoring=log_likelihood, solver=solver)
         with warnings.catch_warnings(action="ignore"):
             fitted = tuned if folds > 1 else LogisticRegression(C=0.1)
-            fitted.fit(csr_matrix(inputs) if inputs.size > 100_000 else inputs, train.labels)
+            fitted.fit(csr_matrix(inputs) if is_large else inputs, train.labels)
         for name, values in linear_model(fitted.intercept_, fitted.coef_, len(present)).items():
             model[name][present] = values
     return model
+
+
+def log_likelihood(fitted: LogisticRegression, inputs: np.ndarray, labels: np.ndarray) -> float:
+    """The scorer "neg_log_loss" without its input checks, which take longer than a small site's fit."""
+    logits = inputs @ np.atleast_2d(fitted.coef_).T + fitted.intercept_
+    logits = np.column_stack([0 * logits, logits]) if logits.shape[1] == 1 else logits
+    own = logits[np.arange(len(labels)), np.searchsorted(fitted.classes_, labels)]
+    return float(np.mean(own - np.logaddexp.reduce(logits, axis=1)))
 
 
 def constant(sites: Sequence[LabelledData]) -> Tensors:

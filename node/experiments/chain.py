@@ -51,6 +51,7 @@ from bflnode.consensus.tables import (
     SETTLED,
     TASKS,
     current_round,
+    current_rules,
     current_validators,
     participant_key,
     settled_key,
@@ -295,6 +296,8 @@ class VirtualChain:
             ExperimentError: the round is void, and why.
         """
         number = self._current().slot.number
+        if current_rules(self.tree).skips_leavers:  # a LEAVE before the COMMIT would skip this round too
+            self._include(self._answers(self._current(), models, aggregate))
         self._change_clients(models, next_clients)
         while (settled := self.settled(number)) is None:
             current = current_round(self.tree)

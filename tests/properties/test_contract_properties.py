@@ -17,7 +17,7 @@ from bflnode.consensus.economy.tables import VALUATIONS
 from bflnode.consensus.economy.terms import Election, Pay
 from bflnode.consensus.economy.turns import open_tasks
 from bflnode.consensus.ledger import money
-from bflnode.consensus.tables import SETTLED, TASKS, current_round
+from bflnode.consensus.tables import SETTLED, TASKS, running_rounds
 from bflnode.consensus.task import Exclusion, SettledRound, TaskStatus
 from bflnode.consensus.transaction import TaskAccept, TaskCancel, TaskPublish
 from bflnode.consensus.types import AccountId, Hash
@@ -103,8 +103,7 @@ def test_every_order_ends_and_no_known_model_goes_unpaid(seed: int) -> None:
         if not any(task.terms for task in open_tasks(harness.tree)):
             break
         validators_and_requesters_act(random, harness)
-        current = current_round(harness.tree)
-        if current is not None:
+        for current in running_rounds(harness.tree):
             harness.task_id, number = current.slot.task, current.slot.number
             available = (client.account for client in current.clients if client.was_available)
             found |= {(harness.task_id, number, account) for account in available}

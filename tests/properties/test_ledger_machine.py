@@ -276,6 +276,12 @@ class TestLedgerMachine(LedgerMachine.TestCase):  # type: ignore[misc,name-defin
 class Unreliable(Actors):
     """Actors that mostly do what they owe: some are silent for a while, some copy, lie or judge at random."""
 
+    def answer(self, actor, duty):
+        """Answer within the duty's own task, since several may run."""
+        if hasattr(duty, "slot"):
+            self.harness.task_id = duty.slot.task
+        return super().answer(actor, duty)
+
     def play(self) -> None:
         """Make one block."""
         random, harness = self.random, self.harness

@@ -39,7 +39,9 @@ class RecipeSite(Site):
         self.command("data", "add", "scans", f"folder:{self.scans}")
         self.spec = tiny_spec(self.code)
         manifest = BlobStore(self.home.blobs).put(TaskManifest(recipe=self.spec).to_bytes())
-        self.publish(epsilon_milli=0, has_fixed_delta=False, schema=NO_BLOB, class_names=(), manifest=manifest)
+        self.publish(
+            epsilon_milli=0, has_fixed_delta=False, schema=NO_BLOB, class_names=(), manifest=manifest, sums=None
+        )
         self.change(
             1, specification=replace(self.task(1).specification, architecture=self.spec.architecture_id, classes=1)
         )

@@ -8,6 +8,7 @@ of an earlier round needs one too. So a broken rule shows in runs in which it do
 from collections import defaultdict
 from collections.abc import Collection
 from dataclasses import dataclass, replace
+from itertools import dropwhile
 
 from bflnode.consensus import ledger
 from bflnode.consensus.agreement import Step
@@ -36,7 +37,7 @@ from bflnode.consensus.tables import (
     stake_of,
 )
 from bflnode.consensus.task import LearningRound, SettledRound, TaskStatus
-from bflnode.consensus.transaction import Fault
+from bflnode.consensus.transaction import Decide, Evidence, Fault
 from bflnode.consensus.types import AccountId, BlockId
 
 from .learner import FALSE_OUTPUT
@@ -275,7 +276,7 @@ class Bookkeeper:
             current = None if previous is None else round_of(previous.tree, settled.slot.task)
             if current is not None and SETTLED.get(previous.tree, key) is None and settled.aggregation is not None:
                 if any(is_removed(chain.tree, member.account) for member in current.committee):
-                    current = replace(current, committee=chain.validators.validators)  # renewed in this block
+                    current = replace(current, committee=_renewed_committee(chain))
                 self._check_settled(current, settled)
 
     def _check_settled(self, current: LearningRound, settled: SettledRound) -> None:
@@ -300,6 +301,15 @@ class Bookkeeper:
         """How many learning rounds were settled, and how many tasks cancelled."""
         settled = sum(record.aggregation is not None for _, record in SETTLED.scan(chain.tree))
         return settled, sum(task.status is TaskStatus.CANCELLED for task in all_tasks(chain.tree))
+
+
+def _renewed_committee(chain):
+    """The validators at the last block's decision: one that later evidence tombstones stays in the committee."""
+    bodies = (transaction.body for transaction in chain.decisions[-1].block.transactions)
+    later = dropwhile(lambda body: not isinstance(body, Decide), bodies)
+    offenders = {body.offender for body in later if isinstance(body, Evidence)}
+    kept = (one for one in chain.point.previous.validators.validators if one.account in offenders)
+    return (*chain.validators.validators, *(one for one in kept if not is_removed(chain.tree, one.account)))
 
 
 def _slot_and_content(

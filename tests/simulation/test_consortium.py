@@ -10,6 +10,10 @@ def test_no_schedule_breaks_a_rule():
     assert covered >= {"blocks with concurrent rounds", "REMOVE_MEMBER", "ADD_MEMBER"}
 
 
+def test_a_key_replacement_evidence_and_a_settlement_in_one_block():
+    assert simulate_consortium(1116).settled
+
+
 @pytest.mark.parametrize(
     ("name", "defect"),
     [

@@ -11,7 +11,7 @@ from tests.fl.sums.analyses.sites import Study, values_of
 
 FOLDER = Path(__file__).parents[5] / "shared" / "data"
 
-pytestmark = pytest.mark.skipif(not FOLDER.is_dir(), reason="../shared/data is not installed")
+pytestmark = pytest.mark.skipif(not FOLDER.is_dir(), reason="needs the reference tables in ../shared/data")
 
 
 @cache

@@ -64,7 +64,7 @@ def remember_model(work: Workspace, task: Hash, model: BlobId, seen: SeenModel) 
 
 
 def ordering_height(work: Workspace) -> int:
-    """What a COMMIT or a seen model records of this block; 0 where one round runs at a time."""
+    """The block height that orders COMMITs across tasks; 0 where one round runs at a time."""
     return work.context.height if work.rules.runs_concurrently else 0
 
 
@@ -121,7 +121,7 @@ def _is_old(work: Workspace, task: Hash, client: RoundClient, trained: Callable[
 
 
 def _trained(work: Workspace, task: Hash, number: int) -> _Trained:
-    """Who made which model of what in a round. A large record, so it is read once for all clients."""
+    """Account, base and model of each client of a round. The record is large, so it is read once."""
     settled = SETTLED.get(work.view, settled_key(task, number))
     record = settled or work.round_of(task)
     clients = () if record is None else record.clients

@@ -374,7 +374,7 @@ def _round_duties(
 
 
 def _masking_duties(current: LearningRound, task: Task, account: AccountId) -> list[Duty]:
-    """What a member of a masked cohort owes after COMMIT."""
+    """The duties of a member of a masked cohort after COMMIT."""
     if task.terms is None or not is_masked(task.terms) or current.phase is Phase.COMMIT:
         return []
     own = next((client for client in current.clients if client.account == account and client.committed), None)

@@ -43,7 +43,7 @@ RESULT_VERSION = 2
 """Of files that prove the result of a task. Programs that don't know these say that they are of a later version."""
 
 ANALYSIS_VERSION = 3
-"""Of files that prove the result of an analysis."""
+"""The file version of proofs of an analysis result."""
 
 MAX_PROOF_FILE_BYTES = 8 * 1024 * 1024
 """Largest file: the largest genesis, all steps with 256 validators each, and a record of 256 clients fit."""

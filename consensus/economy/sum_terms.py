@@ -22,7 +22,7 @@ MAX_SUM_TERMS_BYTES = 1024
 
 
 class Method(IntEnum):
-    """What the vectors hold, and what is derived from their sum."""
+    """The algorithm that computes the vectors and processes their sum."""
 
     MEAN = 0
     """Model updates after local training, for FedAvg under secure aggregation."""
@@ -37,7 +37,7 @@ class Method(IntEnum):
 
 @dataclass(frozen=True, slots=True)
 class SumTerms(Record):
-    """What is summed, and how single vectors are protected."""
+    """The method, vector size and privacy settings of a task on sums."""
 
     method: Method
     update_bytes: Annotated[int, Between(1, MAX_BLOB_BYTES)]

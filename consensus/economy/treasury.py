@@ -3,7 +3,8 @@
 from dataclasses import replace
 
 from bflnode.consensus.hashing import tagged_hash
-from bflnode.consensus.tables import ACCOUNTS, ADMISSION_POOL, Tokens, current_rules
+from bflnode.consensus.membership import add_to_pool
+from bflnode.consensus.tables import ACCOUNTS, current_rules
 from bflnode.consensus.types import AccountId, Hash
 from bflnode.consensus.workspace import Workspace
 
@@ -19,7 +20,5 @@ def sweep_treasury(work: Workspace) -> None:
     account = ACCOUNTS.get(work.view, treasury)
     if account is None or not account.balance or not current_rules(work.view).refunds_to_pool:
         return
-    pool = ADMISSION_POOL.get(work.view)
-    assert pool is not None, "every state has an admission pool"
-    ADMISSION_POOL.put(work.view, Tokens(pool.amount + account.balance))
+    add_to_pool(work.view, account.balance)
     ACCOUNTS.put(work.view, treasury, replace(account, balance=0))

@@ -6,8 +6,9 @@ behind transparent ink, its size. Which images make up a data set is in `image_l
 
 import io
 import struct
+from collections.abc import Callable
 from dataclasses import dataclass, field
-from functools import cache
+from functools import cache, partial
 from importlib.util import find_spec
 from typing import TYPE_CHECKING
 
@@ -83,7 +84,7 @@ class DecodedImage:
 
 def decode(content: bytes, shape: tuple[int, int, int] | None, *, grey_bits: int = 16) -> NDArray[np.uint8]:
     """The pixels of `decode_image`, with white at `grey_bits` bits in 16-bit images other than DICOM."""
-    return _decode(content, shape, None, (0, 2**grey_bits - 1)).pixels
+    return _decode(content, partial(_in_shape, shape=shape), None, (0, 2**grey_bits - 1)).pixels
 
 
 def decode_image(
@@ -99,11 +100,34 @@ def decode_image(
     Raises:
         UnreadableImage: it is damaged, too large, a volume, or of another format.
     """
-    return _decode(content, shape, intensity, None)
+    return _decode(content, partial(_in_shape, shape=shape), intensity, None)
+
+
+def decode_shrunk(content: bytes, side: int, intensity: Intensity | None = None) -> DecodedImage:
+    """Decode for an encoder: an image of more than `side` squared pixels is resized to that square (bicubic).
+
+    The pixels equal those of `decode_image` after `Encoder.resize`, without copying a photograph at its full size.
+    """
+
+    def pixels(original: "Image", whole: "Image") -> NDArray[np.uint8]:
+        is_large = whole.width * whole.height > side**2
+        return _in_shape(original, whole, (0, side, side) if is_large else None, is_bicubic=True)
+
+    return _decode(content, pixels, intensity, None)
+
+
+def check_image(content: bytes, intensity: Intensity | None = None) -> DecodedImage:
+    """Give the errors and remarks of `decode_image`, with no pixels. For a JPEG this takes a third of the time."""
+    return _decode(content, lambda *_: np.empty((1, 0, 0), np.uint8), intensity, None, is_draft=True)
 
 
 def _decode(
-    content: bytes, shape: tuple[int, int, int] | None, intensity: Intensity | None, default: Intensity | None
+    content: bytes,
+    pixels: Callable[["Image", "Image"], NDArray[np.uint8]],
+    intensity: Intensity | None,
+    default: Intensity | None,
+    *,
+    is_draft: bool = False,
 ) -> DecodedImage:
     from PIL import Image, UnidentifiedImageError
 
@@ -113,17 +137,19 @@ def _decode(
         if is_dicom(content):
             levels, patient, extent = _read_dicom(content, intensity, remarks)
             whole = Image.fromarray(levels)
-            return DecodedImage(_in_shape(whole, whole, shape), frozenset(remarks), patient, extent)
+            return DecodedImage(pixels(whole, whole), frozenset(remarks), patient, extent)
         with Image.open(io.BytesIO(content), formats=IMAGE_FORMATS) as image:
             width, height = image.size
             if width * height > MAX_IMAGE_PIXELS:
                 raise UnsupportedImage(f"is {width}x{height} pixels: scale it down")
             _check_frames(image, content, remarks)
             # Pillow's draft mode would be four times as fast, but every eighth value would differ by one: data that
-            # were read before, and results on them, could not be made again.
+            # were read before, and results on them, could not be made again. So only checks use it.
+            if is_draft and image.format in ("JPEG", "MPO"):
+                image.draft(None, (1, 1))
             image.load()
             whole = _on_ground(_with_bytes(image, intensity, default, remarks))
-            return DecodedImage(_in_shape(image, whole, shape), frozenset(remarks))
+            return DecodedImage(pixels(image, whole), frozenset(remarks))
     except UnsupportedImage as error:
         raise UnreadableImage(str(error)) from error
     except UnidentifiedImageError as error:
@@ -163,14 +189,16 @@ def _check_frames(image: "Image", content: bytes, remarks: set[Remark]) -> None:
                 raise UnsupportedImage(f"is a TIFF stack of several pages: {EXPORT_SLICES}")
 
 
-def _in_shape(original: "Image", whole: "Image", shape: tuple[int, int, int] | None) -> NDArray[np.uint8]:
+def _in_shape(
+    original: "Image", whole: "Image", shape: tuple[int, int, int] | None, *, is_bicubic: bool = False
+) -> NDArray[np.uint8]:
     """Convert, turn and resize the 8-bit version of an image."""
     from PIL import Image
 
     channels = (shape is not None and shape[0]) or (1 if original.mode in GREY_MODES else 3)
     seen = _upright(original, whole if whole.mode == MODES[channels] else whole.convert(MODES[channels]))
     if shape is not None and (seen.height, seen.width) != shape[1:]:
-        seen = seen.resize((shape[2], shape[1]), Image.Resampling.BILINEAR)
+        seen = seen.resize((shape[2], shape[1]), Image.Resampling.BICUBIC if is_bicubic else Image.Resampling.BILINEAR)
     pixels = np.asarray(seen, dtype=np.uint8)
     return pixels[np.newaxis] if channels == 1 else np.ascontiguousarray(pixels.transpose(2, 0, 1))
 

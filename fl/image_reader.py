@@ -5,9 +5,10 @@ import os
 import re
 import warnings
 from collections import Counter, deque
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
 from dataclasses import dataclass
+from functools import partial
 from hashlib import sha256
 from pathlib import PurePosixPath
 from typing import Any
@@ -67,12 +68,17 @@ class ImageReader:
     """One pass over a listing: consume `images`, then call `labelled` or `unlabelled`. All raise `DatasetError`."""
 
     def __init__(
-        self, listing: ImageListing, shape: tuple[int, int, int] | None, intensity: Intensity | None = None
+        self,
+        listing: ImageListing,
+        shape: tuple[int, int, int] | None,
+        intensity: Intensity | None = None,
+        *,
+        decode: Callable[[bytes], DecodedImage] | None = None,
     ) -> None:
-        """Take the shape and the intensity range of `decode_image`."""
+        """Take the shape and the intensity range of `decode_image`, or a thread-safe function to call in its place."""
         if shape is not None and shape[0]:
             require_channels(shape[0])
-        self._listing, self._shape, self._intensity = listing, shape, intensity
+        self._listing, self._decode = listing, decode or partial(decode_image, shape=shape, intensity=intensity)
         self._unread = dict(listing.unread)
         self._digests: dict[PurePosixPath, bytes] = {}
         self._record_digests: dict[PurePosixPath, int] = {}
@@ -83,7 +89,7 @@ class ImageReader:
 
     def images(
         self, progress: Progress = silent, skip: Callable[[bytes], bool] = lambda _: False
-    ) -> Iterator[StreamedImage]:
+    ) -> Generator[StreamedImage, None, None]:
         """Yield the readable images in storage order. A file whose hash `skip` accepts is not decoded."""
         threads = min(os.cpu_count() or 1, MAX_THREADS)
         waiting: deque[tuple[PurePosixPath, Future[DecodedImage] | None]] = deque()
@@ -95,12 +101,16 @@ class ImageReader:
                     continue
                 digest = self._digests[file.path] = sha256(file.content).digest()
                 self._record_digests[file.path] = content_digest(file.content)
-                job = None if skip(digest) else pool.submit(decode_image, file.content, self._shape, self._intensity)
+                job = None if skip(digest) else pool.submit(self._decode, file.content)
                 waiting.append((file.path, job))
                 if len(waiting) > threads:
                     yield from self._collect(*waiting.popleft())
             for name, job in waiting:
                 yield from self._collect(name, job)
+
+    def record_digest(self, path: PurePosixPath) -> int:
+        """The `content_digest` of a file that `images` has yielded."""
+        return self._record_digests[path]
 
     def unlabelled(self, rows: Rows) -> tuple[list[str], NDArray[Any]]:
         """Return the paths in ascending order and their stacked rows, and log the warnings."""

@@ -1,11 +1,9 @@
-"""Encoding through the cache: known records are skipped, and each new batch is stored before the next one starts."""
+"""Encoding through the cache: known records are skipped, and each new batch is stored when it is finished."""
 
-from collections import deque
-from collections.abc import Callable, Generator, Iterable, Sequence
-from concurrent.futures import ThreadPoolExecutor
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import closing
 from hashlib import sha256
-from typing import Any, TypeVar
+from typing import Any
 
 import numpy as np
 from numpy.typing import NDArray
@@ -13,72 +11,60 @@ from numpy.typing import NDArray
 from bflnode.fl.file_tree import Progress, silent
 
 from .cache import EmbeddingCache
-from .encoder import IMAGE_BATCH, TEXT_BATCH, Embeddings, Encoder, rgb_pixels
-
-Record = TypeVar("Record")
+from .encoder import Embeddings, Encoder, Record, rgb_pixels
 
 
 def embed_images(
     encoder: Encoder, images: Iterable[NDArray[Any]], count: int, progress: Progress = silent
 ) -> Embeddings:
-    """Encode `count` images. Another thread takes the next batch from the iterable meanwhile, so it may decode them."""
+    """Encode `count` images. The iterable is consumed while earlier batches run, so it may decode them."""
 
     def keyed(image: NDArray[Any]) -> tuple[bytes, NDArray[np.uint8]]:
         pixels = rgb_pixels(image)
-        if pixels[0].size > encoder.spec.size**2:  # so that no batch of photographs waits at full size
+        if pixels[0].size > encoder.spec.size**2:  # as `decode_shrunk` does, so that an array and its file share a key
             pixels = encoder.resize(pixels)
         return sha256(str(pixels.shape).encode() + pixels.tobytes()).digest(), pixels
 
-    with closing(prefetched(map(keyed, images), IMAGE_BATCH)) as records:
-        return _embed(encoder, encoder.encode_images, records, count, progress)
+    encoder.require_modality("image")
+    return _embed(encoder, map(keyed, images), count, progress)
 
 
 def embed_texts(encoder: Encoder, texts: Sequence[str], progress: Progress = silent) -> Embeddings:
     """Encode texts in batches of similar length; the result is in the given order."""
+    encoder.require_modality("text")
     order = np.argsort([len(text) for text in texts], kind="stable")
     records = ((sha256(texts[row].encode()).digest(), texts[row]) for row in order)
-    return _embed(encoder, encoder.encode_texts, records, len(texts), progress)[np.argsort(order)]
+    return _embed(encoder, records, len(texts), progress)[np.argsort(order)]
 
 
-def prefetched(records: Iterable[Record], ahead: int) -> Generator[Record, None, None]:
-    """The records, of which a thread computes up to `ahead` in advance. None of them may be None."""
-    source, pool = iter(records), ThreadPoolExecutor(1)
-
-    def advance() -> Record | None:
-        return next(source, None)
-
-    try:
-        waiting = deque(pool.submit(advance) for _ in range(ahead))
-        while (record := waiting.popleft().result()) is not None:
-            waiting.append(pool.submit(advance))
-            yield record
-    finally:
-        pool.shutdown(cancel_futures=True)
-
-
-def _embed(
-    encoder: Encoder,
-    encode: Callable[[list[Record]], Embeddings],
-    records: Iterable[tuple[bytes, Record]],
-    count: int,
-    progress: Progress,
-) -> Embeddings:
+def _embed(encoder: Encoder, records: Iterable[tuple[bytes, Record]], count: int, progress: Progress) -> Embeddings:
     embeddings = np.empty((count, 1, 1, encoder.spec.dimension), dtype=np.float32)
-    batch_size = TEXT_BATCH if encoder.spec.modality == "text" else IMAGE_BATCH
-    batch: dict[bytes, tuple[Record, list[int]]] = {}
+    pending: dict[bytes, list[int]] = {}
+    done = 0
+
+    def fill(rows: list[int], embedding: NDArray[np.float32]) -> None:
+        nonlocal done
+        embeddings[rows] = embedding
+        done += len(rows)
+
+    def unknown() -> Iterator[tuple[bytes, Record]]:
+        for row, (digest, record) in zip(range(count), records, strict=True):
+            if digest in pending:
+                pending[digest].append(row)
+            elif (known := cache.get(digest)) is not None:
+                fill([row], known)
+                progress(done, count)
+            else:
+                pending[digest] = [row]
+                yield digest, record
+
+    def store(digests: list[bytes], new: Embeddings) -> None:
+        cache.put(digests, new)
+        for digest, embedding in zip(digests, new, strict=True):
+            fill(pending.pop(digest), embedding)
+        progress(done, count)
+
     progress(0, count)
     with closing(EmbeddingCache(encoder.spec)) as cache:
-        for row, (digest, record) in zip(range(count), records, strict=True):
-            if (known := cache.get(digest)) is not None:
-                embeddings[row] = known
-            else:
-                batch.setdefault(digest, (record, []))[1].append(row)
-            if batch and (len(batch) == batch_size or row == count - 1):
-                new = encode([waiting for waiting, _ in batch.values()])
-                cache.put(list(batch), new)
-                for embedding, (_, rows) in zip(new, batch.values(), strict=True):
-                    embeddings[rows] = embedding
-                batch.clear()
-            if not batch:
-                progress(row + 1, count)
+        encoder.encode_stream(unknown(), store)
     return embeddings

@@ -4,28 +4,34 @@ Records are first read, labelled and split, and only then encoded. So a mistake 
 part, and a caller that needs a subset pays only for that. Records are identified by `LabelledData.digests`.
 """
 
-import warnings
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Generator, Mapping, Sequence
+from contextlib import closing
 from dataclasses import dataclass, replace
 from functools import partial
-from pathlib import Path
+from pathlib import Path, PurePosixPath
 
 import numpy as np
 from numpy.typing import NDArray
 
 from bflnode.fl.datasets import LoadOptions, load, split_off_tests
-from bflnode.fl.file_tree import Progress, list_files, read_files, silent
-from bflnode.fl.image_file import decode_image
+from bflnode.fl.file_tree import Progress, silent
+from bflnode.fl.image_file import DecodedImage, check_image, decode_shrunk
+from bflnode.fl.image_folder import MAX_IMAGES
+from bflnode.fl.image_listing import ImageListing, list_images
+from bflnode.fl.image_reader import ImageReader
 from bflnode.fl.manifest import Preprocessing
-from bflnode.fl.samples import DatasetError, LabelledData, Shard, content_digest, input_digests, naming
+from bflnode.fl.samples import EXPLICIT_SPLIT, DatasetError, LabelledData, Shard, content_digest, input_digests, naming
 
 from .cached import embed_images, embed_texts
 from .checkpoint import EncoderError
 from .encoder import Embeddings, Encoder, load_encoder
 from .texts import classes_of, read_texts
 
-THUMBNAIL = (1, 8, 8)
-"""The shape at which a folder's images are held until they are encoded from their files."""
+MAX_HELD_BYTES = 256 * 2**20
+"""Pixels that are held from reading a folder until it is encoded: 1,783 photographs at 224 px, or 87,381 images of 32
+px. Further files are only checked at first, and decoded when they are encoded."""
+
+Pixels = NDArray[np.uint8]
 
 
 @dataclass(frozen=True, slots=True)
@@ -70,9 +76,8 @@ def read_records(kind: str, path: Path | None, options: LoadOptions) -> Records:
     if kind == "table" and path is not None:
         return _text_records(encoder, path, options)
     plain = replace(options, preprocessing=replace(preprocessing, encoder=None), input_shape=None)
-    if kind == "imagefolder" and path is not None:
-        shard = load(kind, path, replace(plain, input_shape=THUMBNAIL))
-        return Records(shard, preprocessing, partial(_embed_files, encoder, path, options))
+    if kind == "imagefolder" and path is not None and path.exists():  # `load` reports a missing path
+        return _file_records(encoder, path, options)
     return _pixel_records(encoder, load(kind, path, plain), preprocessing, options.progress)
 
 
@@ -129,18 +134,69 @@ def _pixel_records(encoder: Encoder, shard: Shard, preprocessing: Preprocessing,
     )
 
 
-def _embed_files(encoder: Encoder, path: Path, options: LoadOptions, digests: Sequence[int]) -> Embeddings:
-    """Decode the files again at full size, in the order in which they are stored: an archive is a stream."""
+def _file_records(encoder: Encoder, path: Path, options: LoadOptions) -> Records:
+    listing = list_images(path, options.class_names, options.labels)
+    if len(listing.entries) > MAX_IMAGES:
+        raise DatasetError(f"{path} has over {MAX_IMAGES} images: use fewer")
+    intensity, held, held_bytes = options.preprocessing.intensity, dict[int, Pixels](), 0
+
+    def decode(content: bytes) -> DecodedImage:
+        if held_bytes < MAX_HELD_BYTES:
+            return decode_shrunk(content, encoder.spec.size, intensity)
+        return check_image(content, intensity)
+
+    reader, paths = ImageReader(listing, None, decode=decode), dict[PurePosixPath, int]()
+    for image in reader.images(options.progress):
+        assert image.pixels is not None, "no image is skipped"
+        digest = paths[image.path] = reader.record_digest(image.path)
+        if image.pixels.size and held_bytes < MAX_HELD_BYTES:
+            held[digest] = image.pixels
+            held_bytes += image.pixels.nbytes
+    images = reader.labelled(dict.fromkeys(paths, np.zeros((1, 1, 1), np.uint8)))
+    with naming(path):
+        if images.test is None:
+            shard = split_off_tests(images.train, options.seed, options.test_share)
+        else:
+            shard = Shard(images.train, images.test, split=EXPLICIT_SPLIT)
+    return Records(
+        replace(shard, unit=images.unit, suggested_intensity=images.suggested_intensity),
+        options.preprocessing,
+        partial(_embed_files, encoder, _Files(listing, paths, held), options),
+    )
+
+
+@dataclass(frozen=True, slots=True)
+class _Files:
+    """A folder or an archive after its first reading: each readable file's digest, and the pixels held by digest."""
+
+    listing: ImageListing
+    digests: Mapping[PurePosixPath, int]
+    held: Mapping[int, Pixels]
+
+
+def _embed_files(encoder: Encoder, files: _Files, options: LoadOptions, digests: Sequence[int]) -> Embeddings:
+    """Encode the held images, then decode the others in the order in which they are stored: an archive is a stream."""
     wanted, rows = set(digests), dict[int, int]()
+    missing = wanted - files.held.keys()
+    entries = [entry for entry in files.listing.entries if files.digests.get(entry.path) in missing]
+    decode = partial(decode_shrunk, side=encoder.spec.size, intensity=options.preprocessing.intensity)
+    reader = ImageReader(replace(files.listing, entries=entries), None, decode=decode)
 
-    def images() -> Iterator[NDArray[np.uint8]]:
-        for file in read_files(path, set(list_files(path)[0]), silent):
-            if (digest := content_digest(file.content)) in wanted and digest not in rows:
+    def images() -> Generator[Pixels, None, None]:
+        for digest, pixels in files.held.items():
+            if digest in wanted:
                 rows[digest] = len(rows)
-                yield decode_image(file.content, None, options.preprocessing.intensity).pixels
+                yield pixels
+        for image in reader.images():
+            assert image.pixels is not None, "no image is skipped"
+            if (digest := reader.record_digest(image.path)) in wanted and digest not in rows:
+                rows[digest] = len(rows)
+                yield image.pixels
         if len(rows) < len(wanted):
-            raise DatasetError(f"{path} changed while it was encoded: run the command again, which resumes")
+            raise DatasetError(
+                f"{files.listing.path} changed while it was encoded: run the command again, which resumes"
+            )
 
-    with warnings.catch_warnings(action="ignore"):  # Pillow warns about odd metadata
-        embeddings = embed_images(encoder, images(), len(wanted), options.progress)
+    with closing(images()) as stream:
+        embeddings = embed_images(encoder, stream, len(wanted), options.progress)
     return embeddings[[rows[digest] for digest in digests]]

@@ -1,11 +1,10 @@
 """Running an encoder: resizing, tokenisation and batching, which training and prediction share."""
 
-from collections.abc import Iterable, Sequence, Sized
-from copy import deepcopy
+from collections.abc import Callable, Iterable, Iterator, Sequence, Sized
 from functools import cached_property
-from itertools import islice
+from itertools import chain, islice
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, TypeVar
 
 import numpy as np
 from numpy.typing import NDArray
@@ -15,6 +14,7 @@ from bflnode.fl.manifest import EncoderSpec
 from bflnode.fl.samples import as_float, printable
 
 from .checkpoint import TOKENIZER, Checkpoint, EncoderError, require_packages
+from .parallel import MAX_WORKERS, run_batches
 from .store import installed_checkpoint
 
 if TYPE_CHECKING:
@@ -24,11 +24,26 @@ if TYPE_CHECKING:
 Embeddings = NDArray[np.float32]
 """(n, 1, 1, dimension). The last bits depend on the machine and on the rest of the batch, so never hash them."""
 
-IMAGE_BATCH = 8
-"""DINOv2 takes a few CPU seconds for it, which is the most that an interruption loses."""
+Record = str | NDArray[Any]
+"""A text, or an image as for `rgb_pixels`."""
 
-TEXT_BATCH = 32
-"""Small enough that texts sorted by length need little padding."""
+Key = TypeVar("Key")
+
+Batch = tuple[list[Key], tuple[NDArray[Any], ...]]
+"""The caller's keys of some records, and the module's inputs for them."""
+
+BATCH_SIZES = {"dinov2": 2, "resnet": 16, "bert": 1024}
+"""Images, or tokens including padding. Each is about 0.3 CPU seconds of work, for which Ctrl-C waits. Larger batches
+are no faster on a CPU."""
+
+GPU_BATCH_FACTOR = 4
+"""A GPU runs one batch at a time, which must be larger to fill it."""
+
+SORTED_TEXTS = 2048
+"""Texts that are sorted by their number of tokens at a time. Their token ids take up to 4 MiB."""
+
+TOKENIZED_TEXTS = 32
+"""Texts per call of the tokenizer, which also holds the tokens that it truncates."""
 
 
 class Encoder:
@@ -91,22 +106,69 @@ class Encoder:
     def encode_images(self, images: Iterable[NDArray[Any]], progress: Progress = silent) -> Embeddings:
         """Encode images of any sizes, as for `rgb_pixels`. An iterator is consumed in batches, without progress."""
         self.require_modality("image")
-        parts, resized = [self._empty(0)], map(self.resize, images)
-        while batch := list(islice(resized, IMAGE_BATCH)):
-            parts.append(self._run(as_float(np.stack(batch))))
+        parts = [self._empty(0)]
+
+        def store(rows: list[int], new: Embeddings) -> None:
+            parts.append(new)
             if isinstance(images, Sized):
-                progress(min((len(parts) - 1) * IMAGE_BATCH, len(images)), len(images))
+                progress(rows[-1] + 1, len(images))
+
+        self.encode_stream(enumerate(images), store)
         return np.concatenate(parts)
 
     def encode_texts(self, texts: Sequence[str], progress: Progress = silent) -> Embeddings:
         """Encode texts in batches of similar length; the result is in the given order."""
         self.require_modality("text")
         embeddings, order = self._empty(len(texts)), sorted(range(len(texts)), key=lambda row: len(texts[row]))
-        for start in range(0, len(order), TEXT_BATCH):
-            rows = order[start : start + TEXT_BATCH]
-            embeddings[rows] = self._run(*self.tokenize([texts[row] for row in rows]))
-            progress(start + len(rows), len(order))
+        done = 0
+
+        def store(rows: list[int], new: Embeddings) -> None:
+            nonlocal done
+            embeddings[rows] = new
+            done += len(rows)
+            progress(done, len(texts))
+
+        self.encode_stream(((row, texts[row]) for row in order), store)
         return embeddings
+
+    def encode_stream(
+        self, records: Iterable[tuple[Key, Record]], store: Callable[[list[Key], Embeddings], None]
+    ) -> None:
+        """Encode records as they arrive, and pass each batch's keys and embeddings to `store` on the calling thread.
+
+        Images keep their order, and texts do not. Without records, the weights are not loaded.
+        """
+        source = iter(records)
+        if not (first := list(islice(source, 1))):
+            return
+        is_on_cpu = next(self._device_module.parameters()).device.type == "cpu"
+        size = BATCH_SIZES[self._checkpoint.family] * (1 if is_on_cpu else GPU_BATCH_FACTOR)
+        batched = self._text_batches if self.spec.modality == "text" else self._image_batches
+        run_batches(
+            lambda batch: self._run(*batch[1]),
+            batched(chain(first, source), size),
+            lambda batch, embeddings: store(batch[0], embeddings),
+            MAX_WORKERS if is_on_cpu else 1,
+        )
+
+    def _image_batches(self, images: Iterator[tuple[Key, Any]], size: int) -> Iterator[Batch[Key]]:
+        resized = ((key, self.resize(image)) for key, image in images)
+        while batch := list(islice(resized, size)):
+            yield [key for key, _ in batch], (as_float(np.stack([pixels for _, pixels in batch])),)
+
+    def _text_batches(self, texts: Iterator[tuple[Key, Any]], max_tokens: int) -> Iterator[Batch[Key]]:
+        """Sort by tokens: batches of texts with equally many characters are still a third padding."""
+        while window := list(islice(texts, SORTED_TEXTS)):
+            tokens: list[NDArray[np.int64]] = []
+            for start in range(0, len(window), TOKENIZED_TEXTS):
+                ids, masks = self.tokenize([text for _, text in window[start : start + TOKENIZED_TEXTS]])
+                tokens += (own[mask == 1] for own, mask in zip(ids, masks, strict=True))
+            order = sorted(range(len(window)), key=lambda row: -len(tokens[row]))
+            while order:
+                width = max(1, len(tokens[order[0]]))
+                count = max(1, max_tokens // width)
+                rows, order = order[:count], order[count:]
+                yield [window[row][0] for row in rows], _padded([tokens[row] for row in rows], width)
 
     def _empty(self, count: int) -> Embeddings:
         return np.empty((count, 1, 1, self.spec.dimension), dtype=np.float32)
@@ -115,8 +177,9 @@ class Encoder:
     def _device_module(self) -> "nn.Module":
         from bflnode.fl.training import choose_device
 
-        device = choose_device("auto")
-        return self.module if device.type == "cpu" else deepcopy(self.module).to(device)
+        from .modules import build_fast_module
+
+        return build_fast_module(self._checkpoint, self.spec).to(choose_device("auto"))
 
     def _run(self, *inputs: NDArray[Any]) -> Embeddings:
         import torch
@@ -128,6 +191,14 @@ class Encoder:
         if not np.isfinite(embeddings).all():
             raise EncoderError(f"encoder {self.spec.name} returns NaN or infinity: use another checkpoint")
         return embeddings
+
+
+def _padded(tokens: Sequence[NDArray[np.int64]], width: int) -> tuple[NDArray[np.int64], NDArray[np.int64]]:
+    """Token ids and attention mask, as `Encoder.tokenize` gives them."""
+    is_token = np.arange(width) < np.array([len(own) for own in tokens])[:, None]
+    ids = np.zeros(is_token.shape, np.int64)
+    ids[is_token] = np.concatenate(tokens)
+    return ids, is_token.astype(np.int64)
 
 
 def load_encoder(spec: EncoderSpec) -> Encoder:

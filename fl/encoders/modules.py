@@ -6,6 +6,7 @@ and run. So only the hyperparameters in `_SETTINGS` are passed on.
 
 from collections.abc import Iterator
 from contextlib import contextmanager
+from itertools import pairwise
 from typing import Any
 
 import torch
@@ -69,6 +70,29 @@ def build_module(checkpoint: Checkpoint, spec: EncoderSpec) -> nn.Module:
         raise EncoderError(f"encoder {spec.name} cannot be loaded ({cause}): use another checkpoint") from error
     module = TextEncoder(backbone, spec) if spec.modality == "text" else ImageEncoder(backbone, spec)
     return module.eval().requires_grad_(False)
+
+
+def build_fast_module(checkpoint: Checkpoint, spec: EncoderSpec) -> nn.Module:
+    """Like `build_module`, with less work for the same embeddings up to rounding. Exports keep the plain module."""
+    module: Any = build_module(checkpoint, spec)
+    if checkpoint.family == "resnet":
+        _fold_batch_norms(module)
+        module.to(memory_format=torch.channels_last)  # as images are; else every batch converts the weights
+    elif checkpoint.family == "dinov2":
+        # Only the class token is read from the last layer. Its MLP output is broadcast to the unused tokens.
+        for layer in module.backbone.encoder.layer[-1:]:
+            layer.mlp.register_forward_pre_hook(lambda _, inputs: inputs[0][:, :1])
+    fast: nn.Module = module
+    return fast
+
+
+def _fold_batch_norms(resnet: nn.Module) -> None:
+    """Merge each batch normalisation into its convolution, which torchvision registers directly before it."""
+    for parent in list(resnet.modules()):
+        for (name, convolution), (norm_name, norm) in pairwise(list(parent.named_children())):
+            if isinstance(convolution, nn.Conv2d) and isinstance(norm, nn.BatchNorm2d):
+                setattr(parent, name, nn.utils.fuse_conv_bn_eval(convolution, norm))
+                setattr(parent, norm_name, nn.Identity())
 
 
 def _scaled(features: Tensor, norm: int) -> Tensor:

@@ -1,7 +1,9 @@
 """Everything that runs an encoder is in one file, so that one test process imports transformers."""
 
+import io
 import json
 import shutil
+import threading
 from dataclasses import replace
 
 import numpy as np
@@ -10,11 +12,12 @@ import tomli_w
 from PIL import Image
 
 from bflnode.fl.datasets import LoadOptions, load
-from bflnode.fl.encoders import Encoder, EncoderError, load_encoder, resolve_encoder
+from bflnode.fl.encoders import Encoder, EncoderError, datasets, load_encoder, resolve_encoder
 from bflnode.fl.encoders.cache import cache_folder, clear_cache
 from bflnode.fl.encoders.cached import embed_images, embed_texts
-from bflnode.fl.encoders.encoder import IMAGE_BATCH
+from bflnode.fl.encoders.parallel import BATCHES_PER_WORKER, MAX_WORKERS, run_batches
 from bflnode.fl.encoders.texts import read_texts
+from bflnode.fl.image_file import UnreadableImage, check_image, decode_image, decode_shrunk
 from bflnode.fl.manifest import Preprocessing
 from bflnode.fl.samples import DatasetError, content_digest
 from bflnode.fl.splitting import all_records
@@ -47,6 +50,16 @@ def batches(monkeypatch):
     return sizes
 
 
+@pytest.fixture
+def two_threads():
+    import torch
+
+    before = torch.get_num_threads()
+    torch.set_num_threads(2)
+    yield torch
+    torch.set_num_threads(before)
+
+
 def written(path, content):
     path.write_text(content)
     return path
@@ -60,6 +73,106 @@ def test_a_texts_embedding_does_not_depend_on_its_batch(text):
     assert np.allclose(embed_texts(encoder, texts), alone, atol=1e-4)
     assert np.allclose(np.linalg.norm(alone, axis=3), 8)
     assert not np.allclose(alone[1], alone[2], atol=0.1)
+
+
+def test_texts_are_batched_by_tokens_and_keep_their_rows(text, two_threads, monkeypatch):
+    monkeypatch.setattr("bflnode.fl.encoders.encoder.SORTED_TEXTS", 80)
+    encoder, masks, run, steps = load_encoder(text.preprocessing.encoder), [], Encoder._run, []
+    texts = [f"{number:03}{filler * 29}" for number in range(48) for filler in (" a", "  ")]
+    expected = encoder.module(*map(two_threads.from_numpy, encoder.tokenize(texts)))
+    monkeypatch.setattr(Encoder, "_run", lambda self, ids, mask: masks.append(mask) or run(self, ids, mask))
+
+    assert np.allclose(encoder.encode_texts(texts), expected, atol=1e-4)
+    assert sorted(mask.shape for mask in masks) == [(16, 34), (20, 5), (30, 34), (30, 34)]
+    masks.clear()
+    assert np.allclose(embed_texts(encoder, texts * 2, lambda *step: steps.append(step))[96:], expected, atol=1e-4)
+    assert (sum(map(len, masks)), steps[-1], sorted(steps)) == (96, (192, 192), steps)
+
+
+def test_an_images_embedding_is_that_of_the_exported_module_alone(image, two_threads):
+    encoder = load_encoder(image.preprocessing.encoder)
+    alone = [encoder.module(two_threads.tensor(encoder.resize(one))[None] / 255) for one in IMAGES]
+
+    assert np.allclose(encoder.encode_images(IMAGES), np.concatenate(alone), atol=1e-4)
+
+
+def test_batches_run_side_by_side_with_a_bounded_queue_and_are_stored_in_order(two_threads):
+    together, taken, stored = threading.Barrier(2, timeout=60), [], []
+
+    def run(_):
+        together.wait()
+        return two_threads.get_num_threads()
+
+    def store(batch, threads):
+        assert len(taken) - len(stored) <= 2 * BATCHES_PER_WORKER
+        stored.append((batch, threads))
+
+    run_batches(run, (taken.append(batch) or batch for batch in range(10)), store, MAX_WORKERS)
+
+    assert stored == [(batch, 1) for batch in range(10)]
+    later = threading.Thread(target=lambda: stored.append(two_threads.get_num_threads()))
+    later.start()
+    later.join()
+    assert stored[-1] == two_threads.get_num_threads() == 2
+
+
+def test_ctrl_c_stores_the_running_batches_and_leaves_no_thread(two_threads):
+    running, stored, before = threading.Barrier(3, timeout=60), [], set(threading.enumerate())
+
+    def batches():
+        yield from (0, 1)
+        running.wait()
+        raise KeyboardInterrupt
+
+    with pytest.raises(KeyboardInterrupt):
+        run_batches(lambda _: running.wait(), batches(), lambda batch, _: stored.append(batch), MAX_WORKERS)
+
+    assert stored == [0, 1]
+    assert set(threading.enumerate()) <= before
+
+
+def test_a_failing_batch_raises_its_error_and_is_not_stored(two_threads):
+    stored = []
+
+    with pytest.raises(ZeroDivisionError):
+        run_batches(lambda batch: 1 / batch, [1, 0], lambda batch, _: stored.append(batch), MAX_WORKERS)
+
+    assert stored == [1]
+
+
+@pytest.mark.parametrize(
+    ("mode", "form", "size"),
+    [("RGB", "JPEG", (90, 50)), ("L", "JPEG", (9, 40)), ("CMYK", "JPEG", (40, 40)), ("RGBA", "PNG", (30, 20))],
+)
+def test_shrinking_while_decoding_changes_no_pixel_and_a_check_finds_damage(image, mode, form, size):
+    encoder, file, turned = load_encoder(image.preprocessing.encoder), io.BytesIO(), Image.Exif()
+    turned[0x0112] = 6
+    Image.frombytes(mode, size, np.random.default_rng(0).bytes(20_000)).save(file, form, exif=turned)
+    content = file.getvalue()
+
+    shrunk, whole = decode_shrunk(content, 16).pixels, decode_image(content, None)
+
+    assert np.array_equal(np.broadcast_to(shrunk, (3, 16, 16)), encoder.resize(whole.pixels))
+    assert check_image(content).remarks == whole.remarks
+    with pytest.raises(UnreadableImage, match="truncated"):
+        check_image(content[:-50])
+
+
+def test_only_files_beyond_the_memory_limit_are_read_again(image, tmp_path, monkeypatch):
+    files = [tmp_path / "images" / "ab"[number // 3] / f"{number}.png" for number in range(6)]
+    for file, pixels in zip(files, IMAGES, strict=False):
+        file.parent.mkdir(parents=True, exist_ok=True)
+        Image.fromarray(pixels.transpose(1, 2, 0)).save(file)
+    monkeypatch.setattr(datasets, "MAX_HELD_BYTES", 2 * IMAGES[0].nbytes)
+    records = datasets.read_records("imagefolder", tmp_path / "images", image)
+    digests = [content_digest(file.read_bytes()) for file in files]
+
+    written(files[1], "changed")
+    expected = load_encoder(image.preprocessing.encoder).encode_images(IMAGES[5::-1])
+    assert np.allclose(records.embed(digests[::-1]), expected, atol=1e-4)
+    written(files[2], "changed")
+    with pytest.raises(DatasetError, match="changed while it was encoded"):
+        records.encode()
 
 
 def test_resnet_equals_torchvisions_pipeline(tmp_path, monkeypatch):
@@ -89,15 +202,15 @@ def test_only_hyperparameters_are_read_and_missing_weights_are_refused(text, tmp
         encode(num_hidden_layers=2)
 
 
-def test_interrupted_encoding_resumes_from_a_private_cache(image, batches):
+def test_interrupted_encoding_resumes_from_a_private_cache(image, batches, two_threads):
     def interrupt(done, _):
-        if done:
+        if done == 2:
             raise KeyboardInterrupt
 
     encoder = load_encoder(image.preprocessing.encoder)
     with pytest.raises(KeyboardInterrupt):
         embed_images(encoder, IMAGES, 20, interrupt)
-    assert batches == [IMAGE_BATCH]
+    assert 1 <= len(batches) <= 2 * BATCHES_PER_WORKER
     resumed = embed_images(encoder, IMAGES, 20)
 
     assert np.array_equal(embed_images(encoder, IMAGES[::-1], 20), resumed[::-1])
@@ -120,8 +233,10 @@ def test_a_damaged_or_foreign_cache_does_not_change_the_result(text, tmp_path, m
     assert "bflnode encoder clear-cache" in caplog.text
 
 
+@pytest.mark.parametrize("held_bytes", [0, datasets.MAX_HELD_BYTES])
 @pytest.mark.parametrize("is_archive", [False, True])
-def test_training_and_prediction_encode_image_files_alike(image, tmp_path, is_archive):
+def test_training_and_prediction_encode_image_files_alike(image, tmp_path, monkeypatch, is_archive, held_bytes):
+    monkeypatch.setattr(datasets, "MAX_HELD_BYTES", held_bytes)
     root = tmp_path / "images"
     for number, pixels in enumerate(IMAGES[:6]):
         (root / "ab"[number % 2]).mkdir(parents=True, exist_ok=True)

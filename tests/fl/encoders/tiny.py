@@ -96,4 +96,7 @@ def _resnet(folder, seed):
     with torch.random.fork_rng(devices=[]):
         torch.manual_seed(seed)
         tensors = resnet18(num_classes=2).state_dict()
+        for name, tensor in tensors.items():
+            if name.endswith(("running_mean", "running_var")):  # by default, batch normalisation changes nothing
+                tensor += torch.rand_like(tensor) / 10
     return {"architecture": "resnet18"}, {name: tensor.numpy() for name, tensor in tensors.items()}

@@ -300,6 +300,18 @@ def duties(
     return tuple(owed)
 
 
+def expected_aggregations(reader: StateReader, account: AccountId) -> tuple[Aggregate, ...]:
+    """The aggregations that an account has to attest to, and whose inputs are all known: it can compute them now."""
+    found = []
+    for current in running_rounds(reader):
+        if current.phase in (Phase.AGGREGATE, Phase.ATTEST) and _is_in_committee(current, account):
+            task = TASKS.get(reader, current.slot.task)
+            assert task is not None, "a learning round has a task"
+            if task.specification.probe_mode is ProbeMode.PUBLIC:
+                found.append(_aggregate_duty(current, task))
+    return tuple(found)
+
+
 def last_settled(reader: StateReader, task: Task) -> int:
     """Number of a task's last settled learning round, 0 before the first."""
     return task.round if SETTLED.get(reader, settled_key(task.id, task.round)) is not None else task.round - 1
@@ -450,7 +462,7 @@ def _vote_duty(current: LearningRound, task: Task, account: AccountId) -> list[D
     return [FetchAndVote(current.slot, task.specification, clients, _offered(current), deadline_ms, task.terms)]
 
 
-def _aggregate_duty(current: LearningRound, task: Task) -> Duty:
+def _aggregate_duty(current: LearningRound, task: Task) -> Aggregate:
     return Aggregate(
         slot=current.slot,
         specification=task.specification,

@@ -101,6 +101,9 @@ class Rules:
     prices_state: bool = False
     """Publishing costs more for each round that the state will archive. Else the price is independent of the rounds."""
 
+    has_compression: bool = False
+    """A task may have its clients send compressed updates. Else they send whole models."""
+
 
 _SECOND = Rules(
     waits_by_heads=True,
@@ -130,6 +133,7 @@ _FOURTH = replace(
     skips_leavers=True,
     refunds_to_pool=True,
     prices_state=True,
+    has_compression=True,
 )
 
 _RULES: Mapping[int, Rules] = MappingProxyType({FIRST_EDITION: Rules(), 2: _SECOND, 3: _THIRD, 4: _FOURTH})

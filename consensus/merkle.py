@@ -19,7 +19,9 @@ MAX_PROOF_HASHES = 64
 
 def leaf_hash(leaf: bytes) -> Hash:
     """Hash of one leaf's bytes."""
-    return Hash(sha256(b"\0" + leaf).digest())
+    digest = sha256(b"\0")
+    digest.update(leaf)  # a blob's chunk is too large to copy for one byte
+    return Hash(digest.digest())
 
 
 def merkle_root(leaves: Sequence[bytes]) -> Hash:

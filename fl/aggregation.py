@@ -17,6 +17,8 @@ CHUNK_ELEMENTS = 64 * 1024
 MAX_TOTAL_WEIGHT = 2**53
 """Up to here a sum of weights is exact in float64; 256 clients on chain have 2**40 samples each at most."""
 
+_LARGEST = np.finfo(np.float32).max
+
 STATISTICS = (".running_mean", ".running_var")
 """How the names of BatchNorm's statistics end."""
 
@@ -55,9 +57,19 @@ def moved(base: Tensors, target: Tensors, factor: float) -> dict[str, Tensor]:
     return {
         name: tensor
         if tensor.dtype != np.float32 or name not in base
-        else rounded(base[name] + factor * (tensor.astype(np.float64) - base[name]))
+        else shifted(base[name], factor, tensor, base[name])
         for name, tensor in target.items()
     }
+
+
+def shifted(start: Tensor, factor: float, end: Tensor, origin: Tensor) -> NDArray[np.float32]:
+    """`start + factor (end - origin)` in float64, `rounded` once."""
+    wide = origin.astype(np.float64)
+    values = end.astype(np.float64)
+    values -= wide
+    values *= factor
+    values += wide if start is origin else start
+    return rounded(values)
 
 
 def statistics_among(names: Iterable[str], declared: Collection[str] | None = None) -> frozenset[str]:
@@ -97,8 +109,9 @@ def by_chunks(models: Sequence[Tensors], combine: Callable[[Sequence[Tensor]], T
 
 def rounded(values: NDArray[np.float64]) -> NDArray[np.float32]:
     """Values as float32; what it can't hold becomes the largest number that it can: models must stay finite."""
-    limit = float(np.finfo(np.float32).max)
-    return np.clip(values, -limit, limit).astype(np.float32)
+    with np.errstate(over="ignore"):
+        result = values.astype(np.float32)
+    return result if np.isfinite(result).all() else np.clip(result, -_LARGEST, _LARGEST)
 
 
 def _float_mean(tensors: Sequence[Tensor], weights: Sequence[int]) -> NDArray[np.float32]:
@@ -109,8 +122,9 @@ def _float_mean(tensors: Sequence[Tensor], weights: Sequence[int]) -> NDArray[np
         chunk = slice(start, start + CHUNK_ELEMENTS)
         accumulated = np.zeros(len(mean[chunk]), dtype=np.float64)
         for tensor, weight in zip(tensors, weights, strict=True):
-            accumulated += tensor[chunk].astype(np.float64) * np.float64(weight)
-        mean[chunk] = (accumulated / total).astype(np.float32)
+            accumulated += tensor[chunk] if weight == 1 else tensor[chunk].astype(np.float64) * np.float64(weight)
+        accumulated /= total
+        mean[chunk] = accumulated
     return mean
 
 

@@ -154,9 +154,7 @@ class Architecture:
         Raises:
             InvalidWeights: a tensor has a NaN or an infinity.
         """
-        from .networks import get_tensors
-
-        return serialize(get_tensors(classifier))
+        return serialize({name: own.numpy(force=True) for name, own in classifier.state_dict(keep_vars=True).items()})
 
 
 @lru_cache(maxsize=64)

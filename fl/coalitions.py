@@ -21,16 +21,17 @@ What a round's coalitions are, and what follows from their losses, is for the ch
 """
 
 from collections import Counter
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Collection, Sequence
 from math import log, sqrt
 
 import numpy as np
 from numpy.typing import NDArray
 
-from .aggregation import CHUNK_ELEMENTS, rounded, statistics_among
+from .aggregation import rounded, statistics_among
 from .architectures import Architecture
+from .parts import elements, spans, specs
 from .samples import LabelledData
-from .weights import Tensor, Tensors, serialize
+from .weights import DType, Tensor, Tensors, serialize
 
 WORST = 2.0
 """What a sample can lose at most, in the loss of guessing, which is the logarithm of the number of classes."""
@@ -63,7 +64,7 @@ class Coalitions:
         """
         self._statistics = statistics_among(sent[0], statistics)
         self._started, self._sent = started, sent
-        self._names = [name for name, tensor in sent[0].items() if tensor.dtype == np.float32]
+        self._names = [spec.name for spec in specs(sent[0]) if spec.dtype is DType.F32]
         self._start = {name: _mean(started, name) for name in self._names}
         self._known = {
             name: _mean(received, name) - _mean(before, name)
@@ -97,7 +98,7 @@ class Coalitions:
         """Of a client's step: its length in weights and in BatchNorm's statistics, its product with the known one."""
         squares, product = [0.0, 0.0], 0.0
         for name in self._names:
-            for chunk in _chunks(self._sent[client][name]):
+            for chunk in spans(self._start[name].size):
                 step = self._step(client, name, chunk)
                 squares[name in self._statistics] += float(step @ step)
                 if name in self._known:
@@ -106,16 +107,16 @@ class Coalitions:
 
     def _step(self, client: int, name: str, chunk: slice) -> NDArray[np.float64]:
         """Part of a client's whole step, flat."""
-        sent, started = self._sent[client][name], self._started[client][name]
-        return sent.reshape(-1)[chunk].astype(np.float64) - started.reshape(-1)[chunk]
+        sent, started = self._sent[client], self._started[client]
+        return elements(sent, name, chunk).astype(np.float64) - elements(started, name, chunk)
 
     def _steps(self, name: str, clients: Sequence[int]) -> NDArray[np.float64]:
         """The sum of some clients' shortened steps."""
-        total = np.zeros(self._sent[0][name].size)
-        for chunk in _chunks(total):
+        total = np.zeros(self._start[name].size)
+        for chunk in spans(total.size):
             for client in clients:
                 total[chunk] += self._shares[client][name in self._statistics] * self._step(client, name, chunk)
-        return total.reshape(self._sent[0][name].shape)
+        return total.reshape(self._start[name].shape)
 
 
 def coalition_loss(architecture: Architecture, coalitions: Coalitions, members: int, data: LabelledData) -> int:
@@ -138,11 +139,6 @@ def _mean(models: Sequence[Tensors], name: str) -> NDArray[np.float64]:
     for key, model in distinct.items():
         total += counts[key] * model[name].astype(np.float64)
     return total / len(models)
-
-
-def _chunks(tensor: Tensor | NDArray[np.float64]) -> Iterator[slice]:
-    """Parts that stay in the processor's cache."""
-    return (slice(start, start + CHUNK_ELEMENTS) for start in range(0, tensor.size, CHUNK_ELEMENTS))
 
 
 def _shortened(lengths: Sequence[tuple[float, float]]) -> list[tuple[float, ...]]:

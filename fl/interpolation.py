@@ -9,7 +9,7 @@ interpolation). Nothing that is sent changes.
 
 import numpy as np
 
-from .aggregation import rounded
+from .aggregation import shifted
 from .weights import Tensor, Tensors
 
 INTERPOLATION = 0.5
@@ -38,8 +38,6 @@ def between(received: Tensors, trained: Tensors, share: float) -> dict[str, Tens
         share: 0 to 1; 0 is what was received.
     """
     return {
-        name: tensor
-        if tensor.dtype != np.float32
-        else rounded(tensor + share * (trained[name].astype(np.float64) - tensor))
+        name: tensor if tensor.dtype != np.float32 else shifted(tensor, share, trained[name], tensor)
         for name, tensor in received.items()
     }

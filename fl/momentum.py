@@ -13,7 +13,7 @@ from collections.abc import Collection
 
 import numpy as np
 
-from .aggregation import rounded, statistics_among
+from .aggregation import shifted, statistics_among
 from .weights import Tensor, Tensors
 
 FULL_ROUNDS = 5
@@ -45,8 +45,6 @@ def looked_ahead(
     """
     kept = statistics_among(received, statistics)
     return {
-        name: tensor
-        if tensor.dtype != np.float32 or name in kept
-        else rounded(tensor + share * (tensor.astype(np.float64) - before[name]))
+        name: tensor if tensor.dtype != np.float32 or name in kept else shifted(tensor, share, tensor, before[name])
         for name, tensor in received.items()
     }

@@ -10,12 +10,17 @@ push beyond the others.
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from math import floor, sqrt
+from typing import TypeAlias
 
 import numpy as np
 from numpy.typing import NDArray
 
 from .aggregation import by_chunks, mean, moved
-from .weights import Tensor, Tensors
+from .parts import elements, spans, specs
+from .weights import DType, Tensor, Tensors
+
+Combine: TypeAlias = Callable[[Sequence[Tensors], Sequence[Tensors]], dict[str, Tensor]]
+"""Combines the same part of several models elementwise, given that part of what each client sent and received."""
 
 RULES = ("mean", "median", "trimmed-mean", "krum", "multi-krum", "norm-clipping")
 
@@ -58,22 +63,26 @@ class RobustRule:
             models: what clients sent, at least one, all with the same names and shapes.
             received: what each of them had received; only norm clipping asks.
         """
+        return self.fitted(models, received)(models, received)
+
+    def fitted(self, models: Sequence[Tensors], received: Sequence[Tensors]) -> Combine:
+        """Decide what depends on whole models, such as Krum's choice; the rest can then be done part by part."""
         hostile = self.count(len(models))
         match self.name:
             case "krum" | "multi-krum" if len(models) < _krum_needs(hostile):
-                return median(models)
+                return lambda sent, _: median(sent)
             case "median":
-                return median(models)
+                return lambda sent, _: median(sent)
             case "trimmed-mean":
-                return trimmed_mean(models, hostile)
+                return lambda sent, _: trimmed_mean(sent, hostile)
             case "krum":
-                return krum(models, hostile)
+                return _krum_choice(models, hostile)
             case "multi-krum":
-                return multi_krum(models, hostile)
+                return _multi_krum_choice(models, hostile)
             case "norm-clipping":
-                return clipped_mean(models, received, self.clip)
+                return _clipping(models, received, self.clip)
             case _:
-                return mean(models, [1] * len(models))
+                return lambda sent, _: mean(sent, [1] * len(sent))
 
     def count(self, models: int) -> int:
         """How many of so many models may be hostile (f): the floor, exact for a share in thousandths."""
@@ -101,8 +110,7 @@ def krum(models: Sequence[Tensors], hostile: int) -> dict[str, Tensor]:
     Raises:
         RobustRuleError: there are fewer than 2f + 3 models.
     """
-    scores = _krum_scores(models, hostile)
-    return {name: tensor.copy() for name, tensor in models[int(np.argmin(scores))].items()}
+    return _krum_choice(models, hostile)(models, ())
 
 
 def multi_krum(models: Sequence[Tensors], hostile: int) -> dict[str, Tensor]:
@@ -111,12 +119,25 @@ def multi_krum(models: Sequence[Tensors], hostile: int) -> dict[str, Tensor]:
     Raises:
         RobustRuleError: there are fewer than 2f + 3 models.
     """
-    order = np.argsort(_krum_scores(models, hostile), kind="stable")[: len(models) - hostile]
-    return mean([models[index] for index in sorted(order.tolist())], [1] * len(order))
+    return _multi_krum_choice(models, hostile)(models, ())
 
 
 def clipped_mean(models: Sequence[Tensors], received: Sequence[Tensors], clip: float) -> dict[str, Tensor]:
     """The mean of steps of bounded norm (Sun et al. 2019, section 3): none is longer than `clip` median steps."""
+    return _clipping(models, received, clip)(models, received)
+
+
+def _krum_choice(models: Sequence[Tensors], hostile: int) -> Combine:
+    best = int(np.argmin(_krum_scores(models, hostile)))
+    return lambda sent, _: {name: tensor.copy() for name, tensor in sent[best].items()}
+
+
+def _multi_krum_choice(models: Sequence[Tensors], hostile: int) -> Combine:
+    best = sorted(np.argsort(_krum_scores(models, hostile), kind="stable")[: len(models) - hostile].tolist())
+    return lambda sent, _: mean([sent[index] for index in best], [1] * len(best))
+
+
+def _clipping(models: Sequence[Tensors], received: Sequence[Tensors], clip: float) -> Combine:
     steps = [sqrt(_squared_difference(model, base)) for model, base in zip(models, received, strict=True)]
     bound = clip * float(np.median(steps))
 
@@ -127,7 +148,7 @@ def clipped_mean(models: Sequence[Tensors], received: Sequence[Tensors], clip: f
         ]
         return mean(clipped, [1] * len(clipped))[""]
 
-    return by_chunks([*models, *({name: base[name] for name in models[0]} for base in received)], combine)
+    return lambda sent, bases: by_chunks([*sent, *({name: base[name] for name in sent[0]} for base in bases)], combine)
 
 
 def _by_coordinate(
@@ -170,11 +191,9 @@ def _squared_difference(first: Tensors, second: Tensors) -> float:
     takes on processors with wider registers, has other last bits.
     """
     total = np.float64(0.0)
-    for name in first:
-        if first[name].dtype != np.float32:
-            continue
-        squares = np.square(first[name].astype(np.float64) - second[name]).reshape(-1)
-        if len(squares):
+    for spec in specs(first):
+        for span in spans(spec.elements) if spec.dtype is DType.F32 else ():
+            squares = np.square(elements(first, spec.name, span).astype(np.float64) - elements(second, spec.name, span))
             squares[0] += total
             total = np.add.accumulate(squares)[-1]
     return float(total)

@@ -9,6 +9,7 @@ from functools import lru_cache
 from typing import Protocol
 
 from .architectures import DENSE, Architecture, UnknownArchitecture, architecture
+from .compression import UpdateFormat, update_format
 from .manifest import ManifestError, RecipeSpec, TaskManifest, is_recipe
 from .roles import TensorRoles, roles_by_name
 from .weights import TensorTable, expected_size
@@ -138,6 +139,11 @@ class RecipeModel:
     def network(self) -> Architecture:
         """There is none: raises `UnknownArchitecture`."""
         raise UnknownArchitecture(f"{self.label} is not a built-in network: only the recipe's own code can run it")
+
+
+def compressed_format(model: TaskModel) -> UpdateFormat:
+    """The layout of a model's compressed updates."""
+    return update_format(model.table, model.roles.statistics)
 
 
 def manifest_bytes(model: TaskModel) -> bytes:

@@ -34,12 +34,12 @@ from .fitting import TrainingError as TrainingError
 from .fitting import cross_entropy as cross_entropy
 from .fitting import fit as fit
 from .inference import INFERENCE_BATCH, finite, logits, repeatable_torch
-from .networks import Classifier, interpolated
+from .networks import Classifier, interpolated, load_classifier
 from .own_model import own_model
 from .prior import WithPrior, with_prior
 from .samples import Inputs, LabelledData, Shard, as_float
 from .stacked import Stack, dense_parameters
-from .weights import InvalidWeights, parse, serialize
+from .weights import InvalidWeights, Tensor, Tensors, parse, serialize
 
 _log = logging.getLogger(__name__)
 
@@ -102,17 +102,36 @@ def train(
         InvalidWeights: the base isn't canonical weights of the architecture.
         TrainingError: the data doesn't fit the architecture, there is no such device, or training diverged.
     """
+    start, other = parse(base, architecture.table), None if before is None else parse(before, architecture.table)
+    return train_tensors(
+        architecture, start, shard, config, on_progress, before=other, has_prior=has_prior, share=share
+    )
+
+
+def train_tensors(
+    architecture: Architecture,
+    base: Tensors,
+    shard: Shard,
+    config: TrainingConfig,
+    on_progress: ProgressCallback | None = None,
+    *,
+    before: Tensors | None = None,
+    has_prior: bool = False,
+    share: float = 1.0,
+) -> TrainingResult:
+    """`train` for models that are parsed already."""
     started = perf_counter()
     refuse_unfit_data(architecture, shard.train)
     with repeatable_torch(config.threads):
         device = choose_device(config.device)
-        prior = shard.train if has_prior else None
-        module = predicting(architecture, trainable(architecture, base), prior).to(device)
+
+        def loaded(tensors: Tensors) -> Classifier | WithPrior:
+            plain = load_classifier(architecture, clipped(tensors))
+            return (with_prior(plain, shard.train.histogram()) if has_prior else plain).to(device)
+
+        module = loaded(base)
         classifier = module.classifier if isinstance(module, WithPrior) else module
-        if before is None:
-            received = measure(module, shard.test)
-        else:
-            received = measure(predicting(architecture, trainable(architecture, before), prior).to(device), shard.test)
+        received = measure(module if before is None else loaded(before), shard.test)
         start = module if share == 1 else copy.deepcopy(module)
         losses = learn(module, shard.train, config, on_progress)
         post = measure(interpolated(start, module, share), shard.test)
@@ -140,15 +159,17 @@ def trainable(architecture: Architecture, model: bytes) -> bytes:
     Raises:
         InvalidWeights: the bytes aren't canonical weights of the architecture.
     """
-    tensors = parse(model, architecture.table)
-    return serialize(
-        {
-            name: tensor
-            if tensor.dtype != np.float32
-            else np.clip(tensor, -LARGEST_RECEIVED, LARGEST_RECEIVED).astype(np.float32)
-            for name, tensor in tensors.items()
-        }
-    )
+    return serialize(clipped(parse(model, architecture.table)))
+
+
+def clipped(tensors: Tensors) -> dict[str, Tensor]:
+    """Finite tensors with their floats clipped to `LARGEST_RECEIVED`; those that are within it are not copied."""
+    return {
+        name: tensor
+        if tensor.dtype != np.float32 or max(tensor.max(initial=0), -tensor.min(initial=0)) <= LARGEST_RECEIVED
+        else np.clip(tensor, -LARGEST_RECEIVED, LARGEST_RECEIVED).astype(np.float32)
+        for name, tensor in tensors.items()
+    }
 
 
 def evaluate(

@@ -15,10 +15,11 @@ import numpy as np
 from numpy.typing import NDArray
 
 from .aggregation import CHUNK_ELEMENTS
+from .parts import elements, spans, specs
 from .prototypes import CORRELATION_SCALE, CorrelationMatrix, matrix_of_covariances
 from .roles import TensorRoles, roles_by_name
 from .rules import AggregationRule
-from .weights import Tensors
+from .weights import DType, Tensors
 
 CONSTANT_SPREAD = 1e-3
 """Spread of a client's steps relative to their size below which they are constant; of honest ones it is about 1.
@@ -49,22 +50,21 @@ def update_correlations(
     clients = len(sent)
     sums: NDArray[np.float64] = np.zeros(clients)
     products: NDArray[np.float64] = np.zeros((clients, clients))
-    elements = 0
+    size = 0
     roles = roles_by_name(sent[0]) if roles is None else roles
-    learned = [name for name, first in sent[0].items() if first.dtype == np.float32 and name not in roles.statistics]
-    for name in [name for name in learned if name not in roles.class_rows] or learned:
-        for start in range(0, sent[0][name].size, CHUNK_ELEMENTS):
-            chunk = slice(start, start + CHUNK_ELEMENTS)
-            steps = np.stack(
-                [
-                    own[name].reshape(-1)[chunk].astype(np.float64) - base[name].reshape(-1)[chunk]
-                    for own, base in zip(sent, received, strict=True)
-                ]
-            )
+    floats = [spec for spec in specs(sent[0]) if spec.dtype is DType.F32 and spec.name not in roles.statistics]
+    compared = [spec for spec in floats if spec.name not in roles.class_rows] or floats
+    buffer = np.empty(clients * min(CHUNK_ELEMENTS, max((spec.elements for spec in compared), default=0)))
+    for spec in compared:
+        for span in spans(spec.elements):
+            steps = buffer[: clients * (span.stop - span.start)].reshape(clients, -1)
+            for step, own, base in zip(steps, sent, received, strict=True):
+                step[:] = elements(own, spec.name, span)
+                np.subtract(step, elements(base, spec.name, span), out=step)
             sums += steps.sum(axis=1)
             products += steps @ steps.T
-            elements += steps.shape[1]
-    covariances = products - np.outer(sums, sums) / elements
+            size += steps.shape[1]
+    covariances = products - np.outer(sums, sums) / size
     variances, constant = np.diagonal(covariances), CONSTANT_SPREAD**2 * np.diagonal(products)
     shares = np.clip((variances - constant) / np.where(constant > 0, constant, 1.0), 0.0, 1.0)
     faded = covariances * np.outer(shares, shares)

@@ -14,12 +14,12 @@ copy would not be noticed, and an honest aggregation would be attested as bad.
 """
 
 import json
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from enum import Enum
 from functools import cached_property, lru_cache
 from math import prod
-from typing import Any, TypeAlias
+from typing import Any, Protocol, TypeAlias
 
 import numpy as np
 from numpy.typing import NDArray
@@ -47,6 +47,17 @@ MAX_DIMENSIONS = 8
 
 MAX_FILE_SIZE = 2**31
 """2 GiB: larger files can't be held in memory a dozen at a time, and sizes stay below 2**53."""
+
+_CHECKED_BYTES = 2**19
+"""Floats are checked in pieces of this size, which fit into the processor's cache."""
+
+
+class Sliceable(Protocol):
+    """Bytes that can be read by range, and so need not be in memory."""
+
+    def __len__(self) -> int: ...
+
+    def __getitem__(self, span: slice, /) -> bytes | memoryview: ...
 
 
 class DType(Enum):
@@ -133,6 +144,11 @@ class TensorTable:
         return sum(spec.elements for spec in self.tensors)
 
     @cached_property
+    def positions(self) -> Mapping[str, int]:
+        """The index of each tensor, by name."""
+        return {spec.name: index for index, spec in enumerate(self.tensors)}
+
+    @cached_property
     def layout(self) -> "Layout":
         """Of the bytes of such tensors."""
         prefix, places = _prefix(self), []
@@ -190,11 +206,11 @@ def serialize(tensors: Tensors) -> bytes:
     ordered = sorted(tensors.items())
     table = _table_of_kinds(tuple((name, tensor.dtype, tensor.shape) for name, tensor in ordered))
     parts = [
-        tensor.astype(dtype, order="C", copy=False).tobytes()
+        np.ascontiguousarray(tensor, dtype).reshape(-1).view(np.uint8).data
         for (_, tensor), (dtype, _, _) in zip(ordered, table.layout.places, strict=True)
     ]
     data = b"".join([table.layout.prefix, *parts])
-    _refuse_not_finite(data, table)
+    _refuse_not_finite(memoryview(data), table)
     return data
 
 
@@ -211,19 +227,30 @@ def parse(data: bytes | memoryview, table: TensorTable) -> dict[str, Tensor]:
     Raises:
         InvalidWeights: with the rule that is broken.
     """
+    readable = memoryview(data).toreadonly()
+    check_weights(readable, table)
+    return {
+        spec.name: np.frombuffer(readable, dtype, elements, offset).reshape(spec.shape)
+        for spec, (dtype, elements, offset) in zip(table.tensors, table.layout.places, strict=True)
+    }
+
+
+def check_weights(data: Sliceable, table: TensorTable) -> None:
+    """Refuse what `parse` refuses, reading a small piece at a time."""
     layout = table.layout
     if len(data) != layout.size_bytes:
         raise InvalidWeights(
             WeightsFault.WRONG_SIZE, f"{len(data)} bytes, the architecture's weights have {layout.size_bytes}"
         )
-    if data[: len(layout.prefix)] != layout.prefix:
-        _explain_header(data, table)
+    if bytes(data[: len(layout.prefix)]) != layout.prefix:
+        _explain_header(data[: SIZE_PREFIX + MAX_HEADER_SIZE], table)
     _refuse_not_finite(data, table)
-    readable = memoryview(data).toreadonly()
-    return {
-        spec.name: np.frombuffer(readable, dtype, elements, offset).reshape(spec.shape)
-        for spec, (dtype, elements, offset) in zip(table.tensors, layout.places, strict=True)
-    }
+
+
+def floats_between(data: Sliceable, start: int, end: int) -> Iterator[NDArray[np.float32]]:
+    """The float32 values in a range of bytes, in small pieces."""
+    for offset in range(start, end, _CHECKED_BYTES):
+        yield np.frombuffer(data[offset : min(end, offset + _CHECKED_BYTES)], _NUMPY_TYPES[DType.F32])
 
 
 def read_table(data: bytes | memoryview) -> TensorTable:
@@ -284,12 +311,16 @@ def _dtype_of(name: str, wanted: np.dtype[Any]) -> DType:
     raise ValueError(f"tensor {name} is {wanted}, weights are float32 or int64")
 
 
-def _refuse_not_finite(data: bytes | memoryview, table: TensorTable) -> None:
+def _refuse_not_finite(data: Sliceable, table: TensorTable) -> None:
     """Refuse a NaN or an infinity in a table's floats; what has none even if integers are read as floats has none."""
-    if np.isfinite(np.frombuffer(data, _NUMPY_TYPES[DType.F32], offset=len(table.layout.prefix))).all():
+
+    def is_finite(start: int, end: int) -> bool:
+        return all(np.isfinite(piece).all() for piece in floats_between(data, start, end))
+
+    if is_finite(len(table.layout.prefix), len(data)):
         return
-    for spec, (dtype, elements, offset) in zip(table.tensors, table.layout.places, strict=True):
-        if spec.dtype is DType.F32 and not np.isfinite(np.frombuffer(data, dtype, elements, offset)).all():
+    for spec, (_, _, offset) in zip(table.tensors, table.layout.places, strict=True):
+        if spec.dtype is DType.F32 and not is_finite(offset, offset + spec.size_bytes):
             raise InvalidWeights(WeightsFault.NOT_FINITE, f"tensor {spec.name} has a NaN or an infinity")
 
 

@@ -21,9 +21,11 @@ import time
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
-from errno import ENOENT
+from errno import ENOENT, EXDEV
+from functools import lru_cache
 from pathlib import Path
 from threading import Lock
+from typing import TypeAlias
 
 from bflnode.consensus.blob import CHUNK_BYTES, BlobHasher, BlobManifest, manifest_of
 from bflnode.consensus.rejection import Rejection
@@ -41,8 +43,15 @@ PARTIAL_KEPT_S = 7 * 24 * 3600
 MANIFESTS_KEPT = 256
 """Manifests that are remembered, so that serving a chunk doesn't hash the whole file: 7 KB each for a 45 MB model."""
 
+FRESH_S = 600.0
+"""For this long after hashing, an unchanged file is served without hashing each chunk again for each peer. Peers check
+what they receive; the sender's check only spares it their penalty for a file that has decayed on the disk."""
+
 NOTHING = BlobHasher().manifest().id
 """The blob without bytes."""
+
+Version: TypeAlias = tuple[int, int, int] | None
+"""Inode, size and modification time of a file; None if it is missing."""
 
 COPY_BYTES = 1024 * 1024
 """Piece in which files are hashed and copied: large enough that calls cost nothing."""
@@ -55,6 +64,22 @@ class StoredBlob:
     id: BlobId
     size_bytes: int
     written_ms: int
+
+
+@dataclass(frozen=True, slots=True)
+class StagedBlob:
+    """A finished file outside the store, which has been hashed and no longer changes."""
+
+    id: BlobId
+    manifest: BlobManifest
+    path: Path
+
+
+@dataclass(frozen=True, slots=True)
+class _Hashed:
+    manifest: BlobManifest
+    version: Version
+    hashed_s: float
 
 
 @dataclass(frozen=True, slots=True)
@@ -134,7 +159,7 @@ class BlobStore:
         # What counted for the quota when somebody looked, and what was stored since. What went since, or was stored by
         # another process, is seen when room is wanted.
         self._used_bytes = math.inf
-        self._manifests: dict[BlobId, BlobManifest] = {}
+        self._manifests: dict[BlobId, _Hashed] = {}
         self._lock = Lock()
         with disk_errors(root, "opening the blob store"):
             for name in (PARTIAL, TEMPORARY, CORRUPT):
@@ -176,6 +201,28 @@ class BlobStore:
                 path.unlink()
         return blob
 
+    def adopt(self, staged: StagedBlob) -> BlobId:
+        """Move a file into the store, durably. It is only renamed, unless it is on another file system.
+
+        Raises:
+            QuotaError: there is no room for it.
+            StorageError: the disk is full or at fault.
+        """
+        target = self._file(staged.id)
+        with disk_errors(self.root, "storing a blob"):
+            _sync(staged.path)
+            try:
+                with self._storing:
+                    self._require_room(staged.id, staged.manifest.size - (_size(target) or 0))
+                    _publish(staged.path, target)
+            except OSError as error:
+                if error.errno != EXDEV:
+                    raise
+                return self.put_file(staged.path, move=True)
+            staged.path.unlink(missing_ok=True)  # renaming a hard link onto its own file leaves it
+        self._remember(staged.id, staged.manifest)
+        return staged.id
+
     def has(self, blob: BlobId) -> bool:
         """Whether the blob is here; an empty file is one that a power cut emptied before it was on the disk."""
         size_bytes = _size(self._file(blob))
@@ -204,8 +251,15 @@ class BlobStore:
         self._check(blob, [data])
         return data
 
+    @contextmanager
+    def opened(self, blob: BlobId) -> Iterator["FileBytes"]:
+        """The bytes of a blob, to be read by range; checked and raising as `path`."""
+        path = self.path(blob)
+        with self._reading(blob), path.open("rb", buffering=0) as file:
+            yield FileBytes(file.fileno(), os.fstat(file.fileno()).st_size)
+
     def path(self, blob: BlobId) -> Path:
-        """The file of a blob, for readers in other processes; checked on its first use since opening.
+        """The file of a blob, for readers in other processes; checked on its first use since opening or a change.
 
         Raises:
             MissingError: it isn't here; a CorruptBlobError if it was found corrupt and has been moved aside.
@@ -221,30 +275,38 @@ class BlobStore:
             MissingError: it isn't here; a CorruptBlobError if it was found corrupt and has been moved aside.
             StorageError: the disk is at fault.
         """
-        with self._lock:
-            manifest = self._manifests.get(blob)
-        if manifest is not None and self.has(blob):
-            return manifest
+        if (known := self._known(blob)) is not None:
+            return known.manifest
         with self._reading(blob):
             file = self._file(blob).open("rb")
         with file:
             return self._check(blob, iter(lambda: file.read(COPY_BYTES), b""))
 
-    def read_chunk(self, blob: BlobId, index: int) -> bytes:
-        """One chunk of a blob, checked.
+    def read_chunk(self, blob: BlobId, index: int, *, trusts_fresh: bool = False) -> bytes:
+        """One chunk of a blob, checked; with `trusts_fresh` only if the blob was hashed over `FRESH_S` ago.
 
         Raises:
             MissingError: the blob isn't here; a CorruptBlobError if it was found corrupt and has been moved aside.
             Rejection: LIMIT, the blob has no such chunk.
             StorageError: the disk is at fault.
         """
-        manifest = self.manifest(blob)
+        with self._lock:
+            remembered = self._manifests.get(blob)
+        manifest = self.manifest(blob) if remembered is None else remembered.manifest
         with self._reading(blob):
             descriptor = os.open(self._file(blob), os.O_RDONLY | os.O_CLOEXEC)
             try:
                 chunk = os.pread(descriptor, CHUNK_BYTES, max(0, index) * CHUNK_BYTES)
             finally:
                 os.close(descriptor)
+        if (
+            trusts_fresh
+            and chunk
+            and index >= 0
+            and (known := self._known(blob))
+            and time.monotonic() < known.hashed_s + FRESH_S
+        ):
+            return chunk
         try:
             manifest.verify_chunk(index, chunk)
         except Rejection as rejection:
@@ -252,6 +314,14 @@ class BlobStore:
                 raise
             raise self._move_aside(blob) from rejection
         return chunk
+
+    def is_cached(self, blob: BlobId, index: int) -> bool:
+        """Whether `read_chunk` can be expected to neither hash the blob nor wait for the disk."""
+        if (known := self._known(blob)) is not None and 0 <= index < len(known.manifest.chunks):
+            last = index * CHUNK_BYTES + known.manifest.chunk_size(index) - 1
+            with suppress(OSError), self._file(blob).open("rb", buffering=0) as file:
+                return os.preadv(file.fileno(), [bytearray(1)], last, os.RWF_NOWAIT) == 1
+        return False
 
     def begin_download(self, blob: BlobId, manifest: BlobManifest) -> "Download":
         """Start or resume fetching a blob; chunks that an earlier attempt left in `partial/` are kept if they are good.
@@ -271,7 +341,7 @@ class BlobStore:
                 os.ftruncate(descriptor, manifest.size)
             finally:
                 os.close(descriptor)
-        return Download(blob, manifest, partial, self._file(blob), present)
+        return Download(blob, manifest, partial, self._file(blob), present, self._remember)
 
     def list(self) -> tuple[BlobId, ...]:
         """Ids of all blobs that are here, ascending."""
@@ -337,8 +407,7 @@ class BlobStore:
         self.shortage = None
 
     def _file(self, blob: BlobId) -> Path:
-        name = blob.hex()
-        return self.root / name[:2] / name
+        return _file_of(self.root, blob)
 
     def _write(self, pieces: Iterable[bytes], *, is_durable: bool = True) -> BlobId:
         hasher = BlobHasher()
@@ -396,7 +465,7 @@ class BlobStore:
         with self._lock:
             known = self._manifests.pop(blob, None)
         with self._reading(blob):  # another thread may have moved it
-            is_cut_off = _first_hole(path) < (known.size if known else path.stat().st_size)
+            is_cut_off = _first_hole(path) < (known.manifest.size if known else path.stat().st_size)
             aside = self.root / (PARTIAL if is_cut_off else CORRUPT) / blob.hex()
             path.replace(aside)
         remedy = "It counts as missing; fetch it again"
@@ -406,10 +475,17 @@ class BlobStore:
         return CorruptBlobError(path, cause, remedy)
 
     def _remember(self, blob: BlobId, manifest: BlobManifest) -> None:
+        version = _version(self._file(blob))
         with self._lock:
             if len(self._manifests) >= MANIFESTS_KEPT:
                 del self._manifests[next(iter(self._manifests))]
-            self._manifests[blob] = manifest
+            self._manifests[blob] = _Hashed(manifest, version, time.monotonic())
+
+    def _known(self, blob: BlobId) -> _Hashed | None:
+        """The manifest of a blob whose file has not changed since it was hashed."""
+        with self._lock:
+            known = self._manifests.get(blob)
+        return known if known and known.version and known.version == _version(self._file(blob)) else None
 
     @contextmanager
     def _reading(self, blob: BlobId) -> Iterator[None]:
@@ -440,6 +516,7 @@ class Download:
     _partial: Path
     _target: Path
     _present: set[int] = field(repr=False)
+    _on_finished: Callable[[BlobId, BlobManifest], None] = field(default=lambda _blob, _manifest: None, repr=False)
 
     def missing(self) -> tuple[int, ...]:
         """Indexes of the chunks that are still to be written, ascending."""
@@ -472,14 +549,66 @@ class Download:
         assert not self.missing(), f"chunks {self.missing()} of {self.blob.hex()} are missing"
         with disk_errors(self._partial, "finishing a download"):
             if is_durable:
-                descriptor = os.open(self._partial, os.O_RDONLY | os.O_CLOEXEC)
-                try:
-                    before(Operation.BLOB_FSYNC)
-                    os.fsync(descriptor)
-                    after(Operation.BLOB_FSYNC)
-                finally:
-                    os.close(descriptor)
+                _sync(self._partial)
             _publish(self._partial, self._target, is_durable=is_durable)
+        self._on_finished(self.blob, self.manifest)
+
+
+@dataclass(frozen=True, slots=True)
+class FileBytes:
+    """An open file that can be sliced. Unlike with a memory map, a failing disk raises instead of killing."""
+
+    _descriptor: int
+    _size_bytes: int
+
+    def __len__(self) -> int:
+        return self._size_bytes
+
+    def __getitem__(self, span: slice, /) -> bytes:
+        start, end, _ = span.indices(self._size_bytes)
+        return os.pread(self._descriptor, max(0, end - start), start)
+
+
+def stage(paths: Iterable[Path]) -> tuple[StagedBlob, ...]:
+    """Hash finished files for `BlobStore.adopt`; hard links to one file are read once.
+
+    Raises:
+        Rejection: TOO_LARGE.
+        StorageError: a file can't be read.
+    """
+    manifests: dict[Version, BlobManifest] = {}
+    staged = []
+    for path in paths:
+        version = _version(path)
+        if version not in manifests:
+            manifests[version] = manifest_of(_pieces(path))
+        staged.append(StagedBlob(manifests[version].id, manifests[version], path))
+    return tuple(staged)
+
+
+@lru_cache(maxsize=4 * MANIFESTS_KEPT)
+def _file_of(root: Path, blob: BlobId) -> Path:
+    """Cached, because serving one chunk asks several times, and building a path takes longer than a system call."""
+    name = blob.hex()
+    return root / name[:2] / name
+
+
+def _version(path: Path) -> Version:
+    try:
+        status = path.stat()
+    except OSError:
+        return None
+    return status.st_ino, status.st_size, status.st_mtime_ns
+
+
+def _sync(path: Path) -> None:
+    descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
+    try:
+        before(Operation.BLOB_FSYNC)
+        os.fsync(descriptor)
+        after(Operation.BLOB_FSYNC)
+    finally:
+        os.close(descriptor)
 
 
 def _size(path: Path) -> int | None:

@@ -9,6 +9,7 @@ from dataclasses import dataclass, replace
 from enum import IntEnum
 from typing import Annotated
 
+from bflnode.consensus.blob import MAX_BLOB_BYTES
 from bflnode.consensus.edition import Rules
 from bflnode.consensus.hashing import tagged_hash
 from bflnode.consensus.records import Record
@@ -91,6 +92,15 @@ class Pay(IntEnum):
     """By reputation at the end of each round, and by what models were worth at the end of the task."""
 
 
+class Compression(IntEnum):
+    """The format of the file that a client reveals."""
+
+    NONE = 0
+    """Its whole model."""
+    INT8 = 1
+    """8-bit differences from its base model."""
+
+
 @dataclass(frozen=True, slots=True)
 class Terms(Record):
     """What makes a task a contract."""
@@ -136,6 +146,9 @@ class Terms(Record):
     one level above `encoding.MAX_DEPTH`."""
     waits_for_all: bool = False
     """Whether COMMIT and REVEAL wait for every client until their deadline, however fast the others are."""
+    compression: Compression = Compression.NONE
+    compressed_bytes: Annotated[int, Between(0, MAX_BLOB_BYTES)] = 0
+    """The exact size of a compressed update; 0 without compression."""
 
     @property
     def is_of_tables(self) -> bool:
@@ -190,6 +203,8 @@ def unsupported_term(terms: Terms | None, rules: Rules) -> str:
         "manifest": rules.has_manifests,
         "sums": rules.has_sums,
         "waits_for_all": rules.skips_leavers,
+        "compression": rules.has_compression,
+        "compressed_bytes": rules.has_compression,
     }
     unknown = (name for name, is_known in supported.items() if not is_known)
     return next((name for name in unknown if terms and getattr(terms, name) != getattr(BFLN_TERMS, name)), "")
@@ -215,9 +230,16 @@ def is_analysis(terms: Terms | None) -> bool:
     return terms is not None and terms.sums is not None and terms.sums.is_analysis
 
 
+def compresses(terms: Terms | None) -> bool:
+    """Whether a task's clients send compressed updates."""
+    return terms is not None and terms.compression is not Compression.NONE
+
+
 def update_bytes(specification: TaskSpecification, terms: Terms | None) -> int:
-    """The size of what a client reveals: its model or its vector."""
-    return specification.model_bytes if terms is None or terms.sums is None else terms.sums.update_bytes
+    """The size of what a client reveals: its model, its compressed update or its vector."""
+    if terms is None:
+        return specification.model_bytes
+    return (terms.compressed_bytes or specification.model_bytes) if terms.sums is None else terms.sums.update_bytes
 
 
 def is_valued_by_recipe(specification: TaskSpecification, terms: Terms | None) -> bool:
@@ -275,6 +297,9 @@ def contract_faults(specification: TaskSpecification, terms: Terms) -> Iterator[
         if size > MAX_LOSSES_BYTES:
             fault = f"the losses of {rounds} rounds may take {size} bytes, more than {MAX_LOSSES_BYTES}"
             yield FieldFault("terms.valued_rounds", fault, "evaluate fewer rounds, or allow fewer clients")
+    if compresses(terms) != (terms.compressed_bytes > 0):
+        fault = f"is {terms.compressed_bytes} with the compression {terms.compression.name.lower()}"
+        yield FieldFault("terms.compressed_bytes", fault, "give the size of a compressed update, and otherwise 0")
     if terms.sums is not None:
         yield from _sum_faults(specification, terms, terms.sums)
 
@@ -287,6 +312,7 @@ def _sum_faults(specification: TaskSpecification, terms: Terms, sums: SumTerms) 
         "specification.combination": (specification.combination is not Combination.MEAN, "mean"),
         "specification.similarity": (specification.similarity is not Similarity.UPDATES, "updates"),
         "terms.election": (terms.election is Election.CACC, "stake or race"),
+        "terms.compression": (compresses(terms), "none"),
         "terms.pay": (sums.is_masked and terms.pay is Pay.SHAPLEY, "bfln"),
     }
     for field, (is_set, instead) in needs_single_updates.items():

@@ -1,18 +1,22 @@
 """FedAvg as a sum, so that any model can be aggregated securely: each site sends its weighted update."""
 
+from collections.abc import Callable
 from dataclasses import dataclass
+from functools import cached_property
+from itertools import accumulate
 
 import numpy as np
 
 from bflnode.fl.aggregation import rounded
+from bflnode.fl.parts import Part, part_of
 from bflnode.fl.task_model import TaskModel
-from bflnode.fl.weights import DType, Tensor, Tensors
+from bflnode.fl.weights import Tensor, Tensors
 
 from .engine import RoundResult, RoundStart
 from .ring import Total, Vector
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True)
 class MeanOfUpdates:
     """Moves the global model by `server_step` times the weighted mean update; statistics and counters by the mean."""
 
@@ -33,14 +37,26 @@ class MeanOfUpdates:
 
     def advance(self, start: RoundStart, total: Total) -> RoundResult:
         """The next global model."""
+        whole = dict.fromkeys(spec.name for spec in self.model.table.tensors)
+        return RoundResult(self.advance_part(start.model, whole, total.values.__getitem__, total.sites))
+
+    def advance_part(self, model: Tensors, part: Part, summed: Callable[[slice], Vector], sites: int) -> Tensors:
+        """A part of the next global model; `summed` gives a range of the sum of the sites' vectors."""
         tensors: dict[str, Tensor] = {}
-        statistics, offset = self.model.roles.statistics, 0
-        for spec in self.model.table.tensors:
-            base, mean = start.model[spec.name].ravel(), total.values[offset : offset + spec.elements] / total.sites
-            offset += spec.elements
-            if spec.dtype is DType.I64:
-                tensors[spec.name] = (base.astype(np.int64) + np.rint(mean).astype(np.int64)).reshape(spec.shape)
+        statistics = self.model.roles.statistics
+        for name, base in part_of(model, part).items():
+            offset = self._offsets[name] + (part[name] or slice(0, 0)).start
+            mean = summed(slice(offset, offset + base.size)).reshape(base.shape) / sites
+            if base.dtype == np.int64:
+                tensors[name] = np.asarray(base.astype(np.int64) + np.rint(mean).astype(np.int64))
             else:
-                step = 1.0 if spec.name in statistics else self.server_step
-                tensors[spec.name] = rounded(base.astype(np.float64) + step * mean).reshape(spec.shape)
-        return RoundResult(tensors)
+                step = 1.0 if name in statistics else self.server_step
+                tensors[name] = rounded(np.asarray(base.astype(np.float64) + step * mean))
+        return tensors
+
+    @cached_property
+    def _offsets(self) -> dict[str, int]:
+        """Where each tensor begins in a vector."""
+        specs = self.model.table.tensors
+        starts = accumulate((spec.elements for spec in specs), initial=0)
+        return {spec.name: start for spec, start in zip(specs, starts, strict=False)}

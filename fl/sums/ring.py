@@ -5,7 +5,7 @@
 The last word is a check: it sums to 0 unless a vector or a mask was wrong.
 """
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from typing import TypeAlias
 
@@ -73,13 +73,35 @@ def total(vectors: Iterable[bytes | memoryview], length: int) -> Total:
     Raises:
         SpoiltSumError: a vector has the wrong size, the check word is not 0, or a value is out of range.
     """
-    words, sites = np.zeros(length + TRAILER_WORDS, "<u8"), 0
+    words, sites = _summed(vectors, length, slice(0, length + TRAILER_WORDS))
+    return Total(words[:length] / GRID, sites, _noise_variance(words[length:]))
+
+
+def check_total(vectors: Sequence[bytes | memoryview], length: int) -> None:
+    """The checks of `total` that `partial_total` leaves out."""
+    _noise_variance(_summed(vectors, length, slice(length, length + TRAILER_WORDS))[0])
+
+
+def partial_total(vectors: Sequence[bytes | memoryview], length: int, span: slice) -> Vector:
+    """A range of the values of `total`, for vectors that are too large to sum in memory; raises as `total`."""
+    return _summed(vectors, length, span)[0] / GRID
+
+
+def _summed(vectors: Iterable[bytes | memoryview], length: int, span: slice) -> tuple[NDArray[np.int64], int]:
+    """The signed sum of a range of words, and the number of vectors."""
+    words, sites = np.zeros(span.stop - span.start, "<u8"), 0
     for vector in vectors:
-        if len(vector) != words.nbytes:
-            raise SpoiltSumError(f"a vector has {len(vector)} bytes instead of {words.nbytes}")
-        words += np.frombuffer(vector, "<u8")
+        if len(vector) != size_bytes(length):
+            raise SpoiltSumError(f"a vector has {len(vector)} bytes instead of {size_bytes(length)}")
+        words += np.frombuffer(vector, "<u8")[span]
         sites += 1
     signed, bound = words.view("<i8"), sites * int(GRID * LIMIT)
-    if signed[-1] != 0 or signed[length] < 0 or int(signed.max()) > bound or int(signed.min()) < -bound:
+    if int(signed.max(initial=0)) > bound or int(signed.min(initial=0)) < -bound:
         raise SpoiltSumError("the sum fails its check")
-    return Total(signed[:length] / GRID, sites, float(signed[length]) / GRID)
+    return signed, sites
+
+
+def _noise_variance(trailer: NDArray[np.int64]) -> float:
+    if trailer[-1] != 0 or trailer[0] < 0:
+        raise SpoiltSumError("the sum fails its check")
+    return float(trailer[0]) / GRID

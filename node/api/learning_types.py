@@ -604,6 +604,8 @@ class Memory(TypedDict):
 
     path: str
     share: float
+    base_path: NotRequired[str]
+    """Where `path` is a compressed update: the file of its base model."""
 
 
 class Model(TypedDict):
@@ -633,6 +635,8 @@ class Model(TypedDict):
     size_bytes: int | None
     round: int
     """The learning round that produced it; 0 for the initial model."""
+    base_path: NotRequired[str | None]
+    """Only where the file is a client's compressed update: the file of its base model, or None if it isn't there."""
 
 
 class Result(Model):

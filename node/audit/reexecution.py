@@ -158,6 +158,7 @@ class RoundAudit(_Audit):
 
     settled: SettledRound
     aggregation: Aggregation
+    is_compressed: bool = field(default=False, kw_only=True)
 
     def run(self) -> tuple[BlobId, ...]:
         """Check what can be checked; returns the blobs that it takes and that aren't here.
@@ -170,7 +171,9 @@ class RoundAudit(_Audit):
         assert len(needed) == len(models), "an included client has revealed its model"
         paths, missing = self._find(needed)
         missing += self._find([] if self.manifest == NO_BLOB else [self.manifest])[1]
-        bases = [client.base for client in self._clients()] if needs_bases(self.specification) else []
+        bases = (
+            [client.base for client in self._clients()] if self.is_compressed or needs_bases(self.specification) else []
+        )
         base_paths, missing_bases = self._find(bases)
         if not missing and not missing_bases:
             self._check_outputs(paths, base_paths)
@@ -211,11 +214,10 @@ class RoundAudit(_Audit):
         if not probe_paths:
             return UpdateMatrixJob(chosen, paths, base_paths, self._manifest_content())
         if self.specification.probe_mode is ProbeMode.PUBLIC:
-            return MatrixJob(
-                chosen, paths, PublicProbe(probe_paths[0], self.settled.probe_seed, self.specification.psi)
-            )
+            probe = PublicProbe(probe_paths[0], self.settled.probe_seed, self.specification.psi)
+            return MatrixJob(chosen, paths, probe, base_paths)
         self._check_published(Path(probe_paths[0]))
-        return MatrixJob(chosen, paths, ProbeSamples(probe_paths[0], self.specification.psi))
+        return MatrixJob(chosen, paths, ProbeSamples(probe_paths[0], self.specification.psi), base_paths)
 
     def _check_matrix(self, paths: tuple[str, ...], base_paths: tuple[str, ...], probe_paths: tuple[str, ...]) -> None:
         """Level 3: every similarity that rounding doesn't decide within the tolerance."""

@@ -14,7 +14,7 @@ from typing import cast
 
 from bflnode.consensus.block import Block, BlockCommit, Header
 from bflnode.consensus.economy.tables import VALUATIONS, Stage
-from bflnode.consensus.economy.terms import LOSS_BYTES, manifest_id
+from bflnode.consensus.economy.terms import LOSS_BYTES, compresses, manifest_id
 from bflnode.consensus.economy.valuation import valued_rounds
 from bflnode.consensus.finality import verify_final
 from bflnode.consensus.keys import account_text
@@ -282,7 +282,7 @@ class _Walk:
                     continue
                 task = self._task(settled.slot.task)
                 subject = (height, task.specification, blobs, settled, settled.aggregation)
-                audit = RoundAudit(*subject, manifest=manifest_id(task.terms))
+                audit = RoundAudit(*subject, manifest=manifest_id(task.terms), is_compressed=compresses(task.terms))
                 if task.terms is not None and task.terms.sums is not None:
                     audit = SumAudit(*subject, task.terms)
                 self._rounds_of(settled.slot.task).missing[settled.slot.number] = audit.run()

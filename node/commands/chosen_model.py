@@ -74,7 +74,29 @@ def find_model(home: "Home", **choice: Any) -> "learning_types.Model":
     path_of(found)
     if found.get("is_initial"):  # nodes of version 0.1 don't say
         click.echo(f"? task {printable(found['task_name'])} {UNTRAINED}", err=True)
-    return found
+    return _decoded(found) if "base_path" in found else found
+
+
+def _decoded(found: "learning_types.Model") -> "learning_types.Model":
+    """The model that a compressed update stands for, in a file that lasts as long as the command."""
+    from tempfile import TemporaryDirectory
+
+    from bflnode.node.data.model_files import content_id, task_model_of
+    from bflnode.node.workers.job_files import model_bytes, read_models
+
+    if (base_path := found["base_path"]) is None:
+        raise CommandError(
+            f"the {found['origin']} is a compressed update, and its base model is not on this disk: choose a later "
+            "round, or ask a validator"
+        )
+    model = task_model_of(found)
+    try:
+        content = bytes(model_bytes(read_models([path_of(found)], model, [base_path])[0][0], model))
+        path = Path(click.get_current_context().with_resource(TemporaryDirectory()), "model.safetensors")
+        path.write_bytes(content)
+    except (OSError, ValueError) as error:
+        raise CommandError(f"cannot decode the {found['origin']}: {error}") from error
+    return {**found, "id": content_id(content), "path": str(path), "size_bytes": len(content)}
 
 
 def ask_peers(reader: "Reader", found: "learning_types.Model") -> None:

@@ -16,6 +16,7 @@ from bflnode.fl.sums.task import ANALYSES
 from bflnode.node.api.errors import InspectionError, RpcError
 from bflnode.node.api.learning_types import ENDED, OPEN
 from bflnode.node.config.home import Home, expanded
+from bflnode.node.config.settings import Storage
 from bflnode.node.data.model_files import description_of, with_description
 from bflnode.node.formatting import tokens_text
 from bflnode.node.privacy.guarantee import privacy_text
@@ -23,6 +24,7 @@ from bflnode.node.queries.reader import Reader
 from bflnode.node.tasks.builder import manifest_setting, unsupported_setting, with_default_participants
 from bflnode.node.tasks.notes import method_text, participation_notes, publishing_notes, task_notes, visibility_text
 from bflnode.node.tasks.publish import Draft, draft, waiting_text
+from bflnode.node.tasks.sizing import footprint
 from bflnode.node.tasks.task_file import TaskSettings
 
 from .models import copy_model
@@ -125,8 +127,8 @@ def _notes(reader: Reader, order: Draft) -> Iterator[str]:
             yield f"Warning: the network has {members} accounts. If more than {sites} have data, raise participants."
 
 
-def plan_for(reader: Reader, order: Draft) -> Plan:
-    """The cost, conditions and warnings of publishing a task now."""
+def plan_for(reader: Reader, order: Draft, keep_rounds: int = Storage().keep_rounds) -> Plan:
+    """The cost, conditions and warnings of publishing a task now; disk use is predicted for `keep_rounds`."""
     specification, terms = order.body.specification, order.body.terms
     found = reader.publishing(architecture=specification.architecture, class_names=",".join(terms.class_names))
     escrow = specification.rounds * specification.reward
@@ -136,6 +138,7 @@ def plan_for(reader: Reader, order: Draft) -> Plan:
     accounts = [one["account"] for one in found["candidates"]] if terms.epsilon_milli else []
     manifest = order.model.manifest
     files = task_files(specification, terms)
+    needs = footprint(specification, terms, specification.clients_start, keep_rounds)
     plan: Plan = {
         "name": specification.name,
         "architecture": specification.architecture,
@@ -153,6 +156,9 @@ def plan_for(reader: Reader, order: Draft) -> Plan:
         "balance": reader.account()["balance"],
         "participants": [specification.clients_min, specification.clients_start, specification.clients_max],
         "files_bytes": sum(map(len, order.files)),
+        "download_bytes": needs.download_bytes,
+        "disk_bytes": needs.disk_bytes + sum(map(len, order.files[1:])),
+        "kept_rounds": needs.kept_rounds,
         "edition": edition,
         "privacy": privacy_text(terms_in_force(terms, rules_of(edition)), specification.clients_max),
         "waiting": waiting_text(order.body, rules_of(edition)),

@@ -72,6 +72,11 @@ class Plan(learning_types.Publishing):
     visibility: NotRequired[str]
     """What members see of a participant's updates."""
     waiting: NotRequired[str]
+    download_bytes: NotRequired[int]
+    """What a validator downloads in a learning round with the expected participants."""
+    disk_bytes: NotRequired[int]
+    """The most that the task's models take on a validator's disk, which then has those of `kept_rounds`."""
+    kept_rounds: NotRequired[int]
     model_label: NotRequired[str]
     notes: NotRequired[list[str]]
     """Warnings about the task's kind of model."""
@@ -103,6 +108,7 @@ def render_plan(plan: Plan) -> None:
             ("participants", f"{expected} expected, minimum {fewest}, maximum {most}"),
             *([("", plan["waiting"])] if "waiting" in plan else []),
             ("files", f"{size_text(plan['files_bytes'])}, for {plan['validators']} validators to fetch"),
+            *_footprint_facts(plan),
             ("candidates", _candidates(plan["candidates"])),
             *(
                 (f"  {short(account)}", f"has committed epsilon {spent['agreed_epsilon']:.3g} to other tasks")
@@ -126,6 +132,16 @@ def unprotected_text(plan: Plan) -> str:
     """The warning that a task's files are outside the privacy guarantee."""
     files = " and ".join(plan["unprotected_files"])
     return f"Members get the task's {files} without noise, outside any privacy guarantee."
+
+
+def _footprint_facts(plan: Plan) -> list[tuple[str, object]]:
+    if "disk_bytes" not in plan:
+        return []
+    kept = f"the models of {plan['kept_rounds']} rounds (storage.keep_rounds)"
+    return [
+        ("traffic", f"a validator downloads up to {size_text(plan['download_bytes'])} per learning round"),
+        ("disk", f"up to {size_text(plan['disk_bytes'])} at a validator, for {kept}"),
+    ]
 
 
 def _part(plan: Plan, amount: int) -> str:
@@ -189,6 +205,8 @@ def render_task(answer: learning_types.Task) -> None:
 def _method_facts(answer: learning_types.Task) -> list[tuple[str, object]]:
     is_gradient = answer.get("method", "gradient") == "gradient"
     found: list[tuple[str, object]] = [("method", "gradient steps" if is_gradient else answer["rule"])]
+    if (compression := (answer["terms"] or {}).get("compression", "none")) != "none" and answer["terms"]:
+        found.append(("compression", f"{compression}, {size_text(answer['terms']['compressed_bytes'])} per update"))
     if not answer.get("secure_aggregation") or answer["terms"] is None:
         return [*found, ("secure aggregation", "no: members can read each client's update")]
     sums = answer["terms"]["sums"]

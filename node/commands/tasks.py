@@ -158,6 +158,7 @@ def task_publish(
 
     If the file names a recipe's folder, this command runs that code to build the initial model, also with --dry-run.
     """
+    from bflnode.node.config.settings import load_configuration
     from bflnode.node.tasks.task_file import read_order
 
     from .task_plan import draft_for_chain, duplicate_warning, equal_open_task, plan_for
@@ -168,7 +169,7 @@ def task_publish(
         raise click.UsageError("--json cannot prompt for confirmation: give --yes, or --dry-run.")
     order = draft_for_chain(read_order(file), file.parent, home, dry_run, for_recipe)
     with reading(home) as reader:
-        plan = plan_for(reader, order)
+        plan = plan_for(reader, order, load_configuration(home).storage.keep_rounds)
         is_resumed = is_unconfirmed(home, reader.status()["chain_id"], order.body)
         if not is_resumed and (equal := equal_open_task(reader, order.body)):
             plan["notes"].append(duplicate_warning(equal))

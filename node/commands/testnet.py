@@ -88,6 +88,7 @@ def _names(name: str | None) -> tuple[str, ...]:
 @click.option("--compose", is_flag=True, help="Also write a compose.yml that runs each node in a container.")
 def init(output: Path, compose: bool, **values: Any) -> None:
     """Create the genesis, and a home with data for each node."""
+    from bflnode.consensus.economy.terms import compresses
     from bflnode.node.privacy.guarantee import founding_privacy_text
     from bflnode.node.tasks.notes import method_text, privacy_note, visibility_text
     from bflnode.node.testnets.compose import write_compose_file
@@ -107,6 +108,7 @@ def init(output: Path, compose: bool, **values: Any) -> None:
     click.echo(f"made {output}: {len(made.nodes)} nodes ({made.nodes[0]} to {made.nodes[-1]}), chain {genesis.name}")
     terms = genesis.tasks[0].terms
     method = method_text(terms) if terms and terms.sums else f"{rule_text(task)}, clusters {task.clusters}"
+    method += ", compressed updates" if compresses(terms) else ""
     click.echo(f"  task {task.name}: {task.rounds} rounds, {model.label}, {method}")
     if terms and terms.sums:
         click.echo(f"  visibility: {visibility_text(terms)}")

@@ -169,6 +169,7 @@ def _task_options(max_nodes: int) -> list[click.Option]:
         _setting("seed", "Random seed for the data partition and the initial weights.", maximum=2**31 - 1),
         _setting("min_participants", minimum, minimum=0, maximum=max_nodes),
         _setting("wait_for_all", "Wait for slow nodes until the deadline of each round."),
+        _setting("compression", "int8: nodes send 8-bit updates, a quarter of the model's size."),
     ]
 
 

@@ -6,15 +6,23 @@ Not to accept is to refuse. What a person chooses to judge is said in `tasks.pol
 import trio
 
 from bflnode.consensus.duties import AcceptTask
-from bflnode.consensus.economy.terms import INITIAL_MODEL, NO_BLOB, Terms, is_valued_by_recipe, manifest_id, task_files
+from bflnode.consensus.economy.terms import (
+    INITIAL_MODEL,
+    NO_BLOB,
+    Terms,
+    compresses,
+    is_valued_by_recipe,
+    manifest_id,
+    task_files,
+)
 from bflnode.consensus.rejection import Rejection
 from bflnode.consensus.specification import Rule, Similarity, TaskSpecification
 from bflnode.consensus.transaction import TaskAccept
 from bflnode.consensus.types import BlobId
 from bflnode.fl.architectures import Architecture
 from bflnode.fl.prototypes import SampleLimits, parse_samples
-from bflnode.fl.task_model import TaskModel, task_model
-from bflnode.fl.weights import parse
+from bflnode.fl.task_model import TaskModel, compressed_format, task_model
+from bflnode.fl.weights import check_weights
 from bflnode.node.data.datasets import MAX_SAMPLE_FILES_BYTES
 from bflnode.storage.blob_store import BlobStore
 
@@ -91,6 +99,8 @@ def check_model(specification: TaskSpecification, terms: Terms | None, model: Ta
         return
     if manifest_id(terms) != NO_BLOB and terms.class_names not in ((), model.manifest.class_names):
         raise ValueError("its manifest and its terms name different classes")
+    if compresses(terms) and terms.compressed_bytes != (size := compressed_format(model).size_bytes):
+        raise ValueError(f"its compressed updates have {size} bytes, but its terms say {terms.compressed_bytes}")
     unsupported = {
         "prototypes": specification.similarity is Similarity.PROTOTYPES or specification.probe_set != NO_BLOB,
         "prior-rows": specification.rule is Rule.PRIOR_ROWS,
@@ -114,7 +124,8 @@ def check_files(blobs: BlobStore, specification: TaskSpecification, model: Archi
         InvalidWeights: one of them is not what it should be.
         StorageError: one of them isn't here, or the disk is at fault.
     """
-    parse(blobs.get(specification.initial_model), model.table)
+    with blobs.opened(specification.initial_model) as data:
+        check_weights(data, model.table)
     if specification.probe_set != NO_BLOB:
         network = model if isinstance(model, Architecture) else model.network
         parse_samples(blobs.get(specification.probe_set), SampleLimits(network.input_shape, model.classes))

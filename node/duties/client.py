@@ -11,24 +11,27 @@ from pathlib import Path
 import trio
 
 from bflnode.consensus.duties import Register, RevealModel, Train
+from bflnode.consensus.economy.terms import compresses
 from bflnode.consensus.hashing import tagged_hash
 from bflnode.consensus.rejection import Rejection
 from bflnode.consensus.task import MAX_ATTEMPTS, PERMILLE, SettledClient, TaskSpecification
 from bflnode.consensus.transaction import Commit, Reveal, Slot, TaskRegister, model_commitment
 from bflnode.consensus.types import BlobId, Hash
 from bflnode.fl.architectures import UnknownArchitecture
-from bflnode.fl.interpolation import INTERPOLATION, MEMORY, share_of_training
+from bflnode.fl.interpolation import INTERPOLATION, share_of_training
 from bflnode.fl.momentum import share_of_last_round
 from bflnode.fl.privacy import noise_of
 from bflnode.fl.task_model import manifest_bytes
 from bflnode.node.data.datasets import recipe_input
+from bflnode.node.privacy.context import TaskView
 from bflnode.node.privacy.enrolment import register_by_node, registered_dataset
 from bflnode.node.privacy.gate import Plan
 from bflnode.node.privacy.guarantee import epsilon_asked
+from bflnode.node.privacy.held import HeldFiles
 from bflnode.node.state.journal import RoundEntry
 from bflnode.node.state.privacy_ledger import Event
-from bflnode.node.workers.aggregation_jobs import has_prior
-from bflnode.node.workers.worker_protocol import LookAhead, Memory, Noise, TrainJob
+from bflnode.node.workers.aggregation_jobs import has_prior, stored_memory
+from bflnode.node.workers.worker_protocol import CompressJob, LookAhead, Memory, Noise, TrainJob
 from bflnode.storage.errors import MissingError, QuotaError
 
 from .context import Tools, Work
@@ -149,11 +152,39 @@ class ClientWork(Work):
         output = self._tools.scratch_file("trained", duty.slot)
         plan, measured = await self._run_training(duty, last, output)
         _, task = self._task(duty.slot.task, duty.specification, duty.terms)
-        model = await self._release(task, plan, output)
+        if compresses(duty.terms):
+            model = await self._release_compressed(duty, task, plan, output)
+        else:
+            model = await self._release(task, plan, output)
         self._tools.journal.update(
             duty.slot, base=duty.base.hex(), model=model.hex(), exposure=plan.entry.cost, **measured
         )
         return model
+
+    async def _release_compressed(self, duty: Train, task: TaskView, plan: Plan, trained: Path) -> BlobId:
+        """Compress a model that already has its noise, and release the update.
+
+        The rounding error goes into the next round's update. It is kept only once the gate has charged this model:
+        otherwise a model that the gate refused would leak through it.
+        """
+        tools, slot, held = self._tools, duty.slot, HeldFiles(self._gate.store.home)
+        output, pending = tools.scratch_file("update", slot), held.path(slot.task, slot.number, "pending-residual")
+        job = CompressJob(
+            duty.specification.architecture,
+            trained_path=str(trained),
+            base_path=str(await self._path(duty.base)),
+            output_path=str(output),
+            residual_path=str(held.path(slot.task, slot.number, "residual")),
+            next_residual_path=str(pending),
+            manifest=manifest_bytes(await fetch_task_model(tools, duty.specification, duty.terms)),
+        )
+        try:
+            await tools.trainer.run(job)
+        finally:
+            held.delete(trained)
+        update = await self._release(task, plan, output)
+        await trio.to_thread.run_sync(held.move, pending, held.path(slot.task, slot.number + 1, "residual"))
+        return update
 
     async def _plan(self, duty: Train) -> Plan:
         """The gate's plan for a round: its dataset, its noise and its ledger entry."""
@@ -175,7 +206,7 @@ class ClientWork(Work):
         job = replace(job, ahead=ahead, noise=plan.noise)
         if plan.noise is None and has_prior(duty.specification):
             share = share_of_training(INTERPOLATION, slot.number)
-            job = replace(job, has_prior=True, memory=await self._memory(last), share=share)
+            job = replace(job, has_prior=True, memory=await self._memory(duty, last), share=share)
         job = await self._with_model(job, duty, plan.entry.dataset)
         result = await tools.trainer.run(job)
         before, after = dict(result.received_metrics), dict(result.post_metrics)
@@ -220,12 +251,9 @@ class ClientWork(Work):
             return None
         return LookAhead(str(path), share_of_last_round(momentum, duty.slot.number))
 
-    async def _memory(self, last: SettledClient | None) -> Memory | None:
+    async def _memory(self, duty: Train, last: SettledClient | None) -> Memory | None:
         """What is predicted with before training, beside what was received; nothing is fetched for a measurement."""
-        revealed = None if last is None else last.revealed
-        if revealed is None or not self._tools.blobs.has(revealed.model):
-            return None
-        return Memory(str(await self._path(revealed.model)), MEMORY)
+        return await trio.to_thread.run_sync(stored_memory, self._tools.blobs, last, duty.terms)
 
     async def reveal(self, duty: RevealModel) -> Reveal:
         """Open the own commitment.

@@ -1,14 +1,15 @@
 """What the duties of learning rounds are done with, and what all of them need: own data, salts, and files of blobs."""
 
+import re
 from collections.abc import Callable
 from dataclasses import dataclass, replace
 from functools import partial
+from math import inf
 from pathlib import Path
 from typing import TypeVar
 
 import trio
 
-from bflnode.consensus.blob import manifest_of
 from bflnode.consensus.economy.terms import Terms
 from bflnode.consensus.keys import AccountKey
 from bflnode.consensus.task import TaskSpecification
@@ -27,15 +28,14 @@ from bflnode.node.privacy.store import DatasetStore
 from bflnode.node.state.journal import Journal
 from bflnode.node.sync.exchange import Exchange
 from bflnode.node.workers.trainer import JobRunner
-from bflnode.storage.blob_store import BlobStore
+from bflnode.storage.blob_store import BlobStore, stage
 from bflnode.storage.errors import disk_errors, from_os_error
 
 from .errors import DatasetUnusableError
 
 Seen = TypeVar("Seen")
 
-READ_BYTES = 2**20
-"""Bytes of a file that are hashed at once."""
+_SCRATCH_NAME = re.compile(r"\w+-(?P<task>[0-9a-f]{32})-(?P<number>\d+)-\d+\.safetensors.*")
 
 
 @dataclass(frozen=True, slots=True)
@@ -64,6 +64,15 @@ class Tools:
     def scratch_file(self, purpose: str, slot: Slot) -> Path:
         """A path for a job's output that no other task or attempt uses."""
         return self.scratch / f"{purpose}-{slot.task.hex()[:32]}-{slot.number}-{slot.attempt}.safetensors"
+
+    def discard_scratch(self, context: Context) -> None:
+        """Delete what cancelled jobs have left. The last round keeps its files, since a job may outlive it."""
+        first_kept = {task.key[:32]: task.round - 1 if task.is_open else inf for task in context.tasks}
+        with disk_errors(self.scratch, "removing unfinished files"):
+            for path in self.scratch.glob("*.safetensors*"):
+                found = _SCRATCH_NAME.fullmatch(path.name)
+                if found and int(found["number"]) < first_kept.get(found["task"], 0):
+                    path.unlink(missing_ok=True)
 
     def open_gate(self) -> Gate:
         """The gate. Where the journal is in no home, the ledger is kept in the journal's folder."""
@@ -117,12 +126,11 @@ class Work:
 
         def release() -> BlobId:
             try:
-                with disk_errors(path, "reading a result"), path.open("rb") as file:
-                    blob = manifest_of(iter(partial(file.read, READ_BYTES), b"")).id
+                (staged,) = stage([path])
                 # New noise is always charged, even if it happens to give the same bytes.
-                if plan.noise is not None or not self._gate.is_released(context, task, blob):
-                    self._gate.release(context, task, replace(plan.entry, blob=blob.hex()))
-                return self._tools.blobs.put_file(path, move=True)
+                if plan.noise is not None or not self._gate.is_released(context, task, staged.id):
+                    self._gate.release(context, task, replace(plan.entry, blob=staged.id.hex()))
+                return self._tools.blobs.adopt(staged)
             finally:
                 path.unlink(missing_ok=True)
 
@@ -131,7 +139,3 @@ class Work:
     async def _path(self, blob: BlobId) -> Path:
         """The file of a blob; the first time it is read and checked, which takes a while for large ones."""
         return await trio.to_thread.run_sync(self._tools.blobs.path, blob)
-
-    async def _keep(self, path: Path) -> BlobId:
-        """Move a finished file into the blob store."""
-        return await trio.to_thread.run_sync(partial(self._tools.blobs.put_file, path, move=True))

@@ -233,6 +233,7 @@ class DutyRunner:
                 changed = self._chain.changed
                 owed = self._owed()
                 self._retire(owed)
+                self._work.precomputations.follow(self._chain.tree, nursery, may_start=not self.is_far_behind())
                 if self.is_far_behind():
                     with trio.move_on_after(LOOK_AGAIN_S):
                         await changed.wait()
@@ -309,7 +310,7 @@ class DutyRunner:
         return None
 
     async def _discard_held_files(self) -> None:
-        """Delete keys and unreleased updates whenever a learning round or a task ends."""
+        """Delete keys, unreleased updates and scratch files whenever a learning round or a task ends."""
         done = None
         while True:
             changed, rounds = self._chain.changed, [(task.id, task.round) for task in open_tasks(self._chain.tree)]
@@ -477,6 +478,7 @@ class DutyRunner:
     async def _train(self, duty: Train) -> bodies.Commit:
         if earlier := self._earlier_training(duty):
             await earlier.ended.wait()  # the handler then finds its result
+        await self._work.precomputations.wait_for_outputs(duty.slot.task)
         task = TASKS.get(self._chain.tree, duty.slot.task)
         assert task is not None, "a learning round has a task"
         has_recipe = is_recipe(duty.specification.architecture)

@@ -16,19 +16,18 @@ from bflnode.consensus.economy.sum_terms import Method
 from bflnode.consensus.economy.terms import NO_BLOB, is_analysis, sums_of
 from bflnode.consensus.economy.turns import task_index
 from bflnode.consensus.tables import PARTICIPANTS, SETTLED, all_tasks, participant_key, settled_key
-from bflnode.consensus.task import SettledRound, Task, TaskStatus
+from bflnode.consensus.task import SettledClient, SettledRound, Task, TaskStatus
 from bflnode.consensus.types import BlobId, Hash
 from bflnode.fl.comparison import Score
-from bflnode.fl.interpolation import MEMORY
 from bflnode.fl.metrics import Metrics
 from bflnode.fl.samples import DatasetError
 from bflnode.fl.tables.schema import MAX_BYTES as MAX_SCHEMA_BYTES
 from bflnode.node.data.datasets import summary
 from bflnode.node.privacy.guarantee import epsilon_asked
 from bflnode.node.state.chain import Chain
-from bflnode.node.workers.aggregation_jobs import has_prior
+from bflnode.node.workers.aggregation_jobs import has_prior, stored_memory
 from bflnode.node.workers.trainer import JobError, Trainer, TrainerError
-from bflnode.node.workers.worker_protocol import CompareJob, CompareResult, Memory
+from bflnode.node.workers.worker_protocol import CompareJob, CompareResult
 
 from .context import Tools
 from .failures import error_line, is_disk_failure
@@ -144,14 +143,13 @@ class Scorer:
         settled = SETTLED.get(self._chain.tree, settled_key(task.id, number))
         return settled if settled and self._tools.journal.entry(settled.slot).comparison is None else None
 
-    def _remembered(self, task: Task) -> BlobId | None:
-        """The node's last trained model, if its predictions average with that."""
+    def _remembered(self, task: Task) -> SettledClient | None:
+        """The node's part in the last round, if its predictions average with the model that it trained there."""
         if epsilon_asked(task.terms) or sums_of(task.terms) or not has_prior(task.specification):
             return None
-        part = last_part(self._chain.tree, task, self._tools.key.account)
-        return part.revealed.model if part and part.revealed and self._tools.blobs.has(part.revealed.model) else None
+        return last_part(self._chain.tree, task, self._tools.key.account)
 
-    def _job(self, task: Task, remembered: BlobId | None) -> tuple[CompareJob, bool]:
+    def _job(self, task: Task, remembered: SettledClient | None) -> tuple[CompareJob, bool]:
         """A task's job without its model, and whether earlier rounds are evaluated too. Reads files."""
         specification, binding = task.specification, self._gate.ledger.binding(task.id.hex())
         path = self._gate.store.path(binding.dataset) if binding and binding.dataset else self._tools.shard
@@ -167,7 +165,7 @@ class Scorer:
             is_fitted=is_private,
             is_personalised=is_newton or is_private or has_prior(specification),
             has_baseline=self._background is not None,
-            memory=None if remembered is None else Memory(str(self._tools.blobs.path(remembered)), MEMORY),
+            memory=stored_memory(self._tools.blobs, remembered, task.terms),
             test_set_path=str(test_set) if has_test_set else None,
         )
         return job, is_newton and path.stat().st_size < LARGE_DATASET_BYTES

@@ -75,7 +75,8 @@ class SumClientWork(ClientWork):
         await self._tools.exchange.announce(await trio.to_thread.run_sync(self._tools.blobs.put, data))
 
     async def discard_finished(self) -> None:
-        """Delete the held files of rounds that are over."""
+        """Delete the held files and the scratch files of rounds that are over."""
+        await trio.to_thread.run_sync(self._tools.discard_scratch, self._tools.context())
         if self._masking.held.folder.is_dir():
             async with self._held_lock:
                 await trio.to_thread.run_sync(self._masking.held.discard_finished, self._tools.context())

@@ -10,7 +10,7 @@ from bflnode.consensus.transaction import SumAggregate, SumOutcome
 from bflnode.consensus.types import BlobId
 from bflnode.fl.sums.ring import TRAILER_WORDS, SpoiltSumError, total
 from bflnode.node.workers.worker_protocol import SumJob
-from bflnode.storage.blob_store import BlobStore
+from bflnode.storage.blob_store import BlobStore, stage
 
 from .context import Tools
 from .models import fetch_sum_round
@@ -38,8 +38,8 @@ async def aggregate_sum(tools: Tools, duty: Aggregate | AttestTo, paths: tuple[s
     outcome = SumOutcome(result.outcome)
 
     def keep() -> tuple[BlobId, ...]:
-        state = tools.blobs.put_file(state_path, move=True) if result.has_state else NO_BLOB
-        return sum_outputs(tools.blobs.put_file(model_path, move=True), state)
+        state = tools.blobs.adopt(*stage([state_path])) if result.has_state else NO_BLOB
+        return sum_outputs(tools.blobs.adopt(*stage([model_path])), state)
 
     outputs = sum_outputs(base, duty.state) if outcome is SumOutcome.SPOILT else await trio.to_thread.run_sync(keep)
     return SumAggregate(slot, b"", outputs, None, outcome)

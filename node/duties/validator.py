@@ -1,7 +1,9 @@
 """How a validator does its duties in a learning round: it fetches the models, aggregates them, judges aggregations."""
 
 import logging
+from collections.abc import Callable, Hashable
 from contextlib import suppress
+from typing import TypeAlias
 
 import trio
 
@@ -9,7 +11,7 @@ from bflnode.consensus.bitmaps import bitmap
 from bflnode.consensus.clustering import cluster, matrix_from_triangle
 from bflnode.consensus.duties import Aggregate, AttestTo, FetchAndVote, OfferedModel, PostProbe
 from bflnode.consensus.economy.sum_terms import SumTerms
-from bflnode.consensus.economy.terms import is_masked, sums_of, update_bytes
+from bflnode.consensus.economy.terms import compresses, is_masked, sums_of, update_bytes
 from bflnode.consensus.rejection import Rejection
 from bflnode.consensus.task import Aggregation, ProbeMode, TaskSpecification
 from bflnode.consensus.transaction import (
@@ -25,9 +27,10 @@ from bflnode.consensus.transaction import (
 )
 from bflnode.consensus.types import BlobId
 from bflnode.fl.architectures import UnknownArchitecture
+from bflnode.fl.compression import UpdateFormat
 from bflnode.fl.sums.ring import SpoiltSumError
-from bflnode.fl.task_model import TaskModel, manifest_bytes
-from bflnode.fl.weights import InvalidWeights, parse
+from bflnode.fl.task_model import TaskModel, compressed_format, manifest_bytes
+from bflnode.fl.weights import InvalidWeights, Sliceable, TensorTable, WeightsFault, check_weights
 from bflnode.node.p2p.messages import MAX_BUNDLED_BYTES
 from bflnode.node.privacy.enrolment import registered_dataset, usable_datasets
 from bflnode.node.privacy.gate import Plan
@@ -48,14 +51,19 @@ from bflnode.node.workers.worker_protocol import (
     UnsettledJob,
     UpdateMatrixJob,
 )
+from bflnode.storage.blob_store import StagedBlob, stage
 from bflnode.storage.errors import MissingError, QuotaError
 
 from .context import Tools, Work
 from .errors import CannotFulfilError
 from .models import fetch_task_model
+from .precomputation import Computed, Precomputations
 from .sum_validator import aggregate_sum, check_vector
 
 _log = logging.getLogger(__name__)
+
+Format: TypeAlias = TensorTable | UpdateFormat | SumTerms
+"""What clients reveal: whole models, compressed updates or vectors."""
 
 CUT_OFF = 0.6
 """Share of the time left to the deadline of AVAILABLE after which a member votes with what it has."""
@@ -87,7 +95,8 @@ class ValidatorWork(Work):
         super().__init__(tools)
         self._aggregated: AggregateBody | None = None
         self._aggregated_in_s = 0.0
-        self._sound: dict[tuple[BlobId, bytes], None] = {}
+        self.precomputations = Precomputations(tools.key.account, tools.blobs, self._compute)
+        self._sound: dict[tuple[BlobId, Hashable], None] = {}
 
     async def post_probe(self, duty: PostProbe) -> Probe:
         """Choose samples of the own data to compare models with, and promise them."""
@@ -123,7 +132,7 @@ class ValidatorWork(Work):
         Raises:
             CannotFulfilError: this version doesn't know the task's models.
         """
-        model = sums_of(duty.terms) or await self._model(duty)
+        model = await self._format(duty)
         left_s = self._share_of_time_left_s(duty.deadline_ms)
         judged: set[int] = set()
         good: set[int] = set()
@@ -153,6 +162,13 @@ class ValidatorWork(Work):
                     quiet_s, heard_s = quiet_s + TICK_S if is_quiet else 0.0, self._tools.exchange.heard_s
         return Available(duty.slot, bitmap(good, duty.clients))
 
+    async def _format(self, duty: FetchAndVote | Aggregate | AttestTo) -> Format:
+        """The format of the files that a duty's clients reveal."""
+        if (sums := sums_of(duty.terms)) is not None:
+            return sums
+        model = await self._model(duty)
+        return compressed_format(model) if compresses(duty.terms) else model.table
+
     async def _model(self, duty: FetchAndVote | Aggregate | AttestTo) -> TaskModel:
         """The model of a duty's task; refuses the work if this version does not know it."""
         try:
@@ -160,7 +176,7 @@ class ValidatorWork(Work):
         except UnknownArchitecture as error:
             raise CannotFulfilError(f"cannot validate models of task {duty.specification.name!r}: {error}") from error
 
-    async def _fetch_model(self, offered: OfferedModel, model: TaskModel | SumTerms) -> bool:
+    async def _fetch_model(self, offered: OfferedModel, model: Format) -> bool:
         """Have a model in the store; whether it is a model of the task at all."""
         first = self._tools.peers.id_of(offered.account)
 
@@ -183,7 +199,7 @@ class ValidatorWork(Work):
             else:
                 return True
 
-    def _check(self, blob: BlobId, model: TaskModel | SumTerms) -> None:
+    def _check(self, blob: BlobId, model: Format) -> None:
         """Read a model and see whether it has the tensors of the task, in a thread.
 
         Raises:
@@ -194,12 +210,13 @@ class ValidatorWork(Work):
         if isinstance(model, SumTerms):
             check_vector(self._tools.blobs, blob, model)
         else:
-            parse(self._tools.blobs.get(blob), model.table)
+            with self._tools.blobs.opened(blob) as data:
+                _check_update(data, model)
         self._sound[blob, _format_of(model)] = None
         for known in tuple(self._sound)[:-MAX_SOUND]:  # a copy: other threads add to it
             self._sound.pop(known, None)
 
-    async def _gather(self, duty: FetchAndVote, model: TaskModel | SumTerms) -> None:
+    async def _gather(self, duty: FetchAndVote, model: Format) -> None:
         """Have most of many small models at once; what is wrong with one is found when it is fetched by itself."""
         if update_bytes(duty.specification, duty.terms) > MAX_BUNDLED_BYTES:
             return
@@ -214,32 +231,50 @@ class ValidatorWork(Work):
         if came:
             await trio.to_thread.run_sync(check)
 
-    async def _fetch_all(self, duty: Aggregate | AttestTo, model: TaskModel | SumTerms) -> None:
+    async def _fetch_all(self, duty: Aggregate | AttestTo) -> None:
+        model = await self._format(duty)
         async with trio.open_nursery() as nursery:
             for offered in duty.models:
                 nursery.start_soon(self._fetch_model, offered, model)
 
     async def aggregate(self, duty: Aggregate) -> AggregateBody:
         """Compare the included models, cluster them, and make of them what the task's rule says."""
-        if (sums := sums_of(duty.terms)) is not None:
-            return await self._sum(duty, sums)
         start_s = trio.current_time()
+        if found := await self.precomputations.result(duty):
+            computed, computed_in_s = found
+            await self.precomputations.store(computed, computed.body.outputs)
+            # A replacement takes its own computing time again. Otherwise it would overtake an aggregator that merely
+            # needs longer than the failover delay, and the election would mean nothing for large models.
+            await trio.sleep_until(start_s + computed_in_s)
+            return computed.body
+        computed = await self._compute(duty, lambda: None, "output")
+        try:
+            await self.precomputations.store(computed, computed.body.outputs)
+        finally:
+            computed.discard()
+        self._aggregated, self._aggregated_in_s = computed.body, trio.current_time() - start_s
+        return computed.body
+
+    async def _compute(self, duty: Aggregate, has_inputs: Callable[[], None], purpose: str = "expected") -> Computed:
+        """The aggregation of a round; `purpose` names its scratch files."""
+        if sums_of(duty.terms) is not None:
+            return Computed(await self._sum(duty, has_inputs))
         opening = None
         if duty.specification.probe_mode is ProbeMode.AGGREGATOR:
             samples = await self._own_samples(duty.slot, duty.specification)
             opening = ProbeOpening(samples, await self.derive_salt("probe", duty.slot))
         model = await self._model(duty)
-        await self._fetch_all(duty, model)
+        await self._fetch_all(duty)
         job = await self._matrix_job(duty, model, opening)
+        has_inputs()
         triangle = (await self._tools.trainer.run(job)).triangle
         labels = cluster(matrix_from_triangle(triangle, len(duty.models)), duty.specification.clusters)
-        outputs = await self._combine(duty, model, triangle, labels)
-        self._aggregated = AggregateBody(duty.slot, triangle, outputs, opening)
-        self._aggregated_in_s = trio.current_time() - start_s
-        return self._aggregated
+        staged = await self._combine(duty, model, triangle, labels, purpose)
+        return Computed(AggregateBody(duty.slot, triangle, tuple(output.id for output in staged), opening), staged)
 
-    async def _sum(self, duty: Aggregate | AttestTo, sums: SumTerms) -> SumAggregate:
-        await self._fetch_all(duty, sums)
+    async def _sum(self, duty: Aggregate | AttestTo, has_inputs: Callable[[], None] = lambda: None) -> SumAggregate:
+        await self._fetch_all(duty)
+        has_inputs()
         return await aggregate_sum(self._tools, duty, await self._paths(duty.models))
 
     async def attest(self, duty: AttestTo) -> Attest:
@@ -253,24 +288,32 @@ class ValidatorWork(Work):
 
     async def _judge(self, duty: AttestTo) -> tuple[Fault, set[int]]:
         """What is wrong with an aggregation, and the positions of clients whose similarities are."""
-        aggregation = duty.aggregation
-        if (sums := sums_of(duty.terms)) is not None:
-            ours = await self._sum(duty, sums)
+        aggregation, (known, _) = duty.aggregation, await self.precomputations.result(duty) or (None, 0)
+        if sums_of(duty.terms) is not None:
+            ours = known.body if known and isinstance(known.body, SumAggregate) else await self._sum(duty)
             is_same = (ours.outputs, ours.outcome) == (aggregation.outputs, aggregation.outcome)
             return Fault.NONE if is_same else Fault.OUTPUT_MISMATCH, set()
-        if self._aggregated == AggregateBody(duty.slot, aggregation.triangle, aggregation.outputs, aggregation.opening):
+        claimed = AggregateBody(duty.slot, aggregation.triangle, aggregation.outputs, aggregation.opening)
+        if known is not None and known.body == claimed:
+            await self.precomputations.store(known, aggregation.outputs)
+            return Fault.NONE, set()
+        if self._aggregated == claimed:
             if not duty.decides_alone:
                 await trio.sleep(min(self._aggregated_in_s, self._share_of_time_left_s(duty.deadline_ms)))
             return Fault.NONE, set()
         model = await self._model(duty)
-        await self._fetch_all(duty, model)
-        outputs = await self._combine(duty, model, aggregation.triangle, aggregation.labels)
-        if outputs != aggregation.outputs:
-            return Fault.OUTPUT_MISMATCH, set()
+        await self._fetch_all(duty)
+        computed = Computed(claimed, await self._combine(duty, model, aggregation.triangle, aggregation.labels))
+        try:
+            if tuple(output.id for output in computed.staged) != aggregation.outputs:
+                return Fault.OUTPUT_MISMATCH, set()
+            await self.precomputations.store(computed, aggregation.outputs)
+        finally:
+            computed.discard()
         try:
             if aggregation.opening is not None:
                 await self._fetch_samples(aggregation, duty.deadline_ms)
-            misjudged = await self._misjudged(duty, model)
+            misjudged = await self._misjudged(duty, model, None if known is None else known.body.triangle)
         except (trio.TooSlowError, Rejection):
             return Fault.PROBE_UNAVAILABLE, set()
         except JobError as error:
@@ -280,11 +323,12 @@ class ValidatorWork(Work):
             return Fault.PROBE_UNAVAILABLE, set()
         return Fault.MATRIX_MISMATCH if misjudged else Fault.NONE, misjudged
 
-    async def _misjudged(self, duty: AttestTo, model: TaskModel) -> set[int]:
+    async def _misjudged(self, duty: AttestTo, model: TaskModel, ours: bytes | None = None) -> set[int]:
         """Positions of clients with a similarity that is out of tolerance, and that rounding doesn't decide."""
         specification, theirs = duty.specification, duty.aggregation.triangle
         job = await self._matrix_job(duty, model, duty.aggregation.opening)
-        ours = (await self._tools.trainer.run(job)).triangle
+        if ours is None:
+            ours = (await self._tools.trainer.run(job)).triangle
         flags = differing(ours, theirs, len(duty.models), specification.tolerance)
         if flags and isinstance(job, MatrixJob):
             unsettled = await self._tools.trainer.run(UnsettledJob(job, ours, specification.tolerance))
@@ -309,41 +353,46 @@ class ValidatorWork(Work):
     ) -> MatrixJob | UpdateMatrixJob:
         """What computes the similarity matrix of the models: on the task's probe, or of what was learned."""
         specification, models, seed = duty.specification, duty.models, duty.probe_seed
-        paths = await self._paths(models)
+        paths, bases = await self._paths(models), await self._bases(duty)
         if not needs_probe(specification):
-            bases, manifest = await self._bases(specification, models), manifest_bytes(model)
-            return UpdateMatrixJob(specification.architecture, paths, bases, manifest)
+            return UpdateMatrixJob(specification.architecture, paths, bases, manifest_bytes(model))
         probe: PublicProbe | ProbeSamples
         if opening is None:
             await self._tools.exchange.fetch(specification.probe_set, max_bytes=MAX_SAMPLES_BYTES)
             probe = PublicProbe(str(await self._path(specification.probe_set)), seed, specification.psi)
         else:
             probe = ProbeSamples(str(await self._path(opening.samples)), specification.psi)
-        return MatrixJob(specification.architecture, paths, probe)
+        return MatrixJob(specification.architecture, paths, probe, bases)
 
     async def _combine(
-        self, duty: Aggregate | AttestTo, model: TaskModel, triangle: bytes, labels: tuple[int, ...]
-    ) -> tuple[BlobId, ...]:
-        """The output for each cluster, into the blob store; their ids in the order of labels, the common one last."""
+        self,
+        duty: Aggregate | AttestTo,
+        model: TaskModel,
+        triangle: bytes,
+        labels: tuple[int, ...],
+        purpose: str = "output",
+    ) -> tuple[StagedBlob, ...]:
+        """The output for each cluster in the order of labels, the global model last."""
         tools, slot, specification, models = self._tools, duty.slot, duty.specification, duty.models
-        outputs = [tools.scratch_file(f"output{label}", slot) for label in range(max(labels) + 1 + duty.is_contract)]
+        outputs = [tools.scratch_file(f"{purpose}{label}", slot) for label in range(max(labels) + 1 + duty.is_contract)]
         files = AggregationFiles(
             models=await self._paths(models),
-            bases=await self._bases(specification, models),
+            bases=await self._bases(duty),
             outputs=tuple(map(str, outputs)),
         )
         manifest = manifest_bytes(model)
         await tools.trainer.run(aggregate_job(specification, models, triangle, labels, files, manifest))
-        return tuple([await self._keep(path) for path in outputs])
+        return await trio.to_thread.run_sync(stage, outputs)
 
     async def _paths(self, models: tuple[OfferedModel, ...]) -> tuple[str, ...]:
         """Files of many models, found in one thread."""
         blobs = self._tools.blobs
         return await trio.to_thread.run_sync(lambda: tuple([str(blobs.path(offered.model)) for offered in models]))
 
-    async def _bases(self, specification: TaskSpecification, models: tuple[OfferedModel, ...]) -> tuple[str, ...]:
-        """Files of what the models were trained from, where the rule needs them: mostly one and the same."""
-        if not needs_bases(specification):
+    async def _bases(self, duty: Aggregate | AttestTo) -> tuple[str, ...]:
+        """Files of what the models were trained from, where they are needed: mostly one and the same."""
+        specification, models = duty.specification, duty.models
+        if not needs_bases(specification, duty.terms):
             return ()
         paths: dict[BlobId, str] = {}
         for base in dict.fromkeys(offered.base for offered in models):
@@ -352,9 +401,20 @@ class ValidatorWork(Work):
         return tuple(paths[offered.base] for offered in models)
 
 
-def _format_of(model: TaskModel | SumTerms) -> bytes:
+def _check_update(data: Sliceable, expected: TensorTable | UpdateFormat) -> None:
+    if isinstance(expected, TensorTable):
+        check_weights(data, expected)
+        return
+    expected.check(data)
+    if expected.is_zero(data):  # the chain cannot tell by its id that this is a copy
+        raise InvalidWeights(WeightsFault.WRONG_TENSORS, "it changes no weight of the base model")
+
+
+def _format_of(model: Format) -> Hashable:
     """Identifies what a client's file is checked against."""
-    return model.to_bytes() if isinstance(model, SumTerms) else model.table.layout.prefix
+    if isinstance(model, UpdateFormat):
+        return model.table.layout.prefix, frozenset(model.exact)
+    return model.to_bytes() if isinstance(model, SumTerms) else model.layout.prefix
 
 
 def differing(ours: bytes, theirs: bytes, clients: int, tolerance: int) -> set[int]:

@@ -142,6 +142,7 @@ class ChainOptions:
         validation_set: id of the samples for contribution evaluation.
         own_probe: gives the id of a client's probe samples in a round, if aggregators use their own data.
         manifest: id of the task's manifest, if it has one.
+        compressed_bytes: size of an update, if the settings ask for compression.
     """
 
     name: str
@@ -173,6 +174,7 @@ class ChainOptions:
     validation_set: BlobId = NO_BLOB
     own_probe: Callable[[int, int], BlobId] | None = None
     manifest: BlobId = NO_BLOB
+    compressed_bytes: int = 0
 
 
 @dataclass(frozen=True, slots=True)
@@ -529,7 +531,7 @@ def _genesis(options: ChainOptions, accounts: Sequence[AccountId], seed: bytes) 
     task = build_specification(settings, inputs)
     terms = optional_terms(settings, VALIDATION_KEY, options.manifest)
     if terms is not None:
-        terms = replace(terms, centres=tuple(accounts[options.clients :]))
+        terms = replace(terms, centres=tuple(accounts[options.clients :]), compressed_bytes=options.compressed_bytes)
     return Genesis(
         name=options.name[:64],
         time_ms=START_MS,

@@ -27,7 +27,7 @@ from bflnode.fl.prototypes import CorrelationMatrix, choose_probe, own_probe, se
 from bflnode.fl.robust import RobustRule
 from bflnode.fl.rules import AggregationRule
 from bflnode.fl.samples import LabelledData
-from bflnode.fl.task_model import TaskModel, task_model
+from bflnode.fl.task_model import TaskModel, compressed_format, task_model
 from bflnode.fl.weights import Tensors, parse
 from bflnode.node.data.datasets import uniform_histogram
 from bflnode.node.tasks.builder import OrderError, check_settings, uses_prototypes
@@ -36,6 +36,7 @@ from bflnode.node.tasks.task_file import MICRO, MILLI, TaskSettings
 from bflnode.node.workers.aggregation_jobs import choice_name, choice_value
 
 from .chain import NO_BLOB, ChainOptions, FinalPayout, Offer, Outcome, Registration, VirtualChain
+from .compression import Residuals, compressed_updates
 from .file import CENTRALISED, CHAIN_METHODS, Experiment, ExperimentError, RunPlan, Training, permille
 from .pool import Pool
 from .results import (
@@ -103,6 +104,7 @@ class Simulation(ABC):
         self._folder: RunFolder = folder.run(plan)
         self._settings = self._task_settings()
         self._task = self._settings if folder.experiment.task is not None and plan.entry.title == TASK_LABEL else None
+        self._format = compressed_format(model) if self._task and self._task.compression != "none" else None
         self._initial = self._validation = b""
         self._parsed: dict[str, Tensors] = {}
 
@@ -191,6 +193,10 @@ class Simulation(ABC):
                 kept[own[0]] = number
             results[own[0]] = replace(result, kept=b"")
         sent = self._gather(number, results)
+        if self._format is not None:
+            sent = compressed_updates(
+                self._format, sent, Residuals(self._folder, kept, self._experiment.clients, number)
+            )
         given, head, settled = self._aggregate(number, sent)
         retained, final = self._retain_models(number, sent), []
         if self.chain is not None:
@@ -322,7 +328,7 @@ class Simulation(ABC):
         from bflnode.fl.client_round import write_tensors
 
         models = {client: write_tensors(entry.tensors) for client, entry in sent.items()}
-        ids = {client: (model_id(model), len(model)) for client, model in models.items()}
+        ids = {client: (model_id(model), self._sent_bytes(model)) for client, model in models.items()}
 
         def aggregate(offer: Offer) -> Outcome:
             matrix, outputs = self._combine_offer(chain, number, tuple(sent[client] for client in offer.clients), offer)
@@ -369,7 +375,7 @@ class Simulation(ABC):
                         post=result.post_accuracies[place],
                         general=result.global_accuracy,
                         loss=result.loss,
-                        bytes_up=0 if self._is_centralised else tensor_bytes(result.sent),
+                        bytes_up=0 if self._is_centralised else self._sent_bytes(result.sent),
                         bytes_down=down,
                         seconds=result.seconds / len(own),
                         before=result.received[place] if result.received else None,
@@ -416,6 +422,7 @@ class Simulation(ABC):
             shared_permille=permille(getattr(self._method, "shared", 1.0)),
             similarity=Similarity[choice_value(self._similarity)],
             settings=self._task,
+            compressed_bytes=0 if self._format is None else self._format.size_bytes,
             validation_set=model_id(self._validation) if self._validation else NO_BLOB,
         )
 
@@ -455,6 +462,11 @@ class Simulation(ABC):
         identifier = model_id(content).hex()
         self._folder.put_model(identifier, content)
         return identifier
+
+    def _sent_bytes(self, sent: bytes) -> int:
+        from bflnode.fl.client_round import tensor_bytes
+
+        return tensor_bytes(sent) if self._format is None else self._format.size_bytes
 
     def _has_something(self, kept: bytes) -> bool:
         from bflnode.fl.client_round import tensor_bytes

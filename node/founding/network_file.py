@@ -91,6 +91,7 @@ reward = {DEFAULTS.reward:g}  # tokens per round, for all participants together
 # admits = "{{first}}"    # the founder who admits new members
 # newcomers = 4       # new members that the admission pool funds
 # wait_for_all = false  # true: each round waits for slow sites until the deadline
+# compression = "none"  # "int8": sites send 8-bit updates, a quarter of the model's size
 # secure_aggregation = false  # true: members see only the sum of the updates; needs three sites
 
 # [training]

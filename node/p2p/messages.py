@@ -120,7 +120,7 @@ RATES = {
     PENDING: Rate(0.5, 10),
     BLOCKS: Rate(16, 128),
     MANIFESTS: Rate(16, 256),
-    CHUNKS: Rate(32, 1_024),
+    CHUNKS: Rate(32, 1_024, for_members=Rate(512, 4_096)),
     BUNDLES: Rate(16, 128),
     SNAPSHOTS: Rate(0.5, 10),
     LIGHT_CHAINS: Rate(2, 64),
@@ -131,7 +131,8 @@ RATES = {
 }
 """What a peer may send in the long run and at once. Several times what an honest one does: a validator sends two votes
 or certificates for a round, and hundreds of votes at once only where somebody lacks them; a model of 45 MB has 180
-chunks. A status says where a peer is now, so an old one is worth nothing; everything else waits."""
+chunks, and a member may fetch the largest blob at once, then 1 Gbit/s. A status says where a peer is now, so an old one
+is worth nothing; everything else waits."""
 
 MAX_BUNDLED = 256
 """Blobs in one answer: a model of each client of the largest learning round."""

@@ -183,7 +183,7 @@ class Network:
         self._swarm = self._host.swarm
         self._gossip = RepairedGossipSub()
         self._traffic = Traffic()
-        limits = RateLimits(config.rates, trio.current_time)
+        limits = RateLimits(config.rates, trio.current_time, lambda peer: self.places.worth_of(peer) >= Worth.MEMBER)
         self.peer_id = PeerId(self._host.get_id().to_base58())
         self._scores = Scores(trio.current_time)
         self._misdeeds = Misdeeds(self.peer_id, self._scores, bans, self._traffic.refused, self._send_away)

@@ -7,6 +7,7 @@ protocols are (`messages.RATES`).
 
 from collections.abc import Callable, Hashable, Mapping
 from dataclasses import dataclass
+from typing import Any
 
 GOSSIP = "gossip"
 """Name of all gossip of a peer together, for limits and counters."""
@@ -26,12 +27,14 @@ class Rate:
         unit_bytes: a message costs one unit for each so many bytes, at least one.
         drops: whether excess is dropped instead of made to wait; for what is outdated soon and comes again. Reading it
             costs too: beyond `READ_FACTOR` times the rate it waits as well.
+        for_members: a higher rate for peers that have an account.
     """
 
     per_s: float
     burst: float
     unit_bytes: int = 65_536
     drops: bool = False
+    for_members: "Rate | None" = None
 
     def cost(self, size_bytes: int) -> float:
         """Units that a message of this size costs."""
@@ -77,14 +80,22 @@ class TokenBucket:
 class RateLimits:
     """A bucket for each peer (or address) and protocol."""
 
-    def __init__(self, rates: Mapping[str, Rate], clock: Callable[[], float]) -> None:
+    def __init__(
+        self,
+        rates: Mapping[str, Rate],
+        clock: Callable[[], float],
+        is_member: Callable[[Any], bool] = lambda _who: False,
+    ) -> None:
         self._rates = rates
+        self._is_member = is_member
         self._clock = clock
         self._buckets: dict[tuple[Hashable, str], TokenBucket] = {}
 
     def delay_s(self, who: Hashable, protocol: str, size_bytes: int = 0) -> float | None:
         """Count a message: how many seconds it has to wait, or None where it has to be dropped."""
         rate = self._rates.get(protocol, GENEROUS)
+        if rate.for_members is not None and self._is_member(who):
+            rate, protocol = rate.for_members, f"{protocol} of a member"
         bucket = self._bucket(who, protocol, rate)
         if rate.drops:
             return 0.0 if bucket.take(rate.cost(size_bytes), self._clock()) else None

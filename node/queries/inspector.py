@@ -11,7 +11,7 @@ What belongs here: finding things and naming them. Learning rounds are in `queri
 from dataclasses import dataclass, replace
 
 from bflnode.consensus.block import Block
-from bflnode.consensus.duties import last_part
+from bflnode.consensus.duties import last_part, last_settled
 from bflnode.consensus.economy.book import settled_rounds
 from bflnode.consensus.economy.terms import is_analysis, sums_of
 from bflnode.consensus.keys import account_text, parse_account
@@ -603,7 +603,18 @@ class Inspector:
                 f"task {owner.specification.name} is an analysis and has no model: `bflnode task result "
                 f"{owner.number}` shows its result"
             )
-        return inspection_models.model_json(self._sources.blobs, owner, found, origin, remembered, number=made_in)
+        update, sent_in = (
+            (found, made_in) if remembered is None else (remembered.hex(), last_settled(self._state, owner))
+        )
+        return inspection_models.model_json(
+            self._sources.blobs,
+            owner,
+            found,
+            origin,
+            remembered,
+            number=made_in,
+            base=inspection_models.update_base(self._state, owner, sent_in, update),
+        )
 
     def _model_by_id(self, prefix: str, task: str) -> tuple[Task, learning_types.ModelLine]:
         """A model of the named task; without one, of the served task, or else of the oldest task that has it."""

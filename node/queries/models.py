@@ -2,12 +2,12 @@
 
 from collections.abc import Iterable
 
-from bflnode.consensus.economy.terms import INITIAL_MODEL, is_analysis, manifest_id, sums_of, task_files
+from bflnode.consensus.economy.terms import INITIAL_MODEL, compresses, is_analysis, manifest_id, sums_of, task_files
 from bflnode.consensus.economy.terms import NO_BLOB as NO_BLOB  # as released, importable from here
 from bflnode.consensus.keys import account_text
 from bflnode.consensus.state import StateReader
 from bflnode.consensus.sums import has_failed, state_among
-from bflnode.consensus.tables import SETTLED, settled_key
+from bflnode.consensus.tables import SETTLED, round_of, settled_key
 from bflnode.consensus.task import LearningRound, SettledRound, Task
 from bflnode.consensus.types import AccountId, BlobId
 from bflnode.fl.interpolation import MEMORY
@@ -76,7 +76,14 @@ def output_round(state: StateReader, task: Task, model: BlobId) -> int:
 
 
 def model_json(
-    blobs: BlobStore, task: Task, identifier: str, origin: str, remembered: BlobId | None = None, *, number: int = 0
+    blobs: BlobStore,
+    task: Task,
+    identifier: str,
+    origin: str,
+    remembered: BlobId | None = None,
+    *,
+    number: int = 0,
+    base: BlobId | None = None,
 ) -> Model:
     """One model; `path` is its checked file, or None if it isn't here, and `schema_path` that of its tables' schema.
 
@@ -90,6 +97,7 @@ def model_json(
         remembered: what the node's client trained before it received this one, if it has just received it. `memory`
             says what to predict with for that: clients of `prior-rows` do, others may.
         number: the learning round that produced the model; 0 for the initial model.
+        base: in a task with compression, the base model of the update in `remembered`, or else in `identifier`.
     """
     is_private = epsilon_asked(task.terms) > 0
     schema = NO_BLOB if task.terms is None else task.terms.schema
@@ -121,7 +129,22 @@ def model_json(
         "size_bytes": None,
     }
     note_file(found, blobs)
+    if base is not None:
+        base_path = str(blobs.path(base).absolute()) if blobs.has(base) else None
+        if remembered is None:
+            found["base_path"] = base_path
+        else:
+            found["memory"] = {**memory, "base_path": base_path} if memory and base_path else None
     return found
+
+
+def update_base(state: StateReader, task: Task, number: int, model: str) -> BlobId | None:
+    """The base model of a file, if it is a client's compressed update in this learning round."""
+    if not compresses(task.terms):
+        return None
+    record = SETTLED.get(state, settled_key(task.id, number)) or round_of(state, task.id)
+    clients = record.clients if record else ()
+    return next((client.base for client in clients if client.revealed and client.revealed.model.hex() == model), None)
 
 
 def note_file(found: Model, blobs: BlobStore) -> None:

@@ -63,6 +63,11 @@ def open_model(found: Model, data: tuple[Path, ...]) -> ModelAnswer:
             f"the {found['origin']} ({found['id']}) is not stored on this node, and no peer has sent it: ask another "
             "node"
         )
+    if "base_path" in found:
+        raise InspectionError(
+            f"the {found['origin']} is a compressed update, which is not served: decode it on the node's machine with "
+            "`bflnode model get`, or choose a cluster's model"
+        )
     size = found["size_bytes"]
     if size != model.size_bytes:
         raise InspectionError(f"{found['id']} is not a model: it is the {found['origin']}")

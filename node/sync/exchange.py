@@ -218,7 +218,11 @@ class Exchange:
         """Answer a CHUNKS request, from memory where the same one was answered just now; else as `serve_chunk`."""
         chunk = self._recent.get(data)
         if chunk is None:
-            chunk = await trio.to_thread.run_sync(self.serve_chunk, data, limiter=threads)
+            request = ChunkRequest.from_bytes(data, max_bytes=MAX_REQUEST_BYTES)
+            if self._blobs.is_cached(request.blob, request.index):  # a thread costs more than copying the chunk
+                chunk = self.serve_chunk(data)
+            else:
+                chunk = await trio.to_thread.run_sync(self.serve_chunk, data, limiter=threads)
             self._recent[data] = chunk
             if len(self._recent) > MAX_RECENT:
                 del self._recent[next(iter(self._recent))]
@@ -236,7 +240,7 @@ class Exchange:
         if request.index >= chunks:
             raise Rejection(Reason.LIMIT, chunk=request.index, chunks=chunks)
         try:
-            return self._store_of(request.blob).read_chunk(request.blob, request.index)
+            return self._store_of(request.blob).read_chunk(request.blob, request.index, trusts_fresh=True)
         except MissingError as error:
             raise _not_here(request.blob, error) from error
 

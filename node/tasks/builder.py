@@ -15,9 +15,11 @@ from bflnode.consensus.economy.terms import (
     MAX_CLASS_NAME,
     MAX_NAMED_CLASSES,
     NO_BLOB,
+    Compression,
     Election,
     Pay,
     Terms,
+    compresses,
     contract_faults,
     seal_of,
     unsupported_term,
@@ -38,9 +40,11 @@ from bflnode.consensus.specification import (
 )
 from bflnode.consensus.types import MAX_CLIENTS, TOKEN, BlobId, Hash
 from bflnode.fl.architectures import DENSE, NAMES
+from bflnode.fl.task_model import TaskModel, compressed_format
 from bflnode.node.config.home import HomeError
 from bflnode.node.workers.aggregation_jobs import choice_value
 
+from .sizing import sized_deadlines
 from .task_file import DEFAULTS, MICRO, MILLI, PERCENT, STANDARD_TASK, TaskSettings
 
 _log = logging.getLogger(__name__)
@@ -73,6 +77,9 @@ the usual few seconds one crash would cost the following rounds too."""
 
 MASKED_REVEAL_MS = 180_000
 """Time for a site to restart between COMMIT and REVEAL: without its masked update, the attempt is lost for all."""
+
+COMPRESSED_SHARE = 0.3
+"""Size of a compressed update relative to its model, with room for statistics. A masked vector has twice the size."""
 
 Spelling = Callable[[str, str], str]
 """Writes a setting, with a value unless that is empty, as the user of an entry point would type it."""
@@ -292,7 +299,7 @@ def aggregation_fields(settings: TaskSettings) -> dict[str, Any]:
 def build_specification(
     settings: TaskSettings, inputs: TaskInputs, deadlines: Deadlines = STANDARD_TASK.deadlines
 ) -> TaskSpecification:
-    """The specification of a task; `deadlines` apply where the settings give no times."""
+    """The specification of a task; `deadlines` apply where neither the settings nor the model's size need others."""
     if settings.recipe:
         deadlines = replace(
             deadlines, commit_ms=max(deadlines.commit_ms, RECIPE_PHASE_MS), grace_floor_ms=RECIPE_GRACE_MS
@@ -305,6 +312,17 @@ def build_specification(
         )
     times = settings.times.model_dump(exclude_unset=True)
     phases = {"registration": "registration_ms", "training": "commit_ms"}
+    chosen = {phase: MILLI * times[key] for key, phase in phases.items() if key in times}
+    most = settings.max_participants or max(MOST_PARTICIPANTS, settings.participants)
+    share = 2 if settings.secure_aggregation else 1 if settings.compression == "none" else COMPRESSED_SHARE
+    deadlines = sized_deadlines(
+        replace(deadlines, **chosen),
+        inputs.model_bytes,
+        round(share * inputs.model_bytes),
+        expected=settings.participants,
+        most=most,
+        keeps_commit="training" in times,
+    )
     return replace(
         STANDARD_TASK,
         name=settings.name,
@@ -318,11 +336,11 @@ def build_specification(
         reward=round(settings.reward * TOKEN),
         clients_start=settings.participants,
         clients_min=settings.min_participants or default_minimum(settings.participants),
-        clients_max=settings.max_participants or max(MOST_PARTICIPANTS, settings.participants),
+        clients_max=most,
         rho=settings.rho,
         psi=settings.psi,
         probe_mode=ProbeMode[choice_value(settings.probe_mode)],
-        deadlines=replace(deadlines, **{phase: MILLI * times[key] for key, phase in phases.items() if key in times}),
+        deadlines=replace(deadlines, **chosen),
         epochs=settings.training.epochs,
         batch_size=settings.training.batch_size,
         learning_rate_micro=round(settings.training.learning_rate * MICRO),
@@ -340,6 +358,7 @@ def build_terms(
         BFLN_TERMS,
         waits_for_all=settings.wait_for_all if settings.is_given("wait_for_all") else pins_cohort,
         election=Election[choice_value(settings.election)],
+        compression=Compression[choice_value(settings.compression)],
         class_names=settings.classes if fit_on_chain(settings.classes) else (),
         manifest=manifest,
         schema=schema,
@@ -359,6 +378,11 @@ def build_terms(
         centres=tuple(map(parse_account, settings.centres)),
         **{part: round(percent * PERCENT) for part, percent in settings.split},
     )
+
+
+def with_update_size(terms: Terms, model: TaskModel) -> Terms:
+    """The terms with the size of the model's compressed updates, if they ask for compression."""
+    return replace(terms, compressed_bytes=compressed_format(model).size_bytes) if compresses(terms) else terms
 
 
 def optional_terms(settings: TaskSettings, key: Hash | None = None, manifest: BlobId = NO_BLOB) -> Terms | None:

@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 
 from bflnode.consensus.economy.sum_terms import Method
-from bflnode.consensus.economy.terms import NO_BLOB, Terms, is_valued_by_recipe, sums_of
+from bflnode.consensus.economy.terms import NO_BLOB, Terms, compresses, is_valued_by_recipe, sums_of
 from bflnode.consensus.specification import TaskSpecification
 from bflnode.fl.manifest import RecipeSpec, TaskManifest
 from bflnode.node.config.settings import Tasks
@@ -27,7 +27,7 @@ def method_text(terms: Terms | None) -> str:
     """The name of a task's method."""
     sums = sums_of(terms)
     if sums is None:
-        return "local gradient steps"
+        return "local gradient steps" + (", with 8-bit compressed updates" if compresses(terms) else "")
     return _METHODS[sums.method] + (", with secure aggregation" if sums.is_masked else "")
 
 

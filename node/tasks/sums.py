@@ -90,6 +90,8 @@ def _training_settings(settings: TaskSettings, spell: Spelling) -> Iterator[str]
     """The settings that only gradient steps have."""
     if settings.solver == "gradient":
         yield spell("solver", "gradient")
+    if settings.compression != "none":
+        yield spell("compression", settings.compression)
     keys = ("training.epochs", "training.batch_size", "training.learning_rate", "server_step", "momentum", "weighting")
     yield from (spell(key, "") for key in keys if settings.is_given(key))
 
@@ -116,6 +118,11 @@ def _masking_conflicts(settings: TaskSettings, spell: Spelling) -> Iterator[str]
             key = "analysis" if settings.analysis else "shared_noise" if settings.shared_noise else "colluders"
             yield f"{spell(key, '')} needs secure aggregation: turn {spell('secure_aggregation', '')} on"
         return
+    if settings.compression != "none":
+        yield (
+            f"{spell('compression', settings.compression)} cannot be used with secure aggregation, because masked "
+            "updates look random and cannot be compressed: leave one of them out"
+        )
     shapley = [(spell("pay", "shapley"), "contribution evaluation")] if settings.pay == "shapley" else []
     for setting, technique in (*_single_update_settings(settings, spell), *shapley):
         yield (

@@ -253,6 +253,8 @@ class TaskSettings(Section):
     training: Training = Training()
     solver: Annotated[Literal["newton", "gradient"] | None, _ANY_CASE] = None
     """Newton's method on sums, or local gradient steps; `sums.resolve_method` chooses the default."""
+    compression: Literal["none", "int8"] = "none"
+    """With int8, clients send 8-bit differences from their base model, a quarter of its size."""
 
     secure_aggregation: bool = False
     colluders: Annotated[int, Field(ge=1, le=MAX_COHORT - 2)] = 1

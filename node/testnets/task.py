@@ -37,7 +37,7 @@ OPTION_FIELDS: Mapping[str, str] = {
 """The field of `TestnetOptions` for each setting that has one. `agreed` takes any setting."""
 
 SETTING_FLAGS = (
-    *("epsilon", "encoder", "text", "recipe", "solver", "wait_for_all"),
+    *("epsilon", "encoder", "text", "recipe", "solver", "wait_for_all", "compression"),
     *("secure_aggregation", "colluders", "shared_noise", "analysis", "columns", "site_effects", "evaluate"),
 )
 """Further settings that have a flag. They change other defaults, so they are passed in `agreed`."""

@@ -7,9 +7,12 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Protocol
 
-from bflnode.consensus.task import PERMILLE, Rule, Similarity, TaskSpecification, Weighting
+from bflnode.consensus.economy.terms import Terms, compresses
+from bflnode.consensus.task import PERMILLE, Rule, SettledClient, Similarity, TaskSpecification, Weighting
+from bflnode.fl.interpolation import MEMORY
+from bflnode.storage.blob_store import BlobStore
 
-from .worker_protocol import AggregateJob, RuleSettings
+from .worker_protocol import AggregateJob, Memory, RuleSettings
 
 
 class Included(Protocol):
@@ -67,11 +70,11 @@ def without_unsettled(theirs: bytes, ours: bytes, unsettled: bytes) -> bytes:
     return b"".join((ours if is_noise else theirs)[entry] for entry, is_noise in zip(entries, unsettled, strict=True))
 
 
-def needs_bases(specification: TaskSpecification) -> bool:
-    """Whether comparing or aggregating takes the models that clients trained from."""
+def needs_bases(specification: TaskSpecification, terms: Terms | None = None) -> bool:
+    """Whether decoding, comparing or aggregating takes the models that clients trained from."""
     from .worker_jobs import rule_of
 
-    return not needs_probe(specification) or rule_of(rule_settings(specification)).needs_received
+    return compresses(terms) or not needs_probe(specification) or rule_of(rule_settings(specification)).needs_received
 
 
 def needs_probe(specification: TaskSpecification) -> bool:
@@ -87,6 +90,17 @@ def shares_by_steps(specification: TaskSpecification) -> bool:
 def has_prior(specification: TaskSpecification) -> bool:
     """Whether clients train, and predict for themselves, with their label prior."""
     return specification.rule is Rule.PRIOR_ROWS
+
+
+def stored_memory(blobs: BlobStore, last: SettledClient | None, terms: Terms | None) -> Memory | None:
+    """The model that a client revealed in its last round, if its files are stored. Blocks on the disk."""
+    if last is None or last.revealed is None:
+        return None
+    needed = [last.revealed.model, *([last.base] if compresses(terms) else [])]
+    if not all(map(blobs.has, needed)):
+        return None
+    path, *base = (str(blobs.path(blob).absolute()) for blob in needed)
+    return Memory(path, MEMORY, *base)
 
 
 def rule_settings(specification: TaskSpecification) -> RuleSettings:

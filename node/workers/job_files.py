@@ -2,15 +2,19 @@
 
 import mmap
 import os
-from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+import shutil
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import ExitStack, contextmanager
+from functools import partial
 from pathlib import Path
 
+from bflnode.fl.compression import DecodedModel, is_compressed, residual_table
 from bflnode.fl.interpolation import between
 from bflnode.fl.momentum import looked_ahead
+from bflnode.fl.parts import Part, assemble, part_of, placed
 from bflnode.fl.samples import LabelledData, load_shard
-from bflnode.fl.task_model import TaskModel
-from bflnode.fl.weights import InvalidWeights, parse, serialize
+from bflnode.fl.task_model import TaskModel, compressed_format
+from bflnode.fl.weights import InvalidWeights, Tensors, TensorTable, parse
 from bflnode.storage.durable import atomic_file
 from bflnode.storage.errors import disk_errors
 
@@ -49,18 +53,54 @@ def mapped_models(paths: Sequence[str], chosen: TaskModel) -> Iterator[list[memo
         raise
 
 
+def read_models(
+    paths: Sequence[str], chosen: TaskModel, base_paths: Sequence[str] = ()
+) -> tuple[list[Tensors], list[Tensors]]:
+    """Checked models, and their base models if those are given: one object for each file, and none read into memory."""
+    bases = {path: _read_model(path, chosen) for path in dict.fromkeys(base_paths)}
+    received = [bases[path] for path in base_paths]
+    sent = [_read_model(path, chosen, received[index] if received else None) for index, path in enumerate(paths)]
+    return sent, received
+
+
+def _read_model(path: str, chosen: TaskModel, base: Tensors | None = None) -> Tensors:
+    data = _map(Path(path))
+    with _naming(Path(path)):
+        if base is not None and is_compressed(data):
+            return DecodedModel(compressed_format(chosen), data, base)
+        return parse(data, chosen.table)
+
+
+def model_bytes(model: Tensors, chosen: TaskModel) -> memoryview:
+    """The canonical bytes of one of `read_models`."""
+    return assemble(chosen.table, partial(part_of, model))
+
+
+def read_residual(path: str, chosen: TaskModel) -> Tensors | None:
+    """The rounding error of a compressed update; None if it is lost, which costs less than one quantisation step."""
+    try:
+        return parse(_map(Path(path)), residual_table(compressed_format(chosen)))
+    except (FileNotFoundError, InvalidWeights):
+        return None
+
+
 @contextmanager
 def combined_model(path: str, other: LookAhead | Memory | None, chosen: TaskModel) -> Iterator[bytes | memoryview]:
     """A model's canonical weights, with what another says of them; where one is absurd, with what could be trained."""
-    from bflnode.fl.training import trainable
+    from bflnode.fl.training import clipped
 
-    with mapped_models([path] if other is None else [path, other.path], chosen) as mapped:
-        if other is None:
-            yield mapped[0]
-        else:
-            received, second = (parse(trainable(chosen.network, bytes(model)), chosen.table) for model in mapped)
-            combine = looked_ahead if isinstance(other, LookAhead) else between
-            yield serialize(combine(received, second, other.share))
+    if other is None:
+        with mapped_models([path], chosen) as (mapped,):
+            yield mapped
+        return
+    bases = [other.base_path] if isinstance(other, Memory) and other.base_path else []
+    received, (second,) = _read_model(path, chosen), read_models([other.path], chosen, bases)[0]
+    combine = looked_ahead if isinstance(other, LookAhead) else between
+
+    def combined(part: Part) -> Tensors:
+        return combine(clipped(part_of(received, part)), clipped(part_of(second, part)), other.share)
+
+    yield assemble(chosen.table, combined)
 
 
 def _map(path: Path) -> memoryview:
@@ -80,8 +120,33 @@ def _naming(path: Path) -> Iterator[None]:
         raise ValueError(f"{path}: {error}") from error
 
 
-def write_result(path: Path, data: bytes) -> int:
+def write_result(path: Path, data: bytes | memoryview) -> int:
     """Write a file that appears whole or not at all, even if the machine stops; returns its size."""
     with disk_errors(path, "writing the result of a job"), atomic_file(path, suffix=PARTIAL_SUFFIX) as file:
         file.write(data)
     return len(data)
+
+
+def write_models(paths: Sequence[Path], table: TensorTable, pieces: Iterable[tuple[Part, Iterable[Tensors]]]) -> None:
+    """Write several models as `write_result` does, given each part with its tensors in each model."""
+    with ExitStack() as stack:
+        stack.enter_context(disk_errors(paths[0], "writing the result of a job"))
+        files = [stack.enter_context(atomic_file(path, suffix=PARTIAL_SUFFIX)) for path in paths]
+        for file in files:
+            file.write(table.layout.prefix)
+        for part, models in pieces:
+            for file, tensors in zip(files, models, strict=False):
+                for offset, piece in placed(table, part, tensors):
+                    file.seek(offset)
+                    file.write(piece)
+
+
+def repeat_result(source: Path, path: Path) -> None:
+    """Give a result a second name; it is copied only on a file system without hard links."""
+    with disk_errors(path, "writing the result of a job"):
+        path.unlink(missing_ok=True)
+        try:
+            path.hardlink_to(source)
+        except OSError:
+            with source.open("rb") as original, atomic_file(path, suffix=PARTIAL_SUFFIX) as file:
+                shutil.copyfileobj(original, file)

@@ -17,13 +17,14 @@ from bflnode.fl.evaluation import MICRONATS
 from bflnode.fl.manifest import RecipeSpec
 from bflnode.fl.metrics import metrics_of
 from bflnode.fl.momentum import looked_ahead
+from bflnode.fl.parts import assemble, part_of, parts
 from bflnode.fl.recipes.learner import RecipeConfig, RecipeLearner, recipe_learner
 from bflnode.fl.recipes.validation import unpack_validation
 from bflnode.fl.samples import load_shard
 from bflnode.fl.task_model import TaskModel, task_model
-from bflnode.fl.weights import Tensors, parse, serialize
+from bflnode.fl.weights import Tensors, parse
 
-from .job_files import combined_model, mapped_models, read_prior, read_samples, write_result
+from .job_files import combined_model, mapped_models, read_prior, read_samples, write_models, write_result
 from .worker_protocol import CoalitionsJob, EvaluateJob, EvaluateResult, LookAhead, RecipeRun, TrainJob, TrainResult
 
 DEVICES = ("auto", "cpu", "cuda")
@@ -76,7 +77,7 @@ class BuiltInLearner:
     def train(self, job: TrainJob, report: Report, threads: int) -> TrainResult:
         """Train with Adam, or with DP-SGD if the job has noise."""
         from bflnode.fl.private_training import Privacy, train_privately
-        from bflnode.fl.training import TrainingConfig, train
+        from bflnode.fl.training import TrainingConfig, train_tensors
 
         if job.device not in DEVICES:
             raise ValueError(f"{job.device!r} is not a valid device: use one of {', '.join(DEVICES)}")
@@ -104,13 +105,13 @@ class BuiltInLearner:
                 privacy = Privacy(job.noise.size, job.noise.secret, job.noise.count)
                 trained = train_privately(chosen.network, bytes(start), shard, config, privacy, report_epoch)
             else:
-                trained = train(
+                trained = train_tensors(
                     chosen.network,
-                    bytes(start),
+                    parse(start, chosen.table),
                     shard,
                     config,
                     report_epoch,
-                    before=None if predicts_with_start else bytes(before),
+                    before=None if predicts_with_start else parse(before, chosen.table),
                     has_prior=job.has_prior,
                     share=job.share,
                 )
@@ -141,10 +142,10 @@ class BuiltInLearner:
 
     def starting_point(self, base_path: str, ahead: LookAhead | None) -> Tensors:
         """The base model with momentum, clipped to values that can be trained."""
-        from bflnode.fl.training import trainable
+        from bflnode.fl.training import clipped
 
         with combined_model(base_path, ahead, self.model) as weights:
-            return parse(trainable(self.model.network, bytes(weights)), self.model.table)
+            return clipped(parse(weights, self.model.table))
 
     @contextmanager
     def validation(self, path: Path) -> Iterator[CoalitionLoss]:
@@ -181,7 +182,11 @@ class ExternalLearner:
         tensors, training = learner.train(self.starting_point(job.base_path, job.ahead), data, config)
         report(0.9, "evaluating")
         post = learner.evaluate(tensors, data, config)
-        write_result(Path(job.output_path), serialize(tensors))
+        write_models(
+            [Path(job.output_path)],
+            self.model.table,
+            ((part, [part_of(tensors, part)]) for part in parts(self.model.table)),
+        )
         return TrainResult(
             received_accuracy=received.get("accuracy", math.nan),
             post_accuracy=post.get("accuracy", math.nan),
@@ -202,7 +207,13 @@ class ExternalLearner:
         """The base model with momentum."""
         with mapped_models([base_path] if ahead is None else [base_path, ahead.path], self.model) as mapped:
             base, *before = (parse(weights, self.model.table) for weights in mapped)
-        return base if ahead is None else looked_ahead(base, before[0], ahead.share, self.model.roles.statistics)
+        if ahead is None:
+            return base
+        table, statistics = self.model.table, self.model.roles.statistics
+        start = assemble(
+            table, lambda part: looked_ahead(part_of(base, part), part_of(before[0], part), ahead.share, statistics)
+        )
+        return parse(start, table)
 
     @contextmanager
     def validation(self, path: Path) -> Iterator[CoalitionLoss]:

@@ -13,7 +13,17 @@ from pathlib import Path
 import trio
 
 from .trainer import JobRunner, OnProgress, StartWorker, Trainer, TrainerError, TrainerStatus, make_trainer
-from .worker_protocol import CoalitionsJob, CompareJob, EvaluateJob, Job, Result, StatisticJob, TrainJob, WarmUpJob
+from .worker_protocol import (
+    CoalitionsJob,
+    CompareJob,
+    CompressJob,
+    EvaluateJob,
+    Job,
+    Result,
+    StatisticJob,
+    TrainJob,
+    WarmUpJob,
+)
 
 SHORT_JOB_S = 1.0
 """A job that began less than this long ago is waited for: starting another process takes at least as long."""
@@ -36,6 +46,7 @@ class Lane(Enum):
 
 _LANES: dict[type, Lane] = {
     TrainJob: Lane.TRAINING,
+    CompressJob: Lane.STATISTICS,
     StatisticJob: Lane.STATISTICS,
     CompareJob: Lane.STATISTICS,
     EvaluateJob: Lane.STATISTICS,

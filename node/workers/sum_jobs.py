@@ -1,6 +1,7 @@
 """The validators' jobs in a task on sums: derive the next model and solver state, and evaluate contributions."""
 
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 from time import monotonic
 
@@ -9,14 +10,16 @@ from bflnode.consensus.economy.terms import NO_BLOB, Terms
 from bflnode.consensus.specification import PERMILLE, TaskSpecification
 from bflnode.consensus.transaction import SumOutcome
 from bflnode.consensus.types import BlobId
+from bflnode.fl.parts import parts
 from bflnode.fl.sums.engine import RoundStart
+from bflnode.fl.sums.mean import MeanOfUpdates
 from bflnode.fl.sums.methods import reducer_for
-from bflnode.fl.sums.ring import SpoiltSumError, total
+from bflnode.fl.sums.ring import SpoiltSumError, check_total, partial_total, total
 from bflnode.fl.sums.task import SumTask
 from bflnode.fl.task_model import task_model
 from bflnode.fl.weights import parse, serialize
 
-from .job_files import mapped_models, read_samples, write_result
+from .job_files import mapped_models, read_samples, write_models, write_result
 from .worker_protocol import CoalitionsJob, CoalitionsResult, SumJob, SumResult, SumRound
 
 
@@ -58,9 +61,12 @@ def round_start(current: SumRound) -> RoundStart:
 
 
 def run_sum(job: SumJob) -> SumResult:
-    """Do a `SumJob`, with one vector in memory at a time."""
+    """Do a `SumJob`, with at most one vector in memory at a time."""
     reducer, start = reducer_for(job.round.task), round_start(job.round)
     try:
+        if isinstance(reducer, MeanOfUpdates):
+            _write_mean(job, reducer, start)
+            return SumResult(int(SumOutcome.CONTINUES), has_state=False)
         result = reducer.advance(start, total((Path(path).read_bytes() for path in job.input_paths), reducer.length))
     except SpoiltSumError:
         return SumResult(int(SumOutcome.SPOILT), has_state=False)
@@ -68,6 +74,16 @@ def run_sum(job: SumJob) -> SumResult:
     if result.state:
         write_result(Path(job.state_path), result.state)
     return SumResult(int(SumOutcome.FINISHED if result.is_final else SumOutcome.CONTINUES), bool(result.state))
+
+
+def _write_mean(job: SumJob, reducer: MeanOfUpdates, start: RoundStart) -> None:
+    """Secure FedAvg, part by part: its vectors have twice the size of the model."""
+    table = reducer.model.table
+    with mapped_models(job.input_paths, reducer.model) as vectors:
+        check_total(vectors, reducer.length)
+        summed = partial(partial_total, vectors, reducer.length)
+        pieces = ((part, [reducer.advance_part(start.model, part, summed, len(vectors))]) for part in parts(table))
+        write_models([Path(job.model_path)], table, pieces)
 
 
 def run_sum_coalitions(job: CoalitionsJob, current: SumRound) -> CoalitionsResult:

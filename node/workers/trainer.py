@@ -27,6 +27,8 @@ from .worker_protocol import (
     CoalitionsResult,
     CompareJob,
     CompareResult,
+    CompressJob,
+    CompressResult,
     EvaluateJob,
     EvaluateResult,
     Hello,
@@ -152,6 +154,8 @@ class JobRunner(ABC):
 
     @overload
     async def run(self, job: TrainJob, on_progress: OnProgress | None = None) -> TrainResult: ...
+    @overload
+    async def run(self, job: CompressJob, on_progress: OnProgress | None = None) -> CompressResult: ...
     @overload
     async def run(self, job: StatisticJob, on_progress: OnProgress | None = None) -> StatisticResult: ...
     @overload

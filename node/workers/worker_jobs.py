@@ -6,24 +6,35 @@ input is a ValueError or OSError whose message names the file. The process aroun
 
 import secrets
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
 from dataclasses import replace
 from pathlib import Path
 from time import monotonic
-from typing import TYPE_CHECKING, assert_never
+from typing import TYPE_CHECKING, Any, assert_never
 
 from bflnode.consensus.task import PERMILLE, held_classes
 from bflnode.fl import runtime
+from bflnode.fl.compression import compress, residual_table
 from bflnode.fl.datasets import PREDICTION_INPUTS as PREDICTION_INPUTS
 from bflnode.fl.datasets import read_inputs
+from bflnode.fl.parts import Part, parts
 from bflnode.fl.robust import RobustRule
-from bflnode.fl.rules import PRIOR_ROWS, AggregationRule, Contribution, outputs
+from bflnode.fl.rules import PRIOR_ROWS, AggregationRule, Aggregator, Contribution
 from bflnode.fl.samples import Inputs, load_shard
-from bflnode.fl.task_model import TaskModel, task_model
-from bflnode.fl.weights import Tensor, parse, serialize
+from bflnode.fl.task_model import TaskModel, compressed_format, task_model
+from bflnode.fl.weights import Tensor
 
 from .job_files import PARTIAL_SUFFIX as PARTIAL_SUFFIX  # as released, importable from here
-from .job_files import combined_model, mapped_models, read_prior, read_samples, write_result
+from .job_files import (
+    combined_model,
+    model_bytes,
+    read_models,
+    read_prior,
+    read_residual,
+    read_samples,
+    repeat_result,
+    write_models,
+    write_result,
+)
 from .learners import DEVICES as DEVICES
 from .learners import Report as Report
 from .learners import learner_for
@@ -37,6 +48,8 @@ from .worker_protocol import (
     CoalitionsJob,
     CoalitionsResult,
     CompareJob,
+    CompressJob,
+    CompressResult,
     EvaluateJob,
     InitialModelJob,
     InitialModelResult,
@@ -82,6 +95,8 @@ def run_job(job: Job, report: Report, threads: int) -> Result:
     match job:
         case TrainJob():
             return learner_for(job).train(job, report, threads)
+        case CompressJob():
+            return _compress(job)
         case StatisticJob():
             return run_statistic(job)
         case AggregateJob():
@@ -134,46 +149,45 @@ def rule_of(settings: RuleSettings) -> AggregationRule:
 
 
 def _aggregate(job: AggregateJob, report: Report) -> AggregateResult:
-    chosen = task_model(job.architecture_id, job.manifest)
+    chosen, count = task_model(job.architecture_id, job.manifest), len(job.input_paths)
     rule = replace(rule_of(job.rule), roles=chosen.roles)
     _check_aggregate(job, chosen, rule)
     if job.triangle is not None:
         from bflnode.fl.prototypes import matrix_of_triangle
         from bflnode.fl.updates import sharing_by_evidence
 
-        rule = sharing_by_evidence(rule, matrix_of_triangle(job.triangle, len(job.input_paths)), job.labels)
-    sizes: list[int] = []
-    bases = job.base_paths if rule.needs_received else ()
-    with _sent_and_received(job.input_paths, bases, chosen) as (models, received):
-        contributions = [
-            Contribution(
-                sent=models[index],
-                received=received[index] if bases else {},
-                holds=_holds(job.classes[index], chosen) if job.classes else (),
-                weight=job.weights[index],
-            )
-            for index in range(len(job.input_paths))
-        ]
-        data, last = b"", None
-        for label, output in _outputs(rule, contributions, job):
-            report(label / len(job.output_paths), f"model {label + 1} of {len(job.output_paths)}")
-            if output is not last:
-                data, last = serialize(output), output
-            sizes.append(write_result(Path(job.output_paths[label]), data))
-    return AggregateResult(tuple(sizes))
+        rule = sharing_by_evidence(rule, matrix_of_triangle(job.triangle, count), job.labels)
+    sent, received = read_models(job.input_paths, chosen, job.base_paths if len(job.base_paths) == count else ())
+    contributions = [
+        Contribution(
+            sent=sent[index],
+            received=received[index] if rule.needs_received else {},
+            holds=_holds(job.classes[index], chosen) if job.classes else (),
+            weight=job.weights[index],
+        )
+        for index in range(count)
+    ]
+    aggregator = Aggregator(rule, contributions, job.labels, has_global=has_common_model(job))
+    paths, pieces = [Path(path) for path in job.output_paths], list(parts(chosen.table, aggregator.undivided))
+
+    def computed() -> Iterator[tuple[Part, Iterator[dict[str, Tensor]]]]:
+        for index, part in enumerate(pieces):
+            report(index / len(pieces), f"part {index + 1} of {len(pieces)}")
+            yield part, aggregator.outputs(part)
+
+    write_models(paths[: aggregator.distinct], chosen.table, computed())
+    for path in paths[aggregator.distinct :]:
+        repeat_result(paths[aggregator.distinct - 1], path)
+    return AggregateResult((chosen.size_bytes,) * len(paths))
 
 
-def _outputs(
-    rule: AggregationRule, contributions: Sequence[Contribution], job: AggregateJob
-) -> Iterator[tuple[int, dict[str, Tensor]]]:
-    """The model for each cluster, then the common one of all clients, if it is asked for."""
-    common: dict[str, Tensor] = {}
-    for label, common in outputs(rule, contributions, job.labels):
-        yield label, common
-    if has_common_model(job):
-        if len(set(job.labels)) > 1 and (rule.name != PRIOR_ROWS or rule.shared != 1):
-            ((_, common),) = outputs(replace(rule, shared=1.0), contributions, [0] * len(contributions))
-        yield len(job.output_paths) - 1, common
+def _compress(job: CompressJob) -> CompressResult:
+    chosen = task_model(job.architecture_id, job.manifest)
+    (trained, base), _ = read_models([job.trained_path, job.base_path], chosen)
+    layout = compressed_format(chosen)
+    update, residual = compress(layout, trained, base, read_residual(job.residual_path, chosen))
+    write_models([Path(job.next_residual_path)], residual_table(layout), [(dict.fromkeys(residual), [residual])])
+    return CompressResult(write_result(Path(job.output_path), update))
 
 
 def _check_aggregate(job: AggregateJob, chosen: TaskModel, rule: AggregationRule) -> None:
@@ -208,8 +222,7 @@ def _matrix(job: MatrixJob) -> MatrixResult:
 
     chosen = task_model(job.architecture_id)
     inputs = _probe_inputs(job.probe, chosen)
-    with mapped_models(job.model_paths, chosen) as models:
-        values = prototypes(chosen.network, models, inputs)
+    values = prototypes(chosen.network, _ModelFiles(job, chosen), inputs)
     return MatrixResult(upper_triangle(correlation_matrix(values)))
 
 
@@ -219,8 +232,8 @@ def _unsettled(job: UnsettledJob) -> UnsettledResult:
     chosen = task_model(job.matrix.architecture_id)
     inputs = _probe_inputs(job.matrix.probe, chosen)
     matrix, seed = matrix_of_triangle(job.triangle, len(job.matrix.model_paths)), secrets.randbits(128)
-    with mapped_models(job.matrix.model_paths, chosen) as models:
-        pairs = unsettled_pairs(chosen.network, models, inputs, matrix=matrix, tolerance=job.tolerance, seed=seed)
+    models = _ModelFiles(job.matrix, chosen)
+    pairs = unsettled_pairs(chosen.network, models, inputs, matrix=matrix, tolerance=job.tolerance, seed=seed)
     return UnsettledResult(pairs.tobytes())
 
 
@@ -251,20 +264,21 @@ def _update_matrix(job: UpdateMatrixJob) -> MatrixResult:
             "for at least one model"
         )
     chosen = task_model(job.architecture_id, job.manifest)
-    with _sent_and_received(job.model_paths, job.base_paths, chosen) as (sent, received):
-        return MatrixResult(upper_triangle(update_correlations(sent, received, chosen.roles)))
+    sent, received = read_models(job.model_paths, chosen, job.base_paths)
+    return MatrixResult(upper_triangle(update_correlations(sent, received, chosen.roles)))
 
 
-@contextmanager
-def _sent_and_received(
-    paths: tuple[str, ...], base_paths: tuple[str, ...], chosen: TaskModel
-) -> Iterator[tuple[list[dict[str, Tensor]], list[dict[str, Tensor]]]]:
-    """Models, and what each was trained from: one object where it is one file, nothing where no bases are given."""
-    files = sorted(set(base_paths))
-    with mapped_models((*paths, *files), chosen) as mapped:
-        models = [parse(model, chosen.table) for model in mapped]
-        received = dict(zip(files, models[len(paths) :], strict=True))
-        yield models[: len(paths)], [received[path] for path in base_paths]
+class _ModelFiles(Sequence[memoryview]):
+    """The canonical bytes of a job's models, of which one at a time is in memory."""
+
+    def __init__(self, job: MatrixJob, chosen: TaskModel) -> None:
+        self._models, self._chosen = read_models(job.model_paths, chosen, job.base_paths)[0], chosen
+
+    def __len__(self) -> int:
+        return len(self._models)
+
+    def __getitem__(self, index: Any) -> Any:
+        return model_bytes(self._models[index], self._chosen)
 
 
 def _own_probe(job: OwnProbeJob) -> OwnProbeResult:
@@ -307,13 +321,12 @@ def _coalitions(job: CoalitionsJob, report: Report) -> CoalitionsResult:
             started[start] = learner.starting_point(*start)
     stayed = [(client.base_path, client.ahead.path) for client in job.clients if client.ahead is not None]
     files = sorted({path for pair in stayed for path in pair})
-    paths = [*(client.model_path for client in job.clients), *files]
-    with learner.validation(Path(job.data_path)) as loss_of, mapped_models(paths, chosen) as mapped:
-        models = [parse(model, chosen.table) for model in mapped]
-        received = dict(zip(files, models[count:], strict=True))
+    with learner.validation(Path(job.data_path)) as loss_of:
+        sent, _ = read_models([one.model_path for one in job.clients], chosen, [one.base_path for one in job.clients])
+        received = dict(zip(files, read_models(files, chosen)[0], strict=True))
         common = Coalitions(
             [started[client.base_path, client.ahead] for client in job.clients],
-            models[:count],
+            sent,
             received=[received[now] for now, _ in stayed],
             before=[received[before] for _, before in stayed],
             statistics=chosen.roles.statistics,

@@ -10,6 +10,7 @@ node                         worker
 ```
 
 Models, shards and probes are files and are named by absolute path. Output files appear whole or not at all.
+A client's model may be a compressed update, if the job also names its base model.
 A job's `architecture_id` and `manifest` (the file's content) define its `TaskModel`.
 Here are the messages alone; `worker` runs jobs, `trainer` is the node's side.
 """
@@ -51,10 +52,12 @@ class Memory:
     Attributes:
         path: what the client trained a learning round before.
         share: of that.
+        base_path: the base model of that file, if it is a compressed update.
     """
 
     path: str
     share: float
+    base_path: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -144,6 +147,30 @@ class TrainResult:
 
 
 @dataclass(frozen=True, slots=True)
+class CompressJob:
+    """Write a trained model as a compressed update, and its rounding error; see `bflnode.fl.compression`.
+
+    Attributes:
+        residual_path: the rounding error of the previous update; it may be missing.
+    """
+
+    architecture_id: str
+    trained_path: str
+    base_path: str
+    output_path: str
+    residual_path: str
+    next_residual_path: str
+    manifest: bytes = field(default=b"", repr=False)
+
+
+@dataclass(frozen=True, slots=True)
+class CompressResult:
+    """Size of the update."""
+
+    size_bytes: int
+
+
+@dataclass(frozen=True, slots=True)
 class RuleSettings:
     """What becomes of models: names as `fl.rules` and `fl.robust` have them, shares and factors in thousandths."""
 
@@ -164,7 +191,7 @@ class AggregateJob:
         labels: the cluster of each input, an index into `output_paths`.
         output_paths: one a cluster; one more is for the common model, as of a single cluster.
         rule: what is done with them.
-        base_paths: what each input was trained from; only where the rule needs it.
+        base_paths: what each input was trained from; only where the rule or compression needs it.
         classes: which classes each input's client holds, a bit each, least significant first; only where the rule asks.
         triangle: strict upper triangle of how alike inputs' steps are, where that raises what clusters share; or None.
     """
@@ -246,11 +273,12 @@ class ProbeSamples:
 
 @dataclass(frozen=True, slots=True)
 class MatrixJob:
-    """Compare models by their prototypes on a probe."""
+    """Compare models by their prototypes on a probe; compressed updates need their `base_paths`."""
 
     architecture_id: str
     model_paths: tuple[str, ...]
     probe: PublicProbe | ProbeSamples
+    base_paths: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -474,6 +502,7 @@ Job = (
     | WarmUpJob
     | CoalitionsJob
     | SumJob
+    | CompressJob
 )
 Result = (
     TrainResult
@@ -489,6 +518,7 @@ Result = (
     | WarmUpResult
     | CoalitionsResult
     | SumResult
+    | CompressResult
 )
 
 
@@ -558,5 +588,5 @@ WORKER_MESSAGES: ProcessMessages[WorkerMessage] = ProcessMessages(
     *(CompareJob, CompareResult, Comparison, Score, CalibrationBin),
     *(InitialModelResult, WarmUpJob, WarmUpResult, Hello, RunJob, Progress, JobDone, JobRefused),
     *(ValuedClient, CoalitionsJob, CoalitionsResult, Evaluation, RecipeRun, Installation),
-    *(SumTask, SumRound, SumJob, SumResult, StatisticJob, StatisticResult),
+    *(SumTask, SumRound, SumJob, SumResult, StatisticJob, StatisticResult, CompressJob, CompressResult),
 )

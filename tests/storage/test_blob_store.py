@@ -1,3 +1,4 @@
+import errno
 import os
 import subprocess
 import sys
@@ -12,7 +13,8 @@ from hypothesis import strategies as st
 from bflnode.consensus.blob import CHUNK_BYTES, BlobManifest, manifest_of
 from bflnode.consensus.rejection import Reason, Rejection
 from bflnode.consensus.types import BlobId
-from bflnode.storage.blob_store import PARTIAL_KEPT_S, BlobStore, Pins, Quota
+from bflnode.storage import blob_store
+from bflnode.storage.blob_store import PARTIAL_KEPT_S, BlobStore, Pins, Quota, stage
 from bflnode.storage.errors import CorruptBlobError, MissingError, QuotaError, StorageError
 
 MODEL = Random(1).randbytes(2 * CHUNK_BYTES + 1000)
@@ -450,3 +452,46 @@ def test_a_download_takes_its_room_from_the_beginning_and_keeps_it_when_resumed(
     with pytest.raises(QuotaError):
         store.begin_download(other.id, other)
     assert list((store.root / "partial").iterdir()) == []
+
+
+def test_adopted_and_downloaded_blobs_are_hashed_once_and_not_copied(store, tmp_path, monkeypatch):
+    first, second = tmp_path / "first", tmp_path / "second"
+    first.write_bytes(MODEL)
+    second.hardlink_to(first)
+    inode, hashed = first.stat().st_ino, []
+    monkeypatch.setattr(blob_store, "manifest_of", lambda pieces: hashed.append(1) or manifest_of(pieces))
+    assert [store.adopt(staged) for staged in stage([first, second])] == [MANIFEST.id] * 2
+    assert (store.path(MANIFEST.id).stat().st_ino, first.exists(), second.exists()) == (inode, False, False)
+    store.delete(MANIFEST.id)
+    download = store.begin_download(MANIFEST.id, MANIFEST)
+    for index in download.missing():
+        download.write_chunk(index, chunk(index))
+    download.finish()
+    with store.opened(MANIFEST.id) as data:
+        assert (len(data), data[5:9], data[-3:]) == (len(MODEL), MODEL[5:9], MODEL[-3:])
+    assert hashed == [1]
+
+
+def test_a_file_on_another_file_system_is_adopted_by_copying(store, tmp_path, monkeypatch):
+    def replace(path, target, original=Path.replace):
+        if path.parent == tmp_path:
+            raise OSError(errno.EXDEV, "Invalid cross-device link")
+        return original(path, target)
+
+    (tmp_path / "model").write_bytes(MODEL)
+    monkeypatch.setattr(Path, "replace", replace)
+    assert store.get(store.adopt(*stage([tmp_path / "model"]))) == MODEL
+    assert not (tmp_path / "model").exists()
+
+
+@pytest.mark.parametrize("is_silent", [False, True])
+def test_a_fresh_blob_is_hashed_again_once_it_has_changed_or_is_old(store, monkeypatch, is_silent):
+    path = file_of(store, store.put(MODEL))
+    written_ns = path.stat().st_mtime_ns
+    flip_byte(path, 3)
+    os.utime(path, ns=(written_ns, written_ns if is_silent else written_ns + 10**9))
+    if is_silent:
+        assert len(store.read_chunk(MANIFEST.id, 0, trusts_fresh=True)) == CHUNK_BYTES
+        monkeypatch.setattr(blob_store, "FRESH_S", 0)
+    with pytest.raises(CorruptBlobError):
+        store.read_chunk(MANIFEST.id, 0, trusts_fresh=True)

@@ -45,6 +45,8 @@ def test_a_dry_run_says_what_everything_costs_and_writes_nothing(tmp_path: Path,
     shown = run("task", "publish", order, "--dry-run", "--home", home.root).stdout
     assert "12.100000 tokens" in shown
     assert "participants, by cluster size" in shown
+    assert plan["disk_bytes"] > plan["kept_rounds"] * plan["download_bytes"] > 0
+    assert f"for the models of {plan['rounds']} rounds (storage.keep_rounds)" in shown
 
 
 def test_a_dry_run_says_what_each_part_goes_to(tmp_path: Path, order: Path) -> None:

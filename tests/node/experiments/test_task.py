@@ -104,7 +104,12 @@ def test_a_lost_model_is_reported(make: Make) -> None:
 
 
 @pytest.mark.parametrize(
-    "task", [{**SHAPLEY, "epsilon": 2, "election": "race", "min_participants": 3, "max_participants": 3}, OWN_PROBE]
+    "task",
+    [
+        {**SHAPLEY, "epsilon": 2, "election": "race", "min_participants": 3, "max_participants": 3},
+        OWN_PROBE,
+        {**SHAPLEY, "compression": "int8"},
+    ],
 )
 def test_a_resumed_run_with_sampled_clients_has_the_same_heads(make: Make, task: dict[str, Any]) -> None:
     whole, resumed = (make(task | {"momentum": 0.5}, clients=5, sample=3, rounds=3) for _ in range(2))
@@ -113,6 +118,12 @@ def test_a_resumed_run_with_sampled_clients_has_the_same_heads(make: Make, task:
     heads = [list(read_table(folder, "rounds.csv", lambda row: row["head"])) for folder in (whole, resumed)]
     assert heads[0] == heads[1]
     assert len(list(resumed.path.glob("runs/*/models/*"))) <= 2, "only the clusters' models remain"
+
+
+def test_compression_changes_the_models_and_the_bytes_sent(make: Make) -> None:
+    whole, compressed = (make({"compression": name}) for name in ("none", "int8"))
+    assert play(whole).clients[0].base != play(compressed).clients[0].base
+    assert column(compressed, "clients", "bytes_up")[0] < 0.3 * column(whole, "clients", "bytes_up")[0]
 
 
 def test_aggregation_settings_change_private_models(make: Make) -> None:

@@ -78,3 +78,9 @@ def test_memory_is_bounded(clock: Clock, monkeypatch: pytest.MonkeyPatch) -> Non
     for number in range(10):
         limits.delay_s(number, "votes")
     assert len(limits._buckets) == 3
+
+
+def test_only_members_get_their_higher_rate(clock: Clock) -> None:
+    limits = RateLimits({"chunks": Rate(1, 1, for_members=SLOW)}, clock, lambda who: who == "member")
+    assert [limits.delay_s("member", "chunks") for _ in range(5)] == [0, 0, 0, 0, 0.5]
+    assert [limits.delay_s("stranger", "chunks") for _ in range(2)] == [0, 1]

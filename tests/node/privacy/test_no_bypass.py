@@ -39,11 +39,11 @@ WITHOUT_DATA = (
 BLOB_WRITERS = {
     "through the gate": "context._release sum_client.release",
     "received from peers": "bundles._store exchange._fetch_whole state_sync._keep",
-    "aggregates of revealed models": "context._keep validator._combine sum_validator.aggregate_sum",
+    "aggregates of revealed models": "precomputation.store sum_validator.aggregate_sum",
     "task files that a person publishes": "homes._make_genesis initialisation._write joining.join "
     "network_file.kept_copy tasks._keep_files",
     "other objects with such a method": "peers._welcome pool.__init__ message_filter._receive_late message_filter.end "
-    "streams.push synchroniser._ask_in_turn worker._watch",
+    "streams.push synchroniser._ask_in_turn synchroniser._use worker._watch",
 }
 
 
@@ -67,7 +67,7 @@ def callers(*names):
 
 
 def test_every_way_into_the_blob_store_is_gated_or_known_to_carry_no_data():
-    assert callers("put", "put_file", "_keep") == set(" ".join(BLOB_WRITERS.values()).split())
+    assert callers("put", "put_file", "adopt", "_keep") == set(" ".join(BLOB_WRITERS.values()).split())
 
 
 def test_only_the_gate_makes_registrations():

@@ -11,7 +11,7 @@ import numpy as np
 import pytest
 import tomli_w
 
-from bflnode.consensus.economy.terms import Election, Pay
+from bflnode.consensus.economy.terms import Compression, Election, Pay
 from bflnode.consensus.keys import account_text
 from bflnode.consensus.specification import Combination, ProbeMode, Rule, Similarity, Weighting
 from bflnode.fl.architectures import architecture
@@ -85,6 +85,7 @@ CASES: Mapping[str, Mapping[str, tuple[Any, str, Any]]] = {
         "combination": ("trimmed-mean", "specification.combination", Combination.TRIMMED_MEAN),
         "hostile": (0.34, "specification.hostile_permille", 340),
     },
+    "compression": {"compression": ("int8", "terms.compression", Compression.INT8)},
     "linear": {
         "architecture": ("linear/1x2x2/2", "specification.similarity", Similarity.UPDATES),
         "rule": ("paa", "specification.rule", Rule.PAA),

@@ -1,0 +1,104 @@
+"""Works on a model one small part at a time, so that memory does not grow with the size or the number of models.
+
+A part also fits into the processor's cache, which makes a chain of elementwise operations several times faster.
+"""
+
+from abc import abstractmethod
+from collections.abc import Callable, Collection, Iterator, Mapping
+from typing import TypeAlias
+
+import numpy as np
+
+from .aggregation import CHUNK_ELEMENTS
+from .weights import InvalidWeights, Tensor, Tensors, TensorSpec, TensorTable, WeightsFault, table_of
+
+Part: TypeAlias = Mapping[str, slice | None]
+"""By tensor name, a range of the flattened tensor, or None for the whole tensor in its shape."""
+
+
+class LazyTensors(Mapping[str, Tensor]):
+    """Tensors that are computed whenever they are read."""
+
+    def __init__(self, table: TensorTable) -> None:
+        self.table = table
+        self._specs = {spec.name: spec for spec in table.tensors}
+
+    @abstractmethod
+    def elements(self, name: str, span: slice) -> Tensor:
+        """A range of a flattened tensor, without computing the rest."""
+
+    def __getitem__(self, name: str) -> Tensor:
+        return self.elements(name, slice(None)).reshape(self._specs[name].shape)
+
+    def __contains__(self, name: object) -> bool:
+        return name in self._specs
+
+    def __iter__(self) -> Iterator[str]:
+        return iter(self._specs)
+
+    def __len__(self) -> int:
+        return len(self._specs)
+
+
+def elements(model: Tensors, name: str, span: slice) -> Tensor:
+    """A range of a flattened tensor."""
+    return model.elements(name, span) if isinstance(model, LazyTensors) else model[name].reshape(-1)[span]
+
+
+def specs(model: Tensors) -> list[TensorSpec]:
+    """The types and shapes of a model's tensors, in the model's order, without computing any."""
+    by_name = {spec.name: spec for spec in (model.table if isinstance(model, LazyTensors) else table_of(model)).tensors}
+    return [by_name[name] for name in model]
+
+
+def spans(size: int) -> Iterator[slice]:
+    """The chunks of a flattened tensor with `size` elements."""
+    return (slice(start, min(size, start + CHUNK_ELEMENTS)) for start in range(0, size, CHUNK_ELEMENTS))
+
+
+def parts(table: TensorTable, undivided: Collection[str] = ()) -> Iterator[Part]:
+    """Parts that cover a table once. Small tensors share a part, and all of `undivided` are whole in the last one."""
+    small: dict[str, None] = {}
+    size = 0
+    for spec in table.tensors:
+        if spec.name in undivided:
+            continue
+        if spec.elements > CHUNK_ELEMENTS:
+            yield from ({spec.name: span} for span in spans(spec.elements))
+            continue
+        if size + spec.elements > CHUNK_ELEMENTS:
+            yield small
+            small, size = {}, 0
+        small[spec.name] = None
+        size += spec.elements
+    if last := small | {spec.name: None for spec in table.tensors if spec.name in undivided}:
+        yield last
+
+
+def part_of(model: Tensors, part: Part) -> dict[str, Tensor]:
+    """The tensors of a part; views where possible."""
+    return {name: model[name] if span is None else elements(model, name, span) for name, span in part.items()}
+
+
+def placed(table: TensorTable, part: Part, tensors: Tensors) -> Iterator[tuple[int, memoryview]]:
+    """The canonical bytes of a part's tensors, each with its offset in the model file.
+
+    Raises:
+        InvalidWeights: a NaN or an infinity.
+    """
+    for name, span in part.items():
+        dtype, _, offset = table.layout.places[table.positions[name]]
+        values = np.ascontiguousarray(tensors[name], dtype).reshape(-1)
+        if not np.isfinite(values).all():
+            raise InvalidWeights(WeightsFault.NOT_FINITE, f"tensor {name} has a NaN or an infinity")
+        yield offset + (0 if span is None else span.start * dtype.itemsize), values.view(np.uint8).data
+
+
+def assemble(table: TensorTable, compute: Callable[[Part], Tensors]) -> memoryview:
+    """The canonical bytes of a model that is computed part by part; raises as `placed`."""
+    data = np.empty(table.layout.size_bytes, np.uint8).data  # unlike a bytearray, it gets huge pages
+    data[: len(table.layout.prefix)] = table.layout.prefix
+    for part in parts(table):
+        for offset, piece in placed(table, part, compute(part)):
+            data[offset : offset + len(piece)] = piece
+    return data.toreadonly()

@@ -1,0 +1,151 @@
+"""Lets every committee member compute a round's aggregation while the aggregator does, instead of after it.
+
+Attesting is then a comparison. A precomputation belongs to no duty, so that the end of a phase does not discard it.
+Its outputs stay outside the blob store until the chain, or this node as the aggregator, names them.
+"""
+
+import logging
+from collections.abc import Awaitable, Callable, Collection
+from dataclasses import dataclass, field
+
+import trio
+
+from bflnode.consensus.duties import Aggregate, AttestTo, expected_aggregations
+from bflnode.consensus.state import StateReader
+from bflnode.consensus.tables import SETTLED, settled_key
+from bflnode.consensus.transaction import AggregateBody, Slot
+from bflnode.consensus.types import AccountId, BlobId, Hash
+from bflnode.storage.blob_store import BlobStore, StagedBlob
+from bflnode.storage.errors import QuotaError
+
+_log = logging.getLogger(__name__)
+
+
+@dataclass(frozen=True, slots=True)
+class Computed:
+    """An aggregation, and those of its outputs that are not in the blob store yet."""
+
+    body: AggregateBody
+    staged: tuple[StagedBlob, ...] = ()
+
+    def store(self, blobs: BlobStore, wanted: Collection[BlobId]) -> None:
+        """Move the wanted outputs into the blob store. Blocks on the disk."""
+        for output in self.staged:
+            if output.id in wanted and output.path.exists():
+                blobs.adopt(output)
+
+    def discard(self) -> None:
+        """Delete the outputs that were not stored."""
+        for output in self.staged:
+            output.path.unlink(missing_ok=True)
+
+
+Compute = Callable[[Aggregate, Callable[[], None]], Awaitable[Computed]]
+"""Computes an aggregation, and calls its second argument once it has all inputs."""
+
+
+@dataclass(slots=True)
+class _Run:
+    """One precomputation.
+
+    Attributes:
+        computing_since_s: None while inputs are being fetched.
+        named: the outputs on the chain, once the attempt is over.
+        finished: set when there is a result, or there will be none.
+        closed: set when its files are gone.
+    """
+
+    duty: Aggregate
+    computing_since_s: float | None = None
+    computed_in_s: float = 0.0
+    result: Computed | None = None
+    named: tuple[BlobId, ...] = ()
+    scope: trio.CancelScope = field(default_factory=trio.CancelScope)
+    finished: trio.Event = field(default_factory=trio.Event)
+    is_over: trio.Event = field(default_factory=trio.Event)
+    closed: trio.Event = field(default_factory=trio.Event)
+
+
+class Precomputations:
+    """The precomputations of one validator."""
+
+    def __init__(self, account: AccountId, blobs: BlobStore, compute: Compute) -> None:
+        self._account = account
+        self._blobs = blobs
+        self._compute = compute
+        self._runs: dict[Slot, _Run] = {}
+        self._storing = trio.Lock()
+
+    def follow(self, state: StateReader, nursery: trio.Nursery, *, may_start: bool) -> None:
+        """Start and end precomputations after a block."""
+        expected = {duty.slot: duty for duty in expected_aggregations(state, self._account)}
+        for slot, run in self._runs.items():
+            if not run.is_over.is_set() and not (slot in expected and _has_inputs(expected[slot], run.duty)):
+                _end(run, state)
+        for slot in expected.keys() - self._runs.keys() if may_start else ():
+            self._runs[slot] = _Run(expected[slot])
+            nursery.start_soon(self._run, self._runs[slot])
+
+    async def result(self, duty: Aggregate | AttestTo) -> tuple[Computed, float] | None:
+        """Wait for the aggregation of a duty's inputs, and return it with the seconds that computing it took."""
+        run = self._runs.get(duty.slot)
+        if run is None or not _has_inputs(duty, run.duty):
+            return None
+        await run.finished.wait()
+        return None if run.result is None else (run.result, run.computed_in_s)
+
+    async def store(self, computed: Computed, wanted: Collection[BlobId]) -> None:
+        """Move the wanted outputs into the blob store."""
+        if computed.staged:
+            async with self._storing:
+                await trio.to_thread.run_sync(computed.store, self._blobs, wanted)
+
+    async def wait_for_outputs(self, task: Hash) -> None:
+        """Wait for a task's last round, whose outputs are about to be here without a download."""
+        for run in list(self._runs.values()):
+            if run.duty.slot.task == task and run.named:
+                await run.closed.wait()
+
+    async def _run(self, run: _Run) -> None:
+        def has_inputs() -> None:
+            run.computing_since_s = trio.current_time()
+
+        try:
+            try:
+                with run.scope:
+                    run.result = await self._compute(run.duty, has_inputs)
+                    run.computed_in_s = trio.current_time() - (run.computing_since_s or 0.0)
+            except Exception as error:  # noqa: BLE001 - the duty repeats the work, and reports its failure
+                _log.info("learning round %d is not aggregated in advance: %s", run.duty.slot.number, error)
+            run.finished.set()
+            await run.is_over.wait()
+            if run.result is not None:
+                await self.store(run.result, run.named)
+        except QuotaError as error:
+            _log.error("the outputs of learning round %d are not stored: %s", run.duty.slot.number, error)
+        finally:
+            if run.result is not None:
+                with trio.CancelScope(shield=True):
+                    async with self._storing:
+                        run.result.discard()
+            del self._runs[run.duty.slot]
+            run.finished.set()
+            run.closed.set()
+
+
+def _end(run: _Run, state: StateReader) -> None:
+    """End a run. If the others were merely faster, it gets as long again as it has had."""
+    slot = run.duty.slot
+    settled = SETTLED.get(state, settled_key(slot.task, slot.number))
+    run.named = settled.aggregation.outputs if settled and settled.aggregation else ()
+    if run.named and run.computing_since_s is not None:
+        run.scope.deadline = 2 * trio.current_time() - run.computing_since_s
+    else:
+        run.scope.cancel()
+    run.is_over.set()
+
+
+def _has_inputs(duty: Aggregate | AttestTo, other: Aggregate) -> bool:
+    """Whether a duty is about the same aggregation."""
+    fields = ("slot", "specification", "models", "probe_seed", "is_contract", "state")
+    return all(getattr(duty, name) == getattr(other, name) for name in fields)

@@ -1,0 +1,44 @@
+"""Compressed updates in an experiment: the aggregator gets what a validator would decode."""
+
+from collections.abc import Mapping
+from dataclasses import dataclass, replace
+from typing import TYPE_CHECKING
+
+from bflnode.fl.compression import DecodedModel, UpdateFormat, compress, residual_table
+from bflnode.fl.weights import parse, serialize
+
+from .store import RunFolder
+
+if TYPE_CHECKING:
+    from bflnode.fl.methods.method import Sent
+
+
+@dataclass(frozen=True, slots=True)
+class Residuals:
+    """The clients' rounding errors. They are checkpointed like what clients keep, under the numbers after theirs.
+
+    Attributes:
+        folder: has the files.
+        kept: the round of each file, which is updated.
+        clients: their number in the experiment.
+        number: the learning round that is played.
+    """
+
+    folder: RunFolder
+    kept: dict[int, int]
+    clients: int
+    number: int
+
+
+def compressed_updates(layout: UpdateFormat, sent: "Mapping[int, Sent]", residuals: Residuals) -> "dict[int, Sent]":
+    """The clients' models after compression with error feedback, and decoding."""
+    decoded = {}
+    for client, entry in sent.items():
+        key, before = residuals.clients + client, None
+        if key in residuals.kept:
+            before = parse(residuals.folder.kept(key, residuals.kept[key]), residual_table(layout))
+        update, error = compress(layout, entry.tensors, entry.received, before)
+        residuals.folder.put_kept(key, residuals.number, serialize(error))
+        residuals.kept[key] = residuals.number
+        decoded[client] = replace(entry, tensors=dict(DecodedModel(layout, update, entry.received)))
+    return decoded

@@ -1,0 +1,78 @@
+"""What the size of a task's model means for its deadlines, and for each validator's traffic and disk."""
+
+from dataclasses import dataclass, replace
+
+from bflnode.consensus.economy.terms import FETCHED_BYTES_PER_MS, Pay, Terms, sums_of, update_bytes
+from bflnode.consensus.genesis import default_deadlines
+from bflnode.consensus.specification import PERMILLE, Deadlines, Rule, TaskSpecification
+from bflnode.node.config.settings import Tasks
+
+from .policy import longest_round_ms
+
+AGGREGATED_BYTES_PER_MS = 50_000
+"""Bytes of clients' models that a slow validator compares and aggregates; a core with cached files does 500,000."""
+
+MARGIN = 2
+"""A deadline is this multiple of the estimated time. Validators vote after 60 % of AVAILABLE at the latest."""
+
+
+def sized_deadlines(
+    least: Deadlines, model_bytes: int, revealed_bytes: int, *, expected: int, most: int, keeps_commit: bool
+) -> Deadlines:
+    """Deadlines that suffice on links of 100 Mbit/s; for small models they are `least` itself.
+
+    Nodes refuse rounds that may take over an hour. To stay below that, the deadlines are sized for the `expected`
+    clients instead of the `most`, and then take time from a long COMMIT, unless the user has set it (`keeps_commit`).
+    """
+    limit_ms = 1000 * Tasks().longest_round
+    for clients in (most, expected):
+        transfer_ms = MARGIN * clients * revealed_bytes // FETCHED_BYTES_PER_MS
+        compute_ms = MARGIN * clients * model_bytes // AGGREGATED_BYTES_PER_MS
+        download_ms = model_bytes // FETCHED_BYTES_PER_MS
+        sized = replace(
+            least,
+            registration_ms=max(least.registration_ms, MARGIN * clients * download_ms),
+            available_ms=max(least.available_ms, transfer_ms),
+            aggregate_ms=max(least.aggregate_ms, compute_ms),
+            attest_ms=max(least.attest_ms, compute_ms),
+            grace_floor_ms=max(least.grace_floor_ms, download_ms),  # a client may have to download its base model
+        )
+        if longest_round_ms(sized) <= max(limit_ms, longest_round_ms(least)):
+            return sized
+    shortest_ms = least.commit_ms if keeps_commit else min(least.commit_ms, default_deadlines().commit_ms)
+    return replace(sized, commit_ms=max(shortest_ms, least.commit_ms - (longest_round_ms(sized) - limit_ms)))
+
+
+@dataclass(frozen=True, slots=True)
+class Footprint:
+    """What a task costs a validator.
+
+    Attributes:
+        download_bytes: per round, at a validator that is no client. Each client uploads about as much.
+        disk_bytes: the most that the task's models take in the blob store at any time.
+        kept_rounds: the rounds whose models are stored then, including the running one.
+    """
+
+    download_bytes: int
+    disk_bytes: int
+    kept_rounds: int
+
+
+def footprint(specification: TaskSpecification, terms: Terms | None, clients: int, keep_rounds: int) -> Footprint:
+    """Predict traffic and disk use for so many clients, with the setting `storage.keep_rounds`."""
+    rounds = specification.rounds
+    kept = min(rounds, keep_rounds + 1) if keep_rounds else rounds
+    valued = min(rounds, terms.valued_rounds or rounds) if terms is not None and terms.pay is Pay.SHAPLEY else 0
+    # Each stretch of kept rounds also needs its bases: the initial model, or the outputs of the round before.
+    outputs, stored = _distinct_outputs(specification, terms, clients), min(rounds, kept + valued)
+    models = 1 + stored * outputs + (outputs if stored < rounds else 0)
+    download_bytes = clients * update_bytes(specification, terms)
+    return Footprint(download_bytes, stored * download_bytes + models * specification.model_bytes, stored)
+
+
+def _distinct_outputs(specification: TaskSpecification, terms: Terms | None, clients: int) -> int:
+    clusters = min(specification.clusters, clients)
+    is_one_model = specification.rule is Rule.PRIOR_ROWS and specification.shared_permille == PERMILLE
+    if clusters == 1 or is_one_model or sums_of(terms) is not None:
+        return 1
+    return clusters + (terms is not None)

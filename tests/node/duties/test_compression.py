@@ -1,0 +1,127 @@
+"""Compressed updates on real nodes, beside the other features; and the disk use that is predicted."""
+
+from pathlib import Path
+
+import pytest
+
+from bflnode.consensus.task import Exclusion
+from bflnode.consensus.transaction import Fault
+from bflnode.fl.compression import DecodedModel, compress
+from bflnode.fl.task_model import compressed_format, task_model
+from bflnode.fl.weights import parse, serialize
+from bflnode.node.privacy.gate import Gate
+from bflnode.node.privacy.policy import PolicyError
+from bflnode.node.state.privacy_ledger import Event, Ledger
+from bflnode.node.tasks.sizing import footprint
+from bflnode.node.workers.worker_protocol import CompressJob
+from tests.node.command_line import read
+from tests.node.duties.test_dishonest import Cheat
+from tests.node.networks import eventually
+from tests.node.nodes import client_of, going, opened, running, settled_rounds, small_network, until_done
+
+INT8 = {"compression": "int8"}
+MODEL = task_model("mlp/1x8x8/10")
+LAYOUT = compressed_format(MODEL)
+
+
+def verified(home):
+    answer = read("chain", "verify", "--reexecute", "--home", home.root)
+    return answer["is_valid"], [task["reexecuted"] for task in answer["reexecution"]]
+
+
+def watch_compression(node, monkeypatch):
+    """The trained model of each of a node's compressions, and whether it had a residual."""
+    seen, execute = [], node.trainer._execute
+
+    async def watched(job, on_progress):
+        if isinstance(job, CompressJob):
+            seen.append((parse(Path(job.trained_path).read_bytes(), MODEL.table), Path(job.residual_path).exists()))
+        return await execute(job, on_progress)
+
+    monkeypatch.setattr(node.trainer, "_execute", watched)
+    return seen
+
+
+async def test_updates_carry_the_last_rounding_error_and_every_command_decodes_them(tmp_path, monkeypatch):
+    homes = small_network(tmp_path, validators=3, rounds=3, agreed=INT8).homes
+    async with opened(homes) as nodes:
+        node, trained = nodes[0], watch_compression(nodes[0], monkeypatch)
+        async with going(nodes):
+            await until_done(nodes)
+            await eventually(lambda: not list(node.home.held.iterdir()) and not list(node.home.scratch.iterdir()))
+        rounds, residual = settled_rounds(node), None
+        for settled, (tensors, _) in zip(rounds, trained, strict=True):
+            own = client_of(settled, node.key.account)
+            base = parse(node.blobs.get(own.base), MODEL.table)
+            update, residual = compress(LAYOUT, tensors, base, residual)
+            assert node.blobs.get(own.revealed.model) == update
+            assert {vote.fault for vote in settled.attestations} == {Fault.NONE}
+    assert verified(homes[0]) == (True, [3])
+    place, account = ("--home", homes[0].root), node.key.account.hex()
+    read("model", "get", "--client", account, "--round", 3, "-o", tmp_path / "own", *place)
+    assert (tmp_path / "own").read_bytes() == serialize(DecodedModel(LAYOUT, update, base))
+    assert read("model", "eval", *place)["has_memory"]
+
+
+@pytest.mark.parametrize(
+    "options",
+    [
+        {"rule": "paa", "combination": "median", "pay": "shapley", "agreed": INT8},
+        {"agreed": INT8 | {"epsilon": 2}},
+    ],
+    ids=["prototypes and Shapley pay", "differential privacy"],
+)
+async def test_compression_works_with(tmp_path, options):
+    homes = small_network(tmp_path, validators=2, rounds=2, **options).homes
+    async with running(homes) as nodes:
+        await until_done(nodes)
+        sent = [client_of(settled, nodes[0].key.account).revealed for settled in settled_rounds(nodes[0])]
+    charged = [entry for entry in Ledger(homes[0].privacy_ledger).entries() if entry.event is Event.MODEL]
+    size = nodes[0].chain.genesis.tasks[0].terms.compressed_bytes
+    assert [(one.model.hex(), one.size) for one in sent] == [(entry.blob, size) for entry in charged]
+    assert all(entry.cost for entry in charged) == ("epsilon" in options["agreed"])
+    assert verified(homes[0]) == (True, [2])
+
+
+async def test_a_model_that_the_gate_refuses_leaves_no_residual(tmp_path, monkeypatch):
+    refused = []
+
+    def refuse(self, context, task, entry, release=Gate.release):
+        if entry.event is Event.MODEL:
+            refused.append(entry)
+            raise PolicyError("closed")
+        release(self, context, task, entry)
+
+    monkeypatch.setattr(Gate, "release", refuse)
+    async with running(small_network(tmp_path, validators=1, rounds=2, agreed=INT8).homes) as [node]:
+        await eventually(lambda: refused and node.participant.failures.all())
+        assert [path.name.split("-", 2)[2] for path in node.home.held.iterdir()] == ["pending-residual"]
+
+
+class FreeRider(Cheat):
+    async def train(self, duty, last):
+        base = parse(self._tools.blobs.get(duty.base), MODEL.table)
+        return await self.commit_to(duty, self._tools.blobs.put(bytes(compress(LAYOUT, base, base)[0])))
+
+
+async def test_an_update_that_changes_nothing_is_not_paid(tmp_path):
+    async with opened(small_network(tmp_path, validators=3, min_clients=2, agreed=INT8).homes) as nodes:
+        FreeRider(nodes[0])
+        async with going(nodes):
+            await until_done(nodes)
+        clients = [client_of(settled_rounds(nodes[1])[0], node.key.account) for node in nodes]
+    assert [(client.exclusion is Exclusion.NONE, client.gross > 0) for client in clients] == [
+        (False, False),
+        *[(True, True)] * 2,
+    ]
+
+
+async def test_blobs_stay_within_the_prediction_of_the_pruning_window(tmp_path):
+    homes = small_network(tmp_path, validators=2, rounds=6, rule="paa", similarity="updates", agreed=INT8).homes
+    async with running(homes, storage={"keep_rounds": 2}) as nodes:
+        await until_done(nodes)
+        task, blobs = nodes[0].chain.genesis.tasks[0], nodes[0].blobs
+        predicted = footprint(task.specification, task.terms, 2, keep_rounds=2)
+        running_round = predicted.download_bytes + 3 * MODEL.size_bytes
+        # The global model of the round before the window was nobody's base.
+        await eventually(lambda: blobs.used_size() == predicted.disk_bytes - running_round - MODEL.size_bytes)

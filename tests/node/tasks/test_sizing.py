@@ -1,0 +1,96 @@
+"""Deadlines and the predicted disk use follow from the size of the model; compression meets the other settings."""
+
+from dataclasses import replace
+
+import pytest
+
+from bflnode.consensus.economy.terms import BFLN_TERMS, NO_BLOB, SHAPLEY_TERMS, Compression, contract_faults
+from bflnode.consensus.edition import rules_of
+from bflnode.consensus.genesis import default_deadlines
+from bflnode.node.config.settings import Tasks
+from bflnode.node.duties.acceptance import check_model
+from bflnode.node.tasks.builder import OrderError, TaskInputs, build_specification, unsupported_setting
+from bflnode.node.tasks.policy import costs_against
+from bflnode.node.tasks.publish import draft
+from bflnode.node.tasks.sizing import Footprint, footprint
+from bflnode.node.tasks.task_file import parse_settings
+
+MB = 10**6
+SCHEMA = {"target": "ill", "classes": {"no": [0], "yes": [1]}, "columns": {"age": {"centre": 50, "scale": 20}}}
+
+
+def settings(**given):
+    return parse_settings({"name": "large", "reward": 1, "architecture": "mlp/1x8x8/10", **given})
+
+
+def specification(size_bytes, **given):
+    return build_specification(settings(**given), TaskInputs("any", 1, size_bytes, NO_BLOB))
+
+
+def seconds(task):
+    times = task.deadlines
+    return [ms // 1000 for ms in (times.commit_ms, times.available_ms, times.aggregate_ms, times.grace_floor_ms)]
+
+
+def test_small_models_keep_the_usual_deadlines():
+    assert specification(20 * MB).deadlines == default_deadlines()
+
+
+@pytest.mark.parametrize(
+    ("given", "expected"),
+    [
+        ({}, [600, 2000, 400, 50]),
+        ({"compression": "int8"}, [600, 600, 400, 50]),
+        ({"secure_aggregation": True}, [600, 1000, 120, 50]),
+        ({"recipe": "folder"}, [2400, 500, 120, 60]),
+        ({"recipe": "folder", "participants": 12}, [1800, 1200, 240, 60]),
+    ],
+)
+def test_a_large_model_gets_longer_deadlines_that_nodes_still_accept(given, expected):
+    task = specification(500 * MB, **given)
+    assert seconds(task) == expected
+    assert not list(costs_against(Tasks(), task))
+
+
+def test_a_given_training_time_is_kept():
+    assert seconds(specification(500 * MB, participants=12, times={"training": 2400}))[0] == 2400
+
+
+@pytest.mark.parametrize(
+    ("terms", "keep_rounds", "rounds", "models"),
+    [
+        (None, 0, 10, 1 + 10 * 6),
+        (None, 2, 3, 1 + 3 * 6 + 2),
+        (BFLN_TERMS, 50, 10, 1 + 10 * 7),
+        (SHAPLEY_TERMS, 2, 10, 1 + 10 * 7),
+        (replace(SHAPLEY_TERMS, valued_rounds=2), 2, 5, 1 + 5 * 7 + 3),
+    ],
+)
+def test_disk_use_counts_the_rounds_that_pruning_keeps(terms, keep_rounds, rounds, models):
+    assert footprint(specification(MB), terms, 4, keep_rounds) == Footprint(4 * MB, models * MB, rounds)
+
+
+@pytest.mark.parametrize(
+    ("given", "reason"),
+    [
+        ({"secure_aggregation": True}, "cannot be used with secure aggregation"),
+        ({"schema": SCHEMA, "architecture": "linear", "solver": "newton"}, "cannot be combined with compression"),
+    ],
+)
+def test_compression_is_refused_for_sums(tmp_path, given, reason):
+    with pytest.raises(OrderError, match=reason):
+        draft(settings(compression="int8", **given), tmp_path, has_sums=True)
+
+
+def test_the_chain_and_validators_check_the_terms_of_compression(tmp_path):
+    order = draft(settings(compression="int8"), tmp_path)
+    task, terms = order.body.specification, order.body.terms
+    assert [unsupported_setting(terms, rules_of(edition)) for edition in (3, 4)] == ["compression", ""]
+    for wrong in (replace(terms, compressed_bytes=0), replace(terms, compression=Compression.NONE)):
+        assert [fault.field for fault in contract_faults(task, wrong)] == ["terms.compressed_bytes"]
+    check_model(task, terms, order.model)
+    with pytest.raises(ValueError, match="but its terms say 7"):
+        check_model(task, replace(terms, compressed_bytes=7), order.model)
+    masked = draft(settings(secure_aggregation=True), tmp_path).body
+    both = replace(terms, sums=masked.terms.sums, election=masked.terms.election)
+    assert [fault.field for fault in contract_faults(masked.specification, both)] == ["terms.compression"]

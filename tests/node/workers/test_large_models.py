@@ -1,0 +1,103 @@
+"""Jobs work on models part by part: with the bits of the whole computation, and without holding a model."""
+
+import tracemalloc
+from dataclasses import replace
+from pathlib import Path
+
+import numpy as np
+import pytest
+
+from bflnode.fl import parts
+from bflnode.fl.compression import DecodedModel, compress
+from bflnode.fl.robust import RULES
+from bflnode.fl.rules import Contribution, outputs
+from bflnode.fl.sums.engine import RoundStart
+from bflnode.fl.sums.methods import reducer_for
+from bflnode.fl.sums.ring import encode, total
+from bflnode.fl.sums.task import SumTask
+from bflnode.fl.task_model import compressed_format, task_model
+from bflnode.fl.weights import parse, serialize
+from bflnode.node.workers.worker_jobs import rule_of, run_job
+from bflnode.node.workers.worker_protocol import AggregateJob, RuleSettings, SumJob, SumRound, UpdateMatrixJob
+
+SMALL, LARGE = task_model("mlp/1x8x8/10"), task_model("mlp/3x128x128/10")
+LABELS, WEIGHTS, HOLDS = (0, 1, 0, 0, 1), (3, 1, 4, 1, 5), (0b111, 0b110, 0b101, 0b1100, 0b1)
+
+
+def run(job):
+    return run_job(job, lambda *_: None, threads=1)
+
+
+def clients(folder, model, is_compressed):
+    """The files of five clients with two bases, and their contributions."""
+    found = []
+    for index, holds in enumerate(HOLDS):
+        base, sent = (model.network.initial_weights(seed) for seed in (10 + LABELS[index], index))
+        received, tensors = parse(base, model.table), parse(sent, model.table)
+        if is_compressed:
+            sent, _ = compress(compressed_format(model), tensors, received)
+            tensors = dict(DecodedModel(compressed_format(model), sent, received))
+        (folder / f"base{LABELS[index]}").write_bytes(base)
+        (folder / str(index)).write_bytes(sent)
+        held = [bool(holds >> category & 1) for category in range(10)]
+        found.append(Contribution(sent=tensors, received=received, holds=held, weight=WEIGHTS[index]))
+    return found
+
+
+def aggregation(folder, model, rule):
+    return AggregateJob(
+        model.id,
+        tuple(str(folder / str(index)) for index in range(len(LABELS))),
+        WEIGHTS,
+        LABELS,
+        tuple(str(folder / f"output{label}") for label in range(3)),
+        rule,
+        tuple(str(folder / f"base{label}") for label in LABELS),
+        tuple(holds.to_bytes(2, "little") for holds in HOLDS),
+    )
+
+
+@pytest.mark.parametrize("is_compressed", [False, True])
+@pytest.mark.parametrize("combination", RULES)
+@pytest.mark.parametrize(("name", "shared"), [("paa", 1000), ("prior-rows", 1000), ("prior-rows", 300)])
+def test_parts_give_the_bytes_of_whole_models(tmp_path, monkeypatch, name, shared, combination, is_compressed):
+    settings = RuleSettings(name, combination, step_permille=1250, shared_permille=shared)
+    sent, rule = clients(tmp_path, SMALL, is_compressed), rule_of(settings)
+    whole = [*outputs(rule, sent, LABELS), *outputs(replace(rule, shared=1.0), sent, [0] * len(sent))]
+    monkeypatch.setattr(parts, "CHUNK_ELEMENTS", 300)
+    run(job := aggregation(tmp_path, SMALL, settings))
+    assert [Path(path).read_bytes() for path in job.output_paths] == [serialize(output) for _, output in whole]
+
+
+def peak_bytes(*jobs):
+    tracemalloc.start()
+    try:
+        for job in jobs:
+            run(job)
+        return tracemalloc.get_traced_memory()[1]
+    finally:
+        tracemalloc.stop()
+
+
+@pytest.mark.parametrize(("combination", "is_compressed"), [("mean", False), ("norm-clipping", True)])
+def test_comparing_and_aggregating_hold_no_whole_model(tmp_path, combination, is_compressed):
+    clients(tmp_path, LARGE, is_compressed)
+    job = aggregation(tmp_path, LARGE, RuleSettings("prior-rows", combination, step_permille=1250, shared_permille=300))
+    assert peak_bytes(UpdateMatrixJob(LARGE.id, job.input_paths, job.base_paths), job) < 0.75 * LARGE.size_bytes
+
+
+def test_secure_fedavg_holds_no_whole_model_and_refuses_a_spoilt_sum(tmp_path):
+    task, base = SumTask(method="mean", architecture_id=LARGE.id), LARGE.network.initial_weights(0)
+    reducer, generator = reducer_for(task), np.random.default_rng(0)
+    vectors = [encode(generator.random(reducer.length)).tobytes() for _ in range(2)]
+    for name, content in zip(("base", "0", "1"), (base, *vectors), strict=True):
+        (tmp_path / name).write_bytes(content)
+    inputs, output = (str(tmp_path / "0"), str(tmp_path / "1")), tmp_path / "output"
+    job = SumJob(SumRound(task, 1, str(tmp_path / "base")), inputs, str(output), "")
+    assert peak_bytes(job) < 0.75 * LARGE.size_bytes
+    whole = reducer.advance(RoundStart(1, parse(base, LARGE.table)), total(vectors, reducer.length))
+    assert output.read_bytes() == serialize(whole.model)
+    output.unlink()
+    (tmp_path / "1").write_bytes(vectors[1][:-24] + (2**62).to_bytes(8, "little") + vectors[1][-16:])
+    assert run(job).outcome != run(replace(job, input_paths=inputs[:1], model_path=str(tmp_path / "other"))).outcome
+    assert not list(tmp_path.glob("output*"))

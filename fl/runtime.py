@@ -9,6 +9,8 @@ import importlib
 import os
 import sys
 
+from .dependencies import is_installed
+
 PRELOADED_MODULES = (
     "torch",
     "bflnode.fl.architectures",
@@ -29,11 +31,13 @@ def preload() -> None:
     What is imported stays, so nobody looks for garbage in it: that takes a tenth of the import, as long again when the
     process ends, and a part of each learning round in between.
 
+    Without torch, nothing is imported: such an installation still aggregates, and sums statistics.
+
     Raises:
-        ImportError: an installation without torch or one of its relatives.
+        ImportError: torch or one of its relatives is damaged.
     """
     set_threads(1)
-    if any(name not in sys.modules for name in PRELOADED_MODULES):
+    if is_installed("torch") and any(name not in sys.modules for name in PRELOADED_MODULES):
         gc.disable()
         try:
             for name in PRELOADED_MODULES:

@@ -36,13 +36,6 @@ DEBUG_VARIABLE = "BFLNODE_DEBUG"
 UNWRITABLE = frozenset({errno.ENOSPC, errno.EDQUOT, errno.EFBIG, errno.EIO})
 """What writing to standard output ends with where it is a file on a disk that takes no more."""
 
-_INSTALLED_BY = {
-    **dict.fromkeys(("torch", "torchvision"), "torch torchvision"),
-    **dict.fromkeys(("transformers", "tokenizers", "huggingface_hub"), "'bflnode[encoders]'"),
-    "sklearn": "scikit-learn",
-}
-"""Large packages that a validator's installation may lack, with the arguments for pip."""
-
 _ALLOCATION_FAILURE = re.compile("allocate memory|out of memory|bad_alloc|failed to map segment")
 """Torch and the dynamic loader report exhausted memory only in the text of their errors."""
 
@@ -320,15 +313,16 @@ def _outcome(run: Callable[[], Any]) -> int:
 
 
 def _missing_resource(error: BaseException) -> str:
-    """The message for a missing package or for exhausted memory; empty for other errors."""
+    """The message for a missing or incompatible package, or for exhausted memory; empty for other errors."""
+    from bflnode.fl.dependencies import unmet_dependency
+
     if isinstance(error, BaseExceptionGroup):
         return next(filter(None, map(_missing_resource, error.exceptions)), "")
-    if isinstance(error, ModuleNotFoundError) and (package := (error.name or "").partition(".")[0]) in _INSTALLED_BY:
-        return f"this command needs {package}, which is not installed: pip install {_INSTALLED_BY[package]}"
     is_allocation = isinstance(error, (RuntimeError, ImportError, OSError)) and _ALLOCATION_FAILURE.search(str(error))
     if is_allocation or isinstance(error, MemoryError):
         return "out of memory: close other programs, raise this process's memory limit, or use a smaller input"
-    return ""
+    needed = unmet_dependency(error)
+    return f"this command needs {needed}" if needed else ""
 
 
 def _exit_code_of(error: Exception) -> int | None:

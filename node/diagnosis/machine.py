@@ -1,4 +1,4 @@
-"""The checks of `doctor` that need no network: limits, disk, file permissions, datasets and the signer."""
+"""The checks of `doctor` that need no network: limits, disk, file permissions, torch, datasets and the signer."""
 
 import re
 import resource
@@ -18,6 +18,7 @@ from bflnode.storage.home_lock import find_holder, running_pid
 
 from .checks import THIS_NODE, Check, CheckResult, Patient, failed, ok, warning
 from .data_faults import data_faults
+from .packages import torch_checks
 
 FREE_DISK_WARNING_BYTES = 2 * 1024**3
 """A gigabyte is a few rounds of large models."""
@@ -37,6 +38,7 @@ def machine_checks(patient: Patient) -> list[Check]:
         *_proxy_checks(patient.configuration),
         _disk_check(patient.home),
         private_data_check(patient.home, patient.configuration),
+        *torch_checks(patient),
         *(warning(fault.kind, THIS_NODE, fault.text, fault.advice) for fault in data_faults(patient.home)),
         *(_signer_checks(patient.home) if patient.running is None else ()),
     ]

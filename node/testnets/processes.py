@@ -17,10 +17,12 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, TypeVar
 
+from bflnode.fl.dependencies import is_installed
 from bflnode.node.api.chain_types import Status
 from bflnode.node.api.client import RpcClient
 from bflnode.node.api.errors import ElsewhereError, RpcError, UnreachableError
 from bflnode.node.config.home import Home, HomeError
+from bflnode.node.data.task_dependencies import training_obstacle
 from bflnode.node.keys.private_files import close_to_others
 from bflnode.node.queries.reader import RunningNode, find_node, find_running, open_reader
 from bflnode.node.workers.launcher_client import LauncherClient, start_launcher
@@ -139,19 +141,27 @@ def up(testnet: Testnet, names: Sequence[str] = (), *, deadline_s: float = READY
     Raises:
         HomeError: there is no node of that name.
         LauncherError: no process can be started.
-        TestnetError: a node ended, or did not respond in time.
+        TestnetError: the task needs torch and it is missing; a node ended, or did not respond in time.
     """
     homes = [testnet.home(name) for name in names] or list(testnet.homes)
     close_to_others(testnet.private)
     stopped = [home for home in homes if running_pid(home.root) is None]
     started: dict[Path, int] = {}
     if stopped:
+        _require_packages(stopped[0])
         client = ensure_launcher(testnet)
         for home in stopped:
             home.address_file.unlink(missing_ok=True)  # what a killed node left: its port may be another's now
             started[home.root] = client.start_node(home.root, (), home.log_file)
     end = time.monotonic() + deadline_s
     return tuple(_wait_until_ready(home, started.get(home.root), end - time.monotonic()) for home in homes)
+
+
+def _require_packages(home: Home) -> None:
+    """Refuse to start nodes that could not train, and would wait until their task is cancelled."""
+    for task in () if is_installed("torch") else home.load_genesis().tasks:
+        if obstacle := training_obstacle(task.specification, task.terms):
+            raise TestnetError(obstacle)
 
 
 def _wait_until_ready(home: Home, pid: int | None, deadline_s: float) -> NodeStatus:

@@ -4,9 +4,10 @@ SHELL := /bin/bash
 .DEFAULT_GOAL := help
 .DELETE_ON_ERROR:
 
-# The first of these that really is Python 3.11 or 3.12 (a pyenv shim may exist without its Python).
-PYTHON ?= $(firstword $(foreach candidate,python3.11 python3.12 python3,\
-  $(if $(shell $(candidate) -c 'import sys; print(sys.version_info[:2] in ((3, 11), (3, 12)) or "")' 2>/dev/null),$(candidate))))
+# The first of these that really is Python 3.11, 3.12 or 3.13 (a pyenv shim may exist without its Python).
+IS_SUPPORTED := (3, 11) <= sys.version_info[:2] <= (3, 13)
+PYTHON ?= $(firstword $(foreach candidate,python3.11 python3.12 python3.13 python3,\
+  $(if $(shell $(candidate) -c 'import sys; print($(IS_SUPPORTED) or "")' 2>/dev/null),$(candidate))))
 VENV ?= .venv
 BIN := $(VENV)/bin
 # Four at a time on two cores: half of the time goes into tests that mostly wait for nodes (tests/conftest.py).
@@ -23,10 +24,10 @@ export PIP_DISABLE_PIP_VERSION_CHECK := 1
 # Tests start hundreds of processes, each of which would compile the sources anew.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: help demo test test-lowest lint check bench simulate reliability fuzz interop pictures view install install-dev compile system-check clean
+.PHONY: help demo test test-lowest test-lowest-torch lint check bench simulate reliability fuzz interop pictures view install install-validator install-dev compile system-check clean
 
 help:  ## list the targets
-	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/^([a-z-]+):.*## */\1\t/' | expand -t 14
+	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/^([a-z-]+):.*## */\1\t/' | expand -t 20
 
 demo: $(VENV)/.installed  ## install, then run federated learning on five local nodes and verify the result
 	$(BIN)/bflnode testnet run --learning-rate 0.01
@@ -36,6 +37,9 @@ test: $(VENV)/.installed-dev $(VENV)/.installed-flower  ## install, then run all
 
 test-lowest: $(VENV)/.installed-dev  ## test the wheel with the lowest declared dependencies; QUICK=1 as in CI, or TESTS=files
 	PYTHONPATH=. $(BIN)/python -m tests.lowest_versions $(if $(QUICK),--quick) $(TESTS)
+
+test-lowest-torch: $(VENV)/.installed-dev  ## test the wheel with the lowest torch and torchvision (7 GB, not in CI); TESTS=files
+	PYTHONPATH=. $(BIN)/python -m tests.lowest_versions --torch $(TESTS)
 
 lint: $(VENV)/.installed-dev view  ## ruff (lint, formatting), mypy, import contracts
 	$(BIN)/ruff check .
@@ -71,6 +75,8 @@ pictures: $(VENV)/.installed-dev  ## regenerate docs/pictures from a real networ
 
 install: $(VENV)/.installed  ## install bflnode and its runtime dependencies into .venv
 
+install-validator: $(VENV)/.installed-validator  ## install bflnode without torch, for a validator that trains no networks
+
 install-dev: $(VENV)/.installed-dev $(VENV)/.installed-flower  ## install bflnode with the tools for tests and checks
 
 view: $(VENV)/.installed-dev  ## links that let mypy and editors see the packages under their installed names
@@ -100,6 +106,12 @@ $(VENV)/.installed: pyproject.toml constraints.txt | $(BIN)/python
 	$(call install,.)
 	@touch $@
 
+$(VENV)/.installed-validator: pyproject.toml constraints.txt requirements-validator.txt | $(BIN)/python
+	$(BIN)/python -m pip install --quiet --no-compile --no-warn-conflicts -c constraints.txt -r requirements-validator.txt
+	$(BIN)/python -m pip install --quiet --no-deps -e .
+	@$(COMPILE)
+	@touch $@
+
 $(VENV)/.installed-dev: pyproject.toml constraints.txt | $(BIN)/python
 	$(call install,.[dev])
 	@touch $(VENV)/.installed $@
@@ -114,12 +126,15 @@ $(BIN)/python: | system-check
 	$(PYTHON) -m venv $(VENV)
 
 # One dependency of libp2p (fastecdsa) is compiled on installation: it needs a C compiler, Python.h and gmp.h.
+# plyvel has wheels only up to Python 3.12 on x86-64; elsewhere it is compiled against the system's LevelDB.
 system-check:
 	@fail() { printf '\nbflnode: %s\n' "$$1" >&2; exit 1; }; \
-	[ -n "$(PYTHON)" ] || fail 'no Python 3.11 or 3.12 found. Install one (Debian 12, Ubuntu 24.04: apt install python3 python3-venv python3-dev) or name it: make PYTHON=/path/to/python3.11'; \
-	$(PYTHON) -c 'import sys; sys.exit(sys.version_info[:2] not in ((3, 11), (3, 12)))' || fail '$(PYTHON) is not Python 3.11 or 3.12: name one with make PYTHON=/path/to/python3.11'; \
+	[ -n "$(PYTHON)" ] || fail 'no Python 3.11, 3.12 or 3.13 found. Install one (Debian 12, Ubuntu 24.04: apt install python3 python3-venv python3-dev) or name it: make PYTHON=/path/to/python3.11'; \
+	$(PYTHON) -c 'import sys; sys.exit(not $(IS_SUPPORTED))' || fail '$(PYTHON) is not Python 3.11, 3.12 or 3.13: name one with make PYTHON=/path/to/python3.11'; \
 	$(PYTHON) -c 'import ensurepip, venv' 2>/dev/null || fail '$(PYTHON) lacks venv: apt install python3-venv'; \
 	command -v cc >/dev/null || fail 'no C compiler found: apt install build-essential'; \
 	include=$$($(PYTHON) -c 'import sysconfig; print(sysconfig.get_path("include"))'); \
 	[ -e "$$include/Python.h" ] || fail "$$include/Python.h is missing: apt install python3-dev"; \
-	echo '#include <gmp.h>' | cc -E -x c - >/dev/null 2>&1 || fail 'gmp.h is missing: apt install libgmp-dev (macOS: brew install gmp)'
+	echo '#include <gmp.h>' | cc -E -x c - >/dev/null 2>&1 || fail 'gmp.h is missing: apt install libgmp-dev (macOS: brew install gmp)'; \
+	$(PYTHON) -c 'import platform, sys; sys.exit(sys.version_info >= (3, 13) or platform.machine() != "x86_64")' || \
+	echo '#include <leveldb/db.h>' | c++ -E -x c++ - >/dev/null 2>&1 || fail 'a C++ compiler or leveldb/db.h is missing: apt install build-essential libleveldb-dev'

@@ -23,6 +23,7 @@ from tests.waiting import DEADLINE_S
 
 ROOT = Path(__file__).parent.parent
 PACKAGES = ("node", "consensus", "fl", "storage")
+VALIDATOR_FILE = "requirements-validator.txt"
 PYPROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text(encoding="utf-8"))
 USER_EXTRAS = tuple(
     name for name in PYPROJECT["project"]["optional-dependencies"] if name not in ("dev", "test", "fuzz")
@@ -34,6 +35,12 @@ def declared_requirements(extras: Iterable[str] = ()) -> list[Requirement]:
     project = PYPROJECT["project"]
     optional = [line for extra in extras for line in project["optional-dependencies"][extra]]
     return [Requirement(line) for line in (*project["dependencies"], *optional)]
+
+
+def validator_requirements() -> list[Requirement]:
+    """The requirements of an installation without torch."""
+    lines = (ROOT / VALIDATOR_FILE).read_text(encoding="utf-8").splitlines()
+    return [Requirement(line) for line in lines if not line.startswith("#")]
 
 
 @dataclass(frozen=True, slots=True)
@@ -83,7 +90,7 @@ def build_wheel(folder: Path) -> Path:
     """Build the checkout's wheel in a folder, with the installed setuptools and without a download."""
     source = folder / "source"
     source.mkdir()
-    for name in (*PACKAGES, "package", "constraints.txt", "pyproject.toml", "README.md"):
+    for name in (*PACKAGES, "package", "constraints.txt", VALIDATOR_FILE, "pyproject.toml", "README.md"):
         (source / name).symlink_to(ROOT / name)
     code = f"from setuptools.build_meta import build_wheel; build_wheel({str(folder)!r})"
     result = subprocess.run([sys.executable, "-c", code], cwd=source, capture_output=True, text=True, check=False)
@@ -99,20 +106,20 @@ def create_environment(prefix: Path, borrowed: Iterable[Path]) -> Installation:
     return installation
 
 
-def install_wheel(wheel: Path, folder: Path) -> Installation:
-    """Install a wheel with only the packages that `pip install .` brings: no extras and no test tools."""
+def install_wheel(wheel: Path, folder: Path, requirements: Iterable[Requirement] = ()) -> Installation:
+    """Install a wheel with only the given requirements; by default those of `pip install .`, without extras."""
     links = folder / "dependencies"
     links.mkdir()
-    for name, target in _runtime_dependency_paths().items():
+    for name, target in _dependency_paths(list(requirements) or declared_requirements()).items():
         (links / name).symlink_to(target)
     installation = create_environment(folder / "venv", [links])
     installation.pip_install("--no-index", "--no-deps", wheel)
     return installation
 
 
-def _runtime_dependency_paths() -> dict[str, Path]:
-    """The top-level files and folders of all direct and transitive runtime dependencies, by name."""
-    paths, seen, pending = {}, set(), declared_requirements()
+def _dependency_paths(requirements: Iterable[Requirement]) -> dict[str, Path]:
+    """The top-level files and folders of the requirements and of their transitive dependencies, by name."""
+    paths, seen, pending = {}, set(), list(requirements)
     while pending:
         requirement = pending.pop()
         key = (canonicalize_name(requirement.name), frozenset(requirement.extras))

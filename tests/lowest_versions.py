@@ -1,4 +1,7 @@
-"""Test the wheel with every direct dependency at exactly its declared lower bound: `make test-lowest`."""
+"""Test the wheel with every direct dependency at exactly its declared lower bound: `make test-lowest`.
+
+torch and torchvision take 7 GB, so they have a run of their own: `make test-lowest-torch`.
+"""
 
 import argparse
 import subprocess
@@ -44,6 +47,29 @@ FURTHER_TESTS = (
 )
 """The other tests of code that calls a dependency or an extra directly."""
 
+TORCH_PACKAGES = ("torch", "torchvision")
+
+TORCH_TESTS = (
+    "e2e/test_wheel.py",
+    "fl/encoders/test_encoding.py",
+    "fl/test_architectures.py",
+    "fl/test_batch_norm.py",
+    "fl/test_client_round.py",
+    "fl/test_clipping.py",
+    "fl/test_coalitions.py",
+    "fl/test_dependencies.py",
+    "fl/test_fitting.py",
+    "fl/test_networks.py",
+    "fl/test_optimisers.py",
+    "fl/test_private_training.py",
+    "fl/test_prototypes.py",
+    "fl/test_runtime.py",
+    "fl/test_standalone.py",
+    "fl/test_training.py",
+    "node/commands/test_predictions.py",
+)
+"""A real network, training, the values that validators recompute, encoders, and export to ONNX and `torch.export`."""
+
 
 def lowest_pin(requirement: Requirement) -> str:
     """Turn `click>=8.2,<9` into `click==8.2`."""
@@ -53,19 +79,26 @@ def lowest_pin(requirement: Requirement) -> str:
     return f"{requirement.name}=={bounds[0]}"
 
 
-def main() -> int:
-    parser = argparse.ArgumentParser(prog="python -m tests.lowest_versions", description=__doc__)
-    parser.add_argument(
-        "--quick", action="store_true", help="leave the extras as they are and run fewer tests, as CI does"
-    )
-    parser.add_argument("tests", nargs="*", help="test files to run instead of the default selection")
-    options = parser.parse_args()
-    selection = QUICK_TESTS if options.quick else QUICK_TESTS + FURTHER_TESTS
-    tests = options.tests or [f"tests/{name}" for name in selection]
+def lowest_pins(*, is_quick: bool, is_torch: bool) -> list[str]:
+    """The pins of one run: either torch and torchvision, or the other requirements."""
     # No selected test starts a Ray cluster, so installing an old Ray would prove nothing.
     # The encoders' lower bounds are the versions of `make test`, and need newer libraries than our own lowest.
-    extras = [] if options.quick else [extra for extra in USER_EXTRAS if extra not in ("ray", "encoders")]
-    pins = [lowest_pin(requirement) for requirement in declared_requirements(extras)]
+    extras = [] if is_quick else [extra for extra in USER_EXTRAS if extra not in ("ray", "encoders")]
+    return [lowest_pin(one) for one in declared_requirements(extras) if (one.name in TORCH_PACKAGES) == is_torch]
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(prog="python -m tests.lowest_versions", description=__doc__)
+    mode = parser.add_mutually_exclusive_group()
+    mode.add_argument(
+        "--quick", action="store_true", help="leave the extras as they are and run fewer tests, as CI does"
+    )
+    mode.add_argument("--torch", action="store_true", help="lower only torch and torchvision, and run their tests")
+    parser.add_argument("tests", nargs="*", help="test files to run instead of the default selection")
+    options = parser.parse_args()
+    selection = TORCH_TESTS if options.torch else QUICK_TESTS + (() if options.quick else FURTHER_TESTS)
+    tests = options.tests or [f"tests/{name}" for name in selection]
+    pins = lowest_pins(is_quick=options.quick, is_torch=options.torch)
     print("Lowest versions:", *pins, flush=True)
     with tempfile.TemporaryDirectory(prefix="low") as name:
         folder = Path(name)

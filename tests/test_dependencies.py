@@ -10,8 +10,8 @@ import pytest
 from packaging.requirements import Requirement
 from packaging.utils import canonicalize_name
 
-from tests.installation import PACKAGES, ROOT, USER_EXTRAS, declared_requirements
-from tests.lowest_versions import FURTHER_TESTS, QUICK_TESTS, lowest_pin
+from tests.installation import PACKAGES, ROOT, USER_EXTRAS, declared_requirements, validator_requirements
+from tests.lowest_versions import FURTHER_TESTS, QUICK_TESTS, TORCH_PACKAGES, TORCH_TESTS, lowest_pin, lowest_pins
 
 OPTIONAL_MODULES = ("image_dicom",)
 """Modules that need an extra as a whole. Other modules may import them only inside functions."""
@@ -98,5 +98,17 @@ def test_the_lowest_pin_is_the_lower_bound():
         lowest_pin(Requirement("click<9"))
 
 
+def test_only_the_torch_run_installs_the_lowest_torch():
+    assert [pin.partition("==")[0] for pin in lowest_pins(is_quick=False, is_torch=True)] == list(TORCH_PACKAGES)
+    for is_quick in (True, False):
+        assert [pin for pin in lowest_pins(is_quick=is_quick, is_torch=False) if "torch" in pin] == []
+
+
+def test_a_validator_has_the_declared_requirements_except_those_for_training():
+    left_out = (*TORCH_PACKAGES, "scikit-learn")
+
+    assert validator_requirements() == [one for one in declared_requirements() if one.name not in left_out]
+
+
 def test_the_tests_selected_for_the_lowest_versions_exist():
-    assert [name for name in QUICK_TESTS + FURTHER_TESTS if not (ROOT / "tests" / name).exists()] == []
+    assert [name for name in QUICK_TESTS + FURTHER_TESTS + TORCH_TESTS if not (ROOT / "tests" / name).exists()] == []

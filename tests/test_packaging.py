@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.installation import PACKAGES, PYPROJECT, ROOT
+from tests.installation import PACKAGES, PYPROJECT, ROOT, VALIDATOR_FILE
 
 FOLDERS = {path.parent for name in PACKAGES for path in (ROOT / name).rglob("*.py")}
 
@@ -110,10 +110,11 @@ def test_a_program_is_checked_against_the_types_that_the_wheel_has(wheel: Path, 
     ]
 
 
-def test_wheel_carries_the_versions_that_it_was_tested_with(wheel: Path) -> None:
-    carried = zipfile.ZipFile(wheel).read("bflnode/constraints.txt")
+@pytest.mark.parametrize("name", ["constraints.txt", VALIDATOR_FILE])
+def test_wheel_carries_the_tested_versions_and_the_requirements_of_a_validator(wheel: Path, name: str) -> None:
+    carried = zipfile.ZipFile(wheel).read(f"bflnode/{name}")
 
-    assert carried == (ROOT / "constraints.txt").read_bytes()
+    assert carried == (ROOT / name).read_bytes()
 
 
 def test_constraints_pin_every_direct_dependency() -> None:

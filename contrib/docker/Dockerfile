@@ -1,7 +1,9 @@
 # A node in a container:  docker build -f contrib/docker/Dockerfile -t bflnode .
-# Without a GPU add:      --build-arg TORCH_INDEX=URL    (of PyTorch's builds for CPUs; see the README)
-FROM python:3.12-slim-bookworm AS build
-# plyvel has no wheel for ARM, where it is compiled against Debian's LevelDB.
+# Without a GPU add:      --build-arg TORCH_INDEX=URL    (of PyTorch's builds for CPUs; see docs/how-to/installation.md)
+# Without torch add:      --build-arg VALIDATOR_ONLY=1
+ARG PYTHON_VERSION=3.12
+FROM python:${PYTHON_VERSION}-slim-bookworm AS build
+# plyvel has no wheel for ARM or Python 3.13, where it is compiled against Debian's LevelDB.
 RUN apt-get update \
  && apt-get install -y --no-install-recommends build-essential libgmp-dev libleveldb-dev
 RUN python -m venv /opt/bflnode
@@ -13,9 +15,12 @@ ARG TORCH_INDEX=
 RUN test -z "$TORCH_INDEX" \
  || pip install --index-url "$TORCH_INDEX" $(grep -E '^(torch|torchvision)==' constraints.txt)
 COPY . .
-RUN pip install -c constraints.txt .
+ARG VALIDATOR_ONLY=
+RUN if [ -n "$VALIDATOR_ONLY" ]; \
+    then pip install -c constraints.txt -r requirements-validator.txt && pip install --no-deps .; \
+    else pip install -c constraints.txt .; fi
 
-FROM python:3.12-slim-bookworm
+FROM python:${PYTHON_VERSION}-slim-bookworm
 # Any user may enter /home/node: `--user` runs the node as the owner of the mounted home.
 RUN apt-get update \
  && apt-get install -y --no-install-recommends libgmp10 libleveldb1d \

@@ -6,11 +6,13 @@ and `tables`.
 
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 
 from .datasets import read_inputs
 from .encoders import Encoder, load_encoder
 from .file_tree import Progress, is_image_file, silent
+from .image_file import decode_shrunk
 from .image_folder import load_images
 from .image_formats import refuse_unsupported
 from .image_intensity import Intensity
@@ -148,7 +150,8 @@ def _of_rows(rows: Rows) -> Unlabelled:
 
 def _encode_files(path: Path, encoder: Encoder, intensity: Intensity | None, progress: Progress) -> Unlabelled:
     """Decode and encode in batches. The embedding cache is not used, so predictions leave no trace on disk."""
-    reader, paths = ImageReader(list_unlabelled(path), None, intensity), []
+    decode = partial(decode_shrunk, side=encoder.spec.size, intensity=intensity)
+    reader, paths = ImageReader(list_unlabelled(path), None, decode=decode), []
 
     def images() -> Iterator[Inputs]:
         for image in reader.images(progress):

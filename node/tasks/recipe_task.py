@@ -90,7 +90,7 @@ def described_model(spec: RecipeSpec, weights: bytes) -> bytes:
     """The model file that `described_start` reads."""
     manifest, size = TaskManifest(recipe=spec).to_bytes().decode(), header_size(weights)
     description = ModelDescription(manifest_of([weights]).id.hex(), spec.architecture_id, (), manifest=manifest)
-    return described_header(weights[:size], description) + weights[size:]
+    return b"".join([described_header(weights[:size], description), memoryview(weights)[size:]])
 
 
 def recipe_validation(settings: TaskSettings, folder: Path) -> bytes:

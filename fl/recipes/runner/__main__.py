@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Any
 
 from .adapter import Adapter, Config, seed_all
-from .channel import Arrays, Channel, Failure, Fault
+from .channel import Arrays, Channel, Failure, Fault, OwnedArrays
 from .native import NativeRecipe
 
 
@@ -42,11 +42,12 @@ def main(idle_s: float) -> None:
             response = {"fault": _fault(error).name}, {}
         faulthandler.unregister(signal.SIGUSR1)
         channel.send(*response)
+        del tensors, response  # each may hold a model, which would stay in memory beside the next one
         if not select.select([connection], [], [], idle_s)[0]:
             return
 
 
-def _answer(request: dict[str, Any], tensors: Arrays) -> tuple[dict[str, Any], Arrays]:
+def _answer(request: dict[str, Any], tensors: OwnedArrays) -> tuple[dict[str, Any], Arrays]:
     adapter, settings = _adapter(), request["config"]
     config = Config(
         **{name: settings[name] for name in ("round", "epochs", "batch_size", "learning_rate", "seed")},
@@ -56,13 +57,13 @@ def _answer(request: dict[str, Any], tensors: Arrays) -> tuple[dict[str, Any], A
     )
     data = request["data"] and Path(request["data"])
     if request["action"] == "describe":
-        tensors, statistics = adapter.describe(data, config)
-        return {"statistics": statistics}, tensors
+        initial, statistics = adapter.describe(data, config)
+        return {"statistics": statistics}, initial
     if request["action"] == "count":
         return {"samples": adapter.count(data, config)}, {}
     if request["action"] == "train":
-        tensors, metrics = adapter.train(tensors, data, config)
-        return {"metrics": metrics}, tensors
+        trained, metrics = adapter.train(tensors, data, config)
+        return {"metrics": metrics}, trained
     return {"metrics": adapter.evaluate(tensors, data, config)}, {}
 
 

@@ -9,7 +9,7 @@ from typing import Any, Protocol
 
 import numpy as np
 
-from .channel import Arrays, Failure, Fault
+from .channel import Arrays, Failure, Fault, OwnedArrays
 
 
 @dataclass(frozen=True)
@@ -35,10 +35,10 @@ class Adapter(Protocol):
     def count(self, data: Path, config: Config) -> int:
         """The number of training samples."""
 
-    def train(self, tensors: Arrays, data: Path, config: Config) -> tuple[Arrays, dict[str, float]]:
+    def train(self, tensors: OwnedArrays, data: Path, config: Config) -> tuple[Arrays, dict[str, float]]:
         """The trained tensors and the metrics of training."""
 
-    def evaluate(self, tensors: Arrays, data: Path, config: Config) -> dict[str, float]:
+    def evaluate(self, tensors: OwnedArrays, data: Path, config: Config) -> dict[str, float]:
         """The metrics on the test split."""
 
 
@@ -62,4 +62,14 @@ def exchanged(weights: Mapping[str, Any]) -> Arrays:
         if array.dtype.kind not in "biuf":
             raise Failure(Fault.TENSORS, f"Tensor {name} is {array.dtype}: only real numbers can be exchanged.")
         arrays[name] = array.astype("<f4" if array.dtype.kind == "f" else "<i8", copy=False)
+    return arrays
+
+
+def placeholders(weights: Mapping[str, Any]) -> Arrays:
+    """Arrays with the types and shapes that `exchanged` would return, without converting or copying the weights."""
+    arrays = {}
+    for name, value in weights.items():
+        like = value if hasattr(value, "detach") else np.asarray(value)
+        zero = like.new_zeros(()) if hasattr(like, "detach") else np.zeros((), like.dtype)
+        arrays[name] = np.broadcast_to(exchanged({name: zero})[name], like.shape)
     return arrays

@@ -16,6 +16,9 @@ from numpy.typing import NDArray
 
 Arrays = Mapping[str, NDArray[Any]]
 
+OwnedArrays = dict[str, NDArray[Any]]
+"""Writable arrays that nobody else uses. Their consumer removes each one, so that its memory is free for training."""
+
 MAX_HEADER_BYTES = 2**20
 """Room for the 2,048 tensors of a model file."""
 
@@ -70,15 +73,15 @@ class Channel:
         text = json.dumps({**header, "arrays": listed}).encode()
         self._timed().sendall(len(text).to_bytes(4, "little") + text)
         for array in arrays.values():
-            self._timed().sendall(array.tobytes())
+            self._timed().sendall(np.ascontiguousarray(array).reshape(-1).view(np.uint8).data)
 
-    def receive(self) -> tuple[dict[str, Any], Arrays]:
+    def receive(self) -> tuple[dict[str, Any], OwnedArrays]:
         """The next header, and its writable arrays in the sender's order."""
         size_bytes = int.from_bytes(self._read(4), "little")
         if size_bytes > MAX_HEADER_BYTES:
             raise Failure(Fault.PROTOCOL, f"The header has {size_bytes} bytes.")
         try:
-            header, arrays, total_bytes = json.loads(self._read(size_bytes)), {}, 0
+            header, arrays, total_bytes = json.loads(bytes(self._read(size_bytes))), {}, 0
             for name, dtype, shape in header["arrays"]:
                 size_bytes = math.prod(map(int, shape)) * _ITEM_BYTES[dtype]
                 total_bytes += size_bytes
@@ -89,9 +92,8 @@ class Channel:
             raise Failure(Fault.PROTOCOL, repr(error)) from error
         return header, arrays
 
-    def _read(self, size_bytes: int) -> bytearray:
-        content = bytearray(size_bytes)
-        rest = memoryview(content)
+    def _read(self, size_bytes: int) -> memoryview:
+        content = rest = np.empty(size_bytes, np.uint8).data  # unlike a bytearray, it is not filled with zeros first
         while rest:
             count = self._timed().recv_into(rest)
             if not count:
@@ -111,8 +113,7 @@ class Channel:
 def require_like(found: Arrays, expected: Arrays, fault: Fault) -> None:
     """Raise `Failure` unless both have the same names, types and shapes."""
     for name in (*expected, *found):
-        has, wanted = (
-            f"{side[name].dtype} {side[name].shape}" if name in side else "absent" for side in (found, expected)
-        )
-        if has != wanted:
+        kinds = [(side[name].dtype, side[name].shape) if name in side else () for side in (found, expected)]
+        if kinds[0] != kinds[1]:
+            has, wanted = (" ".join(map(str, kind)) or "absent" for kind in kinds)
             raise Failure(fault, f"Tensor {name} is {has} in the recipe, but {wanted} in the task's model.")

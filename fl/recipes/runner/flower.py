@@ -4,16 +4,19 @@ import json
 import os
 import re
 import shlex
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
+import numpy as np
 from flwr.app import Array, ArrayRecord, ConfigRecord, Context, Message, RecordDict
 from flwr.common.serde import recorddict_from_proto, recorddict_to_proto
 from flwr.proto.recorddict_pb2 import RecordDict as StoredRecords
 from flwr.supercore.task_identity import TaskIdentity
+from numpy.typing import NDArray
 
-from .adapter import Config, exchanged, seed_all
-from .channel import Arrays, Failure, Fault, require_like
+from .adapter import Config, exchanged, placeholders, seed_all
+from .channel import Arrays, Failure, Fault, OwnedArrays, require_like
 from .flower_app import app_settings, component, script_app
 from .flower_server import NODES, Instruction, Plan, server_plan
 
@@ -33,37 +36,46 @@ class FlowerRecipe:
         )
         self._scripts: dict[str, Any] = {}
         self._plan = Plan()
-        self._initial: Arrays = {}
+        self._dtypes: dict[str, Any] = {}
+        self._expected: Arrays = {}
 
     def describe(self, data: Path | None, config: Config) -> tuple[Arrays, list[str]]:
         """The ServerApp's initial weights, or else the client's."""
-        seed_all(config.seed)
-        context = Context(1, 1, {}, RecordDict(), dict(self._run_config))
-        self._plan = server_plan(self._server, context) if self._server else Plan()
-        if not self._plan.initial:
-            if self._app(data, config)._call is None:
-                raise Failure(Fault.INTERFACE, "No initial weights: name the serverapp in pyproject.toml.")
-            request = RecordDict({"getparametersins.config": ConfigRecord()})
-            self._plan.initial = _model(self._send("get_parameters", request, data, config))
-        self._initial = _arrays(self._plan.initial)
-        return exchanged(self._initial), [name for name in self._initial if name.endswith(_STATISTICS)]
+        self._start(data, config)
+        initial = exchanged(dict(_arrays(self._plan.initial)))
+        return initial, [name for name in initial if name.endswith(_STATISTICS)]
 
     def count(self, data: Path, config: Config) -> int:
         """The number of examples that the client reports after training once."""
-        reply = self._instruct("train", self.describe(data, config)[0], data, config)
+        reply = self._instruct("train", dict(self.describe(data, config)[0]), data, config)
         for name, value in _numbers(reply).items():
             if _COUNT.fullmatch(name):
                 return int(value)
         raise Failure(Fault.SAMPLES, "The client reports no num-examples: give `bflnode recipe add --samples`.")
 
-    def train(self, tensors: Arrays, data: Path, config: Config) -> tuple[Arrays, dict[str, float]]:
+    def train(self, tensors: OwnedArrays, data: Path, config: Config) -> tuple[Arrays, dict[str, float]]:
         """Send the round's training message."""
         reply = self._instruct("train", tensors, data, config)
-        return exchanged(_arrays(_model(reply))), _metrics(reply)
+        return exchanged(dict(_arrays(_model(reply)))), _metrics(reply)
 
-    def evaluate(self, tensors: Arrays, data: Path, config: Config) -> dict[str, float]:
+    def evaluate(self, tensors: OwnedArrays, data: Path, config: Config) -> dict[str, float]:
         """Send the round's evaluation message."""
         return _metrics(self._instruct("evaluate", tensors, data, config))
+
+    def _start(self, data: Path | None, config: Config) -> None:
+        """Run the ServerApp up to its strategy, and note the order, types and shapes of the model's arrays."""
+        seed_all(config.seed)
+        context = Context(1, 1, {}, RecordDict(), dict(self._run_config))
+        self._plan = Plan()  # frees an earlier initial model
+        if self._server:
+            self._plan = server_plan(self._server, context)
+        if not self._plan.initial:
+            if self._app(data, config)._call is None:
+                raise Failure(Fault.INTERFACE, "No initial weights: name the serverapp in pyproject.toml.")
+            request = RecordDict({"getparametersins.config": ConfigRecord()})
+            self._plan.initial = _model(self._send("get_parameters", request, data, config))
+        kinds = {name: np.broadcast_to(np.zeros((), one.dtype), one.shape) for name, one in _arrays(self._plan.initial)}
+        self._dtypes, self._expected = {name: kind.dtype for name, kind in kinds.items()}, placeholders(kinds)
 
     def _app(self, data: Path | None, config: Config) -> Any:
         if self._client is not None:
@@ -74,12 +86,14 @@ class FlowerRecipe:
             self._scripts[key] = script_app(node_config)
         return self._scripts[key]
 
-    def _instruct(self, action: str, tensors: Arrays, data: Path, config: Config) -> Any:
-        if not self._initial:
-            self.describe(data, config)
-        require_like(exchanged(self._initial), tensors, Fault.MODEL)
+    def _instruct(self, action: str, tensors: OwnedArrays, data: Path, config: Config) -> Any:
+        if not self._expected:
+            self._start(data, config)
+        require_like(self._expected, tensors, Fault.MODEL)
         # The app's own order and types: a NumPyClient takes its arrays by position.
-        arrays = ArrayRecord({name: Array(tensors[name].astype(like.dtype)) for name, like in self._initial.items()})
+        arrays = ArrayRecord(
+            {name: Array(tensors.pop(name).astype(dtype, copy=False)) for name, dtype in self._dtypes.items()}
+        )
         instruction = self._plan.instruction(action, max(config.round, 1))
         if instruction is None:
             instruction = _default_instruction(action, config, is_legacy=self._app(data, config)._call is not None)
@@ -133,8 +147,8 @@ def _model(reply: Any) -> Any:
     return next(iter(reply.array_records.values()))
 
 
-def _arrays(record: Any) -> Arrays:
-    return {name: array.numpy() for name, array in record.items() if array.data}
+def _arrays(record: Any) -> Iterator[tuple[str, NDArray[Any]]]:
+    return ((name, array.numpy()) for name, array in record.items() if array.data)
 
 
 def _numbers(reply: Any) -> dict[str, float]:

@@ -8,8 +8,8 @@ from typing import Any
 
 import numpy as np
 
-from .adapter import Config, exchanged, seed_all
-from .channel import Arrays, Failure, Fault, require_like
+from .adapter import Config, exchanged, placeholders, seed_all
+from .channel import Arrays, Failure, Fault, OwnedArrays, require_like
 
 _FUNCTIONS = ("build_model", "load_data", "train", "evaluate")
 
@@ -42,13 +42,16 @@ class NativeRecipe:
             samples = parts[0]
         return len(samples)
 
-    def train(self, tensors: Arrays, data: Path, config: Config) -> tuple[Arrays, dict[str, float]]:
+    def train(self, tensors: OwnedArrays, data: Path, config: Config) -> tuple[Arrays, dict[str, float]]:
         """Call the recipe's `train`."""
         self._load(tensors, config, is_training=True)
         metrics = self._code.train(self._model, self._samples(data, "train", config), config)
-        return exchanged(self._weights()), _numbers(metrics)
+        trained = exchanged(self._weights())
+        if self._is_module:
+            self._model.zero_grad()  # frees a model's worth of memory before the next request arrives
+        return trained, _numbers(metrics)
 
-    def evaluate(self, tensors: Arrays, data: Path, config: Config) -> dict[str, float]:
+    def evaluate(self, tensors: OwnedArrays, data: Path, config: Config) -> dict[str, float]:
         """Call the recipe's `evaluate`, without gradients."""
         self._load(tensors, config, is_training=False)
         with sys.modules["torch"].no_grad() if self._is_module else nullcontext():
@@ -74,7 +77,7 @@ class NativeRecipe:
             raise Failure(Fault.INTERFACE, "build_model must return a torch.nn.Module, or get_weights a dict.")
         return weights
 
-    def _load(self, tensors: Arrays, config: Config, *, is_training: bool) -> None:
+    def _load(self, tensors: OwnedArrays, config: Config, *, is_training: bool) -> None:
         if self._model is None:
             self._build(0)  # tensors that are not exchanged must be equal at all sites
         if self._is_module:
@@ -82,14 +85,16 @@ class NativeRecipe:
             self._model.train(is_training)
             self._model.zero_grad()
         current = self._weights()
-        require_like(exchanged(current), tensors, Fault.MODEL)
+        require_like(placeholders(current), tensors, Fault.MODEL)
+        has_setter = hasattr(self._code, "set_weights")
+        # A setter may keep its tensors, so they need torch's alignment. `load_state_dict` copies them anyway.
         weights = {
-            name: like.new_tensor(tensors[name])
+            name: sys.modules["torch"].from_numpy(tensors.pop(name)).to(like, copy=has_setter)
             if hasattr(like, "new_tensor")
-            else tensors[name].astype(np.asarray(like).dtype)
+            else tensors.pop(name).astype(np.asarray(like).dtype, copy=False)
             for name, like in current.items()
         }
-        if hasattr(self._code, "set_weights"):
+        if has_setter:
             self._code.set_weights(self._model, weights)
         elif self._is_module and weights.keys() <= self._model.state_dict().keys():
             self._model.load_state_dict(weights, strict=False)

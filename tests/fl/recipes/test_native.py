@@ -50,10 +50,18 @@ def test_tied_weights_buffers_and_types_survive_the_exchange(tmp_path):
         "2.num_batches_tracked": ("int64", True),
     }
     ones = {name: np.ones_like(array) for name, array in initial.items()}
-    trained, metrics = recipe.train(ones, tmp_path, CONFIG)
+    trained, metrics = recipe.train(copied(ones), tmp_path, CONFIG)
     assert (serialize(trained), metrics) == (serialize(ones), {"tied": 4, "mask": 1})
     (tmp_path / "model").write_bytes(serialize(trained))
     assert list(map(list, load_model(awkward_model(), tmp_path / "model", strict=False))) == [["causal"], []]
+
+
+def test_training_keeps_neither_the_request_nor_the_gradients(tmp_path):
+    model = nn.Linear(2, 2)
+    recipe = recipe_of(build_model=lambda: model, train=lambda *_: model.weight.sum().backward())
+    request = copied(recipe.describe(None, CONFIG)[0])
+    recipe.train(request, tmp_path, CONFIG)
+    assert (request, model.weight.grad) == ({}, None)
 
 
 def test_renamed_tensors_are_never_silently_ignored(tmp_path):
@@ -65,7 +73,7 @@ def test_renamed_tensors_are_never_silently_ignored(tmp_path):
 def test_random_split_is_fixed_while_training_follows_the_seed(tmp_path):
     recipe = recipe_of(load_data=lambda *_: torch.rand(1), train=lambda _, x, __: {"split": x, "step": torch.rand(1)})
     initial, _ = recipe.describe(None, CONFIG)
-    first, second = (recipe.train(initial, tmp_path, replace(CONFIG, seed=seed))[1] for seed in (1, 2))
+    first, second = (recipe.train(copied(initial), tmp_path, replace(CONFIG, seed=seed))[1] for seed in (1, 2))
     assert (first["split"] == second["split"], first["step"] == second["step"]) == (True, False)
 
 
@@ -82,11 +90,11 @@ def federated(folder, tmp_path, rounds):
     sites, code = sorted((tmp_path / "sites").iterdir()), SimpleNamespace(**runpy.run_path(str(folder / "recipe.py")))
     recipe = NativeRecipe(code)
     tensors, _ = recipe.describe(None, CONFIG)
-    before = recipe.evaluate(tensors, sites[0], CONFIG)
+    before = recipe.evaluate(copied(tensors), sites[0], CONFIG)
     for _ in range(rounds):
-        one, other = (copied(recipe.train(tensors, site, CONFIG)[0]) for site in sites)
+        one, other = (copied(recipe.train(copied(tensors), site, CONFIG)[0]) for site in sites)
         tensors = {name: (one[name] + other[name]) / 2 for name in tensors}
-    return before, recipe.evaluate(tensors, sites[0], CONFIG), tensors, code
+    return before, recipe.evaluate(copied(tensors), sites[0], CONFIG), tensors, code
 
 
 def test_regression_example_learns(tmp_path):

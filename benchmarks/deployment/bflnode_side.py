@@ -1,0 +1,61 @@
+"""Runs the app as the recipe of a testnet, in which every site is both a client and a validator."""
+
+import subprocess
+import sys
+import time
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Any
+
+import click
+
+from benchmarks.network import read_rounds
+from bflnode.node.tasks.task_file import nest
+from bflnode.node.testnets import processes
+from bflnode.node.testnets.homes import SPARE_SHARDS, Testnet, TestnetOptions, make_testnet
+from bflnode.node.testnets.recipe_failures import RecipeFailures
+
+SAMPLES_PER_SITE = 64
+"""Four steps per round, so that training does not hide the runtime."""
+
+DEADLINE_S = 3600.0
+LOOK_S = 1.0
+"""Seldom, because the nodes spend CPU time on each answer."""
+
+
+def prepare_testnet(folder: Path, environment: Path, sites: int, rounds: int, settings: Mapping[str, Any]) -> Testnet:
+    """A testnet for the app in `folder/app`. Its IID partitions of the digits also serve Flower."""
+    options = TestnetOptions(
+        validators=sites,
+        rounds=rounds,
+        alpha=0,
+        samples=SAMPLES_PER_SITE * (sites + SPARE_SHARDS),
+        control=False,
+        recipe=str(folder / "app"),
+        python=str(environment),
+        agreed=nest({"wait_for_all": True, "clusters": 1, "weighting": "samples", **settings}),
+    )
+    return make_testnet(folder / "net", options)
+
+
+def run_bflnode(testnet: Testnet, model_file: Path) -> list[float]:
+    """Run the task, write its final model, and return the header time of the block that settles each round."""
+    first, failures, deadline = testnet.homes[0], RecipeFailures(testnet), time.monotonic() + DEADLINE_S
+    try:
+        processes.up(testnet)
+        while ((node := processes.status_of(first)).status or {}).get("settled_rounds", 0) < testnet.options.rounds:
+            if node.pid is None or time.monotonic() > deadline:
+                raise click.ClickException(
+                    f"the testnet ended early or timed out: use --keep, and see {first.log_file}"
+                )
+            if not (node.status or {}).get("settled_rounds"):
+                failures.check(processes.statuses(testnet))
+            time.sleep(LOOK_S)
+        export = ("model", "get", "--home", first.root, "-o", model_file)
+        subprocess.run([sys.executable, "-P", "-m", "bflnode.node.cli", *export], check=True, stdout=subprocess.DEVNULL)
+    finally:
+        processes.down(testnet)
+    rounds = read_rounds(first)[0]
+    if any(settled.aggregation is None or len(settled.included) < len(testnet.homes) for settled in rounds):
+        raise click.ClickException(f"a round did not aggregate all sites: use --keep, and see {first.log_file}")
+    return [settled.settled_header_ms / 1000 for settled in rounds]

@@ -20,17 +20,19 @@ import tempfile
 import time
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager, suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from errno import ENOENT, EXDEV
 from functools import lru_cache
 from pathlib import Path
 from threading import Lock
-from typing import TypeAlias
 
 from bflnode.consensus.blob import CHUNK_BYTES, BlobHasher, BlobManifest, manifest_of
 from bflnode.consensus.rejection import Rejection
 from bflnode.consensus.types import BlobId
 
+from .blob_files import COPY_BYTES as COPY_BYTES  # as released, importable from here
+from .blob_files import Download as Download
+from .blob_files import FileBytes, StagedBlob, Version, good_chunks, publish, read_pieces, sync_blob, version_of
 from .durable import sync_files, sync_folder
 from .errors import CorruptBlobError, MissingError, QuotaError, StorageError, disk_errors
 from .failpoints import Operation, after, before
@@ -50,12 +52,6 @@ what they receive; the sender's check only spares it their penalty for a file th
 NOTHING = BlobHasher().manifest().id
 """The blob without bytes."""
 
-Version: TypeAlias = tuple[int, int, int] | None
-"""Inode, size and modification time of a file; None if it is missing."""
-
-COPY_BYTES = 1024 * 1024
-"""Piece in which files are hashed and copied: large enough that calls cost nothing."""
-
 
 @dataclass(frozen=True, slots=True)
 class StoredBlob:
@@ -64,15 +60,6 @@ class StoredBlob:
     id: BlobId
     size_bytes: int
     written_ms: int
-
-
-@dataclass(frozen=True, slots=True)
-class StagedBlob:
-    """A finished file outside the store, which has been hashed and no longer changes."""
-
-    id: BlobId
-    manifest: BlobManifest
-    path: Path
 
 
 @dataclass(frozen=True, slots=True)
@@ -195,7 +182,7 @@ class BlobStore:
             QuotaError: there is no room for it.
             StorageError: the file can't be read, or the store's disk is full or at fault.
         """
-        blob = self._write(_pieces(path))
+        blob = self._write(read_pieces(path))
         if move:
             with disk_errors(path, "removing a file that was moved into the blob store"):
                 path.unlink()
@@ -210,11 +197,11 @@ class BlobStore:
         """
         target = self._file(staged.id)
         with disk_errors(self.root, "storing a blob"):
-            _sync(staged.path)
+            sync_blob(staged.path)
             try:
                 with self._storing:
                     self._require_room(staged.id, staged.manifest.size - (_size(target) or 0))
-                    _publish(staged.path, target)
+                    publish(staged.path, target)
             except OSError as error:
                 if error.errno != EXDEV:
                     raise
@@ -252,7 +239,7 @@ class BlobStore:
         return data
 
     @contextmanager
-    def opened(self, blob: BlobId) -> Iterator["FileBytes"]:
+    def opened(self, blob: BlobId) -> Iterator[FileBytes]:
         """The bytes of a blob, to be read by range; checked and raising as `path`."""
         path = self.path(blob)
         with self._reading(blob), path.open("rb", buffering=0) as file:
@@ -323,7 +310,7 @@ class BlobStore:
                 return os.preadv(file.fileno(), [bytearray(1)], last, os.RWF_NOWAIT) == 1
         return False
 
-    def begin_download(self, blob: BlobId, manifest: BlobManifest) -> "Download":
+    def begin_download(self, blob: BlobId, manifest: BlobManifest) -> Download:
         """Start or resume fetching a blob; chunks that an earlier attempt left in `partial/` are kept if they are good.
 
         Raises:
@@ -337,7 +324,7 @@ class BlobStore:
             self._require_room(blob, manifest.size - (_size(partial) or 0))
             descriptor = os.open(partial, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o644)
             try:
-                present = _good_chunks(descriptor, manifest)
+                present = good_chunks(descriptor, manifest)
                 os.ftruncate(descriptor, manifest.size)
             finally:
                 os.close(descriptor)
@@ -430,7 +417,7 @@ class BlobStore:
                 if is_durable or not self.has(blob):  # what is here may not be on the disk yet
                     with self._storing:
                         self._require_room(blob, hasher.manifest().size - (_size(self._file(blob)) or 0))
-                        _publish(temporary, self._file(blob), is_durable=is_durable)
+                        publish(temporary, self._file(blob), is_durable=is_durable)
             finally:
                 temporary.unlink(missing_ok=True)
         self._remember(blob, hasher.manifest())
@@ -475,7 +462,7 @@ class BlobStore:
         return CorruptBlobError(path, cause, remedy)
 
     def _remember(self, blob: BlobId, manifest: BlobManifest) -> None:
-        version = _version(self._file(blob))
+        version = version_of(self._file(blob))
         with self._lock:
             if len(self._manifests) >= MANIFESTS_KEPT:
                 del self._manifests[next(iter(self._manifests))]
@@ -485,7 +472,7 @@ class BlobStore:
         """The manifest of a blob whose file has not changed since it was hashed."""
         with self._lock:
             known = self._manifests.get(blob)
-        return known if known and known.version and known.version == _version(self._file(blob)) else None
+        return known if known and known.version and known.version == version_of(self._file(blob)) else None
 
     @contextmanager
     def _reading(self, blob: BlobId) -> Iterator[None]:
@@ -502,113 +489,11 @@ class BlobStore:
             raise
 
 
-@dataclass(slots=True)
-class Download:
-    """A blob on its way. It keeps no file open: dropping one loses nothing, `begin_download` resumes it.
-
-    Attributes:
-        blob: what is fetched.
-        manifest: its checked manifest.
-    """
-
-    blob: BlobId
-    manifest: BlobManifest
-    _partial: Path
-    _target: Path
-    _present: set[int] = field(repr=False)
-    _on_finished: Callable[[BlobId, BlobManifest], None] = field(default=lambda _blob, _manifest: None, repr=False)
-
-    def missing(self) -> tuple[int, ...]:
-        """Indexes of the chunks that are still to be written, ascending."""
-        return tuple(index for index in range(len(self.manifest.chunks)) if index not in self._present)
-
-    def write_chunk(self, index: int, data: bytes) -> None:
-        """Check one chunk and keep it; any order, and again is harmless.
-
-        Raises:
-            Rejection: LIMIT, WRONG_SIZE or WRONG_HASH: it isn't that chunk. Nothing was written.
-            StorageError: the disk is full or at fault.
-        """
-        self.manifest.verify_chunk(index, data)
-        with disk_errors(self._partial, "writing a chunk"):
-            descriptor = os.open(self._partial, os.O_WRONLY | os.O_CLOEXEC)
-            try:
-                before(Operation.CHUNK_WRITE)
-                _write_all(descriptor, data, index * CHUNK_BYTES)
-                after(Operation.CHUNK_WRITE)
-            finally:
-                os.close(descriptor)
-        self._present.add(index)
-
-    def finish(self, *, is_durable: bool = True) -> None:
-        """Move the blob, of which nothing may be missing, into the store; `is_durable` is as in `BlobStore.put`.
-
-        Raises:
-            StorageError: the disk is full or at fault.
-        """
-        assert not self.missing(), f"chunks {self.missing()} of {self.blob.hex()} are missing"
-        with disk_errors(self._partial, "finishing a download"):
-            if is_durable:
-                _sync(self._partial)
-            _publish(self._partial, self._target, is_durable=is_durable)
-        self._on_finished(self.blob, self.manifest)
-
-
-@dataclass(frozen=True, slots=True)
-class FileBytes:
-    """An open file that can be sliced. Unlike with a memory map, a failing disk raises instead of killing."""
-
-    _descriptor: int
-    _size_bytes: int
-
-    def __len__(self) -> int:
-        return self._size_bytes
-
-    def __getitem__(self, span: slice, /) -> bytes:
-        start, end, _ = span.indices(self._size_bytes)
-        return os.pread(self._descriptor, max(0, end - start), start)
-
-
-def stage(paths: Iterable[Path]) -> tuple[StagedBlob, ...]:
-    """Hash finished files for `BlobStore.adopt`; hard links to one file are read once.
-
-    Raises:
-        Rejection: TOO_LARGE.
-        StorageError: a file can't be read.
-    """
-    manifests: dict[Version, BlobManifest] = {}
-    staged = []
-    for path in paths:
-        version = _version(path)
-        if version not in manifests:
-            manifests[version] = manifest_of(_pieces(path))
-        staged.append(StagedBlob(manifests[version].id, manifests[version], path))
-    return tuple(staged)
-
-
 @lru_cache(maxsize=4 * MANIFESTS_KEPT)
 def _file_of(root: Path, blob: BlobId) -> Path:
     """Cached, because serving one chunk asks several times, and building a path takes longer than a system call."""
     name = blob.hex()
     return root / name[:2] / name
-
-
-def _version(path: Path) -> Version:
-    try:
-        status = path.stat()
-    except OSError:
-        return None
-    return status.st_ino, status.st_size, status.st_mtime_ns
-
-
-def _sync(path: Path) -> None:
-    descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
-    try:
-        before(Operation.BLOB_FSYNC)
-        os.fsync(descriptor)
-        after(Operation.BLOB_FSYNC)
-    finally:
-        os.close(descriptor)
 
 
 def _size(path: Path) -> int | None:
@@ -640,41 +525,3 @@ def _statuses(entries: Iterable[os.DirEntry[str]]) -> Iterator[tuple[os.DirEntry
 
 def _is_blob_name(name: str, folder: str) -> bool:
     return len(name) == 64 and name.startswith(folder) and not name.strip("0123456789abcdef")
-
-
-def _pieces(path: Path) -> Iterator[bytes]:
-    """The content of somebody's file; its errors name that file, not the store."""
-    with disk_errors(path, "reading a file for the blob store"), path.open("rb") as file:
-        while piece := file.read(COPY_BYTES):
-            yield piece
-
-
-def _good_chunks(descriptor: int, manifest: BlobManifest) -> set[int]:
-    """Indexes of the chunks in a partial file that are what the manifest says."""
-    size = os.fstat(descriptor).st_size
-    present = set()
-    for index in range(-(-size // CHUNK_BYTES)):
-        try:
-            manifest.verify_chunk(index, os.pread(descriptor, CHUNK_BYTES, index * CHUNK_BYTES))
-        except Rejection:
-            continue
-        present.add(index)
-    return present
-
-
-def _write_all(descriptor: int, data: bytes, offset: int) -> None:
-    view = memoryview(data)
-    while view:
-        written = os.pwrite(descriptor, view, offset)
-        view, offset = view[written:], offset + written
-
-
-def _publish(temporary: Path, target: Path, *, is_durable: bool = True) -> None:
-    """Rename a complete file to its name; if it is synced and `is_durable`, both survive a power failure."""
-    target.parent.mkdir(exist_ok=True)
-    before(Operation.BLOB_RENAME)
-    temporary.replace(target)
-    if is_durable:
-        sync_folder(target.parent)
-        sync_folder(target.parent.parent)  # whoever made that folder may not have waited for the disk
-    after(Operation.BLOB_RENAME)

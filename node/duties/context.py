@@ -28,7 +28,8 @@ from bflnode.node.privacy.store import DatasetStore
 from bflnode.node.state.journal import Journal
 from bflnode.node.sync.exchange import Exchange
 from bflnode.node.workers.trainer import JobRunner
-from bflnode.storage.blob_store import BlobStore, stage
+from bflnode.storage.blob_files import stage
+from bflnode.storage.blob_store import BlobStore
 from bflnode.storage.errors import disk_errors, from_os_error
 
 from .errors import DatasetUnusableError

@@ -15,7 +15,8 @@ from bflnode.consensus.state import StateReader
 from bflnode.consensus.tables import SETTLED, settled_key
 from bflnode.consensus.transaction import AggregateBody, Slot
 from bflnode.consensus.types import AccountId, BlobId, Hash
-from bflnode.storage.blob_store import BlobStore, StagedBlob
+from bflnode.storage.blob_files import StagedBlob
+from bflnode.storage.blob_store import BlobStore
 from bflnode.storage.errors import QuotaError
 
 _log = logging.getLogger(__name__)

@@ -10,7 +10,8 @@ from bflnode.consensus.transaction import SumAggregate, SumOutcome
 from bflnode.consensus.types import BlobId
 from bflnode.fl.sums.ring import TRAILER_WORDS, SpoiltSumError, total
 from bflnode.node.workers.worker_protocol import SumJob
-from bflnode.storage.blob_store import BlobStore, stage
+from bflnode.storage.blob_files import stage
+from bflnode.storage.blob_store import BlobStore
 
 from .context import Tools
 from .models import fetch_sum_round

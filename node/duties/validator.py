@@ -51,7 +51,7 @@ from bflnode.node.workers.worker_protocol import (
     UnsettledJob,
     UpdateMatrixJob,
 )
-from bflnode.storage.blob_store import StagedBlob, stage
+from bflnode.storage.blob_files import StagedBlob, stage
 from bflnode.storage.errors import MissingError, QuotaError
 
 from .context import Tools, Work
@@ -242,10 +242,10 @@ class ValidatorWork(Work):
         start_s = trio.current_time()
         if found := await self.precomputations.result(duty):
             computed, computed_in_s = found
-            await self.precomputations.store(computed, computed.body.outputs)
             # A replacement takes its own computing time again. Otherwise it would overtake an aggregator that merely
             # needs longer than the failover delay, and the election would mean nothing for large models.
             await trio.sleep_until(start_s + computed_in_s)
+            await self.precomputations.store(computed, computed.body.outputs)
             return computed.body
         computed = await self._compute(duty, lambda: None, "output")
         try:
@@ -280,15 +280,16 @@ class ValidatorWork(Work):
     async def attest(self, duty: AttestTo) -> Attest:
         """Recompute an aggregation: the outputs must be the same bytes, the similarities within the tolerance.
 
-        Whoever has just aggregated the same models to the same result has done so already, and waits as long as others
-        need for it: one vote alone would take a block of its own.
+        Usually it has been precomputed. Where that is impossible, the aggregator alone has the result already, and
+        waits as long as others need for it: one vote alone would take a block of its own.
         """
         fault, misjudged = await self._judge(duty)
         return Attest(duty.slot, duty.aggregation.transaction, fault, bitmap(misjudged, len(duty.models)))
 
     async def _judge(self, duty: AttestTo) -> tuple[Fault, set[int]]:
         """What is wrong with an aggregation, and the positions of clients whose similarities are."""
-        aggregation, (known, _) = duty.aggregation, await self.precomputations.result(duty) or (None, 0)
+        aggregation, found = duty.aggregation, await self.precomputations.result(duty)
+        known = None if found is None else found[0]
         if sums_of(duty.terms) is not None:
             ours = known.body if known and isinstance(known.body, SumAggregate) else await self._sum(duty)
             is_same = (ours.outputs, ours.outcome) == (aggregation.outputs, aggregation.outcome)

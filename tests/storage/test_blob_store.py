@@ -13,8 +13,9 @@ from hypothesis import strategies as st
 from bflnode.consensus.blob import CHUNK_BYTES, BlobManifest, manifest_of
 from bflnode.consensus.rejection import Reason, Rejection
 from bflnode.consensus.types import BlobId
-from bflnode.storage import blob_store
-from bflnode.storage.blob_store import PARTIAL_KEPT_S, BlobStore, Pins, Quota, stage
+from bflnode.storage import blob_files, blob_store
+from bflnode.storage.blob_files import stage
+from bflnode.storage.blob_store import PARTIAL_KEPT_S, BlobStore, Pins, Quota
 from bflnode.storage.errors import CorruptBlobError, MissingError, QuotaError, StorageError
 
 MODEL = Random(1).randbytes(2 * CHUNK_BYTES + 1000)
@@ -459,7 +460,8 @@ def test_adopted_and_downloaded_blobs_are_hashed_once_and_not_copied(store, tmp_
     first.write_bytes(MODEL)
     second.hardlink_to(first)
     inode, hashed = first.stat().st_ino, []
-    monkeypatch.setattr(blob_store, "manifest_of", lambda pieces: hashed.append(1) or manifest_of(pieces))
+    for module in (blob_files, blob_store):
+        monkeypatch.setattr(module, "manifest_of", lambda pieces: hashed.append(1) or manifest_of(pieces))
     assert [store.adopt(staged) for staged in stage([first, second])] == [MANIFEST.id] * 2
     assert (store.path(MANIFEST.id).stat().st_ino, first.exists(), second.exists()) == (inode, False, False)
     store.delete(MANIFEST.id)

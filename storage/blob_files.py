@@ -1,0 +1,172 @@
+"""The files of blobs on their way into a store: hashing, downloading by chunks, syncing and renaming."""
+
+import os
+from collections.abc import Callable, Iterable, Iterator
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import TypeAlias
+
+from bflnode.consensus.blob import CHUNK_BYTES, BlobManifest, manifest_of
+from bflnode.consensus.rejection import Rejection
+from bflnode.consensus.types import BlobId
+
+from .durable import sync_folder
+from .errors import disk_errors
+from .failpoints import Operation, after, before
+
+Version: TypeAlias = tuple[int, int, int] | None
+"""Inode, size and modification time of a file; None if it is missing."""
+
+COPY_BYTES = 1024 * 1024
+"""Piece in which files are hashed and copied: large enough that calls cost nothing."""
+
+
+@dataclass(frozen=True, slots=True)
+class StagedBlob:
+    """A finished file outside the store, which has been hashed and no longer changes."""
+
+    id: BlobId
+    manifest: BlobManifest
+    path: Path
+
+
+@dataclass(slots=True)
+class Download:
+    """A blob on its way. It keeps no file open: dropping one loses nothing, `begin_download` resumes it.
+
+    Attributes:
+        blob: what is fetched.
+        manifest: its checked manifest.
+    """
+
+    blob: BlobId
+    manifest: BlobManifest
+    _partial: Path
+    _target: Path
+    _present: set[int] = field(repr=False)
+    _on_finished: Callable[[BlobId, BlobManifest], None] = field(default=lambda _blob, _manifest: None, repr=False)
+
+    def missing(self) -> tuple[int, ...]:
+        """Indexes of the chunks that are still to be written, ascending."""
+        return tuple(index for index in range(len(self.manifest.chunks)) if index not in self._present)
+
+    def write_chunk(self, index: int, data: bytes) -> None:
+        """Check one chunk and keep it; any order, and again is harmless.
+
+        Raises:
+            Rejection: LIMIT, WRONG_SIZE or WRONG_HASH: it isn't that chunk. Nothing was written.
+            StorageError: the disk is full or at fault.
+        """
+        self.manifest.verify_chunk(index, data)
+        with disk_errors(self._partial, "writing a chunk"):
+            descriptor = os.open(self._partial, os.O_WRONLY | os.O_CLOEXEC)
+            try:
+                before(Operation.CHUNK_WRITE)
+                _write_all(descriptor, data, index * CHUNK_BYTES)
+                after(Operation.CHUNK_WRITE)
+            finally:
+                os.close(descriptor)
+        self._present.add(index)
+
+    def finish(self, *, is_durable: bool = True) -> None:
+        """Move the blob, of which nothing may be missing, into the store; `is_durable` is as in `BlobStore.put`.
+
+        Raises:
+            StorageError: the disk is full or at fault.
+        """
+        assert not self.missing(), f"chunks {self.missing()} of {self.blob.hex()} are missing"
+        with disk_errors(self._partial, "finishing a download"):
+            if is_durable:
+                sync_blob(self._partial)
+            publish(self._partial, self._target, is_durable=is_durable)
+        self._on_finished(self.blob, self.manifest)
+
+
+@dataclass(frozen=True, slots=True)
+class FileBytes:
+    """An open file that can be sliced. Unlike with a memory map, a failing disk raises instead of killing."""
+
+    _descriptor: int
+    _size_bytes: int
+
+    def __len__(self) -> int:
+        return self._size_bytes
+
+    def __getitem__(self, span: slice, /) -> bytes:
+        start, end, _ = span.indices(self._size_bytes)
+        return os.pread(self._descriptor, max(0, end - start), start)
+
+
+def stage(paths: Iterable[Path]) -> tuple[StagedBlob, ...]:
+    """Hash finished files for `BlobStore.adopt`; hard links to one file are read once.
+
+    Raises:
+        Rejection: TOO_LARGE.
+        StorageError: a file can't be read.
+    """
+    manifests: dict[Version, BlobManifest] = {}
+    staged = []
+    for path in paths:
+        version = version_of(path)
+        if version not in manifests:
+            manifests[version] = manifest_of(read_pieces(path))
+        staged.append(StagedBlob(manifests[version].id, manifests[version], path))
+    return tuple(staged)
+
+
+def version_of(path: Path) -> Version:
+    """Identifies a file's content without reading it."""
+    try:
+        status = path.stat()
+    except OSError:
+        return None
+    return status.st_ino, status.st_size, status.st_mtime_ns
+
+
+def sync_blob(path: Path) -> None:
+    """Wait until a file's content is on the disk."""
+    descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
+    try:
+        before(Operation.BLOB_FSYNC)
+        os.fsync(descriptor)
+        after(Operation.BLOB_FSYNC)
+    finally:
+        os.close(descriptor)
+
+
+def read_pieces(path: Path) -> Iterator[bytes]:
+    """The content of somebody's file; its errors name that file, not the store."""
+    with disk_errors(path, "reading a file for the blob store"), path.open("rb") as file:
+        while piece := file.read(COPY_BYTES):
+            yield piece
+
+
+def good_chunks(descriptor: int, manifest: BlobManifest) -> set[int]:
+    """Indexes of the chunks in a partial file that are what the manifest says."""
+    size = os.fstat(descriptor).st_size
+    present = set()
+    for index in range(-(-size // CHUNK_BYTES)):
+        try:
+            manifest.verify_chunk(index, os.pread(descriptor, CHUNK_BYTES, index * CHUNK_BYTES))
+        except Rejection:
+            continue
+        present.add(index)
+    return present
+
+
+def _write_all(descriptor: int, data: bytes, offset: int) -> None:
+    view = memoryview(data)
+    while view:
+        written = os.pwrite(descriptor, view, offset)
+        view, offset = view[written:], offset + written
+
+
+def publish(temporary: Path, target: Path, *, is_durable: bool = True) -> None:
+    """Rename a complete file to its name; if it is synced and `is_durable`, both survive a power failure."""
+    target.parent.mkdir(exist_ok=True)
+    before(Operation.BLOB_RENAME)
+    temporary.replace(target)
+    if is_durable:
+        sync_folder(target.parent)
+        sync_folder(target.parent.parent)  # whoever made that folder may not have waited for the disk
+    after(Operation.BLOB_RENAME)

@@ -307,17 +307,19 @@ def show(results: list[Measured]) -> None:
 @click.option("--clusters", default=2)
 @click.option("--alpha", default=0.5)
 @click.option("--seed", default=1)
+@click.option("--compression", default="none", type=click.Choice(["none", "int8"]), help="The task's setting.")
 @click.option("--transfers", default=20, help="Transfers to measure the latency with.")
 @click.option("--json", "as_json", is_flag=True, help="Print JSON.")
 @click.option("--keep", type=click.Path(path_type=Path), help="Keep the testnets below this folder.")
-def main(nodes: str, transfers: int, as_json: bool, keep: Path | None, **options: Any) -> None:
+def main(nodes: str, transfers: int, as_json: bool, keep: Path | None, compression: str, **options: Any) -> None:
     """Run testnets one after the other and print what they cost."""
     results = []
     root = keep or Path(tempfile.mkdtemp(prefix="bflnode-bench-"))
     try:
         for count in map(int, nodes.split(",")):
             click.echo(f"{count} nodes …", err=True)
-            testnet_options = TestnetOptions(validators=count, control=False, **options)
+            agreed = {} if compression == "none" else {"compression": compression}
+            testnet_options = TestnetOptions(validators=count, control=False, agreed=agreed, **options)
             results.append(run_testnet(testnet_options, root / f"{count}-nodes", transfers=transfers))
     finally:
         if keep is None:

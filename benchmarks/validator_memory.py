@@ -1,0 +1,92 @@
+"""Measures the private memory of a validator's jobs as the number of clients grows.
+
+Run with `python -m benchmarks.validator_memory`. The clients share four files, which costs a job as much private memory
+as different files would, and spares the disk.
+"""
+
+import multiprocessing
+import tempfile
+import time
+from pathlib import Path
+
+import click
+import numpy as np
+
+from benchmarks.large_models import MB, _private_bytes
+from bflnode.fl.compression import compress
+from bflnode.fl.task_model import compressed_format, task_model
+from bflnode.fl.weights import parse
+from bflnode.node.workers.worker_jobs import run_job
+from bflnode.node.workers.worker_protocol import AggregateJob, Job, RuleSettings, UpdateMatrixJob
+
+FILES = 4
+
+
+def write_models(folder: Path, architecture: str, is_compressed: bool) -> None:
+    model = task_model(architecture)
+    base = model.network.initial_weights(FILES)
+    (folder / "base").write_bytes(base)
+    for index in range(FILES):
+        sent: bytes | memoryview = model.network.initial_weights(index)
+        if is_compressed:
+            sent, _ = compress(compressed_format(model), parse(sent, model.table), parse(base, model.table))
+        (folder / str(index)).write_bytes(sent)
+
+
+def jobs(folder: Path, architecture: str, clients: int, combination: str) -> list[Job]:
+    """The similarities and the aggregation of the default strategy, with two clusters and a global model."""
+    paths, bases = (
+        tuple(str(folder / str(index % FILES)) for index in range(clients)),
+        (str(folder / "base"),) * clients,
+    )
+    holds = np.packbits(np.ones(task_model(architecture).classes, np.uint8), bitorder="little").tobytes()
+    aggregation = AggregateJob(
+        architecture,
+        paths,
+        weights=(1,) * clients,
+        labels=tuple(index % 2 for index in range(clients)),
+        output_paths=tuple(str(folder / f"output{label}") for label in range(3)),
+        rule=RuleSettings("prior-rows", combination, step_permille=1250, shared_permille=300),
+        base_paths=bases,
+        classes=(holds,) * clients,
+    )
+    return [UpdateMatrixJob(architecture, paths, bases), aggregation]
+
+
+def run_all(todo: list[Job]) -> None:
+    for job in todo:
+        run_job(job, lambda *_: None, threads=1)
+
+
+def peak_of(todo: list[Job]) -> tuple[int, float]:
+    """The peak private bytes and the seconds of a fresh process that does the jobs."""
+    process, peak, start_s = (
+        multiprocessing.get_context("spawn").Process(target=run_all, args=(todo,)),
+        0,
+        time.monotonic(),
+    )
+    process.start()
+    while process.is_alive():
+        peak = max(peak, _private_bytes(process.pid or 0))
+        process.join(0.01)
+    if process.exitcode:
+        raise click.ClickException("a job has failed")
+    return peak, time.monotonic() - start_s
+
+
+@click.command(help=__doc__)
+@click.option("--architecture", default="resnet18/1x8x8/10", help="A built-in model.")
+@click.option("--clients", default=[4, 32, 256], type=click.IntRange(2), multiple=True, help="Repeatable.")
+@click.option("--combination", default="mean", help="The aggregation function.")
+@click.option("--compressed", is_flag=True, help="Clients send compressed updates.")
+def main(architecture: str, clients: tuple[int, ...], combination: str, compressed: bool) -> None:
+    click.echo(f"model: {task_model(architecture).size_bytes / MB:.0f} MB")
+    with tempfile.TemporaryDirectory(prefix="bflnode-bench-") as folder:
+        write_models(Path(folder), architecture, compressed)
+        for count in clients:
+            peak, seconds = peak_of(jobs(Path(folder), architecture, count, combination))
+            click.echo(f"{count} clients: {peak / MB:.0f} MB, {seconds:.1f} s")
+
+
+if __name__ == "__main__":
+    main()

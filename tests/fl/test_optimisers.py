@@ -70,4 +70,5 @@ def test_training_imports_no_compiler(tmp_path: Path) -> None:
     )
     command = [ready_python(), "-P", tmp_path / "program.py"]
     answer = subprocess.run(command, check=True, capture_output=True, text=True)
-    assert answer.stdout.strip() == ""
+    tolerated = {"sympy"} if torch.__version__ < "2.14" else set()  # torch 2.9 imports it for the meta device
+    assert set(answer.stdout.split()) <= tolerated

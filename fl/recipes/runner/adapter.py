@@ -69,7 +69,7 @@ def placeholders(weights: Mapping[str, Any]) -> Arrays:
     """Arrays with the types and shapes that `exchanged` would return, without converting or copying the weights."""
     arrays = {}
     for name, value in weights.items():
-        like = value if hasattr(value, "detach") else np.asarray(value)
+        like: Any = value if hasattr(value, "detach") else np.asarray(value)
         zero = like.new_zeros(()) if hasattr(like, "detach") else np.zeros((), like.dtype)
         arrays[name] = np.broadcast_to(exchanged({name: zero})[name], like.shape)
     return arrays

@@ -24,6 +24,7 @@ from bflnode.fl.prototypes import SampleLimits, parse_samples
 from bflnode.fl.task_model import TaskModel, compressed_format, task_model
 from bflnode.fl.weights import check_weights
 from bflnode.node.data.datasets import MAX_SAMPLE_FILES_BYTES
+from bflnode.node.data.task_dependencies import validation_obstacle
 from bflnode.storage.blob_store import BlobStore
 
 from .context import Tools
@@ -44,6 +45,8 @@ class Acceptance:
             CannotFulfilError: this node could not judge its models.
         """
         specification = duty.specification
+        if obstacle := validation_obstacle(specification, duty.terms):
+            raise CannotFulfilError(f"task {specification.name!r} is not accepted: {obstacle}")
         try:
             model = await fetch_task_model(self._tools, specification, duty.terms)
             check_model(specification, duty.terms, model)

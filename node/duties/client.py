@@ -23,6 +23,7 @@ from bflnode.fl.momentum import share_of_last_round
 from bflnode.fl.privacy import noise_of
 from bflnode.fl.task_model import manifest_bytes
 from bflnode.node.data.datasets import recipe_input
+from bflnode.node.data.task_dependencies import training_obstacle
 from bflnode.node.privacy.context import TaskView
 from bflnode.node.privacy.enrolment import register_by_node, registered_dataset
 from bflnode.node.privacy.gate import Plan
@@ -57,8 +58,10 @@ class ClientWork(Work):
         """Register with the approved dataset, or else the first one that fits and whose policy allows the task.
 
         Raises:
-            CannotFulfilError: there is none.
+            CannotFulfilError: there is none, or the task needs torch and it is missing.
         """
+        if obstacle := training_obstacle(duty.specification, duty.terms):
+            raise CannotFulfilError(f"cannot join task {duty.specification.name!r}: {obstacle}")
         context, task = self._task(duty.task, duty.specification, duty.terms)
         enrol = partial(register_by_node, self._gate, context, task, self._old_salt(task.id))
         return await self._look_at_data(duty.specification, enrol)

@@ -17,6 +17,7 @@ import time
 from collections.abc import Sequence
 from pathlib import Path
 
+from bflnode.fl.dependencies import unmet_dependency
 from bflnode.fl.runtime import is_out_of_memory, set_threads
 from bflnode.storage.errors import StorageError
 
@@ -91,8 +92,11 @@ class _Worker:
         except StorageError as error:
             answer = JobRefused(run.number, RefusalReason.DISK, str(error))
         except Exception as error:  # noqa: BLE001  # the process' edge: a defect in one job must not end the worker
-            _log.exception("job %d failed", run.number)
-            if is_out_of_memory(error):
+            needed = unmet_dependency(error)
+            _log.error("job %d failed: %s", run.number, error, exc_info=not needed)
+            if needed:  # not BAD_INPUT, for which a validator would blame the aggregator's probe
+                answer = JobRefused(run.number, RefusalReason.DEFECT, f"this job needs {needed}")
+            elif is_out_of_memory(error):
                 answer = JobRefused(run.number, RefusalReason.OUT_OF_MEMORY, f"not enough memory for {name}: {error}")
             else:
                 answer = JobRefused(run.number, RefusalReason.DEFECT, f"{type(error).__name__}: {error}")

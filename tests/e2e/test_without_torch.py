@@ -37,7 +37,7 @@ def test_a_validator_without_torch_aggregates_and_attests(light, short_path):
         return found.values() if len(found) == 2 else None
 
     try:
-        light.run("env", "BFLNODE_TRAINING__ENABLED=false", "bflnode", "start", "--background", "--home", home.root)
+        light.run("bflnode", "start", "--background", "--home", home.root)
         network.up("node0")
         network.up("node1")
         numbers = eventually("the validator has aggregated one round, and another validator one", rounds_by_role)
@@ -47,6 +47,7 @@ def test_a_validator_without_torch_aggregates_and_attests(light, short_path):
         network.down()
 
     assert [[one["fault"] for one in votes if one["account"] == account] for votes in attestations] == [["none"]] * 2
+    assert f"training {NO_TORCH}" in home.log_file.read_text(), "it has data, but does not register as a client"
     assert "Traceback" not in (home.run / "trainer.log").read_text()
 
 

@@ -177,9 +177,11 @@ class ExternalLearner:
             threads=threads,
             timeout_s=self.run.timeout_s,
         )
-        received = learner.evaluate(self.starting_point(job.base_path, None), data, config)
+        base = self.starting_point(job.base_path, None)
+        received = learner.evaluate(base, data, config)
         report(0.1, f"training with {self.model.label}")
-        tensors, training = learner.train(self.starting_point(job.base_path, job.ahead), data, config)
+        start = base if job.ahead is None else self.starting_point(job.base_path, job.ahead)
+        tensors, training = learner.train(start, data, config)
         report(0.9, "evaluating")
         post = learner.evaluate(tensors, data, config)
         write_models(

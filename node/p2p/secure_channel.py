@@ -9,6 +9,7 @@ In a private network all of it is encrypted once more.
 """
 
 import os
+from collections.abc import Iterable
 from typing import Any
 
 import trio
@@ -25,8 +26,9 @@ MAX_PLAIN_BYTES = 65_535 - 16
 WAITING_BYTES = 256 * 1024
 """With more than this on their way to the system, writers wait."""
 
-RECEIVED = bytearray(256 * 1024)
-"""Where the system puts what has come: for all connections, since it is decrypted before anybody else's turn."""
+RECEIVED = bytearray(640 * 1024)
+"""Where the system puts what has come: for all connections, since it is decrypted before anybody else's turn. It
+takes the start of a message from the last read, and two chunks of a model."""
 
 
 class SecureChannel:
@@ -61,20 +63,22 @@ class SecureChannel:
         Raises:
             IOException: the connection is closed.
         """
-        sealed = b"".join(
-            self._sealed(data[start : start + MAX_PLAIN_BYTES]) for start in range(0, len(data), MAX_PLAIN_BYTES)
-        )
+        self.send_all([data])
+
+    def send_all(self, pieces: Iterable[bytes]) -> None:
+        """Like `send` for each piece, with one system call: each call also wakes the peer."""
+        parts: list[bytes] = []
+        for piece in pieces:
+            for start in range(0, len(piece), MAX_PLAIN_BYTES):
+                message = self._encrypt.encrypt_with_ad(None, piece[start : start + MAX_PLAIN_BYTES])
+                parts += (len(message).to_bytes(LENGTH_BYTES, "big"), message)
+        sealed = b"".join(parts)
         if self._outer is not None:
             sealed = self._outer.write_cipher.encrypt(sealed)
-        if not self._waiting:
-            sealed = sealed[self._write(sealed) :]
-        if sealed:
-            self._waiting += sealed
+        written = 0 if self._waiting else self._write(sealed)
+        if written < len(sealed):
+            self._waiting += memoryview(sealed)[written:]
             self._filled.set()
-
-    def _sealed(self, data: bytes) -> bytes:
-        message: bytes = self._encrypt.encrypt_with_ad(None, data)
-        return len(message).to_bytes(LENGTH_BYTES, "big") + message
 
     def _write(self, data: bytes | bytearray) -> int:
         """Hand bytes to the system; how many it took."""
@@ -115,30 +119,35 @@ class SecureChannel:
         self._emptied.set()
 
     async def receive(self) -> bytes:
-        """The next decrypted bytes, at least one; none at the end.
+        """The next decrypted bytes, at least one; none at the end. Raises as `receive_all`."""
+        return b"".join(await self.receive_all())
+
+    async def receive_all(self) -> list[bytes]:
+        """The next decrypted messages, with at least one byte; none at the end.
 
         Raises:
             IOException: the connection broke, or what came is forged.
         """
         while self._socket.fileno() >= 0:
             await trio.lowlevel.wait_readable(self._socket)
+            buffer, begun = memoryview(RECEIVED), len(self._begun)
             try:
-                size = os.readv(self._socket.fileno(), [RECEIVED])
+                size = os.readv(self._socket.fileno(), [buffer[begun:]])
             except BlockingIOError:
                 continue
             except OSError as error:
                 raise IOException(f"the connection broke: {error.strerror}") from error
             if not size:
-                return b""
-            data = bytes(memoryview(RECEIVED)[:size])
+                return []
+            buffer[:begun] = self._begun
             if self._outer is not None:
-                data = self._outer.read_cipher.decrypt(data)
-            opened = self._opened(self._begun + data if self._begun else data)
-            if opened:
-                return opened
-        return b""
+                self._outer.read_cipher.decrypt(fresh := buffer[begun : begun + size], output=fresh)
+            messages = self._opened(buffer[: begun + size])
+            if any(messages):
+                return messages
+        return []
 
-    def _opened(self, data: bytes) -> bytes:
+    def _opened(self, data: memoryview) -> list[bytes]:
         """The whole messages in it, decrypted; what has only begun is kept."""
         messages, position = [], 0
         while len(data) >= position + LENGTH_BYTES:
@@ -151,5 +160,5 @@ class SecureChannel:
             except InvalidTag as error:
                 raise IOException("a message is forged") from error
             position = end
-        self._begun = data[position:]
-        return b"".join(messages)
+        self._begun = bytes(data[position:])
+        return messages

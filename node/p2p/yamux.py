@@ -160,6 +160,11 @@ class YamuxStream(IMuxedStream):
             MuxedStreamEOF: the stream ended before the first of them.
             MuxedStreamReset: it broke, or ended in the middle.
         """
+        # What fits into the open window is left in place until it is whole, which saves two copies.
+        while len(self.unread) < size <= len(self.unread) + self._granted and not (
+            self.is_reset or self.is_receive_closed
+        ):
+            await self._news.wait()
         if len(self.unread) >= size:
             return self._take(size)
         data = bytearray()
@@ -248,16 +253,20 @@ class YamuxStream(IMuxedStream):
             raise MuxedStreamReset("the stream was reset")
         if self.is_send_closed:
             raise MuxedStreamClosed("the stream is closed for sending")
+        frames = []
         while position < len(data) and self.send_window > 0:
-            piece = data[position : position + min(self.send_window, MAX_DATA_BYTES)]
+            piece = memoryview(data)[position : position + min(self.send_window, MAX_DATA_BYTES)]
             self.send_window -= len(piece)
             position += len(piece)
-            self._send(DATA, 0, len(piece), piece)
+            flags, self._flags = self._flags, 0
+            frames.append(HEADER.pack(0, DATA, flags, self.stream_id, len(piece)) + piece)
+        if frames:
+            self._connection.send_frames(frames)
         return position
 
-    def _send(self, kind: int, flags: int, value: int, body: bytes = b"") -> None:
+    def _send(self, kind: int, flags: int, value: int) -> None:
         flags, self._flags = flags | self._flags, 0
-        self._connection.send(kind, flags, self.stream_id, value, body)
+        self._connection.send(kind, flags, self.stream_id, value)
 
     async def close(self) -> None:
         """Say that nothing more is sent; reading goes on."""
@@ -411,9 +420,10 @@ class YamuxConnection(IMuxedConn):
     async def _receive(self) -> None:
         try:
             self._take(self._channel.unread)
-            while data := await self._channel.receive():
+            while messages := await self._channel.receive_all():
                 self._was_heard = True
-                self._take(data)
+                for message in messages:
+                    self._take(message)
         except LIBRARY_FAILURES as failure:
             logger.debug("connection to %s: %r", self.peer_id, failure)
         self.abandon()
@@ -509,10 +519,14 @@ class YamuxConnection(IMuxedConn):
         Raises:
             MuxedConnUnavailable: the connection has ended.
         """
+        self.send_frames([HEADER.pack(0, kind, flags, stream_id, value) + body])
+
+    def send_frames(self, frames: list[bytes]) -> None:
+        """Send frames that have their headers; raises as `send`."""
         if self.event_shutting_down.is_set():
             raise MuxedConnUnavailable("the connection has ended")
         try:
-            self._channel.send(HEADER.pack(0, kind, flags, stream_id, value) + body)
+            self._channel.send_all(frames)
         except IOException as error:
             self.abandon()
             raise MuxedConnUnavailable(str(error)) from error

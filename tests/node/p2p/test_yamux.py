@@ -19,9 +19,10 @@ class Wire:
         self.waiting_bytes = 0
         self.sent: list[tuple[int, int, int, int, bytes]] = []
 
-    def send(self, data: bytes) -> None:
-        _, kind, flags, stream, value = HEADER.unpack_from(data)
-        self.sent.append((kind, flags, stream, value, data[HEADER.size :]))
+    def send_all(self, frames: list[bytes]) -> None:
+        for data in frames:
+            _, kind, flags, stream, value = HEADER.unpack_from(data)
+            self.sent.append((kind, flags, stream, value, data[HEADER.size :]))
 
     def give_up(self) -> None:
         return

@@ -1,7 +1,8 @@
 """Compares the accuracy of a task with and without compressed updates, on the same partitions and seeds.
 
-Run with `python -m benchmarks.compression`. Each case is a pair of experiments. The last round's base model gives the
-global accuracy, and its model after local training the personalised accuracy.
+Run with `python -m benchmarks.compression`. The last round's base model gives the global accuracy, and its model after
+local training the personalised accuracy. The control has no compression, and a server learning rate that is higher by
+0.001: it shows how far any small change moves the result.
 """
 
 import statistics
@@ -28,7 +29,7 @@ CASES: dict[str, dict[str, Any]] = {
         "data": FASHION,
         "training": {"epochs": 2},
     },
-    "digits, resnet18": {"architecture": "resnet18", "clients": 4, "rounds": 8, "training": {"epochs": 1}},
+    "digits, resnet18": {"architecture": "resnet18", "clients": 4, "rounds": 16, "training": {"epochs": 1}},
 }
 
 METRICS = {"global": "global", "personalised": "post"}
@@ -48,24 +49,24 @@ def accuracies(case: dict[str, Any], task: dict[str, Any], seeds: list[int]) -> 
     return {name: [float(last[seed][column]) for seed in seeds] for name, column in METRICS.items()}
 
 
+def change_text(before: list[float], after: list[float]) -> str:
+    """The mean and the range of the differences by seed."""
+    changes = [new - old for old, new in zip(before, after, strict=True)]
+    return f"{statistics.mean(changes):+.3f} ({min(changes):+.3f} to {max(changes):+.3f})"
+
+
 @click.command(help=__doc__)
 @click.option("--case", "names", type=click.Choice(list(CASES)), multiple=True, help="Repeatable; default: all.")
 @click.option("--seeds", default=3, type=click.IntRange(1), help="Number of seeds, from 1.")
-@click.option("--control", is_flag=True, help="Instead of compressing, change the server learning rate by 0.001.")
-def main(names: tuple[str, ...], seeds: int, control: bool) -> None:
-    click.echo("| case | " + " | ".join(f"{name}: plain, changed, differences" for name in METRICS) + " |")
+def main(names: tuple[str, ...], seeds: int) -> None:
+    click.echo("| case | accuracy | uncompressed | change with int8 | change in the control |")
     for name in names or CASES:
-        step = 1.001 if "task" in CASES[name] else 1.251  # the default is 1 with an epsilon
-        change = {"server_step": step} if control else {"compression": "int8"}
-        plain, changed = (accuracies(CASES[name], task, list(range(1, seeds + 1))) for task in ({}, change))
-        cells = []
+        control = {"server_step": 1.001 if "task" in CASES[name] else 1.251}  # the default is 1 with an epsilon
+        tasks = ({}, {"compression": "int8"}, control)
+        plain, *others = (accuracies(CASES[name], task, list(range(1, seeds + 1))) for task in tasks)
         for metric in METRICS:
-            differences = [new - old for old, new in zip(plain[metric], changed[metric], strict=True)]
-            means = f"{statistics.mean(plain[metric]):.4f}, {statistics.mean(changed[metric]):.4f}"
-            cells.append(
-                f"{means}, {statistics.mean(differences):+.4f} ({min(differences):+.4f} to {max(differences):+.4f})"
-            )
-        click.echo(f"| {name} | {' | '.join(cells)} |")
+            changes = " | ".join(change_text(plain[metric], other[metric]) for other in others)
+            click.echo(f"| {name} | {metric} | {statistics.mean(plain[metric]):.3f} | {changes} |")
 
 
 if __name__ == "__main__":

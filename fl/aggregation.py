@@ -110,7 +110,7 @@ def by_chunks(models: Sequence[Tensors], combine: Callable[[Sequence[Tensor]], T
 def rounded(values: NDArray[np.float64]) -> NDArray[np.float32]:
     """Values as float32; what it can't hold becomes the largest number that it can: models must stay finite."""
     with np.errstate(over="ignore"):
-        result = values.astype(np.float32)
+        result = np.asarray(values).astype(np.float32)
     return result if np.isfinite(result).all() else np.clip(result, -_LARGEST, _LARGEST)
 
 

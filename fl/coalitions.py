@@ -29,9 +29,9 @@ from numpy.typing import NDArray
 
 from .aggregation import rounded, statistics_among
 from .architectures import Architecture
-from .parts import elements, spans, specs
+from .parts import elements, sizes, spans
 from .samples import LabelledData
-from .weights import DType, Tensor, Tensors, serialize
+from .weights import Tensor, Tensors, serialize
 
 WORST = 2.0
 """What a sample can lose at most, in the loss of guessing, which is the logarithm of the number of classes."""
@@ -64,7 +64,7 @@ class Coalitions:
         """
         self._statistics = statistics_among(sent[0], statistics)
         self._started, self._sent = started, sent
-        self._names = [spec.name for spec in specs(sent[0]) if spec.dtype is DType.F32]
+        self._names = list(sizes(sent[0], floats_only=True))
         self._start = {name: _mean(started, name) for name in self._names}
         self._known = {
             name: _mean(received, name) - _mean(before, name)

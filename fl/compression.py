@@ -34,6 +34,9 @@ MAX_SCALE = 2.0**64
 """A difference stays below 2^71, which is less than half a unit in the last place of the largest float32 (2^103). So
 a valid update decodes to finite values on every base model."""
 
+MIN_SCALE = 2.0**-126
+"""A subnormal scale would be imprecise, and would decode differently where a library flushes it to zero."""
+
 _FLOAT = DType.F32.numpy
 
 
@@ -69,8 +72,8 @@ class UpdateFormat:
         statistics, scales, codes = self.sections
         if not all(np.isfinite(piece).all() for piece in floats_between(data, statistics, scales)):
             raise InvalidWeights(WeightsFault.NOT_FINITE, "a statistic is a NaN or an infinity")
-        if not all(((piece >= 0) & (piece <= MAX_SCALE)).all() for piece in floats_between(data, scales, codes)):
-            raise InvalidWeights(WeightsFault.NOT_FINITE, "a scale is not between 0 and 2^64")
+        if not all(map(_are_scales, floats_between(data, scales, codes))):
+            raise InvalidWeights(WeightsFault.NOT_FINITE, "a scale is neither 0 nor between 2^-126 and 2^64")
 
     def is_zero(self, data: Sliceable) -> bool:
         """Whether a valid update has no difference to any weight, which amounts to a copy of the base model."""
@@ -182,13 +185,16 @@ def _quantised(values: NDArray[np.float32]) -> tuple[NDArray[np.float32], NDArra
     padded = np.zeros(_blocks(size) * BLOCK_ELEMENTS, np.float32)
     np.clip(values, -limit, limit, out=padded[:size])
     blocks = padded.reshape(-1, BLOCK_ELEMENTS)
-    # A subnormal scale would be imprecise, and would decode differently where a library flushes it to zero.
     scales = np.abs(blocks).max(axis=1, keepdims=True) / np.float32(LARGEST_CODE)
-    is_used = scales >= np.finfo(np.float32).tiny
+    is_used = scales >= MIN_SCALE
     codes = np.rint(blocks / np.where(is_used, scales, np.float32(np.inf)))
     scales *= is_used
     blocks -= codes * scales
     return scales.reshape(-1), codes.reshape(-1)[:size], padded[:size]
+
+
+def _are_scales(values: NDArray[np.float32]) -> bool:
+    return bool(((values.view("<u4") == 0) | ((values >= MIN_SCALE) & (values <= MAX_SCALE))).all())
 
 
 def _blocks(size: int) -> int:

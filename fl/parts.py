@@ -10,7 +10,7 @@ from typing import TypeAlias
 import numpy as np
 
 from .aggregation import CHUNK_ELEMENTS
-from .weights import InvalidWeights, Tensor, Tensors, TensorSpec, TensorTable, WeightsFault, table_of
+from .weights import DType, InvalidWeights, Tensor, Tensors, TensorTable, WeightsFault
 
 Part: TypeAlias = Mapping[str, slice | None]
 """By tensor name, a range of the flattened tensor, or None for the whole tensor in its shape."""
@@ -45,10 +45,11 @@ def elements(model: Tensors, name: str, span: slice) -> Tensor:
     return model.elements(name, span) if isinstance(model, LazyTensors) else model[name].reshape(-1)[span]
 
 
-def specs(model: Tensors) -> list[TensorSpec]:
-    """The types and shapes of a model's tensors, in the model's order, without computing any."""
-    by_name = {spec.name: spec for spec in (model.table if isinstance(model, LazyTensors) else table_of(model)).tensors}
-    return [by_name[name] for name in model]
+def sizes(model: Tensors, *, floats_only: bool = False) -> dict[str, int]:
+    """The number of elements of a model's tensors, or of its float32 ones, in its order and without computing any."""
+    if isinstance(model, LazyTensors):
+        return {spec.name: spec.elements for spec in model.table.tensors if spec.dtype is DType.F32 or not floats_only}
+    return {name: tensor.size for name, tensor in model.items() if tensor.dtype == np.float32 or not floats_only}
 
 
 def spans(size: int) -> Iterator[slice]:

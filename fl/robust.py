@@ -16,8 +16,8 @@ import numpy as np
 from numpy.typing import NDArray
 
 from .aggregation import by_chunks, mean, moved
-from .parts import elements, spans, specs
-from .weights import DType, Tensor, Tensors
+from .parts import elements, sizes, spans
+from .weights import Tensor, Tensors
 
 Combine: TypeAlias = Callable[[Sequence[Tensors], Sequence[Tensors]], dict[str, Tensor]]
 """Combines the same part of several models elementwise, given that part of what each client sent and received."""
@@ -191,9 +191,9 @@ def _squared_difference(first: Tensors, second: Tensors) -> float:
     takes on processors with wider registers, has other last bits.
     """
     total = np.float64(0.0)
-    for spec in specs(first):
-        for span in spans(spec.elements) if spec.dtype is DType.F32 else ():
-            squares = np.square(elements(first, spec.name, span).astype(np.float64) - elements(second, spec.name, span))
+    for name, size in sizes(first, floats_only=True).items():
+        for span in spans(size):
+            squares = np.square(elements(first, name, span).astype(np.float64) - elements(second, name, span))
             squares[0] += total
             total = np.add.accumulate(squares)[-1]
     return float(total)

@@ -17,7 +17,7 @@ from dataclasses import dataclass, replace
 import numpy as np
 
 from .aggregation import mean, moved, stepped
-from .parts import Part, elements, part_of, spans, specs
+from .parts import Part, elements, part_of, sizes, spans
 from .robust import Combine, RobustRule
 from .roles import TensorRoles, roles_by_name
 from .weights import Tensor, Tensors
@@ -251,7 +251,7 @@ def _roles(rule: AggregationRule, tensors: Tensors) -> TensorRoles:
 def _is_same(one: Tensors, other: Tensors) -> bool:
     """Whether two models have the same bits; callers give equal models as one object where they can."""
     return one is other or all(
-        elements(one, spec.name, span).tobytes() == elements(other, spec.name, span).tobytes()
-        for spec in specs(other)
-        for span in spans(spec.elements)
+        elements(one, name, span).tobytes() == elements(other, name, span).tobytes()
+        for name, size in sizes(other).items()
+        for span in spans(size)
     )

@@ -15,11 +15,11 @@ import numpy as np
 from numpy.typing import NDArray
 
 from .aggregation import CHUNK_ELEMENTS
-from .parts import elements, spans, specs
+from .parts import elements, sizes, spans
 from .prototypes import CORRELATION_SCALE, CorrelationMatrix, matrix_of_covariances
 from .roles import TensorRoles, roles_by_name
 from .rules import AggregationRule
-from .weights import DType, Tensors
+from .weights import Tensors
 
 CONSTANT_SPREAD = 1e-3
 """Spread of a client's steps relative to their size below which they are constant; of honest ones it is about 1.
@@ -50,21 +50,21 @@ def update_correlations(
     clients = len(sent)
     sums: NDArray[np.float64] = np.zeros(clients)
     products: NDArray[np.float64] = np.zeros((clients, clients))
-    size = 0
+    count = 0
     roles = roles_by_name(sent[0]) if roles is None else roles
-    floats = [spec for spec in specs(sent[0]) if spec.dtype is DType.F32 and spec.name not in roles.statistics]
-    compared = [spec for spec in floats if spec.name not in roles.class_rows] or floats
-    buffer = np.empty(clients * min(CHUNK_ELEMENTS, max((spec.elements for spec in compared), default=0)))
-    for spec in compared:
-        for span in spans(spec.elements):
+    floats = {name: size for name, size in sizes(sent[0], floats_only=True).items() if name not in roles.statistics}
+    compared = {name: size for name, size in floats.items() if name not in roles.class_rows} or floats
+    buffer = np.empty(clients * min(CHUNK_ELEMENTS, max(compared.values(), default=0)))
+    for name, size in compared.items():
+        for span in spans(size):
             steps = buffer[: clients * (span.stop - span.start)].reshape(clients, -1)
             for step, own, base in zip(steps, sent, received, strict=True):
-                step[:] = elements(own, spec.name, span)
-                np.subtract(step, elements(base, spec.name, span), out=step)
+                step[:] = elements(own, name, span)
+                np.subtract(step, elements(base, name, span), out=step)
             sums += steps.sum(axis=1)
             products += steps @ steps.T
-            size += steps.shape[1]
-    covariances = products - np.outer(sums, sums) / size
+            count += steps.shape[1]
+    covariances = products - np.outer(sums, sums) / count
     variances, constant = np.diagonal(covariances), CONSTANT_SPREAD**2 * np.diagonal(products)
     shares = np.clip((variances - constant) / np.where(constant > 0, constant, 1.0), 0.0, 1.0)
     faded = covariances * np.outer(shares, shares)

@@ -3,6 +3,8 @@
 Pins are files beside the models, so a running node takes them into account from its next pruning on.
 """
 
+from contextlib import suppress
+from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -54,6 +56,8 @@ def _change(home: "Home", identifier: str, as_json: bool, *, is_pin: bool) -> No
     pins = Pins(home.blobs)
     blob = _pinned(pins, identifier) if not is_pin else _known(home, identifier)
     is_changed = pins.add(blob) if is_pin else pins.remove(blob)
+    if is_pin and (base := _base_of(home, blob)) and pins.add(base):
+        click.echo(f"also pinned {base.hex()}, the base model that decodes this compressed update", err=True)
     answer: dict[str, Any] = {"id": blob.hex(), "is_pinned": is_pin, "is_changed": is_changed}
     state = "pinned" if is_pin else "no longer pinned"
     emit(answer, as_json, lambda shown: click.echo(f"{shown['id']} is {state}" + ("" if is_changed else ", as before")))
@@ -66,6 +70,21 @@ def _known(home: "Home", identifier: str) -> "BlobId":
         with reading(home) as reader:
             digits = reader.model(identifier=digits)["id"]
     return _blob(digits)
+
+
+def _base_of(home: "Home", blob: "BlobId") -> "BlobId | None":
+    """The stored base model of a compressed update."""
+    from bflnode.fl.compression import is_compressed
+    from bflnode.node.api.errors import InspectionError, RpcError
+    from bflnode.storage.blob_store import BlobStore
+    from bflnode.storage.errors import MissingError
+
+    with suppress(MissingError, InspectionError, RpcError), BlobStore(home.blobs, is_shared=True).opened(blob) as data:
+        if is_compressed(data):
+            with reading(home) as reader:
+                path = reader.model(identifier=blob.hex()).get("base_path")
+            return _blob(Path(path).name) if path else None
+    return None
 
 
 def _pinned(pins: "Pins", identifier: str) -> "BlobId":

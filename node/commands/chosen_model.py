@@ -61,8 +61,8 @@ def announce_model(found: "learning_types.Model", as_json: bool) -> None:
         click.echo(f"using {identity_text(found)}", err=True)
 
 
-def find_model(home: "Home", **choice: Any) -> "learning_types.Model":
-    """The chosen model; it must be on this disk, or on its way there."""
+def find_model(home: "Home", *, decodes: bool = True, **choice: Any) -> "learning_types.Model":
+    """The chosen model; it must be on this disk, or on its way there. A compressed update is decoded if asked."""
     is_next = not choice["identifier"] and not choice["client"] and choice["cluster"] is None
     deadline = time.monotonic() + FETCH_WAIT_S
     with reading(home) as reader:
@@ -74,7 +74,7 @@ def find_model(home: "Home", **choice: Any) -> "learning_types.Model":
     path_of(found)
     if found.get("is_initial"):  # nodes of version 0.1 don't say
         click.echo(f"? task {printable(found['task_name'])} {UNTRAINED}", err=True)
-    return _decoded(found) if "base_path" in found else found
+    return _decoded(found) if decodes and "base_path" in found else found
 
 
 def _decoded(found: "learning_types.Model") -> "learning_types.Model":
@@ -96,7 +96,8 @@ def _decoded(found: "learning_types.Model") -> "learning_types.Model":
         path.write_bytes(content)
     except (OSError, ValueError) as error:
         raise CommandError(f"cannot decode the {found['origin']}: {error}") from error
-    return {**found, "id": content_id(content), "path": str(path), "size_bytes": len(content)}
+    origin = f"{found['origin']}, decoded from the update {found['id']}"
+    return {**found, "id": content_id(content), "origin": origin, "path": str(path), "size_bytes": len(content)}
 
 
 def ask_peers(reader: "Reader", found: "learning_types.Model") -> None:

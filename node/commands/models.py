@@ -101,6 +101,9 @@ def _show_models(rows: "list[learning_types.ModelLine]") -> None:
     "--described", is_flag=True, help="Embed the input shape, class names and preprocessing, for `bflnode.load_model`."
 )
 @click.option(
+    "--compressed", is_flag=True, help="Write a client's compressed update as it was sent, for `bflnode proof check`."
+)
+@click.option(
     "--format",
     "form",
     type=click.Choice(["safetensors", "torch", "onnx"]),
@@ -131,6 +134,7 @@ def model_get(
     memory: bool | None,
     home: "Home",
     as_json: bool,
+    compressed: bool = False,
     **choice: Any,
 ) -> None:
     """Export a model, checked against its content id.
@@ -142,8 +146,12 @@ def model_get(
         raise click.UsageError("--prior needs --format torch or onnx, and cannot be used with --rpc.")
     if memory is not None and not prior:
         raise click.UsageError("--memory and --no-memory need --prior.")
+    if compressed and (described or form != "safetensors" or url is not None):
+        raise click.UsageError("--compressed cannot be used with --described, --format or --rpc.")
     if url is None:
-        found = find_model(home, **choice)
+        found = find_model(home, decodes=not compressed, **choice)
+        if compressed and "base_path" not in found:
+            raise CommandError(f"the {found['origin']} is not a compressed update: leave out --compressed")
     else:
         with reading(home) as reader:
             found = reader.model(**choice)
@@ -162,6 +170,8 @@ def model_get(
         raise CommandError(str(error)) from error
     announce_model(found, as_json)
     answer = {**found, **(predictor.to_json() if predictor else {}), "output": str(output)}
+    if "base_path" in found and not compressed:
+        answer["path"] = str(output)  # the decoded file is temporary
     label = found.get("model_label", found["architecture"])
     emit(
         answer,

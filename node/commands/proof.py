@@ -421,13 +421,15 @@ def _which_model(file: Path, answer: dict[str, Any]) -> str:
     """Which of the two proven models a file is."""
     from bflnode.consensus.blob import manifest_of
     from bflnode.consensus.rejection import Rejection
+    from bflnode.fl.compression import is_compressed
     from bflnode.fl.model_file import ModelFileError, read_model
 
     is_evaluation = answer["proven"].get("analysis") == "evaluate"
     if answer["kind"] not in ("model", "result") and not is_evaluation:
         raise CommandError(f"--model needs a model proof, but this is a {answer['kind']} proof")
     try:
-        found = manifest_of([read_model(file.read_bytes())[0]]).id.hex()
+        content = file.read_bytes()
+        found = manifest_of([content if is_compressed(content) else read_model(content)[0]]).id.hex()
     except OSError as error:
         raise CommandError(f"cannot read {file}: {error.strerror}") from error
     except ModelFileError as error:
@@ -447,6 +449,7 @@ def _which_model(file: Path, answer: dict[str, Any]) -> str:
         return "client's model"
     raise CommandError(
         f"{file} ({found[:16]}) is neither the client's model ({proven['model'][:16]}) nor the global model ("
-        f"{proven['output'][:16]}): compare with a file from `bflnode model get`",
+        f"{proven['output'][:16]}): compare with a file from `bflnode model get`, or where the task compresses "
+        "updates, from `bflnode model get --compressed`",
         VERIFICATION_FAILED,
     )

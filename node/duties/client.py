@@ -32,6 +32,7 @@ from bflnode.node.privacy.held import HeldFiles
 from bflnode.node.state.journal import RoundEntry
 from bflnode.node.state.privacy_ledger import Event
 from bflnode.node.workers.aggregation_jobs import has_prior, stored_memory
+from bflnode.node.workers.job_files import remove_results
 from bflnode.node.workers.worker_protocol import CompressJob, LookAhead, Memory, Noise, TrainJob
 from bflnode.storage.errors import MissingError, QuotaError
 
@@ -183,10 +184,11 @@ class ClientWork(Work):
         )
         try:
             await tools.trainer.run(job)
+            update = await self._release(task, plan, output)
+            await trio.to_thread.run_sync(held.move, pending, held.path(slot.task, slot.number + 1, "residual"))
         finally:
-            held.delete(trained)
-        update = await self._release(task, plan, output)
-        await trio.to_thread.run_sync(held.move, pending, held.path(slot.task, slot.number + 1, "residual"))
+            with trio.CancelScope(shield=True):
+                await trio.to_thread.run_sync(remove_results, [trained, output, pending])
         return update
 
     async def _plan(self, duty: Train) -> Plan:

@@ -1,7 +1,9 @@
 """What the duties of learning rounds are done with, and what all of them need: own data, salts, and files of blobs."""
 
 import re
+import time
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import partial
 from math import inf
@@ -36,6 +38,9 @@ from .errors import DatasetUnusableError
 
 Seen = TypeVar("Seen")
 
+ABANDONED_S = 600
+"""A result is stored within seconds of its last write, so nobody uses a scratch file that is this old."""
+
 _SCRATCH_NAME = re.compile(r"\w+-(?P<task>[0-9a-f]{32})-(?P<number>\d+)-\d+\.safetensors.*")
 
 
@@ -67,13 +72,15 @@ class Tools:
         return self.scratch / f"{purpose}-{slot.task.hex()[:32]}-{slot.number}-{slot.attempt}.safetensors"
 
     def discard_scratch(self, context: Context) -> None:
-        """Delete what cancelled jobs have left. The last round keeps its files, since a job may outlive it."""
-        first_kept = {task.key[:32]: task.round - 1 if task.is_open else inf for task in context.tasks}
+        """Delete what killed jobs of finished rounds have left. Recent files stay: a job may outlive its round."""
+        running = {task.key[:32]: task.round if task.is_open else inf for task in context.tasks}
         with disk_errors(self.scratch, "removing unfinished files"):
             for path in self.scratch.glob("*.safetensors*"):
                 found = _SCRATCH_NAME.fullmatch(path.name)
-                if found and int(found["number"]) < first_kept.get(found["task"], 0):
-                    path.unlink(missing_ok=True)
+                if found and int(found["number"]) < running.get(found["task"], 0):
+                    with suppress(FileNotFoundError):
+                        if path.stat().st_mtime < time.time() - ABANDONED_S:
+                            path.unlink()
 
     def open_gate(self) -> Gate:
         """The gate. Where the journal is in no home, the ledger is kept in the journal's folder."""

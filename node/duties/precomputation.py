@@ -17,7 +17,7 @@ from bflnode.consensus.transaction import AggregateBody, Slot
 from bflnode.consensus.types import AccountId, BlobId, Hash
 from bflnode.storage.blob_files import StagedBlob
 from bflnode.storage.blob_store import BlobStore
-from bflnode.storage.errors import QuotaError
+from bflnode.storage.errors import StorageError
 
 _log = logging.getLogger(__name__)
 
@@ -122,7 +122,7 @@ class Precomputations:
             await run.is_over.wait()
             if run.result is not None:
                 await self.store(run.result, run.named)
-        except QuotaError as error:
+        except StorageError as error:  # they can be downloaded; a failing disk stops the node at the next block
             _log.error("the outputs of learning round %d are not stored: %s", run.duty.slot.number, error)
         finally:
             if run.result is not None:

@@ -41,6 +41,7 @@ from bflnode.node.workers.aggregation_jobs import (
     needs_probe,
     without_unsettled,
 )
+from bflnode.node.workers.job_files import remove_results
 from bflnode.node.workers.trainer import JobError
 from bflnode.node.workers.worker_protocol import (
     MatrixJob,
@@ -382,8 +383,12 @@ class ValidatorWork(Work):
             outputs=tuple(map(str, outputs)),
         )
         manifest = manifest_bytes(model)
-        await tools.trainer.run(aggregate_job(specification, models, triangle, labels, files, manifest))
-        return await trio.to_thread.run_sync(stage, outputs)
+        try:
+            await tools.trainer.run(aggregate_job(specification, models, triangle, labels, files, manifest))
+            return await trio.to_thread.run_sync(stage, outputs)
+        except BaseException:  # a validator that is always too slow is cancelled here in every round
+            remove_results(outputs)
+            raise
 
     async def _paths(self, models: tuple[OfferedModel, ...]) -> tuple[str, ...]:
         """Files of many models, found in one thread."""

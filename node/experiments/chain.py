@@ -89,7 +89,7 @@ from bflnode.consensus.transaction import (
 )
 from bflnode.consensus.types import MAX_CLIENTS, MAX_VALIDATORS, TOKEN, AccountId, BlobId, Hash
 from bflnode.consensus.workspace import BlockContext, EventKind
-from bflnode.node.tasks.builder import TaskInputs, build_specification, optional_terms
+from bflnode.node.tasks.builder import TaskInputs, build_specification, optional_terms, task_deadlines
 from bflnode.node.tasks.task_file import MICRO, TaskSettings, Training
 from bflnode.node.workers.aggregation_jobs import choice_name
 
@@ -528,7 +528,8 @@ def _genesis(options: ChainOptions, accounts: Sequence[AccountId], seed: bytes) 
         options.probe_set,
         options.validation_set,
     )
-    task = build_specification(settings, inputs)
+    # Nobody is late here, and deadlines that follow the model's size would change the heads of stored runs.
+    task = replace(build_specification(settings, inputs), deadlines=task_deadlines(settings, model_bytes=0))
     terms = optional_terms(settings, VALIDATION_KEY, options.manifest)
     if terms is not None:
         terms = replace(terms, centres=tuple(accounts[options.clients :]), compressed_bytes=options.compressed_bytes)

@@ -8,7 +8,7 @@ What belongs here: which members make a network, and what it begins with. How a 
 """
 
 from collections.abc import Iterable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from bflnode.consensus.block import Validator
 from bflnode.consensus.economy.treasury import treasury_account
@@ -27,7 +27,7 @@ from bflnode.consensus.types import TOKEN, AccountId, Hash
 from bflnode.node.config.home import HomeError
 from bflnode.node.formatting import duration, listed
 from bflnode.node.p2p.hosts import is_loopback
-from bflnode.node.tasks.builder import manifest_setting, unsupported_setting
+from bflnode.node.tasks.builder import manifest_setting, task_deadlines, unsupported_setting
 
 from .member import Member, SignedMember
 from .network_file import Agreement, first_task
@@ -105,6 +105,8 @@ def _founded(agreement: Agreement, members: tuple[SignedMember, ...], beacon: Ha
         setting = manifest_setting(network) or setting
         raise FoundingError(f"edition {edition} does not support {setting}: use the latest edition")
     specification = task.body.specification
+    if not rules.has_compression:  # `join` must find the genesis again that an earlier release made
+        specification = replace(specification, deadlines=task_deadlines(network, model_bytes=0))
     escrow = specification.rounds * specification.reward
     parameters = default_parameters()
     pool = network.newcomers * parameters.admission_amount

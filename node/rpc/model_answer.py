@@ -65,7 +65,7 @@ def open_model(found: Model, data: tuple[Path, ...]) -> ModelAnswer:
         )
     if "base_path" in found:
         raise InspectionError(
-            f"the {found['origin']} is a compressed update, which is not served: decode it on the node's machine with "
+            f"{found['id'][:12]} is a compressed update, which is not served: decode it on the node's machine with "
             "`bflnode model get`, or choose a cluster's model"
         )
     size = found["size_bytes"]

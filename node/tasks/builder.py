@@ -300,29 +300,6 @@ def build_specification(
     settings: TaskSettings, inputs: TaskInputs, deadlines: Deadlines = STANDARD_TASK.deadlines
 ) -> TaskSpecification:
     """The specification of a task; `deadlines` apply where neither the settings nor the model's size need others."""
-    if settings.recipe:
-        deadlines = replace(
-            deadlines, commit_ms=max(deadlines.commit_ms, RECIPE_PHASE_MS), grace_floor_ms=RECIPE_GRACE_MS
-        )
-    if settings.secure_aggregation:
-        deadlines = replace(
-            deadlines,
-            reveal_ms=max(deadlines.reveal_ms, MASKED_REVEAL_MS),
-            available_ms=max(deadlines.available_ms, STANDARD_TASK.deadlines.available_ms),
-        )
-    times = settings.times.model_dump(exclude_unset=True)
-    phases = {"registration": "registration_ms", "training": "commit_ms"}
-    chosen = {phase: MILLI * times[key] for key, phase in phases.items() if key in times}
-    most = settings.max_participants or max(MOST_PARTICIPANTS, settings.participants)
-    share = 2 if settings.secure_aggregation else 1 if settings.compression == "none" else COMPRESSED_SHARE
-    deadlines = sized_deadlines(
-        replace(deadlines, **chosen),
-        inputs.model_bytes,
-        round(share * inputs.model_bytes),
-        expected=settings.participants,
-        most=most,
-        keeps_commit="training" in times,
-    )
     return replace(
         STANDARD_TASK,
         name=settings.name,
@@ -336,16 +313,49 @@ def build_specification(
         reward=round(settings.reward * TOKEN),
         clients_start=settings.participants,
         clients_min=settings.min_participants or default_minimum(settings.participants),
-        clients_max=most,
+        clients_max=_most_participants(settings),
         rho=settings.rho,
         psi=settings.psi,
         probe_mode=ProbeMode[choice_value(settings.probe_mode)],
-        deadlines=replace(deadlines, **chosen),
+        deadlines=task_deadlines(settings, inputs.model_bytes, deadlines),
         epochs=settings.training.epochs,
         batch_size=settings.training.batch_size,
         learning_rate_micro=round(settings.training.learning_rate * MICRO),
         **aggregation_fields(settings),
     )
+
+
+def task_deadlines(
+    settings: TaskSettings, model_bytes: int, deadlines: Deadlines = STANDARD_TASK.deadlines
+) -> Deadlines:
+    """The deadlines for the settings and the model's size; a size of 0 gives those of the released versions."""
+    if settings.recipe:
+        deadlines = replace(
+            deadlines, commit_ms=max(deadlines.commit_ms, RECIPE_PHASE_MS), grace_floor_ms=RECIPE_GRACE_MS
+        )
+    if settings.secure_aggregation:
+        deadlines = replace(
+            deadlines,
+            reveal_ms=max(deadlines.reveal_ms, MASKED_REVEAL_MS),
+            available_ms=max(deadlines.available_ms, STANDARD_TASK.deadlines.available_ms),
+        )
+    times = settings.times.model_dump(exclude_unset=True)
+    phases = {"registration": "registration_ms", "training": "commit_ms"}
+    chosen = {phase: MILLI * times[key] for key, phase in phases.items() if key in times}
+    share = 2 if settings.secure_aggregation else 1 if settings.compression == "none" else COMPRESSED_SHARE
+    deadlines = sized_deadlines(
+        replace(deadlines, **chosen),
+        model_bytes,
+        round(share * model_bytes),
+        expected=settings.participants,
+        most=_most_participants(settings),
+        keeps_commit="training" in times,
+    )
+    return replace(deadlines, **chosen)
+
+
+def _most_participants(settings: TaskSettings) -> int:
+    return settings.max_participants or max(MOST_PARTICIPANTS, settings.participants)
 
 
 def build_terms(

@@ -4,7 +4,7 @@ import mmap
 import os
 import shutil
 from collections.abc import Iterable, Iterator, Sequence
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from functools import partial
 from pathlib import Path
 
@@ -150,3 +150,11 @@ def repeat_result(source: Path, path: Path) -> None:
         except OSError:
             with source.open("rb") as original, atomic_file(path, suffix=PARTIAL_SUFFIX) as file:
                 shutil.copyfileobj(original, file)
+
+
+def remove_results(paths: Iterable[Path]) -> None:
+    """Delete the finished and unfinished results of a job that has ended, as far as the disk allows."""
+    for path in paths:
+        for name in (path.name, path.name + PARTIAL_SUFFIX):
+            with suppress(OSError):
+                path.with_name(name).unlink()

@@ -91,7 +91,7 @@ def test_the_largest_update_cannot_overflow_the_largest_base():
         (serialize(BASE), WeightsFault.WRONG_SIZE),
         (bytes(8) + update()[8:], WeightsFault.MALFORMED_HEADER),
         (update(variance=np.inf), WeightsFault.NOT_FINITE),
-        *((update(scale=scale), WeightsFault.NOT_FINITE) for scale in (np.nan, -1.0, 2 * MAX_SCALE)),
+        *((update(scale=scale), WeightsFault.NOT_FINITE) for scale in (np.nan, -1.0, -0.0, 1e-44, 2 * MAX_SCALE)),
     ],
 )
 def test_a_malformed_update_is_refused(data, reason):

@@ -14,7 +14,8 @@ from bflnode.node.privacy.policy import PolicyError
 from bflnode.node.state.privacy_ledger import Event, Ledger
 from bflnode.node.tasks.sizing import footprint
 from bflnode.node.workers.worker_protocol import CompressJob
-from tests.node.command_line import read
+from bflnode.storage.blob_store import Pins
+from tests.node.command_line import read, run
 from tests.node.duties.test_dishonest import Cheat
 from tests.node.networks import eventually
 from tests.node.nodes import client_of, going, opened, running, settled_rounds, small_network, until_done
@@ -61,6 +62,14 @@ async def test_updates_carry_the_last_rounding_error_and_every_command_decodes_t
     read("model", "get", "--client", account, "--round", 3, "-o", tmp_path / "own", *place)
     assert (tmp_path / "own").read_bytes() == serialize(DecodedModel(LAYOUT, update, base))
     assert read("model", "eval", *place)["has_memory"]
+    sent = read("model", "get", "--client", account, "--round", 3, "--compressed", "-o", tmp_path / "sent", *place)
+    assert (sent["id"], (tmp_path / "sent").read_bytes()) == (own.revealed.model.hex(), update)
+    read("proof", "model", "--client", account, "--round", 3, "-o", tmp_path / "proof", *place)
+    check = ("proof", "check", tmp_path / "proof", "--genesis", homes[0].genesis_file, "--model")
+    assert read(*check, tmp_path / "sent")["model_file"] == "client's model"
+    assert "model get --compressed" in run(*check, tmp_path / "own").output
+    read("model", "pin", sent["id"][:16], *place)
+    assert Pins(homes[0].blobs).all() == {own.revealed.model, own.base}
 
 
 @pytest.mark.parametrize(
@@ -95,7 +104,7 @@ async def test_a_model_that_the_gate_refuses_leaves_no_residual(tmp_path, monkey
     monkeypatch.setattr(Gate, "release", refuse)
     async with running(small_network(tmp_path, validators=1, rounds=2, agreed=INT8).homes) as [node]:
         await eventually(lambda: refused and node.participant.failures.all())
-        assert [path.name.split("-", 2)[2] for path in node.home.held.iterdir()] == ["pending-residual"]
+        assert not list(node.home.held.iterdir())
 
 
 class FreeRider(Cheat):

@@ -1,12 +1,18 @@
 """Validators aggregate once, while the aggregator does, and store only outputs that the chain names."""
 
+import os
 from collections import Counter
 
 import trio
 
+from bflnode.node.duties.precomputation import Computed
 from bflnode.node.workers.worker_protocol import AggregateJob, UpdateMatrixJob
 from tests.node.networks import eventually
 from tests.node.nodes import going, opened, settled_rounds, small_network, until, until_done
+
+
+async def never(*_, **__):
+    await trio.sleep_forever()
 
 
 def count_jobs(node, monkeypatch, before_aggregating=trio.lowlevel.checkpoint):
@@ -50,12 +56,30 @@ async def test_a_validator_that_the_quorum_overtakes_keeps_its_outputs(tmp_path,
     assert late.key.account not in {vote.account for vote in settled.attestations}
 
 
+async def test_outputs_that_are_ready_when_the_task_ends_survive_the_sweep(tmp_path, monkeypatch):
+    async with opened(small_network(tmp_path).homes) as nodes:
+        late, store = nodes[0], Computed.store
+        monkeypatch.setattr(late.participant._work, "attest", never)
+
+        def after_a_sweep(self, blobs, wanted):
+            if blobs is late.blobs:
+                late.participant._work._tools.discard_scratch(trio.from_thread.run_sync(late.participant.context))
+            store(self, blobs, wanted)
+
+        monkeypatch.setattr(Computed, "store", after_a_sweep)
+        monkeypatch.setattr(late.exchange, "attempt", never)
+        async with going(nodes):
+            await until_done(nodes)
+            await eventually(lambda: all(map(late.blobs.has, settled_rounds(late)[0].aggregation.outputs)))
+
+
 async def test_files_of_cancelled_jobs_are_deleted(tmp_path):
     async with opened(small_network(tmp_path, validators=1).homes) as [node]:
         task = node.participant.context().tasks[0].key[:32]
         left, foreign = (node.home.scratch / f"output0-{key}-1-7.safetensors.partial" for key in (task, "0" * 32))
-        left.touch()
-        foreign.touch()
+        for path in (left, foreign):
+            path.touch()
+            os.utime(path, (0, 0))
         async with going([node]):
             await until_done([node])
             await eventually(lambda: list(node.home.scratch.iterdir()) == [foreign])

@@ -9,11 +9,13 @@ from bflnode.consensus.edition import rules_of
 from bflnode.consensus.genesis import default_deadlines
 from bflnode.node.config.settings import Tasks
 from bflnode.node.duties.acceptance import check_model
+from bflnode.node.founding.genesis import found
 from bflnode.node.tasks.builder import OrderError, TaskInputs, build_specification, unsupported_setting
 from bflnode.node.tasks.policy import costs_against
 from bflnode.node.tasks.publish import draft
 from bflnode.node.tasks.sizing import Footprint, footprint
 from bflnode.node.tasks.task_file import parse_settings
+from tests.node.founding.founders import NETWORK, agreement, member
 
 MB = 10**6
 SCHEMA = {"target": "ill", "classes": {"no": [0], "yes": [1]}, "columns": {"age": {"centre": 50, "scale": 20}}}
@@ -50,6 +52,13 @@ def test_a_large_model_gets_longer_deadlines_that_nodes_still_accept(given, expe
     task = specification(500 * MB, **given)
     assert seconds(task) == expected
     assert not list(costs_against(Tasks(), task))
+
+
+def test_a_genesis_of_an_earlier_edition_keeps_the_released_deadlines(tmp_path):
+    agreed = agreement(tmp_path, NETWORK.replace("mlp/1x2x2/2", "resnet18/1x8x8/2"))
+    members = [member(agreed.digest, name) for name in ("north", "south", "east")]
+    old, new = (found(agreed, members, edition).genesis.tasks[0].specification.deadlines for edition in (3, 4))
+    assert old == default_deadlines() != new
 
 
 def test_a_given_training_time_is_kept():

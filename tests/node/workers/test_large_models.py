@@ -7,6 +7,7 @@ from pathlib import Path
 import numpy as np
 import pytest
 
+from bflnode.consensus.transaction import SumOutcome
 from bflnode.fl import parts
 from bflnode.fl.compression import DecodedModel, compress
 from bflnode.fl.robust import RULES
@@ -99,5 +100,5 @@ def test_secure_fedavg_holds_no_whole_model_and_refuses_a_spoilt_sum(tmp_path):
     assert output.read_bytes() == serialize(whole.model)
     output.unlink()
     (tmp_path / "1").write_bytes(vectors[1][:-24] + (2**62).to_bytes(8, "little") + vectors[1][-16:])
-    assert run(job).outcome != run(replace(job, input_paths=inputs[:1], model_path=str(tmp_path / "other"))).outcome
+    assert run(job).outcome == SumOutcome.SPOILT
     assert not list(tmp_path.glob("output*"))

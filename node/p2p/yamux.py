@@ -160,8 +160,8 @@ class YamuxStream(IMuxedStream):
             MuxedStreamEOF: the stream ended before the first of them.
             MuxedStreamReset: it broke, or ended in the middle.
         """
-        # What fits into the open window is left in place until it is whole, which saves two copies.
-        while len(self.unread) < size <= len(self.unread) + self._granted and not (
+        # What has begun and fits into the open window is left in place until it is whole, which saves two copies.
+        while 0 < len(self.unread) < size <= len(self.unread) + self._granted and not (
             self.is_reset or self.is_receive_closed
         ):
             await self._news.wait()

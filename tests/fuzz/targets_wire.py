@@ -28,6 +28,7 @@ from bflnode.consensus.rejection import Rejection
 from bflnode.consensus.state_proof import MAX_PROOF_BYTES, StateProof, prove, verify_proof
 from bflnode.consensus.task import ProbeMode
 from bflnode.consensus.transaction import MAX_AGGREGATE_BYTES, Transaction
+from bflnode.fl.compression import DecodedModel, compress, update_format
 from bflnode.fl.weights import InvalidWeights, Tensor, parse, read_table, serialize, table_of
 from bflnode.node.p2p.about import chain_fault, genesis_digests, version_fault
 from bflnode.node.p2p.messages import (
@@ -233,6 +234,15 @@ _TENSORS: dict[str, Tensor] = {
 }
 
 
+_UPDATES = update_format(table_of(_TENSORS), frozenset(["layer.bias"]))
+
+
+def _update(data):
+    """A compressed update that passes its check decodes to a valid model."""
+    decoded = DecodedModel(_UPDATES, data, _TENSORS)
+    assert all(np.isfinite(tensor).all() for tensor in decoded.values())
+
+
 class _ByteStream(YamuxStream):
     """The reading side of a stream that holds some bytes and then ends; pieces are small, as a network's are."""
 
@@ -313,6 +323,11 @@ def wire_targets() -> dict[str, Target]:
             decode=_clusters, refusals=(Rejection,), seeds=_cluster_inputs, limit_bytes=241, cpu_per_byte_s=2e-3
         ),
         "weights": Target(decode=_weights, refusals=(InvalidWeights,), seeds=lambda: [serialize(_TENSORS)]),
+        "update": Target(
+            decode=_update,
+            refusals=(InvalidWeights,),
+            seeds=lambda: [bytes(compress(_UPDATES, {name: 2 * own for name, own in _TENSORS.items()}, _TENSORS)[0])],
+        ),
         "frames": Target(
             decode=_frames,
             refusals=(Rejection, TransportError),

@@ -56,7 +56,7 @@ def test_a_large_model_gets_longer_deadlines_that_nodes_still_accept(given, expe
 
 def test_a_genesis_of_an_earlier_edition_keeps_the_released_deadlines(tmp_path):
     agreed = agreement(tmp_path, NETWORK.replace("mlp/1x2x2/2", "resnet18/1x8x8/2"))
-    members = [member(agreed.digest, name) for name in ("north", "south", "east")]
+    members = [member(agreed.hash, name) for name in ("north", "south", "east")]
     old, new = (found(agreed, members, edition).genesis.tasks[0].specification.deadlines for edition in (3, 4))
     assert old == default_deadlines() != new
 

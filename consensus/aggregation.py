@@ -36,7 +36,7 @@ def accept_aggregation(
     _check_opening(work, current, specification.probe_mode, body.opening)
     if sums_of(task.terms) is not None or isinstance(body, SumAggregate):
         return accept_sum(task, current, sender, body, transaction)
-    labels, representatives = _clustered(body.triangle, len(current.included), specification.clusters)
+    labels, representatives = clustered(body.triangle, len(current.included), specification.clusters)
     if len(body.outputs) != len(representatives) + common_models:
         raise Rejection(Reason.WRONG_OUTPUTS, outputs=len(body.outputs), clusters=len(representatives))
     return Aggregation(
@@ -86,7 +86,7 @@ def _check_opening(work: Workspace, current: LearningRound, mode: ProbeMode, ope
 
 
 @lru_cache(maxsize=4)
-def _clustered(triangle: bytes, clients: int, clusters: int) -> tuple[tuple[int, ...], tuple[int, ...]]:
+def clustered(triangle: bytes, clients: int, clusters: int) -> tuple[tuple[int, ...], tuple[int, ...]]:
     """Labels and centroids of a matrix. Remembered: one AGGREGATE is checked, proposed, validated and applied."""
     matrix = matrix_from_triangle(triangle, clients)
     labels = cluster(matrix, clusters)

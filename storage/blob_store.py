@@ -255,6 +255,10 @@ class BlobStore:
         self.manifest(blob)
         return self._file(blob)
 
+    def checked_path(self, blob: BlobId) -> Path | None:
+        """What `path` returns, if it would not have to read the file."""
+        return None if self._known(blob) is None else self._file(blob)
+
     def manifest(self, blob: BlobId) -> BlobManifest:
         """What a peer needs to check the chunks of a blob; the first call since opening reads and checks the file.
 

@@ -146,4 +146,4 @@ class Work:
 
     async def _path(self, blob: BlobId) -> Path:
         """The file of a blob; the first time it is read and checked, which takes a while for large ones."""
-        return await trio.to_thread.run_sync(self._tools.blobs.path, blob)
+        return self._tools.blobs.checked_path(blob) or await trio.to_thread.run_sync(self._tools.blobs.path, blob)

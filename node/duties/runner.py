@@ -49,7 +49,7 @@ from bflnode.consensus.tables import (
     participant_key,
     round_of,
 )
-from bflnode.consensus.task import Phase, SettledRound, TaskSpecification
+from bflnode.consensus.task import Phase, SettledRound, Task, TaskSpecification
 from bflnode.consensus.transaction import FREE_KINDS, Body, Transaction, sign_transaction
 from bflnode.consensus.types import Hash, Signature
 from bflnode.fl.manifest import is_recipe
@@ -323,10 +323,14 @@ class DutyRunner:
         """Have the trainer import torch before anything with a deadline needs it.
 
         A duty that ends in the middle takes the trainer with it: on a slow machine each round would begin the import
-        anew and none would finish it. A network whose tasks only sum statistics needs no torch.
+        anew and none would finish it. Statistics need no torch, and a recipe has a process of its own.
         """
-        if any(sends_statistics(task.terms) for task in all_tasks(self._chain.tree)):
-            while all(sends_statistics(task.terms) for task in open_tasks(self._chain.tree)):
+
+        def needs_torch(task: Task) -> bool:
+            return not (sends_statistics(task.terms) or is_recipe(task.specification.architecture))
+
+        if not all(map(needs_torch, all_tasks(self._chain.tree))):
+            while not any(map(needs_torch, open_tasks(self._chain.tree))):
                 await self._chain.changed.wait()
         try:
             await self._trainer.run(WarmUpJob())

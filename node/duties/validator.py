@@ -7,8 +7,9 @@ from typing import TypeAlias
 
 import trio
 
+from bflnode.consensus.aggregation import clustered
 from bflnode.consensus.bitmaps import bitmap
-from bflnode.consensus.clustering import cluster, matrix_from_triangle
+from bflnode.consensus.clustering import matrix_from_triangle
 from bflnode.consensus.duties import Aggregate, AttestTo, FetchAndVote, OfferedModel, PostProbe
 from bflnode.consensus.economy.sum_terms import SumTerms
 from bflnode.consensus.economy.terms import compresses, is_masked, sums_of, update_bytes
@@ -234,9 +235,11 @@ class ValidatorWork(Work):
 
     async def _fetch_all(self, duty: Aggregate | AttestTo) -> None:
         model = await self._format(duty)
+        expected, blobs = _format_of(model), self._tools.blobs
         async with trio.open_nursery() as nursery:
             for offered in duty.models:
-                nursery.start_soon(self._fetch_model, offered, model)
+                if (offered.model, expected) not in self._sound or not blobs.has(offered.model):
+                    nursery.start_soon(self._fetch_model, offered, model)
 
     async def aggregate(self, duty: Aggregate) -> AggregateBody:
         """Compare the included models, cluster them, and make of them what the task's rule says."""
@@ -269,7 +272,7 @@ class ValidatorWork(Work):
         job = await self._matrix_job(duty, model, opening)
         has_inputs()
         triangle = (await self._tools.trainer.run(job)).triangle
-        labels = cluster(matrix_from_triangle(triangle, len(duty.models)), duty.specification.clusters)
+        labels, _ = clustered(triangle, len(duty.models), duty.specification.clusters)  # the ledger reuses it
         staged = await self._combine(duty, model, triangle, labels, purpose)
         return Computed(AggregateBody(duty.slot, triangle, tuple(output.id for output in staged), opening), staged)
 
@@ -391,8 +394,10 @@ class ValidatorWork(Work):
             raise
 
     async def _paths(self, models: tuple[OfferedModel, ...]) -> tuple[str, ...]:
-        """Files of many models, found in one thread."""
+        """Files of many models, found in one thread at most."""
         blobs = self._tools.blobs
+        if all(paths := [blobs.checked_path(offered.model) for offered in models]):
+            return tuple(map(str, paths))
         return await trio.to_thread.run_sync(lambda: tuple([str(blobs.path(offered.model)) for offered in models]))
 
     async def _bases(self, duty: Aggregate | AttestTo) -> tuple[str, ...]:

@@ -1,0 +1,107 @@
+"""Measures the work that a round of a large model cannot avoid, without nodes, consensus or an event loop.
+
+Run with `python -m benchmarks.round_floor`. One process per node passes each other node's model through the steps of a
+download, in a plain loop. Then it aggregates, and stores the outputs. Files stay until the end, as in a testnet.
+"""
+
+import multiprocessing
+import os
+import socket
+import statistics
+import tempfile
+import time
+from collections import Counter
+from collections.abc import Callable
+from dataclasses import replace
+from hashlib import sha256
+from pathlib import Path
+from typing import Any
+
+import click
+from cryptography.hazmat.primitives.ciphers.aead import ChaCha20Poly1305
+
+from benchmarks.validator_memory import jobs, write_models
+from bflnode.consensus.blob import CHUNK_BYTES
+from bflnode.node.p2p.secure_channel import MAX_PLAIN_BYTES
+from bflnode.node.workers.worker_jobs import run_job
+from bflnode.node.workers.worker_protocol import AggregateJob
+from bflnode.storage.blob_files import stage
+
+ARCHITECTURE = "resnet18/1x8x8/10"
+NONCE = bytes(12)
+
+
+class Steps:
+    """CPU seconds by step."""
+
+    def __init__(self) -> None:
+        self.seconds: Counter[str] = Counter()
+
+    def run(self, name: str, step: Callable[..., Any], *arguments: Any) -> Any:
+        start_s = time.process_time()
+        result = step(*arguments)
+        self.seconds[name] += time.process_time() - start_s
+        return result
+
+
+def download(source: Path, target: Path, steps: Steps) -> None:
+    """Both ends of a transfer over loopback."""
+    cipher = ChaCha20Poly1305(os.urandom(32))
+    with (
+        socket.create_server(("127.0.0.1", 0)) as server,
+        socket.create_connection(server.getsockname()) as sender,
+        server.accept()[0] as receiver,
+        source.open("rb", buffering=0) as original,
+        target.open("wb", buffering=0) as copy,
+    ):
+        sender.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        while chunk := steps.run("reading and sockets", original.read, CHUNK_BYTES):
+            digest = sha256()
+            for start in range(0, len(chunk), MAX_PLAIN_BYTES):
+                piece = memoryview(chunk)[start : start + MAX_PLAIN_BYTES]
+                sealed = steps.run("encryption and decryption", cipher.encrypt, NONCE, piece, None)
+                steps.run("reading and sockets", sender.sendall, sealed)
+                sealed = steps.run("reading and sockets", receiver.recv, len(sealed), socket.MSG_WAITALL)
+                steps.run(
+                    "hashing",
+                    digest.update,
+                    steps.run("encryption and decryption", cipher.decrypt, NONCE, sealed, None),
+                )
+            steps.run("writing downloads", copy.write, chunk)
+
+
+def node(folder: Path, name: str, nodes: int) -> Counter[str]:
+    """One node's round."""
+    steps = Steps()
+    for peer in range(nodes - 1):
+        download(folder / "0", folder / f"{name}-{peer}", steps)
+    matrix, aggregation = jobs(folder, ARCHITECTURE, nodes, "mean")
+    assert isinstance(aggregation, AggregateJob)
+    outputs = [folder / f"{name}-output{label}" for label in range(2)]
+    steps.run("similarities", run_job, matrix, lambda *_: None, 1)
+    aggregation = replace(aggregation, output_paths=tuple(map(str, outputs)))
+    steps.run("aggregating and writing outputs", run_job, aggregation, lambda *_: None, 1)
+    steps.run("hashing", stage, [folder / "0", *outputs])
+    return steps.seconds
+
+
+@click.command(help=__doc__)
+@click.option("--nodes", default=[4, 8], type=click.IntRange(2), multiple=True, help="Repeatable.")
+@click.option("--rounds", default=3, type=click.IntRange(1), help="The figures are medians over these.")
+def main(nodes: tuple[int, ...], rounds: int) -> None:
+    with tempfile.TemporaryDirectory(prefix="bflnode-bench-") as name:
+        write_models(folder := Path(name), ARCHITECTURE, is_compressed=False)
+        for count in nodes:
+            walls, found = [], []
+            with multiprocessing.get_context("fork").Pool(count) as pool:
+                for number in range(rounds):
+                    start_s = time.monotonic()
+                    found += pool.starmap(node, [(folder, f"{count}-{number}-{own}", count) for own in range(count)], 1)
+                    walls.append(time.monotonic() - start_s)
+            click.echo(f"{count} nodes: {statistics.median(walls):.2f} s ({min(walls):.2f} to {max(walls):.2f})")
+            for step in found[0]:
+                click.echo(f"  {step}: {statistics.median(one[step] for one in found):.2f} CPU s per node")
+
+
+if __name__ == "__main__":
+    main()

@@ -146,4 +146,6 @@ class Work:
 
     async def _path(self, blob: BlobId) -> Path:
         """The file of a blob; the first time it is read and checked, which takes a while for large ones."""
-        return self._tools.blobs.checked_path(blob) or await trio.to_thread.run_sync(self._tools.blobs.path, blob)
+        if (path := self._tools.blobs.checked_path(blob)) is not None:
+            return path
+        return await trio.to_thread.run_sync(self._tools.blobs.path, blob)

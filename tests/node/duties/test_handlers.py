@@ -12,7 +12,7 @@ import pytest
 import trio
 
 from bflnode.consensus.blob import CHUNK_BYTES
-from bflnode.consensus.clustering import triangle_from_matrix
+from bflnode.consensus.clustering import cluster, triangle_from_matrix
 from bflnode.consensus.duties import (
     Aggregate,
     AttestTo,
@@ -108,7 +108,7 @@ async def honest(at: Bench) -> Aggregation:
         triangle=body.triangle,
         outputs=body.outputs,
         opening=None,
-        labels=tuple(limits.cluster(limits.matrix_from_triangle(body.triangle, 3), 2)),
+        labels=tuple(cluster(limits.matrix_from_triangle(body.triangle, 3), 2)),
         centroids=(),
     )
 

@@ -68,7 +68,7 @@ CASES = {
 }
 
 MAX_SENTENCES = 32
-"""Of a mixed text. The count is log-uniform, and the longest texts exceed the token limit."""
+"""Maximum sentences in a mixed text. The count is log-uniform, and the longest texts exceed the token limit."""
 
 PHOTOGRAPH_SIZE = (4000, 3000)
 """A phone's 12 megapixels."""

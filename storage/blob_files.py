@@ -23,7 +23,7 @@ COPY_BYTES = 1024 * 1024
 
 @dataclass(frozen=True, slots=True)
 class StagedBlob:
-    """A finished file outside the store, which has been hashed and no longer changes."""
+    """A finished file outside the store, with its hash. It must not change until it is adopted."""
 
     id: BlobId
     manifest: BlobManifest

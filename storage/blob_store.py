@@ -256,7 +256,7 @@ class BlobStore:
         return self._file(blob)
 
     def checked_path(self, blob: BlobId) -> Path | None:
-        """What `path` returns, if it would not have to read the file."""
+        """The file of a blob if it is unchanged since it was hashed, otherwise None. This reads no content."""
         return None if self._known(blob) is None else self._file(blob)
 
     def manifest(self, blob: BlobId) -> BlobManifest:

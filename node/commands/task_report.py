@@ -73,7 +73,7 @@ class Plan(learning_types.Publishing):
     """What members see of a participant's updates."""
     waiting: NotRequired[str]
     download_bytes: NotRequired[int]
-    """What a validator downloads in a learning round with the expected participants."""
+    """A validator's download volume per learning round, with the expected participants."""
     disk_bytes: NotRequired[int]
     """The most that the task's models take on a validator's disk, which then has those of `kept_rounds`."""
     kept_rounds: NotRequired[int]

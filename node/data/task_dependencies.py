@@ -1,16 +1,17 @@
 """Which duties of a task need torch, for an installation without it. A recipe's own interpreter is not considered."""
 
 from bflnode.consensus.economy.sum_terms import Method
-from bflnode.consensus.economy.terms import RECIPE_PREFIX, Pay, Terms, sums_of
+from bflnode.consensus.economy.terms import Pay, Terms, sums_of
 from bflnode.consensus.specification import Similarity, TaskSpecification
 from bflnode.fl.dependencies import is_installed, missing_package
+from bflnode.fl.manifest import is_recipe
 
 
 def training_obstacle(specification: TaskSpecification, terms: Terms | None) -> str:
     """Why this installation cannot be a client of a task, with the next step; empty if it can."""
     sums = sums_of(terms)
     sends_statistics = sums is not None and sums.method is not Method.MEAN
-    return "" if sends_statistics or _is_recipe(specification) else _without_torch("training")
+    return "" if sends_statistics or is_recipe(specification.architecture) else _without_torch("training")
 
 
 def validation_obstacle(specification: TaskSpecification, terms: Terms | None) -> str:
@@ -18,17 +19,13 @@ def validation_obstacle(specification: TaskSpecification, terms: Terms | None) -
 
     Aggregation uses NumPy alone. Only prototypes and the losses of coalitions run a network.
     """
-    if sums_of(terms) is not None or _is_recipe(specification):
+    if sums_of(terms) is not None or is_recipe(specification.architecture):
         return ""
     if specification.similarity is Similarity.PROTOTYPES:
         return _without_torch("computing prototypes")
     if terms is not None and terms.pay is Pay.SHAPLEY:
         return _without_torch("contribution evaluation")
     return ""
-
-
-def _is_recipe(specification: TaskSpecification) -> bool:
-    return specification.architecture.startswith(RECIPE_PREFIX)
 
 
 def _without_torch(activity: str) -> str:

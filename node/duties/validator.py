@@ -65,7 +65,7 @@ from .sum_validator import aggregate_sum, check_vector
 _log = logging.getLogger(__name__)
 
 Format: TypeAlias = TensorTable | UpdateFormat | SumTerms
-"""What clients reveal: whole models, compressed updates or vectors."""
+"""The file format of revealed updates: whole models, compressed updates or vectors."""
 
 CUT_OFF = 0.6
 """Share of the time left to the deadline of AVAILABLE after which a member votes with what it has."""

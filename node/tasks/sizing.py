@@ -1,4 +1,4 @@
-"""What the size of a task's model means for its deadlines, and for each validator's traffic and disk."""
+"""Derives a task's deadlines, and each validator's traffic and disk use, from the size of its model."""
 
 from dataclasses import dataclass, replace
 
@@ -45,7 +45,7 @@ def sized_deadlines(
 
 @dataclass(frozen=True, slots=True)
 class Footprint:
-    """What a task costs a validator.
+    """A validator's traffic and disk use for one task.
 
     Attributes:
         download_bytes: per round, at a validator that is no client. Each client uploads about as much.

@@ -4,6 +4,7 @@ Run with `python -m benchmarks.validator_memory`. The clients share four files, 
 as different files would, and spares the disk.
 """
 
+import math
 import multiprocessing
 import tempfile
 import time
@@ -14,10 +15,19 @@ import numpy as np
 
 from benchmarks.large_models import MB, _private_bytes
 from bflnode.fl.compression import compress
+from bflnode.fl.prototypes import serialize_samples
 from bflnode.fl.task_model import compressed_format, task_model
 from bflnode.fl.weights import parse
 from bflnode.node.workers.worker_jobs import run_job
-from bflnode.node.workers.worker_protocol import AggregateJob, Job, RuleSettings, UpdateMatrixJob
+from bflnode.node.workers.worker_protocol import (
+    AggregateJob,
+    CoalitionsJob,
+    Job,
+    LookAhead,
+    RuleSettings,
+    UpdateMatrixJob,
+    ValuedClient,
+)
 
 FILES = 4
 
@@ -53,6 +63,18 @@ def jobs(folder: Path, architecture: str, clients: int, combination: str) -> lis
     return [UpdateMatrixJob(architecture, paths, bases), aggregation]
 
 
+def valuation(folder: Path, architecture: str, clients: int) -> Job:
+    """The losses of two coalitions, if every client started from a model of its own, which costs the most memory."""
+    inputs = np.zeros((100, *task_model(architecture).network.input_shape), np.float32)
+    (folder / "samples").write_bytes(serialize_samples(inputs, np.arange(len(inputs)) % 2))
+    valued = tuple(
+        ValuedClient(str(folder / str(index % FILES)), str(folder / "base"), LookAhead(str(folder / "0"), index / 512))
+        for index in range(clients)
+    )
+    masks = tuple(members.to_bytes((clients + 7) // 8, "little") for members in (1, 2**clients - 2))
+    return CoalitionsJob(architecture, valued, str(folder / "samples"), masks, time_s=math.inf)
+
+
 def run_all(todo: list[Job]) -> None:
     for job in todo:
         run_job(job, lambda *_: None, threads=1)
@@ -84,8 +106,12 @@ def main(architecture: str, clients: tuple[int, ...], combination: str, compress
     with tempfile.TemporaryDirectory(prefix="bflnode-bench-") as folder:
         write_models(Path(folder), architecture, compressed)
         for count in clients:
-            peak, seconds = peak_of(jobs(Path(folder), architecture, count, combination))
-            click.echo(f"{count} clients: {peak / MB:.0f} MB, {seconds:.1f} s")
+            for name, todo in (
+                ("aggregation", jobs(Path(folder), architecture, count, combination)),
+                ("contribution evaluation", [valuation(Path(folder), architecture, count)]),
+            ):
+                peak, seconds = peak_of(todo)
+                click.echo(f"{count} clients, {name}: {peak / MB:.0f} MB, {seconds:.1f} s")
 
 
 if __name__ == "__main__":

@@ -21,7 +21,7 @@ What a round's coalitions are, and what follows from their losses, is for the ch
 """
 
 from collections import Counter
-from collections.abc import Collection, Sequence
+from collections.abc import Callable, Collection, Sequence
 from math import log, sqrt
 
 import numpy as np
@@ -29,19 +29,25 @@ from numpy.typing import NDArray
 
 from .aggregation import rounded, statistics_among
 from .architectures import Architecture
-from .parts import elements, sizes, spans
+from .parts import elements, shape_of, sizes, spans
 from .samples import LabelledData
 from .weights import Tensor, Tensors, serialize
 
 WORST = 2.0
 """What a sample can lose at most, in the loss of guessing, which is the logarithm of the number of classes."""
 
+KEPT_BYTES = 192 * 2**20
+"""Memory for the float64 sums that all coalitions share: two of the three for ResNet-18. Others are computed again."""
+
+_Values = NDArray[np.float64]
+
 
 class Coalitions:
     """The common models of a learning round.
 
     The steps of everybody are added up once. A coalition then takes an addition for each member that took one, or a
-    subtraction for each other client that did, whichever are fewer.
+    subtraction for each other client that did, whichever are fewer. Apart from `KEPT_BYTES`, only the model that is
+    asked for is whole in memory.
     """
 
     def __init__(
@@ -63,60 +69,83 @@ class Coalitions:
             statistics: see `statistics_among`.
         """
         self._statistics = statistics_among(sent[0], statistics)
-        self._started, self._sent = started, sent
-        self._names = list(sizes(sent[0], floats_only=True))
-        self._start = {name: _mean(started, name) for name in self._names}
-        self._known = {
-            name: _mean(received, name) - _mean(before, name)
-            for name in self._names
-            if before and name not in self._statistics
-        }
-        measures = [self._measured(client) for client in range(len(sent))]
+        self._started, self._sent, self._received, self._before = started, sent, received, before
+        self._sizes = sizes(sent[0], floats_only=True)
+        self._kept: dict[tuple[int, str, int], _Values] = {}
+        self._kept_sums = KEPT_BYTES // (np.float64().itemsize * sum(self._sizes.values()) or 1)
+        measures, length = self._measured()
         self._shares = _shortened([(weights, statistics) for weights, statistics, _ in measures])
         self._moved = [client for client, own in enumerate(measures) if any(own)]
-        length = sum(float(np.vdot(step, step)) for step in self._known.values()) or 1.0
-        self._along = [share[0] * own[2] / length for share, own in zip(self._shares, measures, strict=True)]
-        self._everybody = {name: self._steps(name, self._moved) for name in self._names}
+        self._along = [share[0] * own[2] / (length or 1.0) for share, own in zip(self._shares, measures, strict=True)]
 
     def model(self, members: int) -> dict[str, Tensor]:
         """The common model of a coalition; bit i is set where client i is a member."""
         inside = [client for client in self._moved if members >> client & 1]
         outside = [client for client in self._moved if not members >> client & 1]
+        first = self._started[0]
+        return {name: self._tensor(name, inside, outside) if name in self._sizes else first[name] for name in first}
+
+    def _tensor(self, name: str, inside: Sequence[int], outside: Sequence[int]) -> Tensor:
         along = sum(self._along[client] for client in outside)
-        result = dict(self._started[0])
-        for name in self._names:
+        result = np.empty(self._sizes[name], np.float32)
+        for chunk in spans(result.size):
             if len(inside) < len(outside):
-                steps = self._steps(name, inside)
+                steps = self._steps(name, chunk, inside)
             else:
-                steps = self._everybody[name] - self._steps(name, outside)
-            if name in self._known:
-                steps += along * self._known[name]
-            result[name] = rounded(self._start[name] + steps / len(self._sent))
-        return result
+                steps = self._everybody(name, chunk) - self._steps(name, chunk, outside)
+            if self._is_known(name):
+                steps += along * self._known(name, chunk)
+            result[chunk] = rounded(self._start(name, chunk) + steps / len(self._sent))
+        return result.reshape(shape_of(self._started[0], name))
 
-    def _measured(self, client: int) -> tuple[float, float, float]:
-        """Of a client's step: its length in weights and in BatchNorm's statistics, its product with the known one."""
-        squares, product = [0.0, 0.0], 0.0
-        for name in self._names:
-            for chunk in spans(self._start[name].size):
-                step = self._step(client, name, chunk)
-                squares[name in self._statistics] += float(step @ step)
-                if name in self._known:
-                    product += float(step @ self._known[name].reshape(-1)[chunk])
-        return sqrt(squares[0]), sqrt(squares[1]), product
+    def _measured(self) -> tuple[list[list[float]], float]:
+        """Measures of each client's step, and the squared length of the known step.
 
-    def _step(self, client: int, name: str, chunk: slice) -> NDArray[np.float64]:
+        The measures are its length in weights and in BatchNorm's statistics, and its product with the known step.
+        """
+        sums, length = [[0.0, 0.0, 0.0] for _ in self._sent], 0.0
+        for name, size in self._sizes.items():
+            for chunk in spans(size):
+                known = self._known(name, chunk) if self._is_known(name) else None
+                length += 0.0 if known is None else float(known @ known)
+                for client, own in enumerate(sums):
+                    step = self._step(client, name, chunk)
+                    own[name in self._statistics] += float(step @ step)
+                    own[2] += 0.0 if known is None else float(step @ known)
+        return [[sqrt(weights), sqrt(statistics), product] for weights, statistics, product in sums], length
+
+    def _step(self, client: int, name: str, chunk: slice) -> _Values:
         """Part of a client's whole step, flat."""
         sent, started = self._sent[client], self._started[client]
         return elements(sent, name, chunk).astype(np.float64) - elements(started, name, chunk)
 
-    def _steps(self, name: str, clients: Sequence[int]) -> NDArray[np.float64]:
+    def _steps(self, name: str, chunk: slice, clients: Sequence[int]) -> _Values:
         """The sum of some clients' shortened steps."""
-        total = np.zeros(self._start[name].size)
-        for chunk in spans(total.size):
-            for client in clients:
-                total[chunk] += self._shares[client][name in self._statistics] * self._step(client, name, chunk)
-        return total.reshape(self._start[name].shape)
+        total = np.zeros(chunk.stop - chunk.start)
+        for client in clients:
+            total += self._shares[client][name in self._statistics] * self._step(client, name, chunk)
+        return total
+
+    def _everybody(self, name: str, chunk: slice) -> _Values:
+        return self._shared(0, name, chunk, lambda: self._steps(name, chunk, self._moved))
+
+    def _start(self, name: str, chunk: slice) -> _Values:
+        return self._shared(1, name, chunk, lambda: _mean(self._started, name, chunk))
+
+    def _known(self, name: str, chunk: slice) -> _Values:
+        now, before = self._received, self._before
+        return self._shared(2, name, chunk, lambda: _mean(now, name, chunk) - _mean(before, name, chunk))
+
+    def _is_known(self, name: str) -> bool:
+        return bool(self._before) and name not in self._statistics
+
+    def _shared(self, rank: int, name: str, chunk: slice, compute: Callable[[], _Values]) -> _Values:
+        """Part of a sum that all coalitions need. The sums of the lowest ranks cost most, and are kept first."""
+        if rank >= self._kept_sums:
+            return compute()
+        if (key := (rank, name, chunk.start)) not in self._kept:
+            self._kept[key] = compute()
+        return self._kept[key]
 
 
 def coalition_loss(architecture: Architecture, coalitions: Coalitions, members: int, data: LabelledData) -> int:
@@ -131,13 +160,13 @@ def coalition_loss(architecture: Architecture, coalitions: Coalitions, members: 
     return evaluate(architecture, model, data, worst=WORST * log(architecture.classes)).loss_micronats
 
 
-def _mean(models: Sequence[Tensors], name: str) -> NDArray[np.float64]:
-    """The mean of a tensor; one object for equal models is read once."""
+def _mean(models: Sequence[Tensors], name: str, chunk: slice) -> _Values:
+    """The mean of part of a tensor; one object for equal models is read once."""
     distinct = {id(model): model for model in models}
     counts = Counter(map(id, models))
-    total = np.zeros(models[0][name].shape)
+    total = np.zeros(chunk.stop - chunk.start)
     for key, model in distinct.items():
-        total += counts[key] * model[name].astype(np.float64)
+        total += counts[key] * elements(model, name, chunk).astype(np.float64)
     return total / len(models)
 
 

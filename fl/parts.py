@@ -40,6 +40,18 @@ class LazyTensors(Mapping[str, Tensor]):
         return len(self._specs)
 
 
+class ComputedModel(LazyTensors):
+    """A model whose parts a function computes."""
+
+    def __init__(self, table: TensorTable, compute: Callable[[Part], Tensors]) -> None:
+        super().__init__(table)
+        self._compute = compute
+
+    def elements(self, name: str, span: slice) -> Tensor:
+        """Compute a range of a flattened tensor."""
+        return self._compute({name: span})[name]
+
+
 def elements(model: Tensors, name: str, span: slice) -> Tensor:
     """A range of a flattened tensor."""
     return model.elements(name, span) if isinstance(model, LazyTensors) else model[name].reshape(-1)[span]
@@ -50,6 +62,13 @@ def sizes(model: Tensors, *, floats_only: bool = False) -> dict[str, int]:
     if isinstance(model, LazyTensors):
         return {spec.name: spec.elements for spec in model.table.tensors if spec.dtype is DType.F32 or not floats_only}
     return {name: tensor.size for name, tensor in model.items() if tensor.dtype == np.float32 or not floats_only}
+
+
+def shape_of(model: Tensors, name: str) -> tuple[int, ...]:
+    """The shape of a tensor, without computing it."""
+    if isinstance(model, LazyTensors):
+        return model.table.tensors[model.table.positions[name]].shape
+    return model[name].shape
 
 
 def spans(size: int) -> Iterator[slice]:

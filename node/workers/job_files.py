@@ -11,7 +11,7 @@ from pathlib import Path
 from bflnode.fl.compression import DecodedModel, is_compressed, residual_table
 from bflnode.fl.interpolation import between
 from bflnode.fl.momentum import looked_ahead
-from bflnode.fl.parts import Part, assemble, part_of, placed
+from bflnode.fl.parts import ComputedModel, LazyTensors, Part, assemble, part_of, placed
 from bflnode.fl.samples import LabelledData, load_shard
 from bflnode.fl.task_model import TaskModel, compressed_format
 from bflnode.fl.weights import InvalidWeights, Tensors, TensorTable, parse
@@ -72,8 +72,13 @@ def _read_model(path: str, chosen: TaskModel, base: Tensors | None = None) -> Te
 
 
 def model_bytes(model: Tensors, chosen: TaskModel) -> memoryview:
-    """The canonical bytes of one of `read_models`."""
+    """The canonical bytes of a model, whose parts may have to be computed."""
     return assemble(chosen.table, partial(part_of, model))
+
+
+def in_memory(model: Tensors, chosen: TaskModel) -> Tensors:
+    """A model with all its parts computed once, for a caller that reads it often."""
+    return parse(model_bytes(model, chosen), chosen.table) if isinstance(model, LazyTensors) else model
 
 
 def read_residual(path: str, chosen: TaskModel) -> Tensors | None:
@@ -87,20 +92,28 @@ def read_residual(path: str, chosen: TaskModel) -> Tensors | None:
 @contextmanager
 def combined_model(path: str, other: LookAhead | Memory | None, chosen: TaskModel) -> Iterator[bytes | memoryview]:
     """A model's canonical weights, with what another says of them; where one is absurd, with what could be trained."""
-    from bflnode.fl.training import clipped
-
     if other is None:
         with mapped_models([path], chosen) as (mapped,):
             yield mapped
-        return
+    else:
+        yield model_bytes(trainable_model(path, other, chosen), chosen)
+
+
+def trainable_model(path: str, other: LookAhead | Memory | None, chosen: TaskModel) -> Tensors:
+    """A model combined with another and clipped to trainable values. Its parts are computed when they are read."""
+    from bflnode.fl.training import clipped
+
+    received = _read_model(path, chosen)
+    if other is None:
+        return ComputedModel(chosen.table, lambda part: clipped(part_of(received, part)))
     bases = [other.base_path] if isinstance(other, Memory) and other.base_path else []
-    received, (second,) = _read_model(path, chosen), read_models([other.path], chosen, bases)[0]
+    (second,), _ = read_models([other.path], chosen, bases)
     combine = looked_ahead if isinstance(other, LookAhead) else between
 
     def combined(part: Part) -> Tensors:
         return combine(clipped(part_of(received, part)), clipped(part_of(second, part)), other.share)
 
-    yield assemble(chosen.table, combined)
+    return ComputedModel(chosen.table, combined)
 
 
 def _map(path: Path) -> memoryview:

@@ -17,14 +17,23 @@ from bflnode.fl.evaluation import MICRONATS
 from bflnode.fl.manifest import RecipeSpec
 from bflnode.fl.metrics import metrics_of
 from bflnode.fl.momentum import looked_ahead
-from bflnode.fl.parts import assemble, part_of, parts
+from bflnode.fl.parts import ComputedModel, part_of, parts
 from bflnode.fl.recipes.learner import RecipeConfig, RecipeLearner, recipe_learner
 from bflnode.fl.recipes.validation import unpack_validation
 from bflnode.fl.samples import load_shard
 from bflnode.fl.task_model import TaskModel, task_model
 from bflnode.fl.weights import Tensors, parse
 
-from .job_files import combined_model, mapped_models, read_prior, read_samples, write_models, write_result
+from .job_files import (
+    combined_model,
+    in_memory,
+    mapped_models,
+    read_prior,
+    read_samples,
+    trainable_model,
+    write_models,
+    write_result,
+)
 from .worker_protocol import CoalitionsJob, EvaluateJob, EvaluateResult, LookAhead, RecipeRun, TrainJob, TrainResult
 
 DEVICES = ("auto", "cpu", "cuda")
@@ -48,7 +57,7 @@ class Learner(Protocol):
         """Evaluate a model on test data."""
 
     def starting_point(self, base_path: str, ahead: LookAhead | None) -> Tensors:
-        """The tensors from which `train` starts."""
+        """The tensors from which `train` starts, which may be computed whenever they are read."""
 
     def validation(self, path: Path) -> AbstractContextManager[CoalitionLoss]:
         """Load an unsealed validation set, to compute losses on it."""
@@ -144,8 +153,8 @@ class BuiltInLearner:
         """The base model with momentum, clipped to values that can be trained."""
         from bflnode.fl.training import clipped
 
-        with combined_model(base_path, ahead, self.model) as weights:
-            return clipped(parse(weights, self.model.table))
+        start = trainable_model(base_path, ahead, self.model)
+        return ComputedModel(self.model.table, lambda part: clipped(part_of(start, part)))
 
     @contextmanager
     def validation(self, path: Path) -> Iterator[CoalitionLoss]:
@@ -180,7 +189,7 @@ class ExternalLearner:
         base = self.starting_point(job.base_path, None)
         received = learner.evaluate(base, data, config)
         report(0.1, f"training with {self.model.label}")
-        start = base if job.ahead is None else self.starting_point(job.base_path, job.ahead)
+        start = base if job.ahead is None else in_memory(self.starting_point(job.base_path, job.ahead), self.model)
         tensors, training = learner.train(start, data, config)
         report(0.9, "evaluating")
         post = learner.evaluate(tensors, data, config)
@@ -211,11 +220,11 @@ class ExternalLearner:
             base, *before = (parse(weights, self.model.table) for weights in mapped)
         if ahead is None:
             return base
-        table, statistics = self.model.table, self.model.roles.statistics
-        start = assemble(
-            table, lambda part: looked_ahead(part_of(base, part), part_of(before[0], part), ahead.share, statistics)
+        statistics = self.model.roles.statistics
+        return ComputedModel(
+            self.model.table,
+            lambda part: looked_ahead(part_of(base, part), part_of(before[0], part), ahead.share, statistics),
         )
-        return parse(start, table)
 
     @contextmanager
     def validation(self, path: Path) -> Iterator[CoalitionLoss]:

@@ -8,7 +8,6 @@ import secrets
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from pathlib import Path
-from time import monotonic
 from typing import TYPE_CHECKING, Any, assert_never
 
 from bflnode.consensus.task import PERMILLE, held_classes
@@ -41,12 +40,12 @@ from .learners import learner_for
 from .scoring_jobs import run_comparison
 from .statistic_jobs import run_statistic
 from .sum_jobs import run_sum, run_sum_coalitions
+from .valuation_jobs import run_coalitions
 from .worker_protocol import (
     MAX_PREDICTIONS,
     AggregateJob,
     AggregateResult,
     CoalitionsJob,
-    CoalitionsResult,
     CompareJob,
     CompressJob,
     CompressResult,
@@ -125,7 +124,7 @@ def run_job(job: Job, report: Report, threads: int) -> Result:
             runtime.set_threads(threads)
             return WarmUpResult()
         case CoalitionsJob():
-            return _coalitions(job, report) if job.sums is None else run_sum_coalitions(job, job.sums)
+            return run_coalitions(job, report) if job.sums is None else run_sum_coalitions(job, job.sums)
         case unknown:
             assert_never(unknown)
 
@@ -304,36 +303,3 @@ def _predict(job: PredictJob) -> PredictResult:
     prediction = predict_inputs(job, inputs)
     probabilities = tuple(tuple(row) for row in prediction.probabilities.tolist())
     return PredictResult(tuple(prediction.labels.tolist()), probabilities)
-
-
-def _coalitions(job: CoalitionsJob, report: Report) -> CoalitionsResult:
-    from bflnode.fl.coalitions import Coalitions
-
-    chosen, count = task_model(job.architecture_id, job.manifest), len(job.clients)
-    coalitions = [int.from_bytes(members, "little") for members in job.coalitions]
-    if not (count and coalitions and max(coalitions) < 1 << count):
-        raise ValueError(
-            f"{len(coalitions)} coalitions of {count} clients: there must be one, and clients for each bit"
-        )
-    learner, started = learner_for(job), {}
-    for client in job.clients:
-        if (start := (client.base_path, client.ahead)) not in started:
-            started[start] = learner.starting_point(*start)
-    stayed = [(client.base_path, client.ahead.path) for client in job.clients if client.ahead is not None]
-    files = sorted({path for pair in stayed for path in pair})
-    with learner.validation(Path(job.data_path)) as loss_of:
-        sent, _ = read_models([one.model_path for one in job.clients], chosen, [one.base_path for one in job.clients])
-        received = dict(zip(files, read_models(files, chosen)[0], strict=True))
-        common = Coalitions(
-            [started[client.base_path, client.ahead] for client in job.clients],
-            sent,
-            received=[received[now] for now, _ in stayed],
-            before=[received[before] for _, before in stayed],
-            statistics=chosen.roles.statistics,
-        )
-        losses: list[int] = []
-        end = monotonic() + job.time_s
-        while not losses or (len(losses) < len(coalitions) and monotonic() < end):
-            losses.append(loss_of(common, coalitions[len(losses)]))
-            report(len(losses) / len(coalitions), f"loss {len(losses)} of {len(coalitions)}")
-    return CoalitionsResult(tuple(losses))

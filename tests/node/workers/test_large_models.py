@@ -8,8 +8,9 @@ import numpy as np
 import pytest
 
 from bflnode.consensus.transaction import SumOutcome
-from bflnode.fl import parts
+from bflnode.fl import coalitions, parts
 from bflnode.fl.compression import DecodedModel, compress
+from bflnode.fl.prototypes import serialize_samples
 from bflnode.fl.robust import RULES
 from bflnode.fl.rules import Contribution, outputs
 from bflnode.fl.sums.engine import RoundStart
@@ -18,8 +19,18 @@ from bflnode.fl.sums.ring import encode, total
 from bflnode.fl.sums.task import SumTask
 from bflnode.fl.task_model import compressed_format, task_model
 from bflnode.fl.weights import parse, serialize
+from bflnode.node.workers import valuation_jobs
 from bflnode.node.workers.worker_jobs import rule_of, run_job
-from bflnode.node.workers.worker_protocol import AggregateJob, RuleSettings, SumJob, SumRound, UpdateMatrixJob
+from bflnode.node.workers.worker_protocol import (
+    AggregateJob,
+    CoalitionsJob,
+    LookAhead,
+    RuleSettings,
+    SumJob,
+    SumRound,
+    UpdateMatrixJob,
+    ValuedClient,
+)
 
 SMALL, LARGE = task_model("mlp/1x8x8/10"), task_model("mlp/3x128x128/10")
 LABELS, WEIGHTS, HOLDS = (0, 1, 0, 0, 1), (3, 1, 4, 1, 5), (0b111, 0b110, 0b101, 0b1100, 0b1)
@@ -85,6 +96,43 @@ def test_comparing_and_aggregating_hold_no_whole_model(tmp_path, combination, is
     clients(tmp_path, LARGE, is_compressed)
     job = aggregation(tmp_path, LARGE, RuleSettings("prior-rows", combination, step_permille=1250, shared_permille=300))
     assert peak_bytes(UpdateMatrixJob(LARGE.id, job.input_paths, job.base_paths), job) < 0.75 * LARGE.size_bytes
+
+
+def valuation(folder, model):
+    """Of the five clients, each with a starting point of its own."""
+    inputs = np.random.default_rng(0).random((4, *model.network.input_shape), np.float32)
+    (folder / "samples").write_bytes(serialize_samples(inputs, np.arange(4)))
+    valued = tuple(
+        ValuedClient(
+            str(folder / str(at)), str(folder / f"base{label}"), LookAhead(str(folder / f"base{1 - label}"), at / 8)
+        )
+        for at, label in enumerate(LABELS)
+    )
+    return CoalitionsJob(model.id, valued, str(folder / "samples"), (b"\x00", b"\x02", b"\x1d", b"\x1f"), time_s=1e9)
+
+
+def keep_nothing(monkeypatch):
+    monkeypatch.setattr(coalitions, "KEPT_BYTES", 0)
+    monkeypatch.setattr(valuation_jobs, "KEPT_START_BYTES", 0)
+
+
+@pytest.mark.parametrize("is_compressed", [False, True])
+def test_coalitions_have_the_same_losses_whatever_is_kept_in_memory(tmp_path, monkeypatch, is_compressed):
+    clients(tmp_path, SMALL, is_compressed)
+    job = valuation(tmp_path, SMALL)
+    losses = run(job).losses
+    assert len(set(losses)) == 4
+    keep_nothing(monkeypatch)
+    monkeypatch.setattr(parts, "CHUNK_ELEMENTS", 300)
+    assert run(job).losses == losses
+
+
+def test_contribution_evaluation_of_a_model_beyond_the_limits_holds_only_the_model_that_it_runs(tmp_path, monkeypatch):
+    clients(tmp_path, LARGE, False)
+    job = valuation(tmp_path, LARGE)
+    run(replace(job, time_s=0))  # imports torch
+    keep_nothing(monkeypatch)
+    assert peak_bytes(job) < 2.5 * LARGE.size_bytes  # as tensors and as bytes
 
 
 def test_secure_fedavg_holds_no_whole_model_and_refuses_a_spoilt_sum(tmp_path):

@@ -20,13 +20,17 @@ from typing import Any
 import click
 
 from benchmarks.network import PHASES, RUN_DEADLINE_S, _slowest_training_s, _status, read_rounds
+from bflnode.consensus.economy.contribution import unpacked
+from bflnode.consensus.economy.tables import VALUATIONS
 from bflnode.node.config.home import Home
 from bflnode.node.config.settings import change_settings, load_configuration
 from bflnode.node.p2p.peer_identity import peer_id_text
+from bflnode.node.queries.reader import open_reader
 from bflnode.node.runtime.disk_use import files_below
 from bflnode.node.tasks.sizing import footprint
 from bflnode.node.testnets import processes
 from bflnode.node.testnets.homes import Testnet, TestnetOptions, make_testnet
+from bflnode.storage.chain_store import ChainStore
 from tests.partitions import namespaces
 
 SAMPLE_S = 0.1
@@ -90,11 +94,25 @@ def _running(testnet: Testnet, mbit: int) -> Iterator[list[subprocess.Popen[byte
         yield nodes
 
 
+def _is_over(testnet: Testnet, home: Home) -> bool:
+    if (processes.status_of(home).status or {}).get("settled_rounds", 0) < testnet.options.rounds:
+        return False
+    with open_reader(home) as reader:
+        return all(task["status"] == "done" for task in reader.tasks())
+
+
+def _valuation(home: Home) -> dict[str, Any]:
+    """The number of coalition losses that the committee approved, if the task has any; of a stopped node."""
+    with ChainStore.open(home.chain) as store:
+        losses = [len(unpacked(valuation.losses)) for _, valuation in VALUATIONS.scan(store.load_state())]
+        return {"approved_losses": sum(losses)} if losses else {}
+
+
 def _watch(testnet: Testnet, nodes: Sequence[subprocess.Popen[bytes]]) -> list[Peak]:
-    """Sample the nodes until all have settled all rounds."""
+    """Sample the nodes until all have settled all rounds, and the contributions are paid."""
     peaks, end_s = [Peak() for _ in nodes], time.monotonic() + RUN_DEADLINE_S
     for home in testnet.homes:
-        while (processes.status_of(home).status or {}).get("settled_rounds", 0) < testnet.options.rounds:
+        while not _is_over(testnet, home):
             for _ in range(SAMPLES_PER_STATUS):
                 if time.monotonic() > end_s or any(node.poll() is not None for node in nodes):
                     raise click.ClickException("a node has ended, or is too slow: use --keep and read the logs")
@@ -125,6 +143,7 @@ def measure(testnet: Testnet, clients: int, mbit: int, keep_rounds: int) -> dict
         "peak_private_mb": [round(peak.memory_bytes / MB) for peak in peaks],
         "peak_blobs_mb": [round(peak.blob_bytes / MB) for peak in peaks],
         "predicted_blobs_mb": round(footprint(task.specification, task.terms, clients, keep_rounds).disk_bytes / MB),
+        **_valuation(testnet.homes[0]),
     }
 
 
@@ -133,6 +152,7 @@ def measure(testnet: Testnet, clients: int, mbit: int, keep_rounds: int) -> dict
 @click.option("--clients", type=click.IntRange(1), help="How many of them train; default: all.")
 @click.option("--recipe", is_flag=True, help="Train the 500 MB recipe instead of ResNet-18.")
 @click.option("--compression", default="none", type=click.Choice(["none", "int8"]), help="The task's setting.")
+@click.option("--pay", default="bfln", type=click.Choice(["bfln", "shapley"]), help="The task's setting.")
 @click.option("--mbit", default=0, type=click.IntRange(0), help="Limit each node's link; 0 uses loopback.")
 @click.option("--rounds", default=3, type=click.IntRange(1), help="Number of learning rounds.")
 @click.option("--keep-rounds", default=0, type=click.IntRange(0), help="The nodes' storage.keep_rounds.")
@@ -148,6 +168,7 @@ def main(nodes: int, clients: int | None, recipe: bool, mbit: int, keep: Path | 
         architecture="" if recipe else "resnet18/1x8x8/10",
         recipe=str(Path(__file__).with_name("wide_recipe")) if recipe else "",
         agreed={"participants": clients, "compression": values["compression"]},
+        pay=values["pay"],
         rounds=values["rounds"],
         samples=400,
         alpha=0,

@@ -36,8 +36,8 @@ from .weights import Tensor, Tensors, serialize
 WORST = 2.0
 """What a sample can lose at most, in the loss of guessing, which is the logarithm of the number of classes."""
 
-KEPT_BYTES = 192 * 2**20
-"""Memory for the float64 sums that all coalitions share: two of the three for ResNet-18. Others are computed again."""
+KEPT_BYTES = 96 * 2**20
+"""Memory for the float64 sums that all coalitions share: one of the three for ResNet-18. Others are computed again."""
 
 _Values = NDArray[np.float64]
 

@@ -26,6 +26,7 @@ from bflnode.consensus.types import Hash
 from bflnode.fl.task_model import manifest_bytes
 from bflnode.node.data.datasets import MAX_SAMPLE_FILES_BYTES
 from bflnode.node.keys.async_signing import asked
+from bflnode.node.tasks.sizing import AGGREGATED_BYTES_PER_MS
 from bflnode.node.workers.coalition_jobs import UnusableError, all_files, coalitions_job, open_validation, round_files
 from bflnode.node.workers.sum_jobs import max_state_bytes
 from bflnode.storage.errors import from_os_error
@@ -38,8 +39,8 @@ from .models import approved_recipe, fetch_sum_task, fetch_task_model
 _log = logging.getLogger(__name__)
 
 JOB_S = 10.0
-"""A job begins no further loss after this long. Reading twenty models of ResNet-18 takes 4 s before the first loss, so
-shorter jobs would read more than they value. Small models have all losses of a learning round within a second."""
+"""A job begins no further loss after this long, or after the time that a slow validator needs to read the round's
+models, which every job does first. Small models have all losses of a learning round within a second."""
 
 JUDGING = 0.5
 """Share of the time left in which a judge computes losses again. Those that it hasn't come to by then it believes."""
@@ -173,7 +174,8 @@ class Valuer:
         sums = None
         if duty.terms is not None and duty.terms.sums is not None:
             sums = await fetch_sum_task(self._tools, duty.specification, duty.terms)
-        job = coalitions_job(duty.specification, rounds, chosen, paths, data, time_s=JOB_S, sums=sums)
+        time_s = max(JOB_S, len(blobs) * duty.specification.model_bytes / AGGREGATED_BYTES_PER_MS / 1000)
+        job = coalitions_job(duty.specification, rounds, chosen, paths, data, time_s=time_s, sums=sums)
         model = await fetch_task_model(self._tools, duty.specification, duty.terms)
         job = replace(job, manifest=manifest_bytes(model), recipe=await approved_recipe(self._tools, duty.task, model))
         found = dict(zip(chosen, (await self._tools.trainer.run(job)).losses, strict=False))

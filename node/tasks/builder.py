@@ -44,7 +44,7 @@ from bflnode.fl.task_model import TaskModel, compressed_format
 from bflnode.node.config.home import HomeError
 from bflnode.node.workers.aggregation_jobs import choice_value
 
-from .sizing import sized_deadlines
+from .sizing import sized_deadlines, with_valuation_time
 from .task_file import DEFAULTS, MICRO, MILLI, PERCENT, STANDARD_TASK, TaskSettings
 
 _log = logging.getLogger(__name__)
@@ -390,8 +390,9 @@ def build_terms(
     )
 
 
-def with_update_size(terms: Terms, model: TaskModel) -> Terms:
-    """The terms with the size of the model's compressed updates, if they ask for compression."""
+def sized_terms(terms: Terms, specification: TaskSpecification, model: TaskModel) -> Terms:
+    """The terms with what follows from the model: the size of compressed updates, and the time for valuation."""
+    terms = with_valuation_time(terms, specification)
     return replace(terms, compressed_bytes=compressed_format(model).size_bytes) if compresses(terms) else terms
 
 

@@ -47,8 +47,8 @@ from .builder import (
     check_task,
     fit_on_chain,
     needs_probe_set,
+    sized_terms,
     unused_settings,
-    with_update_size,
 )
 from .evaluation import with_evaluated_model
 from .inputs import classifier_manifest, load_options, open_dataset, preprocessing_of
@@ -190,7 +190,7 @@ def _assemble(order: TaskSettings, model: TaskModel, initial: bytes, probe: byte
     schema, manifest = b"" if order.columns is None else order.columns.to_bytes(), manifest_bytes(model)
     inputs = TaskInputs(model.id, model.classes, model.size_bytes, *map(_blob_id, (initial, probe, sealed)))
     specification = build_specification(order, inputs)
-    terms = with_update_size(build_terms(order, key, _blob_id(schema), _blob_id(manifest)), model)
+    terms = sized_terms(build_terms(order, key, _blob_id(schema), _blob_id(manifest)), specification, model)
     terms = with_sum_terms(order, specification, terms, {terms.schema: schema, terms.manifest: manifest}.__getitem__)
     check_task(specification, terms)
     files = tuple(filter(None, (initial, probe, sealed, schema, manifest)))

@@ -4,13 +4,16 @@ from dataclasses import dataclass, replace
 
 from bflnode.consensus.economy.terms import FETCHED_BYTES_PER_MS, Pay, Terms, sums_of, update_bytes
 from bflnode.consensus.genesis import default_deadlines
-from bflnode.consensus.specification import PERMILLE, Deadlines, Rule, TaskSpecification
+from bflnode.consensus.specification import MAX_PHASE_MS, PERMILLE, Deadlines, Rule, TaskSpecification
 from bflnode.node.config.settings import Tasks
 
 from .policy import longest_round_ms
 
 AGGREGATED_BYTES_PER_MS = 50_000
 """Bytes of clients' models that a slow validator compares and aggregates; a core with cached files does 500,000."""
+
+VALUED_BYTES_PER_MS = 100_000
+"""Bytes of clients' models that a slow computing centre combines for one coalition, if it keeps no sums in memory."""
 
 MARGIN = 2
 """A deadline is this multiple of the estimated time. Validators vote after 60 % of AVAILABLE at the latest."""
@@ -43,6 +46,19 @@ def sized_deadlines(
     return replace(sized, commit_ms=max(shortest_ms, least.commit_ms - (longest_round_ms(sized) - limit_ms)))
 
 
+def with_valuation_time(terms: Terms, specification: TaskSpecification) -> Terms:
+    """The terms with enough time to compute and to check all coalition losses of the expected clients."""
+    clients = specification.clients_start
+    losses = _valued_rounds(specification, terms) * (2 * clients + 2)
+    needed_ms = min(MAX_PHASE_MS, MARGIN * losses * clients * specification.model_bytes // VALUED_BYTES_PER_MS)
+    return replace(terms, value_ms=max(terms.value_ms, needed_ms), judge_ms=max(terms.judge_ms, needed_ms))
+
+
+def _valued_rounds(specification: TaskSpecification, terms: Terms | None) -> int:
+    rounds = specification.rounds
+    return min(rounds, terms.valued_rounds or rounds) if terms is not None and terms.pay is Pay.SHAPLEY else 0
+
+
 @dataclass(frozen=True, slots=True)
 class Footprint:
     """A validator's traffic and disk use for one task.
@@ -62,7 +78,7 @@ def footprint(specification: TaskSpecification, terms: Terms | None, clients: in
     """Predict traffic and disk use for so many clients, with the setting `storage.keep_rounds`."""
     rounds = specification.rounds
     kept = min(rounds, keep_rounds + 1) if keep_rounds else rounds
-    valued = min(rounds, terms.valued_rounds or rounds) if terms is not None and terms.pay is Pay.SHAPLEY else 0
+    valued = _valued_rounds(specification, terms)
     # Each stretch of kept rounds also needs its bases: the initial model, or the outputs of the round before.
     outputs, stored = _distinct_outputs(specification, terms, clients), min(rounds, kept + valued)
     models = 1 + stored * outputs + (outputs if stored < rounds else 0)

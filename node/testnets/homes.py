@@ -69,8 +69,8 @@ from bflnode.node.tasks.builder import (
     manifest_setting,
     needs_probe_set,
     optional_terms,
+    sized_terms,
     unused_settings,
-    with_update_size,
 )
 from bflnode.node.tasks.inputs import classifier_manifest, drafted_intensity, load_options, open_dataset
 from bflnode.node.tasks.publish import complete_architecture, fixed_input_shape, initial_weights, samples_for
@@ -360,7 +360,8 @@ def _make_genesis(
     inputs = TaskInputs(model.id, model.classes, model.size_bytes, *files)
     specification, terms = build_specification(settings, inputs, deadlines), _local_terms(settings, key, manifest)
     if terms is not None:
-        terms = with_sum_terms(settings, specification, with_update_size(terms, model), lambda _: manifest_bytes(model))
+        terms = sized_terms(terms, specification, model)
+        terms = with_sum_terms(settings, specification, terms, lambda _: manifest_bytes(model))
     check_task(specification, terms)
     genesis = Genesis(
         name=f"testnet-{_in_ascii(directory.name)}"[:64],

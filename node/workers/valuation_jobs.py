@@ -11,8 +11,8 @@ from .job_files import in_memory, read_models
 from .learners import Report, learner_for
 from .worker_protocol import CoalitionsJob, CoalitionsResult, LookAhead
 
-KEPT_START_BYTES = 96 * 2**20
-"""Memory for the models that clients started from: two of ResNet-18. Each cluster has its own, and those that do not
+KEPT_START_BYTES = 48 * 2**20
+"""Memory for the models that clients started from: one of ResNet-18. Each cluster has its own, and those that do not
 fit are computed again for each coalition."""
 
 

@@ -13,7 +13,7 @@ from bflnode.node.founding.genesis import found
 from bflnode.node.tasks.builder import OrderError, TaskInputs, build_specification, unsupported_setting
 from bflnode.node.tasks.policy import costs_against
 from bflnode.node.tasks.publish import draft
-from bflnode.node.tasks.sizing import Footprint, footprint
+from bflnode.node.tasks.sizing import Footprint, footprint, with_valuation_time
 from bflnode.node.tasks.task_file import parse_settings
 from tests.node.founding.founders import NETWORK, agreement, member
 
@@ -103,3 +103,17 @@ def test_the_chain_and_validators_check_the_terms_of_compression(tmp_path):
     masked = draft(settings(secure_aggregation=True), tmp_path).body
     both = replace(terms, sums=masked.terms.sums, election=masked.terms.election)
     assert [fault.field for fault in contract_faults(masked.specification, both)] == ["terms.compression"]
+
+
+@pytest.mark.parametrize(
+    ("size_bytes", "terms", "expected_s"),
+    [
+        (MB, SHAPLEY_TERMS, 600),
+        (500 * MB, SHAPLEY_TERMS, 4000),
+        (500 * MB, replace(SHAPLEY_TERMS, valued_rounds=2), 800),
+        (500 * MB, BFLN_TERMS, 600),
+    ],
+)
+def test_the_time_for_contribution_evaluation_grows_with_its_work(size_bytes, terms, expected_s):
+    sized = with_valuation_time(terms, specification(size_bytes, participants=4, rounds=10))
+    assert sized == replace(terms, value_ms=1000 * expected_s, judge_ms=1000 * expected_s)

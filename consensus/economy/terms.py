@@ -230,6 +230,12 @@ def is_analysis(terms: Terms | None) -> bool:
     return terms is not None and terms.sums is not None and terms.sums.is_analysis
 
 
+def sends_statistics(terms: Terms | None) -> bool:
+    """Whether a task's clients compute sums over their rows, instead of training a model."""
+    sums = sums_of(terms)
+    return sums is not None and sums.method is not Method.MEAN
+
+
 def compresses(terms: Terms | None) -> bool:
     """Whether a task's clients send compressed updates."""
     return terms is not None and terms.compression is not Compression.NONE

@@ -1,7 +1,6 @@
 """Which duties of a task need torch, for an installation without it. A recipe's own interpreter is not considered."""
 
-from bflnode.consensus.economy.sum_terms import Method
-from bflnode.consensus.economy.terms import Pay, Terms, sums_of
+from bflnode.consensus.economy.terms import Pay, Terms, sends_statistics, sums_of
 from bflnode.consensus.specification import Similarity, TaskSpecification
 from bflnode.fl.dependencies import is_installed, missing_package
 from bflnode.fl.manifest import is_recipe
@@ -9,9 +8,7 @@ from bflnode.fl.manifest import is_recipe
 
 def training_obstacle(specification: TaskSpecification, terms: Terms | None) -> str:
     """Why this installation cannot be a client of a task, with the next step; empty if it can."""
-    sums = sums_of(terms)
-    sends_statistics = sums is not None and sums.method is not Method.MEAN
-    return "" if sends_statistics or is_recipe(specification.architecture) else _without_torch("training")
+    return "" if sends_statistics(terms) or is_recipe(specification.architecture) else _without_torch("training")
 
 
 def validation_obstacle(specification: TaskSpecification, terms: Terms | None) -> str:

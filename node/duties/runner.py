@@ -36,7 +36,7 @@ from bflnode.consensus.duties import (
     last_part,
 )
 from bflnode.consensus.economy.tables import VALUATIONS
-from bflnode.consensus.economy.terms import Terms, is_masked
+from bflnode.consensus.economy.terms import Terms, is_masked, sends_statistics
 from bflnode.consensus.economy.turns import open_tasks
 from bflnode.consensus.economy.valuation import valued_rounds
 from bflnode.consensus.rejection import Rejection
@@ -60,7 +60,7 @@ from bflnode.node.exception_groups import first_leaf
 from bflnode.node.keys.async_signing import asked
 from bflnode.node.keys.signer_messages import SignerError
 from bflnode.node.privacy.context import Context, ContextReader
-from bflnode.node.privacy.guarantee import epsilon_asked, sends_statistics
+from bflnode.node.privacy.guarantee import epsilon_asked
 from bflnode.node.privacy.history import import_history
 from bflnode.node.state.chain import Chain
 from bflnode.node.state.privacy_ledger import Event

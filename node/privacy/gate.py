@@ -11,7 +11,7 @@ from dataclasses import dataclass, replace
 from math import sqrt
 from pathlib import Path
 
-from bflnode.consensus.economy.terms import NO_BLOB
+from bflnode.consensus.economy.terms import NO_BLOB, sends_statistics
 from bflnode.consensus.keys import account_text
 from bflnode.consensus.types import BlobId
 from bflnode.fl.architectures import UnknownArchitecture
@@ -27,7 +27,7 @@ from .budget import TOLERANCE, balance, last_registration, models_cost, round_co
 from .cohorts import check_masked
 from .context import NO_TASK, Context, TaskView
 from .exact import check_analysis, check_consent
-from .guarantee import is_of_table, sends_statistics
+from .guarantee import is_of_table
 from .policy import PolicyError
 from .recovery import recover
 from .store import FIRST, DatasetStore, budget_name, version_of

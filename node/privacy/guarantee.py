@@ -12,8 +12,15 @@ from math import ceil, floor
 from typing import cast
 
 from bflnode.consensus.bitmaps import has_bit
-from bflnode.consensus.economy.sum_terms import MAX_COHORT, Method
-from bflnode.consensus.economy.terms import NO_BLOB, Terms, is_analysis, is_masked, sums_of, terms_in_force
+from bflnode.consensus.economy.sum_terms import MAX_COHORT
+from bflnode.consensus.economy.terms import (
+    NO_BLOB,
+    Terms,
+    is_analysis,
+    is_masked,
+    sends_statistics,
+    terms_in_force,
+)
 from bflnode.consensus.edition import rules_of
 from bflnode.consensus.genesis import Genesis, PastTask
 from bflnode.consensus.membership import lineage
@@ -79,12 +86,6 @@ def has_fixed_delta(terms: Terms | None) -> bool:
 def task_delta(terms: Terms | None, samples: int) -> float:
     """The delta of a private task at a site that registered this count."""
     return delta_for(samples, is_fixed=has_fixed_delta(terms))
-
-
-def sends_statistics(terms: Terms | None) -> bool:
-    """Whether a task's clients compute sums over their rows, instead of training a model."""
-    sums = sums_of(terms)
-    return sums is not None and sums.method is not Method.MEAN
 
 
 def has_exact_sums(terms: Terms | None) -> bool:

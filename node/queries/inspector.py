@@ -9,6 +9,7 @@ What belongs here: finding things and naming them. Learning rounds are in `queri
 """
 
 from dataclasses import dataclass, replace
+from functools import partial
 
 from bflnode.consensus.block import Block
 from bflnode.consensus.duties import last_part, last_settled
@@ -603,9 +604,7 @@ class Inspector:
                 f"task {owner.specification.name} is an analysis and has no model: `bflnode task result "
                 f"{owner.number}` shows its result"
             )
-        update, sent_in = (
-            (found, made_in) if remembered is None else (remembered.hex(), last_settled(self._state, owner))
-        )
+        base_of = partial(inspection_models.update_base, self._state, owner)
         return inspection_models.model_json(
             self._sources.blobs,
             owner,
@@ -613,7 +612,8 @@ class Inspector:
             origin,
             remembered,
             number=made_in,
-            base=inspection_models.update_base(self._state, owner, sent_in, update),
+            base=base_of(made_in, found),
+            memory_base=None if remembered is None else base_of(last_settled(self._state, owner), remembered.hex()),
         )
 
     def _model_by_id(self, prefix: str, task: str) -> tuple[Task, learning_types.ModelLine]:

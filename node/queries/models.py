@@ -84,6 +84,7 @@ def model_json(
     *,
     number: int = 0,
     base: BlobId | None = None,
+    memory_base: BlobId | None = None,
 ) -> Model:
     """One model; `path` is its checked file, or None if it isn't here, and `schema_path` that of its tables' schema.
 
@@ -97,7 +98,8 @@ def model_json(
         remembered: what the node's client trained before it received this one, if it has just received it. `memory`
             says what to predict with for that: clients of `prior-rows` do, others may.
         number: the learning round that produced the model; 0 for the initial model.
-        base: in a task with compression, the base model of the update in `remembered`, or else in `identifier`.
+        base: the base model, if `identifier` is a compressed update.
+        memory_base: the base model, if `remembered` is a compressed update.
     """
     is_private = epsilon_asked(task.terms) > 0
     schema = NO_BLOB if task.terms is None else task.terms.schema
@@ -106,6 +108,8 @@ def model_json(
     memory: Memory | None = None
     if remembered is not None and not is_private and sums_of(task.terms) is None and blobs.has(remembered):
         memory = {"path": str(blobs.path(remembered).absolute()), "share": MEMORY}
+        if memory_base is not None:
+            memory = {**memory, "base_path": path} if (path := _stored_path(blobs, memory_base)) else None
     found: Model = {
         "id": identifier,
         "task": task.id.hex(),
@@ -114,7 +118,7 @@ def model_json(
         "architecture": task.specification.architecture,
         "class_names": task_class_names(task, model),
         "schema": "" if schema == NO_BLOB else schema.hex(),
-        "schema_path": str(blobs.path(schema).absolute()) if schema != NO_BLOB and blobs.has(schema) else None,
+        "schema_path": None if schema == NO_BLOB else _stored_path(blobs, schema),
         "manifest": "" if manifest == NO_BLOB else manifest.hex(),
         "manifest_path": str(blobs.path(manifest).absolute()) if stored_manifest(blobs, task) else None,
         "model_label": model_label(task, model),
@@ -130,12 +134,12 @@ def model_json(
     }
     note_file(found, blobs)
     if base is not None:
-        base_path = str(blobs.path(base).absolute()) if blobs.has(base) else None
-        if remembered is None:
-            found["base_path"] = base_path
-        else:
-            found["memory"] = {**memory, "base_path": base_path} if memory and base_path else None
+        found["base_path"] = _stored_path(blobs, base)
     return found
+
+
+def _stored_path(blobs: BlobStore, blob: BlobId) -> str | None:
+    return str(blobs.path(blob).absolute()) if blobs.has(blob) else None
 
 
 def update_base(state: StateReader, task: Task, number: int, model: str) -> BlobId | None:

@@ -36,7 +36,7 @@ def bflnode_seconds(clients: int, numbers: int) -> float:
     started_s, secret = process_time(), secrets.token_bytes(32)
     cohort = [member(0, secret), *others]
     view = view_of(ChainId(zero), Slot(zero, 1, 0), BlobId(zero), BlobId(zero), cohort)
-    manifest_of([masked(encode(values), cohort[0].account, secret, cohort, view)])
+    manifest_of(masked([encode(values)], cohort[0].account, secret, cohort, view))
     return process_time() - started_s
 
 

@@ -102,7 +102,7 @@ class DecodedModel(LazyTensors):
 
     def elements(self, name: str, span: slice) -> Tensor:
         """Decode a range of a flattened tensor."""
-        spec = self._specs[name]
+        spec = self.specs[name]
         span = slice(*span.indices(spec.elements)[:2])
         if name in self._layout.exact:
             return np.frombuffer(self._data, spec.dtype.numpy, spec.elements, self._layout.exact[name])[span]

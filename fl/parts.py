@@ -5,6 +5,7 @@ A part also fits into the processor's cache, which makes a chain of elementwise 
 
 from abc import abstractmethod
 from collections.abc import Callable, Collection, Iterator, Mapping
+from dataclasses import replace
 from typing import TypeAlias
 
 import numpy as np
@@ -21,23 +22,23 @@ class LazyTensors(Mapping[str, Tensor]):
 
     def __init__(self, table: TensorTable) -> None:
         self.table = table
-        self._specs = {spec.name: spec for spec in table.tensors}
+        self.specs = {spec.name: spec for spec in table.tensors}
 
     @abstractmethod
     def elements(self, name: str, span: slice) -> Tensor:
         """A range of a flattened tensor, without computing the rest."""
 
     def __getitem__(self, name: str) -> Tensor:
-        return self.elements(name, slice(None)).reshape(self._specs[name].shape)
+        return self.elements(name, slice(None)).reshape(self.specs[name].shape)
 
     def __contains__(self, name: object) -> bool:
-        return name in self._specs
+        return name in self.specs
 
     def __iter__(self) -> Iterator[str]:
-        return iter(self._specs)
+        return iter(self.specs)
 
     def __len__(self) -> int:
-        return len(self._specs)
+        return len(self.specs)
 
 
 class ComputedModel(LazyTensors):
@@ -66,9 +67,7 @@ def sizes(model: Tensors, *, floats_only: bool = False) -> dict[str, int]:
 
 def shape_of(model: Tensors, name: str) -> tuple[int, ...]:
     """The shape of a tensor, without computing it."""
-    if isinstance(model, LazyTensors):
-        return model.table.tensors[model.table.positions[name]].shape
-    return model[name].shape
+    return model.specs[name].shape if isinstance(model, LazyTensors) else model[name].shape
 
 
 def spans(size: int) -> Iterator[slice]:
@@ -76,13 +75,11 @@ def spans(size: int) -> Iterator[slice]:
     return (slice(start, min(size, start + CHUNK_ELEMENTS)) for start in range(0, size, CHUNK_ELEMENTS))
 
 
-def parts(table: TensorTable, undivided: Collection[str] = ()) -> Iterator[Part]:
-    """Parts that cover a table once. Small tensors share a part, and all of `undivided` are whole in the last one."""
+def parts(table: TensorTable) -> Iterator[Part]:
+    """Parts that cover a table once. Small tensors share a part."""
     small: dict[str, None] = {}
     size = 0
     for spec in table.tensors:
-        if spec.name in undivided:
-            continue
         if spec.elements > CHUNK_ELEMENTS:
             yield from ({spec.name: span} for span in spans(spec.elements))
             continue
@@ -91,8 +88,30 @@ def parts(table: TensorTable, undivided: Collection[str] = ()) -> Iterator[Part]
             small, size = {}, 0
         small[spec.name] = None
         size += spec.elements
-    if last := small | {spec.name: None for spec in table.tensors if spec.name in undivided}:
-        yield last
+    if small:
+        yield small
+
+
+def row_of(model: Tensors, names: Collection[str], row: int) -> Tensors:
+    """One index of the first dimension of some tensors, without computing it."""
+    if not isinstance(model, LazyTensors):
+        return {name: np.asarray(tensor[row]) for name, tensor in model.items() if name in names}
+    specs = {name: replace(model.specs[name], shape=model.specs[name].shape[1:]) for name in sorted(names)}
+
+    def within(name: str, span: slice | None) -> Tensor:
+        width = specs[name].elements
+        start, stop, _ = (span or slice(None)).indices(width)
+        return model.elements(name, slice(row * width + start, row * width + stop))
+
+    table = TensorTable(tuple(specs.values()))
+    return ComputedModel(table, lambda part: {name: within(name, span) for name, span in part.items()})
+
+
+def rows_in(span: slice, width: int) -> Iterator[tuple[int, slice, slice]]:
+    """The rows that a range of a flattened tensor touches, each with the overlap in the range and in the row."""
+    for row in range(span.start // width, -(-span.stop // width)):
+        start, stop = max(span.start, row * width), min(span.stop, (row + 1) * width)
+        yield row, slice(start - span.start, stop - span.start), slice(start - row * width, stop - row * width)
 
 
 def part_of(model: Tensors, part: Part) -> dict[str, Tensor]:

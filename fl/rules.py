@@ -13,11 +13,12 @@ weights they have is decided by the caller. No torch.
 
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace
+from math import prod
 
 import numpy as np
 
 from .aggregation import mean, moved, stepped
-from .parts import Part, elements, part_of, sizes, spans
+from .parts import Part, elements, part_of, row_of, rows_in, shape_of, sizes, spans
 from .robust import Combine, RobustRule
 from .roles import TensorRoles, roles_by_name
 from .weights import Tensor, Tensors
@@ -123,11 +124,9 @@ class Aggregator:
         self._everybody = None
         if rule.name == PRIOR_ROWS or self._has_own_global:
             self._everybody = _Group.of(rule, contributions, range(len(contributions)))
-
-    @property
-    def undivided(self) -> frozenset[str]:
-        """The tensors that must be whole and in the same part."""
-        return _roles(self._rule, {}).class_rows if self._rule.name == PRIOR_ROWS else frozenset()
+        self._prior_rows = None
+        if rule.name == PRIOR_ROWS and self._everybody is not None:
+            self._prior_rows = _PriorRows(rule, self._everybody, contributions)
 
     @property
     def distinct(self) -> int:
@@ -136,30 +135,32 @@ class Aggregator:
 
     def outputs(self, part: Part | None = None) -> Iterator[dict[str, Tensor]]:
         """Each output in turn, or one part of each; a repeated output is the same object."""
-        rule, entries = self._rule, self._contributions if part is None else self._cut(part)
+        rule, entries = self._rule, self._contributions if part is None else _cut(self._contributions, part)
         output: dict[str, Tensor] = {}
         for_all: dict[str, Tensor] = {}
-        if self._everybody is not None:
-            combine = _prior_rows if rule.name == PRIOR_ROWS else _stepped_combination
-            output = for_all = combine(rule, self._everybody, entries)
+        if self._prior_rows is not None:
+            output = for_all = self._prior_rows.output(part or dict.fromkeys(entries[0].sent), entries)
+        elif self._everybody is not None:
+            output = for_all = _stepped_combination(rule, self._everybody, entries)
         for cluster in self._clusters:
             output = _stepped_combination(rule, cluster, entries)
-            if rule.name == PRIOR_ROWS:
-                representation = {name: tensor for name, tensor in output.items() if name not in self.undivided}
+            if self._prior_rows is not None:
+                representation = {name: output[name] for name in output if name not in self._prior_rows.widths}
                 output = moved(representation, for_all, rule.shared)
             yield output
         for _ in range(len(self._clusters), self._count):
             yield for_all if self._has_own_global else output
 
-    def _cut(self, part: Part) -> list[Contribution]:
-        bases = {id(entry.received): entry.received for entry in self._contributions}
-        cut = {key: part_of(base, part) if base else base for key, base in bases.items()}
-        return [
-            Contribution(
-                sent=part_of(entry.sent, part), received=cut[id(entry.received)], holds=entry.holds, weight=entry.weight
-            )
-            for entry in self._contributions
-        ]
+
+def _cut(contributions: Sequence[Contribution], part: Part) -> list[Contribution]:
+    bases = {id(entry.received): entry.received for entry in contributions}
+    cut = {key: part_of(base, part) if base else base for key, base in bases.items()}
+    return [
+        Contribution(
+            sent=part_of(entry.sent, part), received=cut[id(entry.received)], holds=entry.holds, weight=entry.weight
+        )
+        for entry in contributions
+    ]
 
 
 @dataclass(frozen=True, slots=True)
@@ -188,46 +189,71 @@ class _Group:
         return mean([one.received for one in chosen], [one.weight for one in chosen])
 
 
-def _prior_rows(rule: AggregationRule, group: _Group, everybody: Sequence[Contribution]) -> dict[str, Tensor]:
+class _PriorRows:
     """The rows of the decision layer each combined over the holders of its class, all else over everybody.
 
     A row without holders becomes the mean of those that have some, so that its class never has the largest logit: left
     as it was, it would soon, since the other rows learn to say no. With fewer than two of them it stays as received.
     Norm clipping and Krum judge a client by its whole model where everybody is combined, and by the row alone in a row.
+
+    Attributes:
+        widths: the number of elements in a row, for each tensor of the decision layer.
     """
-    head = _roles(rule, everybody[0].sent).class_rows
-    layer = [name for name in everybody[0].sent if name in head]
-    if not layer:
-        return _stepped_combination(rule, group, everybody)
-    combined, received = group.combined(everybody), group.received(everybody)
-    for name in layer:
-        combined[name] = received[name].copy()
-    classes = range(len(everybody[0].holds))
-    held = [category for category in classes if any(entry.holds[category] for entry in everybody)]
-    for category in held:
-        holders = [_row(entry, layer, category) for entry in everybody if entry.holds[category]]
-        rows = _combination(rule, holders)([one.sent for one in holders], [one.received for one in holders])
-        for name, row in rows.items():
-            combined[name][category] = row
-    result = combined
-    if rule.server_step != 1:
-        result = stepped(received, combined, rule.server_step, _roles(rule, combined).statistics)
-    if 2 <= len(held) < len(classes):
-        middle = mean(
-            [{name: np.asarray(result[name][category]) for name in layer} for category in held], [1] * len(held)
-        )
-        for name, row in middle.items():
-            result[name][[category for category in classes if category not in held]] = row
-    return result
 
+    def __init__(self, rule: AggregationRule, group: _Group, everybody: Sequence[Contribution]) -> None:
+        self._rule, self._group, self._everybody = rule, group, everybody
+        first = everybody[0].sent
+        self.widths = {
+            name: prod(shape_of(first, name)[1:]) for name in _roles(rule, first).class_rows if name in first
+        }
+        classes = range(len(everybody[0].holds) if self.widths else 0)
+        self._combines = {
+            category: _combination(rule, [self._row(entry, category) for entry in holders])
+            for category in classes
+            if (holders := [entry for entry in everybody if entry.holds[category]])
+        }
+        self._unheld = set(classes) - set(self._combines) if len(self._combines) >= 2 else set()
+        self._mean_rows = {name: self._mean_row(name) for name in self.widths if self._unheld}
 
-def _row(entry: Contribution, layer: Sequence[str], category: int) -> Contribution:
-    """A client's part in one row of the decision layer: all of its tensors begin with the classes."""
-    return replace(
-        entry,
-        sent={name: np.asarray(entry.sent[name][category]) for name in layer},
-        received={name: np.asarray(entry.received[name][category]) for name in layer},
-    )
+    def output(self, part: Part, entries: Sequence[Contribution]) -> dict[str, Tensor]:
+        """A part of the model for everybody, given that part of each contribution."""
+        result = self._stepped(part, entries)
+        for name in self._mean_rows.keys() & part.keys():
+            flat = result[name].reshape(-1)
+            for category, place, columns in rows_in(part[name] or slice(0, flat.size), self.widths[name]):
+                if category in self._unheld:
+                    flat[place] = self._mean_rows[name][columns]
+        return result
+
+    def _stepped(self, part: Part, entries: Sequence[Contribution]) -> dict[str, Tensor]:
+        """The same, except that rows without holders stay as received."""
+        if self.widths.keys().isdisjoint(part):
+            return _stepped_combination(self._rule, self._group, entries)
+        combined, received = self._group.combined(entries), self._group.received(entries)
+        for name in self.widths.keys() & part.keys():
+            combined[name] = received[name].copy()
+            flat = combined[name].reshape(-1)
+            for category, place, _ in rows_in(part[name] or slice(0, flat.size), self.widths[name]):
+                if category in self._combines:
+                    holders = _cut([entry for entry in entries if entry.holds[category]], {name: place})
+                    rows = self._combines[category]([one.sent for one in holders], [one.received for one in holders])
+                    flat[place] = rows[name]
+        if self._rule.server_step == 1:
+            return combined
+        return stepped(received, combined, self._rule.server_step, _roles(self._rule, combined).statistics)
+
+    def _mean_row(self, name: str) -> Tensor:
+        """The mean of a tensor's rows that have holders, flat."""
+        width, pieces = self.widths[name], []
+        for columns in spans(width):
+            parts = ({name: slice(row * width + columns.start, row * width + columns.stop)} for row in self._combines)
+            rows = [self._stepped(part, _cut(self._everybody, part)) for part in parts]
+            pieces.append(mean(rows, [1] * len(rows))[name])
+        return np.concatenate(pieces)
+
+    def _row(self, entry: Contribution, category: int) -> Contribution:
+        sent, received = (row_of(model, self.widths, category) for model in (entry.sent, entry.received))
+        return Contribution(sent=sent, received=received, weight=entry.weight)
 
 
 def _combination(rule: AggregationRule, members: Sequence[Contribution]) -> Combine:

@@ -1,6 +1,6 @@
 """FedAvg as a sum, so that any model can be aggregated securely: each site sends its weighted update."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from functools import cached_property
 from itertools import accumulate
@@ -8,7 +8,7 @@ from itertools import accumulate
 import numpy as np
 
 from bflnode.fl.aggregation import rounded
-from bflnode.fl.parts import Part, part_of
+from bflnode.fl.parts import Part, elements, part_of, spans
 from bflnode.fl.task_model import TaskModel
 from bflnode.fl.weights import Tensor, Tensors
 
@@ -28,12 +28,11 @@ class MeanOfUpdates:
         """The model's number of values."""
         return self.model.table.elements
 
-    def update(self, base: Tensors, trained: Tensors, weight: float = 1.0) -> Vector:
-        """A site's vector. `weight` is its aggregation weight divided by the mean weight of the cohort."""
-        names = (spec.name for spec in self.model.table.tensors)
-        values = np.concatenate([np.subtract(trained[name], base[name], dtype=np.float64).ravel() for name in names])
-        values *= weight
-        return values
+    def update(self, base: Tensors, trained: Tensors) -> Iterator[Vector]:
+        """A site's unweighted vector, in pieces."""
+        for spec in self.model.table.tensors:
+            for span in spans(spec.elements):
+                yield np.subtract(elements(trained, spec.name, span), elements(base, spec.name, span), dtype=np.float64)
 
     def advance(self, start: RoundStart, total: Total) -> RoundResult:
         """The next global model."""

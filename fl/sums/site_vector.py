@@ -1,17 +1,20 @@
 """A site's vector before it is sent: its private file, and the ring arithmetic of masks."""
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from typing import BinaryIO
 
 import numpy as np
 
 from .engine import Statistic
-from .ring import LIMIT, OutOfRangeError, Words
+from .ring import LIMIT, OutOfRangeError, Vector, Words, encode
 
 PIECE_WORDS = 32_768
 """Masks are generated in pieces of 256 KiB, which stay in the CPU cache."""
 
 MaskStream = Callable[[int, int], bytes]
 """A piece of a mask, given its index and its size in bytes."""
+
+_ONE_ROW = (1).to_bytes(8, "little")
 
 
 def serialize_statistic(statistic: Statistic, max_weight: float = 1.0) -> bytes:
@@ -37,13 +40,38 @@ def parse_statistic(data: bytes, weight: float = 1.0) -> Statistic:
     return Statistic(rows[0], rows[1] if len(rows) > 1 else None)
 
 
-def with_masks(words: Words, added: Sequence[MaskStream], subtracted: Sequence[MaskStream]) -> bytes:
-    """The words plus some masks and minus others, modulo 2^64."""
-    masked = words.copy()
-    for index, start in enumerate(range(0, len(masked), PIECE_WORDS)):
-        piece = masked[start : start + PIECE_WORDS]
+def serialize_update(pieces: Iterable[Vector], max_weight: float) -> Iterator[bytes]:
+    """`serialize_statistic` for a model update, piece by piece; raises as that."""
+    yield _ONE_ROW
+    for values in pieces:
+        yield serialize_statistic(Statistic(values), max_weight).removeprefix(_ONE_ROW)
+
+
+def update_words(file: BinaryIO, weight: float) -> Iterator[Words]:
+    """The encoded vector of a file from `serialize_update`, times a weight, in pieces for `with_masks`.
+
+    Raises:
+        ValueError: the file is damaged, or a value is out of range.
+    """
+    if file.read(len(_ONE_ROW)) != _ONE_ROW:
+        raise ValueError("its file is damaged")
+    while len(values := np.frombuffer(file.read(8 * PIECE_WORDS), "<f8") * weight) == PIECE_WORDS:
+        yield encode(values)[:PIECE_WORDS]
+    yield encode(values)
+
+
+def with_masks(
+    words: Iterable[Words], added: Sequence[MaskStream], subtracted: Sequence[MaskStream]
+) -> Iterator[bytes]:
+    """A vector plus some masks and minus others, modulo 2^64.
+
+    The vector may come in several arrays, of which all but the last have a multiple of `PIECE_WORDS`.
+    """
+    pieces = (array[start : start + PIECE_WORDS] for array in words for start in range(0, len(array), PIECE_WORDS))
+    for index, piece in enumerate(pieces):
+        masked = piece.copy()
         for stream in added:
-            piece += np.frombuffer(stream(index, piece.nbytes), "<u8")
+            masked += np.frombuffer(stream(index, piece.nbytes), "<u8")
         for stream in subtracted:
-            piece -= np.frombuffer(stream(index, piece.nbytes), "<u8")
-    return masked.tobytes()
+            masked -= np.frombuffer(stream(index, piece.nbytes), "<u8")
+        yield masked.tobytes()

@@ -71,8 +71,9 @@ class SumClientWork(ClientWork):
     async def release(self, duty: ReleaseUpdate) -> None:
         """Serve the masked update."""
         context, task = self._task(duty.task, duty.specification, duty.terms)
-        data = await self._step(task, partial(self._masking.release, context, task, duty))
-        await self._tools.exchange.announce(await trio.to_thread.run_sync(self._tools.blobs.put, data))
+        blobs = self._tools.blobs
+        update = await self._step(task, lambda: blobs.put_file(self._masking.release(context, task, duty)))
+        await self._tools.exchange.announce(update)
 
     async def discard_finished(self) -> None:
         """Delete the held files and the scratch files of rounds that are over."""

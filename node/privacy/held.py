@@ -5,12 +5,13 @@ data/held/TASK-ROUND-NAME   updates without masks, masking keys, masked updates 
 data/own/TASK.safetensors   the last model trained in a masked task, which stays for its owner
 """
 
+from collections.abc import Iterable
 from pathlib import Path
 
 from bflnode.consensus.types import Hash
 from bflnode.node.config.home import KEY_MODE, Home
 from bflnode.node.keys.private_files import make_private_folder
-from bflnode.storage.durable import sync_folder, write_durably
+from bflnode.storage.durable import TEMPORARY_SUFFIX, atomic_file, sync_folder
 from bflnode.storage.errors import disk_errors
 
 from .context import Context
@@ -54,8 +55,15 @@ class HeldFiles:
 
     def write(self, path: Path, data: bytes) -> None:
         """Create or replace a file."""
-        with disk_errors(path, "writing a held file"):
-            write_durably(path, data, mode=KEY_MODE)
+        self.write_pieces(path, [data])
+
+    def write_pieces(self, path: Path, pieces: Iterable[bytes]) -> None:
+        """The same for content that is computed piece by piece."""
+        with (
+            disk_errors(path, "writing a held file"),
+            atomic_file(path, mode=KEY_MODE, suffix=TEMPORARY_SUFFIX) as file,
+        ):
+            file.writelines(pieces)
 
     def move(self, source: Path, target: Path) -> None:
         """Rename a file."""

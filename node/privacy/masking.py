@@ -9,7 +9,7 @@ The gate allows one release per round, and checks each cohort (`cohorts`).
 """
 
 import secrets
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from pathlib import Path
 
@@ -18,14 +18,18 @@ from pydantic import TypeAdapter, ValidationError
 from bflnode.consensus.blob import manifest_of
 from bflnode.consensus.duties import CohortMember, MaskUpdate, ReleaseUpdate
 from bflnode.consensus.economy.sum_terms import Method
+from bflnode.consensus.economy.terms import sends_statistics
 from bflnode.consensus.keys import account_text
 from bflnode.consensus.specification import Weighting
 from bflnode.consensus.transaction import Slot
 from bflnode.consensus.types import AccountId, BlobId, ChainId, Hash
 from bflnode.fl.sums.noise import noisy_words, variance_share
-from bflnode.fl.sums.site_vector import parse_statistic
+from bflnode.fl.sums.ring import Words
+from bflnode.fl.sums.site_vector import parse_statistic, update_words
 from bflnode.node.clock import now_ms
 from bflnode.node.state.privacy_ledger import Entry, Event
+from bflnode.storage.blob_files import read_pieces
+from bflnode.storage.errors import disk_errors
 
 from .budget import round_cost
 from .cohorts import relies_on_peers
@@ -84,17 +88,17 @@ class MaskingClient:
         self._gate.check(context, task, entry)
         return BlobId(bytes.fromhex(entry.blob))
 
-    def release(self, context: Context, task: TaskView, duty: ReleaseUpdate) -> bytes:
-        """The masked update whose id is final, for the blob store."""
+    def release(self, context: Context, task: TaskView, duty: ReleaseUpdate) -> Path:
+        """The held file of the masked update whose id is final, for the blob store."""
         for path in self.held.find(duty.task, duty.number, ".json"):
             entry = self._masked_entry(path)
             if entry is None or (entry.blob, entry.cohort) != (duty.update.hex(), _accounts(duty.cohort)):
                 continue
-            data = self.held.read(path.with_suffix(".masked"))
-            if manifest_of([data]).id == duty.update:
+            file = path.with_suffix(".masked")
+            if manifest_of(read_pieces(file)).id == duty.update:
                 if not self._gate.is_released(context, task, duty.update):
                     self._gate.release(context, task, replace(entry, time_ms=now_ms()))
-                return data
+                return file
         raise DropoutError(f"the masked update of learning round {duty.number} is not in this home any more")
 
     def _mask_anew(self, context: Context, task: TaskView, duty: MaskUpdate) -> Entry:
@@ -105,17 +109,23 @@ class MaskingClient:
         entry = replace(held, event=Event.MASKED, cost=0.0 if task.is_private else None, cohort=_accounts(duty.cohort))
         self._gate.check(context, task, entry)
         variance, shared_cost = self._noise(task, duty, entry)
+        words = self._words(task, self._update_path(task, held), _weight(task, own, duty.cohort), variance)
+        view, path = view_of(self._chain_id, slot, duty.base, duty.state, duty.cohort), self._path(slot, ".masked")
         try:
-            statistic = parse_statistic(self.held.read(self._update_path(task, held)), _weight(task, own, duty.cohort))
-            words = noisy_words(statistic, variance, secrets.token_bytes(32))
+            self.held.write_pieces(path, masked(words, self._account, secret, duty.cohort, view))
         except ValueError as error:
             raise DropoutError(f"the update of learning round {slot.number} cannot be masked: {error}") from error
-        view = view_of(self._chain_id, slot, duty.base, duty.state, duty.cohort)
-        data = masked(words, self._account, secret, duty.cohort, view)
-        entry = replace(entry, blob=manifest_of([data]).id.hex(), shared_cost=shared_cost)
-        self.held.write(self._path(slot, ".masked"), data)
+        entry = replace(entry, blob=manifest_of(read_pieces(path)).id.hex(), shared_cost=shared_cost)
         self.held.write(self._path(slot, ".json"), _ENTRY.dump_json(entry))
         return entry
+
+    def _words(self, task: TaskView, path: Path, weight: float, variance: float) -> Iterator[Words]:
+        """A held update in the ring. That of a model, which may be large, gets no noise here and comes in pieces."""
+        if variance or sends_statistics(task.terms):
+            yield noisy_words(parse_statistic(self.held.read(path), weight), variance, secrets.token_bytes(32))
+            return
+        with disk_errors(path, "reading a held file"), path.open("rb") as file:
+            yield from update_words(file, weight)
 
     def _noise(self, task: TaskView, duty: MaskUpdate, entry: Entry) -> tuple[float, float]:
         """The variance to add, and `Entry.shared_cost`. A model from DP-SGD has its noise already."""

@@ -7,7 +7,7 @@
 Client i adds the mask, and client j subtracts it. When a masked vector may leave the node is decided in `masking`.
 """
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from functools import partial
 
 from nacl.bindings import crypto_scalarmult, crypto_scalarmult_base, randombytes_buf_deterministic
@@ -34,8 +34,10 @@ def view_of(chain_id: ChainId, slot: Slot, base: BlobId, state: BlobId, cohort: 
     return tagged_hash("mask-view", encode((chain_id, slot.to_bytes(), base, state, members)))
 
 
-def masked(words: Words, account: AccountId, secret: bytes, cohort: Sequence[CohortMember], view: Hash) -> bytes:
-    """A vector with one mask for each other member of the cohort."""
+def masked(
+    words: Iterable[Words], account: AccountId, secret: bytes, cohort: Sequence[CohortMember], view: Hash
+) -> Iterator[bytes]:
+    """A vector with one mask for each other member of the cohort, in pieces as in `with_masks`."""
 
     def stream(peer: CohortMember) -> MaskStream:
         pair = sorted((account, peer.account))

@@ -135,9 +135,14 @@ def _naming(path: Path) -> Iterator[None]:
 
 def write_result(path: Path, data: bytes | memoryview) -> int:
     """Write a file that appears whole or not at all, even if the machine stops; returns its size."""
-    with disk_errors(path, "writing the result of a job"), atomic_file(path, suffix=PARTIAL_SUFFIX) as file:
-        file.write(data)
+    write_pieces(path, [data])
     return len(data)
+
+
+def write_pieces(path: Path, pieces: Iterable[bytes | memoryview]) -> None:
+    """`write_result` for content that is computed piece by piece."""
+    with disk_errors(path, "writing the result of a job"), atomic_file(path, suffix=PARTIAL_SUFFIX) as file:
+        file.writelines(pieces)
 
 
 def write_models(paths: Sequence[Path], table: TensorTable, pieces: Iterable[tuple[Part, Iterable[Tensors]]]) -> None:

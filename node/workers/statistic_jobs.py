@@ -5,15 +5,14 @@ from time import monotonic
 
 from bflnode.consensus.economy.sum_terms import MAX_COHORT
 from bflnode.fl.samples import load_shard
-from bflnode.fl.sums.engine import Statistic
 from bflnode.fl.sums.mean import MeanOfUpdates
 from bflnode.fl.sums.methods import engine_for
-from bflnode.fl.sums.site_vector import serialize_statistic
+from bflnode.fl.sums.site_vector import serialize_statistic, serialize_update
 from bflnode.fl.sums.task import ANALYSES, MEAN
 from bflnode.fl.task_model import task_model
 from bflnode.fl.weights import parse
 
-from .job_files import mapped_models, write_result
+from .job_files import mapped_models, write_pieces, write_result
 from .sum_jobs import round_start
 from .worker_protocol import StatisticJob, StatisticResult
 
@@ -25,9 +24,8 @@ def run_statistic(job: StatisticJob) -> StatisticResult:
         model = task_model(task.architecture_id, task.manifest)
         with mapped_models([job.input_path], model) as (trained,):
             update = MeanOfUpdates(model).update(start.model, parse(trained, model.table))
-        data = serialize_statistic(Statistic(update), max_weight=MAX_COHORT)
+        write_pieces(Path(job.output_path), serialize_update(update, max_weight=MAX_COHORT))
     else:
         shard = load_shard(Path(job.input_path), exact=task.method in ANALYSES)
-        data = serialize_statistic(engine_for(task).statistic(start, shard))
-    write_result(Path(job.output_path), data)
+        write_result(Path(job.output_path), serialize_statistic(engine_for(task).statistic(start, shard)))
     return StatisticResult(monotonic() - started_s)

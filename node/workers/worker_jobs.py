@@ -167,7 +167,7 @@ def _aggregate(job: AggregateJob, report: Report) -> AggregateResult:
         for index in range(count)
     ]
     aggregator = Aggregator(rule, contributions, job.labels, has_global=has_common_model(job))
-    paths, pieces = [Path(path) for path in job.output_paths], list(parts(chosen.table, aggregator.undivided))
+    paths, pieces = [Path(path) for path in job.output_paths], list(parts(chosen.table))
 
     def computed() -> Iterator[tuple[Part, Iterator[dict[str, Tensor]]]]:
         for index, part in enumerate(pieces):

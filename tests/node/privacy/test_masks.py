@@ -1,5 +1,6 @@
 """The bytes of masks, and the size of the noise under them."""
 
+import io
 from dataclasses import replace
 from hashlib import sha256
 from math import sqrt
@@ -14,6 +15,7 @@ from bflnode.consensus.transaction import Slot
 from bflnode.fl.sums.engine import Statistic
 from bflnode.fl.sums.noise import noisy_words, variance_share
 from bflnode.fl.sums.ring import GRID, OutOfRangeError, SpoiltSumError, encode, total
+from bflnode.fl.sums.site_vector import PIECE_WORDS, serialize_update, update_words
 from bflnode.node.privacy.masks import masked, public_key, view_of
 
 SLOT = Slot(b"t" * 32, 1, 0)
@@ -32,7 +34,7 @@ def view(cohort, slot=SLOT):
 
 
 def blob(values, index, cohort, slot=SLOT):
-    return masked(encode(values), cohort[index].account, secret(index), cohort, view(cohort, slot))
+    return b"".join(masked([encode(values)], cohort[index].account, secret(index), cohort, view(cohort, slot)))
 
 
 @pytest.mark.parametrize("size", [3, 4, 20, 64])
@@ -91,3 +93,18 @@ def test_noise_covers_rounding_and_an_entry_without_sensitivity_is_never_sent():
 def test_a_statistic_that_noise_cannot_protect_is_refused(sensitivity):
     with pytest.raises(OutOfRangeError):
         noisy_words(Statistic(np.ones(1), sensitivity), 1.0, b"")
+
+
+@pytest.mark.parametrize("length", [1, PIECE_WORDS - 2, PIECE_WORDS - 1, PIECE_WORDS, 2 * PIECE_WORDS + 5])
+def test_a_model_update_is_masked_in_pieces_as_it_would_be_whole(length):
+    cohort, values = cohort_of(3), np.random.default_rng(0).normal(size=length)
+    file = io.BytesIO(b"".join(serialize_update(np.array_split(values, 3), 1.0)))
+    pieces = list(masked(update_words(file, 0.75), cohort[1].account, secret(1), cohort, view(cohort, SLOT)))
+    assert max(map(len, pieces)) <= 8 * PIECE_WORDS
+    assert b"".join(pieces) == blob(0.75 * values, 1, cohort)
+
+
+@pytest.mark.parametrize("content", [b"", bytes(16), (1).to_bytes(8, "little") + bytes(5)])
+def test_a_damaged_update_is_not_masked(content):
+    with pytest.raises(ValueError, match=r"damaged|multiple of element size"):
+        list(update_words(io.BytesIO(content), 1.0))

@@ -13,9 +13,10 @@ from bflnode.fl.compression import DecodedModel, compress
 from bflnode.fl.prototypes import serialize_samples
 from bflnode.fl.robust import RULES
 from bflnode.fl.rules import Contribution, outputs
-from bflnode.fl.sums.engine import RoundStart
+from bflnode.fl.sums.engine import RoundStart, Statistic
 from bflnode.fl.sums.methods import reducer_for
 from bflnode.fl.sums.ring import encode, total
+from bflnode.fl.sums.site_vector import serialize_statistic
 from bflnode.fl.sums.task import SumTask
 from bflnode.fl.task_model import compressed_format, task_model
 from bflnode.fl.weights import parse, serialize
@@ -26,6 +27,7 @@ from bflnode.node.workers.worker_protocol import (
     CoalitionsJob,
     LookAhead,
     RuleSettings,
+    StatisticJob,
     SumJob,
     SumRound,
     UpdateMatrixJob,
@@ -96,6 +98,22 @@ def test_comparing_and_aggregating_hold_no_whole_model(tmp_path, combination, is
     clients(tmp_path, LARGE, is_compressed)
     job = aggregation(tmp_path, LARGE, RuleSettings("prior-rows", combination, step_permille=1250, shared_permille=300))
     assert peak_bytes(UpdateMatrixJob(LARGE.id, job.input_paths, job.base_paths), job) < 0.75 * LARGE.size_bytes
+
+
+@pytest.mark.parametrize("combination", ["mean", "norm-clipping"])
+def test_a_compressed_model_that_is_all_class_rows_is_not_decoded_whole(tmp_path, combination):
+    model = task_model("linear/3x256x256/10")
+    clients(tmp_path, model, True)
+    job = aggregation(tmp_path, model, RuleSettings("prior-rows", combination, step_permille=1250, shared_permille=300))
+    assert peak_bytes(job) < model.size_bytes
+
+
+def test_a_site_writes_its_update_for_secure_fedavg_in_pieces(tmp_path):
+    sent, output = clients(tmp_path, LARGE, False)[0], tmp_path / "update"
+    current = SumRound(SumTask(method="mean", architecture_id=LARGE.id), 1, str(tmp_path / "base0"))
+    assert peak_bytes(StatisticJob(current, str(tmp_path / "0"), str(output))) < 0.25 * LARGE.size_bytes
+    update = np.concatenate([(sent.sent[name].astype(np.float64) - sent.received[name]).ravel() for name in sent.sent])
+    assert output.read_bytes() == serialize_statistic(Statistic(update))
 
 
 def valuation(folder, model):

@@ -36,6 +36,7 @@ from tests.partitions import namespaces
 SAMPLE_S = 0.1
 SAMPLES_PER_STATUS = 5
 MB = 10**6
+SETTINGS = ("compression", "secure_aggregation")
 
 
 @dataclass(slots=True)
@@ -152,6 +153,7 @@ def measure(testnet: Testnet, clients: int, mbit: int, keep_rounds: int) -> dict
 @click.option("--clients", type=click.IntRange(1), help="How many of them train; default: all.")
 @click.option("--recipe", is_flag=True, help="Train the 500 MB recipe instead of ResNet-18.")
 @click.option("--compression", default="none", type=click.Choice(["none", "int8"]), help="The task's setting.")
+@click.option("--secure-aggregation", is_flag=True, help="The task's setting.")
 @click.option("--pay", default="bfln", type=click.Choice(["bfln", "shapley"]), help="The task's setting.")
 @click.option("--mbit", default=0, type=click.IntRange(0), help="Limit each node's link; 0 uses loopback.")
 @click.option("--rounds", default=3, type=click.IntRange(1), help="Number of learning rounds.")
@@ -167,7 +169,7 @@ def main(nodes: int, clients: int | None, recipe: bool, mbit: int, keep: Path | 
         validators=nodes,
         architecture="" if recipe else "resnet18/1x8x8/10",
         recipe=str(Path(__file__).with_name("wide_recipe")) if recipe else "",
-        agreed={"participants": clients, "compression": values["compression"]},
+        agreed={"participants": clients, **{name: values[name] for name in SETTINGS if values[name]}},
         pay=values["pay"],
         rounds=values["rounds"],
         samples=400,

@@ -7,6 +7,7 @@ from bflnode.consensus.economy.terms import NO_BLOB, Terms, compresses, is_value
 from bflnode.consensus.specification import TaskSpecification
 from bflnode.fl.manifest import RecipeSpec, TaskManifest
 from bflnode.node.config.settings import Tasks
+from bflnode.node.formatting import duration
 
 from .builder import noise_warning
 from .policy import costs_against
@@ -21,6 +22,9 @@ _METHODS = {
     Method.COX: "Cox regression",
     Method.EVALUATE: "evaluation of a model on the sites' test data",
 }
+
+LONG_VALUATION_MS = 3_600_000
+"""A requester is told of a longer deadline for contribution evaluation."""
 
 
 def method_text(terms: Terms | None) -> str:
@@ -52,6 +56,11 @@ def publishing_notes(specification: TaskSpecification, terms: Terms) -> Iterator
         yield (
             f"Warning: valued = {terms.valued_rounds} of {specification.rounds} rounds. The first rounds decide the "
             "contribution pay of all rounds, so participants gain little by staying or joining later."
+        )
+    if terms.value_ms > LONG_VALUATION_MS:
+        yield (
+            f"Each computing centre gets {duration(terms.value_ms)} for contribution evaluation, so one that is "
+            "offline delays the pay by that long. A lower max_participants or valued shortens it."
         )
 
 

@@ -12,8 +12,11 @@ from .policy import longest_round_ms
 AGGREGATED_BYTES_PER_MS = 50_000
 """Bytes of clients' models that a slow validator compares and aggregates; a core with cached files does 500,000."""
 
-VALUED_BYTES_PER_MS = 100_000
-"""Bytes of clients' models that a slow computing centre combines for one coalition, if it keeps no sums in memory."""
+VALUED_BYTES_PER_MS = 200_000
+"""Bytes of clients' models that a slow computing centre combines for one coalition; a busy core does 400,000."""
+
+SPARE_VALUATION_MS = 86_400_000
+"""Valuation time is extended only up to this for clients that may not join: a silent centre uses all of it."""
 
 MARGIN = 2
 """A deadline is this multiple of the estimated time. Validators vote after 60 % of AVAILABLE at the latest."""
@@ -47,10 +50,13 @@ def sized_deadlines(
 
 
 def with_valuation_time(terms: Terms, specification: TaskSpecification) -> Terms:
-    """The terms with enough time to compute and to check all coalition losses of the expected clients."""
-    clients = specification.clients_start
-    losses = _valued_rounds(specification, terms) * (2 * clients + 2)
-    needed_ms = min(MAX_PHASE_MS, MARGIN * losses * clients * specification.model_bytes // VALUED_BYTES_PER_MS)
+    """The terms with enough time to compute and to check all coalition losses, 2n + 2 in each round of n clients."""
+    round_bytes = _valued_rounds(specification, terms) * specification.model_bytes
+    expected_ms, most_ms = (
+        MARGIN * (2 * clients + 2) * clients * round_bytes // VALUED_BYTES_PER_MS
+        for clients in (specification.clients_start, specification.clients_max)
+    )
+    needed_ms = min(MAX_PHASE_MS, max(expected_ms, min(most_ms, SPARE_VALUATION_MS)))
     return replace(terms, value_ms=max(terms.value_ms, needed_ms), judge_ms=max(terms.judge_ms, needed_ms))
 
 

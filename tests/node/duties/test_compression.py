@@ -70,6 +70,7 @@ async def test_updates_carry_the_last_rounding_error_and_every_command_decodes_t
     assert "model get --compressed" in run(*check, tmp_path / "own").output
     read("model", "pin", sent["id"][:16], *place)
     assert Pins(homes[0].blobs).all() == {own.revealed.model, own.base}
+    assert f"model unpin {own.base.hex()[:12]}" in run("model", "unpin", sent["id"][:16], *place).stderr
 
 
 @pytest.mark.parametrize(

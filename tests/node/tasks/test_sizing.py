@@ -11,6 +11,7 @@ from bflnode.node.config.settings import Tasks
 from bflnode.node.duties.acceptance import check_model
 from bflnode.node.founding.genesis import found
 from bflnode.node.tasks.builder import OrderError, TaskInputs, build_specification, unsupported_setting
+from bflnode.node.tasks.notes import publishing_notes
 from bflnode.node.tasks.policy import costs_against
 from bflnode.node.tasks.publish import draft
 from bflnode.node.tasks.sizing import Footprint, footprint, with_valuation_time
@@ -106,14 +107,19 @@ def test_the_chain_and_validators_check_the_terms_of_compression(tmp_path):
 
 
 @pytest.mark.parametrize(
-    ("size_bytes", "terms", "expected_s"),
+    ("size_bytes", "given", "terms", "expected_s"),
     [
-        (MB, SHAPLEY_TERMS, 600),
-        (500 * MB, SHAPLEY_TERMS, 4000),
-        (500 * MB, replace(SHAPLEY_TERMS, valued_rounds=2), 800),
-        (500 * MB, BFLN_TERMS, 600),
+        (MB, {}, SHAPLEY_TERMS, 600),
+        (500 * MB, {}, BFLN_TERMS, 600),
+        (500 * MB, {"max_participants": 4}, SHAPLEY_TERMS, 2000),
+        (500 * MB, {}, SHAPLEY_TERMS, 42_000),
+        (500 * MB, {}, replace(SHAPLEY_TERMS, valued_rounds=2), 8400),
+        (500 * MB, {"max_participants": 100}, SHAPLEY_TERMS, 86_400),
+        (500 * MB, {"participants": 30}, SHAPLEY_TERMS, 93_000),
     ],
 )
-def test_the_time_for_contribution_evaluation_grows_with_its_work(size_bytes, terms, expected_s):
-    sized = with_valuation_time(terms, specification(size_bytes, participants=4, rounds=10))
+def test_the_time_for_contribution_evaluation_grows_with_its_work(size_bytes, given, terms, expected_s):
+    task = specification(size_bytes, **{"participants": 4, "rounds": 10, **given})
+    sized = with_valuation_time(terms, task)
     assert sized == replace(terms, value_ms=1000 * expected_s, judge_ms=1000 * expected_s)
+    assert any("computing centre" in note for note in publishing_notes(task, sized)) == (expected_s > 3600)

@@ -301,10 +301,10 @@ def duties(
 
 
 def expected_aggregations(reader: StateReader, account: AccountId) -> tuple[Aggregate, ...]:
-    """The aggregations that an account has to attest to, and whose inputs are all known: it can compute them now."""
+    """The aggregations that an account has to attest to, and can compute now; in AVAILABLE, if no model is left out."""
     found = []
     for current in running_rounds(reader):
-        if current.phase in (Phase.AGGREGATE, Phase.ATTEST) and _is_in_committee(current, account):
+        if current.phase in (Phase.AVAILABLE, Phase.AGGREGATE, Phase.ATTEST) and _is_in_committee(current, account):
             task = TASKS.get(reader, current.slot.task)
             assert task is not None, "a learning round has a task"
             if task.specification.probe_mode is ProbeMode.PUBLIC:

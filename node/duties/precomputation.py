@@ -1,18 +1,21 @@
 """Lets every committee member compute a round's aggregation while the aggregator does, instead of after it.
 
-Attesting is then a comparison. A precomputation belongs to no duty, so that the end of a phase does not discard it.
-Its outputs stay outside the blob store until the chain, or this node as the aggregator, names them.
+Attesting is then a comparison. A member that has all revealed models begins at once, while others still download them.
+A precomputation belongs to no duty, so that the end of a phase does not discard it. Its outputs stay outside the blob
+store until the chain, or this node as the aggregator, names them.
 """
 
 import logging
 from collections.abc import Awaitable, Callable, Collection
 from dataclasses import dataclass, field
+from functools import partial
 
 import trio
 
 from bflnode.consensus.duties import Aggregate, AttestTo, expected_aggregations
 from bflnode.consensus.state import StateReader
-from bflnode.consensus.tables import SETTLED, settled_key
+from bflnode.consensus.tables import SETTLED, round_of, settled_key
+from bflnode.consensus.task import Phase
 from bflnode.consensus.transaction import AggregateBody, Slot
 from bflnode.consensus.types import AccountId, BlobId, Hash
 from bflnode.storage.blob_files import StagedBlob
@@ -51,6 +54,7 @@ class _Run:
 
     Attributes:
         computing_since_s: None while inputs are being fetched.
+        is_elected: whether this node is the round's first aggregator.
         named: the outputs on the chain, once the attempt is over.
         finished: set when there is a result, or there will be none.
         closed: set when its files are gone.
@@ -59,6 +63,7 @@ class _Run:
     duty: Aggregate
     computing_since_s: float | None = None
     computed_in_s: float = 0.0
+    is_elected: bool = False
     result: Computed | None = None
     named: tuple[BlobId, ...] = ()
     scope: trio.CancelScope = field(default_factory=trio.CancelScope)
@@ -75,6 +80,7 @@ class Precomputations:
         self._blobs = blobs
         self._compute = compute
         self._runs: dict[Slot, _Run] = {}
+        self._early: dict[Slot, Callable[[], None]] = {}
         self._storing = trio.Lock()
 
     def follow(self, state: StateReader, nursery: trio.Nursery, *, may_start: bool) -> None:
@@ -83,17 +89,37 @@ class Precomputations:
         for slot, run in self._runs.items():
             if not run.is_over.is_set() and not (slot in expected and _has_inputs(expected[slot], run.duty)):
                 _end(run, state)
-        for slot in expected.keys() - self._runs.keys() if may_start else ():
-            self._runs[slot] = _Run(expected[slot])
-            nursery.start_soon(self._run, self._runs[slot])
+        self._early = {}
+        for slot, duty in expected.items() if may_start else ():
+            current = round_of(state, slot.task)
+            assert current is not None, "an expected aggregation is of a running round"
+            if current.phase is Phase.AVAILABLE:
+                self._early[slot] = partial(self._start, duty, nursery)
+            else:
+                self._start(duty, nursery)
+                self._runs[slot].is_elected = current.acting == 0 and current.aggregator == self._account
+
+    def start_early(self, slot: Slot) -> None:
+        """Begin in AVAILABLE, because all revealed models are here and valid."""
+        if start := self._early.get(slot):
+            start()
+
+    def _start(self, duty: Aggregate, nursery: trio.Nursery) -> None:
+        if duty.slot not in self._runs:
+            self._runs[duty.slot] = _Run(duty)
+            nursery.start_soon(self._run, self._runs[duty.slot])
 
     async def result(self, duty: Aggregate | AttestTo) -> tuple[Computed, float] | None:
-        """Wait for the aggregation of a duty's inputs, and return it with the seconds that computing it took."""
+        """Wait for the aggregation of a duty's inputs, and return it with the seconds for which to hold it back.
+
+        A replacement takes its own computing time again. Otherwise it would overtake an aggregator that merely needs
+        longer than the failover delay, and the election would mean nothing for large models.
+        """
         run = self._runs.get(duty.slot)
         if run is None or not _has_inputs(duty, run.duty):
             return None
         await run.finished.wait()
-        return None if run.result is None else (run.result, run.computed_in_s)
+        return None if run.result is None else (run.result, 0.0 if run.is_elected else run.computed_in_s)
 
     async def store(self, computed: Computed, wanted: Collection[BlobId]) -> None:
         """Move the wanted outputs into the blob store."""

@@ -162,6 +162,8 @@ class ValidatorWork(Work):
                         await all_judged.wait()
                     is_quiet = heard_s == self._tools.exchange.heard_s
                     quiet_s, heard_s = quiet_s + TICK_S if is_quiet else 0.0, self._tools.exchange.heard_s
+        if len(good) == len(duty.models):
+            self.precomputations.start_early(duty.slot)
         return Available(duty.slot, bitmap(good, duty.clients))
 
     async def _format(self, duty: FetchAndVote | Aggregate | AttestTo) -> Format:
@@ -245,10 +247,8 @@ class ValidatorWork(Work):
         """Compare the included models, cluster them, and make of them what the task's rule says."""
         start_s = trio.current_time()
         if found := await self.precomputations.result(duty):
-            computed, computed_in_s = found
-            # A replacement takes its own computing time again. Otherwise it would overtake an aggregator that merely
-            # needs longer than the failover delay, and the election would mean nothing for large models.
-            await trio.sleep_until(start_s + computed_in_s)
+            computed, delay_s = found
+            await trio.sleep_until(start_s + delay_s)
             await self.precomputations.store(computed, computed.body.outputs)
             return computed.body
         computed = await self._compute(duty, lambda: None, "output")

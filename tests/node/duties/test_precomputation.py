@@ -40,6 +40,21 @@ async def test_all_validators_aggregate_at_the_same_time_and_only_once(tmp_path,
     assert [(count[UpdateMatrixJob], count[AggregateJob]) for count in counts] == [(1, 1)] * 3
 
 
+async def test_a_validator_aggregates_while_others_still_fetch_and_does_not_repeat_it(tmp_path, monkeypatch):
+    async with opened(small_network(tmp_path, validators=3).homes) as nodes:
+        counts, work = [count_jobs(node, monkeypatch) for node in nodes], nodes[0].participant._work
+        vote = work.fetch_and_vote
+
+        async def after_the_others(duty):  # AVAILABLE needs all three votes
+            await eventually(lambda: all(count[AggregateJob] for count in counts[1:]))
+            return await vote(duty)
+
+        monkeypatch.setattr(work, "fetch_and_vote", after_the_others)
+        async with going(nodes):
+            await until_done(nodes)
+    assert [(count[UpdateMatrixJob], count[AggregateJob]) for count in counts] == [(1, 1)] * 3
+
+
 async def test_a_validator_that_the_quorum_overtakes_keeps_its_outputs(tmp_path, monkeypatch):
     async with opened(small_network(tmp_path).homes) as nodes:
         late = nodes[0]

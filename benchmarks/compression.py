@@ -15,6 +15,7 @@ from typing import Any
 
 import click
 import tomli_w
+from scipy.stats import t as student
 
 FASHION = {"kind": "fashion-mnist", "samples": 4000, "test_samples": 4000}
 
@@ -30,40 +31,54 @@ CASES: dict[str, dict[str, Any]] = {
         "training": {"epochs": 2},
     },
     "digits, resnet18": {"architecture": "resnet18", "clients": 4, "rounds": 16, "training": {"epochs": 1}},
+    "Fashion-MNIST, resnet18": {
+        "architecture": "resnet18",
+        "clients": 4,
+        "rounds": 12,
+        "data": FASHION | {"test_samples": 10_000},
+        "training": {"epochs": 1},
+    },
 }
 
 METRICS = {"global": "global", "personalised": "post"}
 """The columns of rounds.csv."""
 
 
-def accuracies(case: dict[str, Any], task: dict[str, Any], seeds: list[int]) -> dict[str, list[float]]:
-    """Each metric after the last round, by seed."""
-    document = {"name": "compression", "seeds": seeds, "alphas": [0.5], "evaluate_every": case["rounds"], **case}
+def accuracies(case: dict[str, Any], task: dict[str, Any], seeds: list[int], last: int) -> dict[str, list[float]]:
+    """Each metric's mean over the last rounds, by seed."""
+    every = case["rounds"] if last == 1 else 1
+    document = {"name": "compression", "seeds": seeds, "alphas": [0.5], "evaluate_every": every, **case}
     with tempfile.TemporaryDirectory(prefix="bflnode-bench-") as folder:
         file, output = Path(folder, "experiment.toml"), Path(folder, "output")
         file.write_text(tomli_w.dumps(document | {"task": case.get("task", {}) | task}))
         command = [Path(sys.executable).with_name("bflnode"), "experiment", "run", file, "-o", output]
         subprocess.run(command, check=True, stdout=subprocess.DEVNULL)
         with (output / "rounds.csv").open() as table:
-            last = {int(row["seed"]): row for row in DictReader(table) if int(row["round"]) == case["rounds"]}
-    return {name: [float(last[seed][column]) for seed in seeds] for name, column in METRICS.items()}
+            rows = [row for row in DictReader(table) if int(row["round"]) > case["rounds"] - last]
+    return {
+        name: [statistics.mean(float(row[column]) for row in rows if int(row["seed"]) == seed) for seed in seeds]
+        for name, column in METRICS.items()
+    }
 
 
 def change_text(before: list[float], after: list[float]) -> str:
-    """The mean and the range of the differences by seed."""
+    """The mean of the differences by seed, and the half-width of its 95 % confidence interval."""
     changes = [new - old for old, new in zip(before, after, strict=True)]
-    return f"{statistics.mean(changes):+.3f} ({min(changes):+.3f} to {max(changes):+.3f})"
+    margin = student.ppf(0.975, len(changes) - 1) * statistics.stdev(changes) / len(changes) ** 0.5
+    return f"{statistics.mean(changes):+.3f} ± {margin:.3f}"
 
 
 @click.command(help=__doc__)
 @click.option("--case", "names", type=click.Choice(list(CASES)), multiple=True, help="Repeatable; default: all.")
-@click.option("--seeds", default=3, type=click.IntRange(1), help="Number of seeds, from 1.")
-def main(names: tuple[str, ...], seeds: int) -> None:
+@click.option("--seeds", default=3, type=click.IntRange(2), help="Number of seeds, from 1.")
+@click.option("--last", default=1, type=click.IntRange(1), help="Average the accuracy over so many last rounds.")
+@click.option("--control/--no-control", default=True, help="Also run the control.")
+def main(names: tuple[str, ...], seeds: int, last: int, control: bool) -> None:
     click.echo("| case | accuracy | uncompressed | change with int8 | change in the control |")
     for name in names or CASES:
-        control = {"server_step": 1.001 if "task" in CASES[name] else 1.251}  # the default is 1 with an epsilon
-        tasks = ({}, {"compression": "int8"}, control)
-        plain, *others = (accuracies(CASES[name], task, list(range(1, seeds + 1))) for task in tasks)
+        nudged = {"server_step": 1.001 if "task" in CASES[name] else 1.251}  # the default is 1 with an epsilon
+        tasks = ({}, {"compression": "int8"}, nudged)[: 2 + control]
+        plain, *others = (accuracies(CASES[name], task, list(range(1, seeds + 1)), last) for task in tasks)
         for metric in METRICS:
             changes = " | ".join(change_text(plain[metric], other[metric]) for other in others)
             click.echo(f"| {name} | {metric} | {statistics.mean(plain[metric]):.3f} | {changes} |")

@@ -301,7 +301,10 @@ def duties(
 
 
 def expected_aggregations(reader: StateReader, account: AccountId) -> tuple[Aggregate, ...]:
-    """The aggregations that an account has to attest to, and can compute now; in AVAILABLE, if no model is left out."""
+    """The aggregations that an account has to attest to, and can compute now.
+
+    In AVAILABLE, this assumes that every revealed model will be included.
+    """
     found = []
     for current in running_rounds(reader):
         if current.phase in (Phase.AVAILABLE, Phase.AGGREGATE, Phase.ATTEST) and _is_in_committee(current, account):

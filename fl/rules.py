@@ -203,17 +203,19 @@ class _PriorRows:
     def __init__(self, rule: AggregationRule, group: _Group, everybody: Sequence[Contribution]) -> None:
         self._rule, self._group, self._everybody = rule, group, everybody
         first = everybody[0].sent
-        self.widths = {
-            name: prod(shape_of(first, name)[1:]) for name in _roles(rule, first).class_rows if name in first
-        }
+        class_rows = _roles(rule, first).class_rows
+        layer = [name for name, size in sizes(first).items() if size and name in class_rows]
+        self.widths = {name: prod(shape_of(first, name)[1:]) for name in layer}
         classes = range(len(everybody[0].holds) if self.widths else 0)
         self._combines = {
             category: _combination(rule, [self._row(entry, category) for entry in holders])
             for category in classes
             if (holders := [entry for entry in everybody if entry.holds[category]])
         }
-        self._unheld = set(classes) - set(self._combines) if len(self._combines) >= 2 else set()
-        self._mean_rows = {name: self._mean_row(name) for name in self.widths if self._unheld}
+        self._unheld = set(classes) - set(self._combines)
+        self._mean_rows: dict[str, Tensor] = {}
+        if self._unheld and len(self._combines) >= 2:
+            self._mean_rows = {name: self._mean_row(name) for name in self.widths}
 
     def output(self, part: Part, entries: Sequence[Contribution]) -> dict[str, Tensor]:
         """A part of the model for everybody, given that part of each contribution."""
@@ -226,12 +228,14 @@ class _PriorRows:
         return result
 
     def _stepped(self, part: Part, entries: Sequence[Contribution]) -> dict[str, Tensor]:
-        """The same, except that rows without holders stay as received."""
+        """A part of the model for everybody, in which rows without holders are still as received."""
         if self.widths.keys().isdisjoint(part):
             return _stepped_combination(self._rule, self._group, entries)
-        combined, received = self._group.combined(entries), self._group.received(entries)
+        others = {name: None for name in part if name not in self.widths}
+        received = self._group.received(entries)
+        rest = self._group.combined(_cut(entries, others)) if others else {}
+        combined = {name: rest[name] if name in others else received[name].copy() for name in part}
         for name in self.widths.keys() & part.keys():
-            combined[name] = received[name].copy()
             flat = combined[name].reshape(-1)
             for category, place, _ in rows_in(part[name] or slice(0, flat.size), self.widths[name]):
                 if category in self._combines:
@@ -244,12 +248,13 @@ class _PriorRows:
 
     def _mean_row(self, name: str) -> Tensor:
         """The mean of a tensor's rows that have holders, flat."""
-        width, pieces = self.widths[name], []
+        width = self.widths[name]
+        result = np.empty(width, elements(self._everybody[0].sent, name, slice(0, 1)).dtype)
         for columns in spans(width):
             parts = ({name: slice(row * width + columns.start, row * width + columns.stop)} for row in self._combines)
             rows = [self._stepped(part, _cut(self._everybody, part)) for part in parts]
-            pieces.append(mean(rows, [1] * len(rows))[name])
-        return np.concatenate(pieces)
+            result[columns] = mean(rows, [1] * len(rows))[name]
+        return result
 
     def _row(self, entry: Contribution, category: int) -> Contribution:
         sent, received = (row_of(model, self.widths, category) for model in (entry.sent, entry.received))

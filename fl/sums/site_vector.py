@@ -28,8 +28,7 @@ def serialize_statistic(statistic: Statistic, max_weight: float = 1.0) -> bytes:
     """
     if statistic.sensitivity is not None:
         statistic = Statistic(np.clip(statistic.values, -LIMIT / 2, LIMIT / 2), statistic.sensitivity)
-    if not np.abs(statistic.values).max(initial=0.0) * max_weight < LIMIT:
-        raise OutOfRangeError("a value to be summed is too large or not finite: check input scales and learning rate")
+    _require_range(statistic.values, max_weight)
     rows = [row for row in (statistic.values, statistic.sensitivity) if row is not None]
     return b"".join([len(rows).to_bytes(8, "little"), *(np.asarray(row, "<f8").tobytes() for row in rows)])
 
@@ -41,10 +40,16 @@ def parse_statistic(data: bytes, weight: float = 1.0) -> Statistic:
 
 
 def serialize_update(pieces: Iterable[Vector], max_weight: float) -> Iterator[bytes]:
-    """`serialize_statistic` for a model update, piece by piece; raises as that."""
+    """`serialize_statistic` for a model update, piece by piece; raises `OutOfRangeError`."""
     yield _ONE_ROW
     for values in pieces:
-        yield serialize_statistic(Statistic(values), max_weight).removeprefix(_ONE_ROW)
+        _require_range(values, max_weight)
+        yield np.asarray(values, "<f8").tobytes()
+
+
+def _require_range(values: Vector, max_weight: float) -> None:
+    if not np.abs(values).max(initial=0.0) * max_weight < LIMIT:
+        raise OutOfRangeError("a value to be summed is too large or not finite: check input scales and learning rate")
 
 
 def update_words(file: BinaryIO, weight: float) -> Iterator[Words]:
@@ -65,7 +70,7 @@ def with_masks(
 ) -> Iterator[bytes]:
     """A vector plus some masks and minus others, modulo 2^64.
 
-    The vector may come in several arrays, of which all but the last have a multiple of `PIECE_WORDS`.
+    The vector may come in several arrays, whose lengths, except for the last, are multiples of `PIECE_WORDS`.
     """
     pieces = (array[start : start + PIECE_WORDS] for array in words for start in range(0, len(array), PIECE_WORDS))
     for index, piece in enumerate(pieces):

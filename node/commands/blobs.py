@@ -60,7 +60,7 @@ def _change(home: "Home", identifier: str, as_json: bool, *, is_pin: bool) -> No
     if base and is_pin and pins.add(base):
         click.echo(f"also pinned {base.hex()}, the base model that decodes this compressed update", err=True)
     elif base and not is_pin and base in pins.all():
-        click.echo(f"its base model stays pinned: `bflnode model unpin {base.hex()[:12]}` releases it", err=True)
+        click.echo(f"its base model stays pinned: unpin it with `bflnode model unpin {base.hex()[:12]}`", err=True)
     answer: dict[str, Any] = {"id": blob.hex(), "is_pinned": is_pin, "is_changed": is_changed}
     state = "pinned" if is_pin else "no longer pinned"
     emit(answer, as_json, lambda shown: click.echo(f"{shown['id']} is {state}" + ("" if is_changed else ", as before")))

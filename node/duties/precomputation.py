@@ -2,7 +2,7 @@
 
 Attesting is then a comparison. A member that has all revealed models begins at once, while others still download them.
 A precomputation belongs to no duty, so that the end of a phase does not discard it. Its outputs stay outside the blob
-store until the chain, or this node as the aggregator, names them.
+store until the chain, or this node as the aggregator, names them; those of a sum are stored at once.
 """
 
 import logging
@@ -54,7 +54,7 @@ class _Run:
 
     Attributes:
         computing_since_s: None while inputs are being fetched.
-        is_elected: whether this node is the round's first aggregator.
+        is_elected: whether this node is the round's first aggregator and has not been replaced.
         named: the outputs on the chain, once the attempt is over.
         finished: set when there is a result, or there will be none.
         closed: set when its files are gone.
@@ -105,9 +105,10 @@ class Precomputations:
             start()
 
     def _start(self, duty: Aggregate, nursery: trio.Nursery) -> None:
-        if duty.slot not in self._runs:
+        earlier = self._runs.get(duty.slot)
+        if earlier is None or earlier.is_over.is_set():  # it began early, with a model that was then excluded
             self._runs[duty.slot] = _Run(duty)
-            nursery.start_soon(self._run, self._runs[duty.slot])
+            nursery.start_soon(self._run, self._runs[duty.slot], earlier)
 
     async def result(self, duty: Aggregate | AttestTo) -> tuple[Computed, float] | None:
         """Wait for the aggregation of a duty's inputs, and return it with the seconds for which to hold it back.
@@ -133,11 +134,13 @@ class Precomputations:
             if run.duty.slot.task == task and run.named:
                 await run.closed.wait()
 
-    async def _run(self, run: _Run) -> None:
+    async def _run(self, run: _Run, earlier: _Run | None) -> None:
         def has_inputs() -> None:
             run.computing_since_s = trio.current_time()
 
         try:
+            if earlier is not None:
+                await earlier.closed.wait()  # both use the same scratch files
             try:
                 with run.scope:
                     run.result = await self._compute(run.duty, has_inputs)
@@ -155,7 +158,8 @@ class Precomputations:
                 with trio.CancelScope(shield=True):
                     async with self._storing:
                         run.result.discard()
-            del self._runs[run.duty.slot]
+            if self._runs.get(run.duty.slot) is run:
+                del self._runs[run.duty.slot]
             run.finished.set()
             run.closed.set()
 

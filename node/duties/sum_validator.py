@@ -30,11 +30,11 @@ def check_vector(blobs: BlobStore, blob: BlobId, sums: SumTerms) -> None:
         total([blobs.get(blob)], max(0, sums.update_bytes // 8 - TRAILER_WORDS))
 
 
-async def aggregate_sum(tools: Tools, duty: Aggregate | AttestTo, paths: tuple[str, ...]) -> SumAggregate:
-    """Sum the vectors in `paths`, and put the outputs into the blob store."""
+async def aggregate_sum(tools: Tools, duty: Aggregate | AttestTo, paths: tuple[str, ...], purpose: str) -> SumAggregate:
+    """Sum the vectors in `paths`, and put the outputs into the blob store; `purpose` names scratch files."""
     slot, base = duty.slot, duty.models[0].base
     current = await fetch_sum_round(tools, duty, base)
-    model_path, state_path = tools.scratch_file("output", slot), tools.scratch_file("state", slot)
+    model_path, state_path = tools.scratch_file(purpose, slot), tools.scratch_file(f"{purpose}state", slot)
     result = await tools.trainer.run(SumJob(current, paths, str(model_path), str(state_path)))
     outcome = SumOutcome(result.outcome)
 

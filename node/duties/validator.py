@@ -262,7 +262,7 @@ class ValidatorWork(Work):
     async def _compute(self, duty: Aggregate, has_inputs: Callable[[], None], purpose: str = "expected") -> Computed:
         """The aggregation of a round; `purpose` names its scratch files."""
         if sums_of(duty.terms) is not None:
-            return Computed(await self._sum(duty, has_inputs))
+            return Computed(await self._sum(duty, has_inputs, purpose))
         opening = None
         if duty.specification.probe_mode is ProbeMode.AGGREGATOR:
             samples = await self._own_samples(duty.slot, duty.specification)
@@ -276,10 +276,12 @@ class ValidatorWork(Work):
         staged = await self._combine(duty, model, triangle, labels, purpose)
         return Computed(AggregateBody(duty.slot, triangle, tuple(output.id for output in staged), opening), staged)
 
-    async def _sum(self, duty: Aggregate | AttestTo, has_inputs: Callable[[], None] = lambda: None) -> SumAggregate:
+    async def _sum(
+        self, duty: Aggregate | AttestTo, has_inputs: Callable[[], None] = lambda: None, purpose: str = "output"
+    ) -> SumAggregate:
         await self._fetch_all(duty)
         has_inputs()
-        return await aggregate_sum(self._tools, duty, await self._paths(duty.models))
+        return await aggregate_sum(self._tools, duty, await self._paths(duty.models), purpose)
 
     async def attest(self, duty: AttestTo) -> Attest:
         """Recompute an aggregation: the outputs must be the same bytes, the similarities within the tolerance.

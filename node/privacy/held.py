@@ -58,7 +58,7 @@ class HeldFiles:
         self.write_pieces(path, [data])
 
     def write_pieces(self, path: Path, pieces: Iterable[bytes]) -> None:
-        """The same for content that is computed piece by piece."""
+        """Create or replace a file whose content is computed piece by piece."""
         with (
             disk_errors(path, "writing a held file"),
             atomic_file(path, mode=KEY_MODE, suffix=TEMPORARY_SUFFIX) as file,

@@ -120,7 +120,7 @@ class MaskingClient:
         return entry
 
     def _words(self, task: TaskView, path: Path, weight: float, variance: float) -> Iterator[Words]:
-        """A held update in the ring. That of a model, which may be large, gets no noise here and comes in pieces."""
+        """Encode a held update. A model update is streamed; any noise was added to it in training."""
         if variance or sends_statistics(task.terms):
             yield noisy_words(parse_statistic(self.held.read(path), weight), variance, secrets.token_bytes(32))
             return

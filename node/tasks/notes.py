@@ -60,7 +60,8 @@ def publishing_notes(specification: TaskSpecification, terms: Terms) -> Iterator
     if terms.value_ms > LONG_VALUATION_MS:
         yield (
             f"Each computing centre gets {duration(terms.value_ms)} for contribution evaluation, so one that is "
-            "offline delays the pay by that long. A lower max_participants or valued shortens it."
+            "offline delays payment by that long. This deadline grows with valued, participants and max_participants, "
+            "and with a recipe's times.training."
         )
 
 

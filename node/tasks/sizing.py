@@ -16,7 +16,7 @@ VALUED_BYTES_PER_MS = 200_000
 """Bytes of clients' models that a slow computing centre combines for one coalition; a busy core does 400,000."""
 
 SPARE_VALUATION_MS = 86_400_000
-"""Valuation time is extended only up to this for clients that may not join: a silent centre uses all of it."""
+"""Cap on the evaluation deadline when it is sized for clients that may not join: an offline centre uses all of it."""
 
 MARGIN = 2
 """A deadline is this multiple of the estimated time. Validators vote after 60 % of AVAILABLE at the latest."""

@@ -5,6 +5,7 @@ from collections import Counter
 
 import trio
 
+from bflnode.consensus.transaction import Available, bitmap
 from bflnode.node.duties.precomputation import Computed
 from bflnode.node.workers.worker_protocol import AggregateJob, UpdateMatrixJob
 from tests.node.networks import eventually
@@ -53,6 +54,32 @@ async def test_a_validator_aggregates_while_others_still_fetch_and_does_not_repe
         async with going(nodes):
             await until_done(nodes)
     assert [(count[UpdateMatrixJob], count[AggregateJob]) for count in counts] == [(1, 1)] * 3
+
+
+async def test_validators_start_again_together_if_a_model_is_excluded_after_their_early_start(tmp_path, monkeypatch):
+    async with opened(small_network(tmp_path).homes) as nodes:
+
+        def drop_a_model_after_an_early_start(node, count):
+            work = node.participant._work
+            vote = work.fetch_and_vote
+
+            async def without_the_first(duty):
+                await vote(duty)
+                await eventually(lambda: count[AggregateJob])
+                return Available(duty.slot, bitmap({model.index for model in duty.models[1:]}, duty.clients))
+
+            monkeypatch.setattr(work, "fetch_and_vote", without_the_first)
+
+        async def all_have_begun_as_often():
+            await eventually(lambda: len({count[AggregateJob] for count in counts}) == 1)
+
+        counts = [count_jobs(node, monkeypatch, all_have_begun_as_often) for node in nodes]
+        for node, count in zip(nodes, counts, strict=True):
+            drop_a_model_after_an_early_start(node, count)
+        async with going(nodes):
+            await until_done(nodes)
+            assert len(settled_rounds(nodes[0])[0].included) == 3
+    assert [count[AggregateJob] for count in counts] == [2] * 4
 
 
 async def test_a_validator_that_the_quorum_overtakes_keeps_its_outputs(tmp_path, monkeypatch):

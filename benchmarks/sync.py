@@ -350,14 +350,14 @@ def serve(root: Path, delay_ms: int) -> None:
 
 async def _serve(home: Home, delay_ms: int) -> None:
     async with open_node(home, load_configuration(home, {"p2p": {"port": 0}})) as node:
-        answer = node.exchange.serve_chunk
+        answer = node.exchange.answer_chunk
 
-        def answer_late(data: bytes) -> bytes:
-            time.sleep(delay_ms / 1000)  # in the thread that reads the disk: others are served meanwhile
-            return answer(data)
+        async def answer_late(data: bytes, threads: trio.CapacityLimiter) -> bytes:
+            await trio.sleep(delay_ms / 1000)
+            return await answer(data, threads)
 
         if delay_ms:
-            setattr(node.exchange, "serve_chunk", answer_late)  # noqa: B010 - a method of the real node
+            setattr(node.exchange, "answer_chunk", answer_late)  # noqa: B010 - a method of the real node
         click.echo(node.network.addresses[0])
         await trio.to_thread.run_sync(sys.stdin.read, abandon_on_cancel=True)
 

@@ -36,6 +36,7 @@ def write_models(folder: Path, architecture: str, is_compressed: bool) -> None:
     model = task_model(architecture)
     base = model.network.initial_weights(FILES)
     (folder / "base").write_bytes(base)
+    (folder / "before").write_bytes(model.network.initial_weights(FILES + 1))
     for index in range(FILES):
         sent: bytes | memoryview = model.network.initial_weights(index)
         if is_compressed:
@@ -68,7 +69,9 @@ def valuation(folder: Path, architecture: str, clients: int) -> Job:
     inputs = np.zeros((100, *task_model(architecture).network.input_shape), np.float32)
     (folder / "samples").write_bytes(serialize_samples(inputs, np.arange(len(inputs)) % 2))
     valued = tuple(
-        ValuedClient(str(folder / str(index % FILES)), str(folder / "base"), LookAhead(str(folder / "0"), index / 512))
+        ValuedClient(
+            str(folder / str(index % FILES)), str(folder / "base"), LookAhead(str(folder / "before"), index / 512)
+        )
         for index in range(clients)
     )
     masks = tuple(members.to_bytes((clients + 7) // 8, "little") for members in (1, 2**clients - 2))

@@ -178,6 +178,7 @@ async def test_requests_that_the_disk_never_answers_leave_threads_for_the_signer
 
     async with running(network.homes[:1], **ALONE) as [node]:
         monkeypatch.setattr(node.exchange, "serve_chunk", hang)
+        monkeypatch.setattr(node.blobs, "is_cached", lambda *_: False)  # so that it blocks only a thread
         monkeypatch.setattr(node.exchange, "serve_manifest", hang)
         request = framed(ChunkRequest(node.chain.genesis.tasks[0].specification.initial_model, 0).to_bytes())
         try:

@@ -265,6 +265,7 @@ async def test_a_vote_waits_for_the_rest_while_something_of_it_comes(
             return serve(data)
 
         monkeypatch.setattr(slow.exchange, "serve_chunk", serve_late)
+        monkeypatch.setattr(slow.blobs, "is_cached", lambda *_: False)  # so that it blocks only a thread
         large = slow.blobs.put(bytes(16 * CHUNK_BYTES))
         offered = replace(at.offer(2, large), size_bytes=16 * CHUNK_BYTES)
         await eventually(lambda: node.peers.get(slow.network.peer_id) is not None)

@@ -84,6 +84,7 @@ async def test_a_client_whose_uplink_takes_seconds_for_its_model_is_paid(
             return serve(data)
 
         monkeypatch.setattr(nodes[3].exchange, "serve_chunk", serve_late)
+        monkeypatch.setattr(nodes[3].blobs, "is_cached", lambda *_: False)  # so that it blocks only a thread
         async with going(nodes):
             await until_done(nodes[:1])
         assert is_included(settled_rounds(nodes[0])[0], nodes[3].key.account)

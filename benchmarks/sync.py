@@ -357,7 +357,7 @@ async def _serve(home: Home, delay_ms: int) -> None:
             return await answer(data, threads)
 
         if delay_ms:
-            setattr(node.exchange, "answer_chunk", answer_late)  # noqa: B010 - a method of the real node
+            node.exchange.answer_chunk = answer_late
         click.echo(node.network.addresses[0])
         await trio.to_thread.run_sync(sys.stdin.read, abandon_on_cancel=True)
 

@@ -46,8 +46,8 @@ class Coalitions:
     """The common models of a learning round.
 
     The steps of everybody are added up once. A coalition then takes an addition for each member that took one, or a
-    subtraction for each other client that did, whichever are fewer. Apart from `KEPT_BYTES`, only the model that is
-    asked for is whole in memory.
+    subtraction for each other client that did, whichever are fewer. Sums that exceed `KEPT_BYTES` are instead computed
+    again for each coalition, so that only the requested model is whole in memory.
     """
 
     def __init__(

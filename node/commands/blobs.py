@@ -56,7 +56,7 @@ def _change(home: "Home", identifier: str, as_json: bool, *, is_pin: bool) -> No
     pins = Pins(home.blobs)
     blob = _pinned(pins, identifier) if not is_pin else _known(home, identifier)
     is_changed = pins.add(blob) if is_pin else pins.remove(blob)
-    base = _base_of(home, blob)
+    base = _base_of(home, blob) if pins.all() else None  # this reads the whole file
     if base and is_pin and pins.add(base):
         click.echo(f"also pinned {base.hex()}, the base model that decodes this compressed update", err=True)
     elif base and not is_pin and base in pins.all():

@@ -96,16 +96,16 @@ def combined_model(path: str, other: LookAhead | Memory | None, chosen: TaskMode
         with mapped_models([path], chosen) as (mapped,):
             yield mapped
     else:
-        yield model_bytes(trainable_model(path, other, chosen), chosen)
+        yield model_bytes(lazily_combined(path, other, chosen), chosen)
 
 
-def trainable_model(path: str, other: LookAhead | Memory | None, chosen: TaskModel) -> Tensors:
-    """A model combined with another and clipped to trainable values. Its parts are computed when they are read."""
+def lazily_combined(path: str, other: LookAhead | Memory | None, chosen: TaskModel) -> Tensors:
+    """The tensors of `combined_model`, whose parts are computed when they are read."""
     from bflnode.fl.training import clipped
 
     received = _read_model(path, chosen)
     if other is None:
-        return ComputedModel(chosen.table, lambda part: clipped(part_of(received, part)))
+        return received
     bases = [other.base_path] if isinstance(other, Memory) and other.base_path else []
     (second,), _ = read_models([other.path], chosen, bases)
     combine = looked_ahead if isinstance(other, LookAhead) else between

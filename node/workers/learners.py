@@ -27,10 +27,10 @@ from bflnode.fl.weights import Tensors, parse
 from .job_files import (
     combined_model,
     in_memory,
+    lazily_combined,
     mapped_models,
     read_prior,
     read_samples,
-    trainable_model,
     write_models,
     write_result,
 )
@@ -153,7 +153,7 @@ class BuiltInLearner:
         """The base model with momentum, clipped to values that can be trained."""
         from bflnode.fl.training import clipped
 
-        start = trainable_model(base_path, ahead, self.model)
+        start = lazily_combined(base_path, ahead, self.model)
         return ComputedModel(self.model.table, lambda part: clipped(part_of(start, part)))
 
     @contextmanager

@@ -24,12 +24,12 @@ def run_coalitions(job: CoalitionsJob, report: Report) -> CoalitionsResult:
         raise ValueError(
             f"{len(coalitions)} coalitions of {count} clients: there must be one, and clients for each bit"
         )
-    learner = learner_for(job)
+    learner, most_in_memory = learner_for(job), KEPT_START_BYTES // chosen.size_bytes
     started: dict[tuple[str, LookAhead | None], Tensors] = {}
     for client in job.clients:
         if (start := (client.base_path, client.ahead)) not in started:
-            model, has_room = learner.starting_point(*start), (len(started) + 1) * chosen.size_bytes <= KEPT_START_BYTES
-            started[start] = in_memory(model, chosen) if has_room else model
+            model = learner.starting_point(*start)
+            started[start] = in_memory(model, chosen) if len(started) < most_in_memory else model
     stayed = [(client.base_path, client.ahead.path) for client in job.clients if client.ahead is not None]
     files = sorted({path for pair in stayed for path in pair})
     with learner.validation(Path(job.data_path)) as loss_of:

@@ -117,7 +117,7 @@ def test_a_site_writes_its_update_for_secure_fedavg_in_pieces(tmp_path):
 
 
 def valuation(folder, model):
-    """Of the five clients, each with a starting point of its own."""
+    """A contribution evaluation job for five clients with different starting models."""
     inputs = np.random.default_rng(0).random((4, *model.network.input_shape), np.float32)
     (folder / "samples").write_bytes(serialize_samples(inputs, np.arange(4)))
     valued = tuple(

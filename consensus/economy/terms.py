@@ -241,6 +241,13 @@ def compresses(terms: Terms | None) -> bool:
     return terms is not None and terms.compression is not Compression.NONE
 
 
+def valued_round_count(specification: TaskSpecification, terms: Terms | None) -> int:
+    """How many rounds, from the first, a task's contribution evaluation covers; 0 if it has none."""
+    if terms is None or terms.pay is not Pay.SHAPLEY:
+        return 0
+    return min(specification.rounds, terms.valued_rounds or specification.rounds)
+
+
 def update_bytes(specification: TaskSpecification, terms: Terms | None) -> int:
     """The size of what a client reveals: its model, its compressed update or its vector."""
     if terms is None:
@@ -298,7 +305,7 @@ def contract_faults(specification: TaskSpecification, terms: Terms) -> Iterator[
         if bytes(32) in (specification.validation_set, terms.seal):
             fault = "is missing, or not sealed"
             yield FieldFault("specification.validation_set", fault, "specify one: it is used to evaluate contributions")
-        rounds = min(specification.rounds, terms.valued_rounds or specification.rounds)
+        rounds = valued_round_count(specification, terms)
         size = LOSS_BYTES * rounds * (2 + 2 * specification.clients_max)
         if size > MAX_LOSSES_BYTES:
             fault = f"the losses of {rounds} rounds may take {size} bytes, more than {MAX_LOSSES_BYTES}"

@@ -1,12 +1,12 @@
 """What a task is, and what a new one would cost, as lines for people."""
 
 from collections.abc import Sequence
-from typing import NotRequired
+from typing import Any, NotRequired
 
 import click
 
 from bflnode.node.api import chain_types, learning_types
-from bflnode.node.formatting import plain_tokens, tokens_text
+from bflnode.node.formatting import duration, plain_tokens, tokens_text
 
 from .measures import class_list
 from .output import facts, moment, printable, short, size_text, table
@@ -245,6 +245,7 @@ def _contract_facts(answer: learning_types.Task) -> list[tuple[str, object]]:
     found += [
         ("pay", "by contribution (approximate Shapley value)" if is_valued else BY_CLUSTERS),
         *((f"  {terms[name] / 100:g} %", who) for name, who in PARTS.items() if terms[name]),
+        *([("contribution evaluation", _valuation_deadlines(terms))] if is_valued else []),
         *_prospect_facts(answer),
         ("election", ELECTIONS[terms["election"]]),
         ("class names", class_list(answer.get("class_names") or terms.get("class_names", ())) or "-"),
@@ -252,6 +253,11 @@ def _contract_facts(answer: learning_types.Task) -> list[tuple[str, object]]:
         *(("caution", text) for text in CAUTIONS[: 2 + is_valued] if answer["status"] in learning_types.OPEN),
     ]
     return found
+
+
+def _valuation_deadlines(terms: dict[str, Any]) -> str:
+    computing, checking = duration(terms["value_ms"]), duration(terms["judge_ms"])
+    return f"up to {computing} for each computing centre, and {checking} for validators to check its result"
 
 
 def _prospect_facts(answer: learning_types.Task) -> list[tuple[str, object]]:

@@ -2,7 +2,7 @@
 
 from dataclasses import dataclass, replace
 
-from bflnode.consensus.economy.terms import FETCHED_BYTES_PER_MS, Pay, Terms, sums_of, update_bytes
+from bflnode.consensus.economy.terms import FETCHED_BYTES_PER_MS, Terms, sums_of, update_bytes, valued_round_count
 from bflnode.consensus.genesis import default_deadlines
 from bflnode.consensus.specification import MAX_PHASE_MS, PERMILLE, Deadlines, Rule, TaskSpecification
 from bflnode.node.config.settings import Tasks
@@ -51,18 +51,13 @@ def sized_deadlines(
 
 def with_valuation_time(terms: Terms, specification: TaskSpecification) -> Terms:
     """The terms with enough time to compute and to check all coalition losses, 2n + 2 in each round of n clients."""
-    round_bytes = _valued_rounds(specification, terms) * specification.model_bytes
+    round_bytes = valued_round_count(specification, terms) * specification.model_bytes
     expected_ms, most_ms = (
         MARGIN * (2 * clients + 2) * clients * round_bytes // VALUED_BYTES_PER_MS
         for clients in (specification.clients_start, specification.clients_max)
     )
     needed_ms = min(MAX_PHASE_MS, max(expected_ms, min(most_ms, SPARE_VALUATION_MS)))
     return replace(terms, value_ms=max(terms.value_ms, needed_ms), judge_ms=max(terms.judge_ms, needed_ms))
-
-
-def _valued_rounds(specification: TaskSpecification, terms: Terms | None) -> int:
-    rounds = specification.rounds
-    return min(rounds, terms.valued_rounds or rounds) if terms is not None and terms.pay is Pay.SHAPLEY else 0
 
 
 @dataclass(frozen=True, slots=True)
@@ -84,7 +79,7 @@ def footprint(specification: TaskSpecification, terms: Terms | None, clients: in
     """Predict traffic and disk use for so many clients, with the setting `storage.keep_rounds`."""
     rounds = specification.rounds
     kept = min(rounds, keep_rounds + 1) if keep_rounds else rounds
-    valued = _valued_rounds(specification, terms)
+    valued = valued_round_count(specification, terms)
     # Each stretch of kept rounds also needs its bases: the initial model, or the outputs of the round before.
     outputs, stored = _distinct_outputs(specification, terms, clients), min(rounds, kept + valued)
     models = 1 + stored * outputs + (outputs if stored < rounds else 0)

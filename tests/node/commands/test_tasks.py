@@ -9,7 +9,7 @@ import pytest
 from bflnode.consensus.economy.contracts import PUBLISHING_PRICE
 from bflnode.consensus.types import TOKEN
 from bflnode.node.config.home import Home
-from tests.consensus.economy.contract_harness import REQUESTER, TERMS, accept, network, ordered, publish
+from tests.consensus.economy.contract_harness import REQUESTER, TERMS, VALUED_TERMS, accept, network, ordered, publish
 from tests.consensus.harness import Harness
 from tests.node.command_line import complaint, read, run
 from tests.node.stored_homes import home_of
@@ -97,6 +97,13 @@ def test_show_says_who_has_not_accepted_a_task(tmp_path: Path) -> None:
     (waiting,) = [line for line in shown.splitlines() if line.startswith("not accepted by")]
     assert [harness.account(actor).hex()[:12] in waiting for actor in range(4)] == [False, False, True, True]
     assert "caution" in shown
+
+
+def test_show_has_the_deadlines_of_contribution_evaluation(tmp_path: Path) -> None:
+    harness = network()
+    publish(harness, replace(VALUED_TERMS, value_ms=3 * 3_600_000, judge_ms=600_000))
+    shown = run("task", "show", "order", "--home", requesters_home(tmp_path, harness).root).stdout
+    assert "up to 3.0 h for each computing centre, and 10.0 min for validators" in shown
 
 
 def test_show_has_the_standing_of_participants_for_published_tasks_alone(tmp_path: Path) -> None:

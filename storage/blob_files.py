@@ -2,6 +2,7 @@
 
 import os
 from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TypeAlias
@@ -10,7 +11,7 @@ from bflnode.consensus.blob import CHUNK_BYTES, BlobManifest, manifest_of
 from bflnode.consensus.rejection import Rejection
 from bflnode.consensus.types import BlobId
 
-from .durable import sync_folder
+from .durable import sync_files, sync_folder
 from .errors import disk_errors
 from .failpoints import Operation, after, before
 
@@ -37,6 +38,7 @@ class Download:
     Attributes:
         blob: what is fetched.
         manifest: its checked manifest.
+        is_superseded: the blob was stored by other means meanwhile, so no more chunks are needed.
     """
 
     blob: BlobId
@@ -45,6 +47,7 @@ class Download:
     _target: Path
     _present: set[int] = field(repr=False)
     _on_finished: Callable[[BlobId, BlobManifest], None] = field(default=lambda _blob, _manifest: None, repr=False)
+    is_superseded: bool = field(default=False, init=False)
 
     def missing(self) -> tuple[int, ...]:
         """Indexes of the chunks that are still to be written, ascending."""
@@ -58,7 +61,7 @@ class Download:
             StorageError: the disk is full or at fault.
         """
         self.manifest.verify_chunk(index, data)
-        with disk_errors(self._partial, "writing a chunk"):
+        with self._using_partial("writing a chunk"):
             descriptor = os.open(self._partial, os.O_WRONLY | os.O_CLOEXEC)
             try:
                 before(Operation.CHUNK_WRITE)
@@ -75,11 +78,27 @@ class Download:
             StorageError: the disk is full or at fault.
         """
         assert not self.missing(), f"chunks {self.missing()} of {self.blob.hex()} are missing"
-        with disk_errors(self._partial, "finishing a download"):
+        with self._using_partial("finishing a download"):
             if is_durable:
                 sync_blob(self._partial)
             publish(self._partial, self._target, is_durable=is_durable)
-        self._on_finished(self.blob, self.manifest)
+            self._on_finished(self.blob, self.manifest)
+        if self.is_superseded and is_durable:
+            with disk_errors(self._target, "finishing a download"):
+                sync_files([self._target])
+                sync_folder(self._target.parent.parent)
+
+    @contextmanager
+    def _using_partial(self, doing: str) -> Iterator[None]:
+        """Translate disk errors. A missing partial file is none if the store got the blob by other means."""
+        with disk_errors(self._partial, doing):
+            try:
+                yield
+            except FileNotFoundError:
+                if self._target.stat().st_size != self.manifest.size:
+                    raise
+                self.is_superseded = True
+                self._present.update(range(len(self.manifest.chunks)))
 
 
 @dataclass(frozen=True, slots=True)

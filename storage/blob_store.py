@@ -195,13 +195,10 @@ class BlobStore:
             QuotaError: there is no room for it.
             StorageError: the disk is full or at fault.
         """
-        target = self._file(staged.id)
         with disk_errors(self.root, "storing a blob"):
             sync_blob(staged.path)
             try:
-                with self._storing:
-                    self._require_room(staged.id, staged.manifest.size - (_size(target) or 0))
-                    publish(staged.path, target)
+                self._publish(staged.path, staged.id, staged.manifest.size)
             except OSError as error:
                 if error.errno != EXDEV:
                     raise
@@ -419,13 +416,19 @@ class BlobStore:
                         after(Operation.BLOB_FSYNC)
                 blob = hasher.manifest().id
                 if is_durable or not self.has(blob):  # what is here may not be on the disk yet
-                    with self._storing:
-                        self._require_room(blob, hasher.manifest().size - (_size(self._file(blob)) or 0))
-                        publish(temporary, self._file(blob), is_durable=is_durable)
+                    self._publish(temporary, blob, hasher.manifest().size, is_durable=is_durable)
             finally:
                 temporary.unlink(missing_ok=True)
         self._remember(blob, hasher.manifest())
         return blob
+
+    def _publish(self, source: Path, blob: BlobId, size_bytes: int, *, is_durable: bool = True) -> None:
+        """Rename a complete file into the store. It supersedes an unfinished download, and takes over its room."""
+        target, partial = self._file(blob), self.root / PARTIAL / blob.hex()
+        with self._storing:
+            self._require_room(blob, size_bytes - (_size(target) or 0) - (_size(partial) or 0))
+            publish(source, target, is_durable=is_durable)
+            partial.unlink(missing_ok=True)
 
     def sync(self, blob: BlobId) -> None:
         """Have a blob on the disk that was stored without waiting for it.

@@ -184,6 +184,8 @@ class Exchange:
         self, manifest: BlobManifest, blob: BlobId, peers: list[PeerId], *, is_durable: bool
     ) -> bool:
         """Fetch the chunks that aren't here yet; what comes is kept for the next attempt if it isn't all."""
+        if self._blobs.has(blob):  # this node has computed it meanwhile
+            return True
         download = await trio.to_thread.run_sync(self._blobs.begin_download, blob, manifest)
         outlets = Outlets(
             lambda peer, index: self._request_chunk(peer, blob, index),

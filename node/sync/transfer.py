@@ -180,6 +180,9 @@ class Transfer:
         """
         self._download.write_chunk(index, data)
         self._claims.pop(index, None)
+        if self._download.is_superseded:
+            self._claims.clear()
+            self._unclaimed.clear()
         source.chunks += 1
         self._tell()
         allowed_s = self._outlets.patience_s + source.chunks * self._outlets.slowest_chunk_s

@@ -208,6 +208,29 @@ def test_download_in_any_order_gives_the_blob(store: BlobStore) -> None:
     assert list((store.root / "partial").iterdir()) == []
 
 
+@pytest.mark.parametrize("written", [1, 3])
+@pytest.mark.parametrize("how", ["put", "adopt"])
+def test_a_blob_stored_during_its_download_takes_its_room_once(store, tmp_path, how, written):
+    with_quota(store, len(MODEL), [])
+    download = store.begin_download(MANIFEST.id, MANIFEST)
+    for index in range(written):
+        download.write_chunk(index, chunk(index))
+    (tmp_path / "computed").write_bytes(MODEL)
+    store.put(MODEL) if how == "put" else store.adopt(*stage([tmp_path / "computed"]))
+    assert store.used_size() == len(MODEL)
+    for index in download.missing():
+        download.write_chunk(index, chunk(index))
+    download.finish()
+    assert (store.used_size(), store.get(MANIFEST.id)) == (len(MODEL), MODEL)
+
+
+def test_a_download_whose_file_is_gone_fails(store):
+    download = store.begin_download(MANIFEST.id, MANIFEST)
+    store.delete(MANIFEST.id)
+    with pytest.raises(StorageError, match="writing a chunk"):
+        download.write_chunk(0, chunk(0))
+
+
 def test_download_resumes_after_a_restart(store: BlobStore) -> None:
     store.begin_download(MANIFEST.id, MANIFEST).write_chunk(1, chunk(1))
     resumed = BlobStore(store.root).begin_download(MANIFEST.id, MANIFEST)

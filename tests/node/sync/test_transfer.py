@@ -94,6 +94,18 @@ async def test_no_more_chunks_travel_than_memory_is_meant_for(blobs: BlobStore, 
     assert len(peers.asked) == MAX_SOURCES
 
 
+async def test_a_transfer_ends_when_the_node_has_computed_the_blob(blobs: BlobStore, autojump_clock: object) -> None:
+    async def overtaken(index: int) -> bytes:
+        if index == 1:
+            blobs.put(DATA)
+        return await after(0.1)(index)
+
+    peers = Peers(blobs, one=overtaken)
+    assert await peers.fetch()
+    assert peers.asked["one"] <= CHUNKS_IN_FLIGHT < CHUNKS
+    assert blobs.used_size() == len(DATA)
+
+
 async def test_one_peer_is_enough(blobs: BlobStore, autojump_clock: object) -> None:
     assert await Peers(blobs, one=after(0.1)).fetch()
 

@@ -2,20 +2,24 @@
 
 Run with `python -m benchmarks.compression`. The last round's base model gives the global accuracy, and its model after
 local training the personalised accuracy. The control has no compression, and a server learning rate that is higher by
-0.001: it shows how far any small change moves the result.
+0.001: it shows how far any small change moves the result. With differential privacy, all runs of a seed get the same
+noise, unless you ask for `--fresh-noise`.
 """
 
+import io
 import statistics
-import subprocess
-import sys
 import tempfile
+from contextlib import AbstractContextManager, nullcontext, redirect_stdout
 from csv import DictReader
 from pathlib import Path
 from typing import Any
+from unittest.mock import patch
 
 import click
 import tomli_w
 from scipy.stats import t as student
+
+from bflnode.node.commands.experiment import run
 
 FASHION = {"kind": "fashion-mnist", "samples": 4000, "test_samples": 4000}
 
@@ -23,6 +27,13 @@ CASES: dict[str, dict[str, Any]] = {
     "digits, mlp": {"architecture": "mlp", "clients": 8, "rounds": 20},
     "digits, linear, epsilon 2": {"architecture": "linear", "clients": 4, "rounds": 15, "task": {"epsilon": 2}},
     "Fashion-MNIST, mlp": {"architecture": "mlp", "clients": 20, "rounds": 20, "data": FASHION},
+    "Fashion-MNIST, linear, epsilon 2": {
+        "architecture": "linear",
+        "clients": 4,
+        "rounds": 15,
+        "data": FASHION | {"test_samples": 10_000},
+        "task": {"epsilon": 2},
+    },
     "Fashion-MNIST, cnn": {
         "architecture": "cnn",
         "clients": 8,
@@ -44,6 +55,15 @@ METRICS = {"global": "global", "personalised": "post"}
 """The columns of rounds.csv."""
 
 
+def same_noise() -> AbstractContextManager[object]:
+    """Derive DP-SGD's noise from the seed, the client and the round alone (common random numbers).
+
+    The product also derives it from the weights, so that no two gradients ever get the same noise. A change in one bit
+    then redraws all later noise, which hides the effect of that change.
+    """
+    return patch("bflnode.fl.private_training._secret_of", lambda _model, _data, _config, privacy: privacy.secret)
+
+
 def accuracies(case: dict[str, Any], task: dict[str, Any], seeds: list[int], last: int) -> dict[str, list[float]]:
     """Each metric's mean over the last rounds, by seed."""
     every = case["rounds"] if last == 1 else 1
@@ -51,8 +71,8 @@ def accuracies(case: dict[str, Any], task: dict[str, Any], seeds: list[int], las
     with tempfile.TemporaryDirectory(prefix="bflnode-bench-") as folder:
         file, output = Path(folder, "experiment.toml"), Path(folder, "output")
         file.write_text(tomli_w.dumps(document | {"task": case.get("task", {}) | task}))
-        command = [Path(sys.executable).with_name("bflnode"), "experiment", "run", file, "-o", output]
-        subprocess.run(command, check=True, stdout=subprocess.DEVNULL)
+        with redirect_stdout(io.StringIO()):
+            run([str(file), "-o", str(output)], standalone_mode=False)
         with (output / "rounds.csv").open() as table:
             rows = [row for row in DictReader(table) if int(row["round"]) > case["rounds"] - last]
     return {
@@ -62,10 +82,10 @@ def accuracies(case: dict[str, Any], task: dict[str, Any], seeds: list[int], las
 
 
 def change_text(before: list[float], after: list[float]) -> str:
-    """The mean of the differences by seed, and the half-width of its 95 % confidence interval."""
+    """The mean of the differences by seed, the half-width of its 95 % confidence interval, and their range."""
     changes = [new - old for old, new in zip(before, after, strict=True)]
     margin = student.ppf(0.975, len(changes) - 1) * statistics.stdev(changes) / len(changes) ** 0.5
-    return f"{statistics.mean(changes):+.3f} ± {margin:.3f}"
+    return f"{statistics.mean(changes):+.4f} ± {margin:.4f} ({min(changes):+.4f} to {max(changes):+.4f})"
 
 
 @click.command(help=__doc__)
@@ -73,12 +93,14 @@ def change_text(before: list[float], after: list[float]) -> str:
 @click.option("--seeds", default=3, type=click.IntRange(2), help="Number of seeds, from 1.")
 @click.option("--last", default=1, type=click.IntRange(1), help="Average the accuracy over so many last rounds.")
 @click.option("--control/--no-control", default=True, help="Also run the control.")
-def main(names: tuple[str, ...], seeds: int, last: int, control: bool) -> None:
+@click.option("--fresh-noise", is_flag=True, help="Let each run draw its own privacy noise, as nodes do.")
+def main(names: tuple[str, ...], seeds: int, last: int, control: bool, fresh_noise: bool) -> None:
     click.echo("| case | accuracy | uncompressed | change with int8 | change in the control |")
     for name in names or CASES:
         nudged = {"server_step": 1.001 if "task" in CASES[name] else 1.251}  # the default is 1 with an epsilon
         tasks = ({}, {"compression": "int8"}, nudged)[: 2 + control]
-        plain, *others = (accuracies(CASES[name], task, list(range(1, seeds + 1)), last) for task in tasks)
+        with nullcontext() if fresh_noise else same_noise():
+            plain, *others = (accuracies(CASES[name], task, list(range(1, seeds + 1)), last) for task in tasks)
         for metric in METRICS:
             changes = " | ".join(change_text(plain[metric], other[metric]) for other in others)
             click.echo(f"| {name} | {metric} | {statistics.mean(plain[metric]):.3f} | {changes} |")

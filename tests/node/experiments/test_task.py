@@ -9,6 +9,7 @@ import numpy as np
 import pytest
 import tomli_w
 
+from benchmarks.compression import CASES, METRICS, accuracies, same_noise
 from bflnode.consensus.keys import SecretKey, account_text
 from bflnode.consensus.task import SettledRound
 from bflnode.consensus.types import TOKEN
@@ -124,6 +125,15 @@ def test_compression_changes_the_models_and_the_bytes_sent(make: Make) -> None:
     whole, compressed = (make({"compression": name}) for name in ("none", "int8"))
     assert play(whole).clients[0].base != play(compressed).clients[0].base
     assert column(compressed, "clients", "bytes_up")[0] < 0.3 * column(whole, "clients", "bytes_up")[0]
+
+
+def test_compression_keeps_the_accuracy_of_private_training_with_the_same_noise() -> None:
+    case = CASES["digits, linear, epsilon 2"]
+    with same_noise():
+        whole, compressed = (accuracies(case, {"compression": name}, [1, 2, 3], last=1) for name in ("none", "int8"))
+    for metric in METRICS:
+        assert np.mean(whole[metric]) > 0.8
+        assert np.mean(compressed[metric]) == pytest.approx(np.mean(whole[metric]), abs=0.005)
 
 
 def test_aggregation_settings_change_private_models(make: Make) -> None:

@@ -49,6 +49,13 @@ CASES: dict[str, dict[str, Any]] = {
         "data": FASHION | {"test_samples": 10_000},
         "training": {"epochs": 1},
     },
+    "Fashion-MNIST, resnet18, learning rate 0.0001": {
+        "architecture": "resnet18",
+        "clients": 4,
+        "rounds": 12,
+        "data": FASHION | {"test_samples": 10_000},
+        "training": {"epochs": 1, "learning_rate": 0.0001},
+    },
 }
 
 METRICS = {"global": "global", "personalised": "post"}

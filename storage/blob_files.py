@@ -4,7 +4,9 @@ import os
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
+from errno import ENOENT
 from pathlib import Path
+from threading import Lock
 from typing import TypeAlias
 
 from bflnode.consensus.blob import CHUNK_BYTES, BlobManifest, manifest_of
@@ -31,6 +33,19 @@ class StagedBlob:
     path: Path
 
 
+@dataclass(slots=True, weakref_slot=True)
+class PartialFile:
+    """The state that all downloads into one file share. A later file of the same name does not have their chunks.
+
+    Attributes:
+        renaming: held while the file is created, removed or renamed.
+        is_gone: whether it was removed or renamed.
+    """
+
+    renaming: Lock = field(default_factory=Lock)
+    is_gone: bool = False
+
+
 @dataclass(slots=True)
 class Download:
     """A blob on its way. It keeps no file open: dropping one loses nothing, `begin_download` resumes it.
@@ -47,6 +62,7 @@ class Download:
     _target: Path
     _present: set[int] = field(repr=False)
     _on_finished: Callable[[BlobId, BlobManifest], None] = field(default=lambda _blob, _manifest: None, repr=False)
+    _file: PartialFile = field(default_factory=PartialFile, repr=False)
     is_superseded: bool = field(default=False, init=False)
 
     def missing(self) -> tuple[int, ...]:
@@ -62,6 +78,7 @@ class Download:
         """
         self.manifest.verify_chunk(index, data)
         with self._using_partial("writing a chunk"):
+            self._require_file()
             descriptor = os.open(self._partial, os.O_WRONLY | os.O_CLOEXEC)
             try:
                 before(Operation.CHUNK_WRITE)
@@ -81,16 +98,25 @@ class Download:
         with self._using_partial("finishing a download"):
             if is_durable:
                 sync_blob(self._partial)
-            publish(self._partial, self._target, is_durable=is_durable)
+            with self._file.renaming:
+                self._require_file()
+                try:
+                    publish(self._partial, self._target, is_durable=is_durable)
+                finally:  # syncing the folder may fail after the rename
+                    self._file.is_gone = not self._partial.exists()
             self._on_finished(self.blob, self.manifest)
         if self.is_superseded and is_durable:
             with disk_errors(self._target, "finishing a download"):
                 sync_files([self._target])
                 sync_folder(self._target.parent.parent)
 
+    def _require_file(self) -> None:
+        if self._file.is_gone:
+            raise FileNotFoundError(ENOENT, os.strerror(ENOENT))
+
     @contextmanager
     def _using_partial(self, doing: str) -> Iterator[None]:
-        """Translate disk errors. A missing partial file is none if the store got the blob by other means."""
+        """Translate disk errors. A missing partial file is not an error if the blob was stored meanwhile."""
         with disk_errors(self._partial, doing):
             try:
                 yield

@@ -19,12 +19,13 @@ import os
 import tempfile
 import time
 from collections.abc import Callable, Iterable, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager, nullcontext, suppress
 from dataclasses import dataclass
 from errno import ENOENT, EXDEV
 from functools import lru_cache
 from pathlib import Path
 from threading import Lock
+from weakref import WeakValueDictionary
 
 from bflnode.consensus.blob import CHUNK_BYTES, BlobHasher, BlobManifest, manifest_of
 from bflnode.consensus.rejection import Rejection
@@ -32,7 +33,17 @@ from bflnode.consensus.types import BlobId
 
 from .blob_files import COPY_BYTES as COPY_BYTES  # as released, importable from here
 from .blob_files import Download as Download
-from .blob_files import FileBytes, StagedBlob, Version, good_chunks, publish, read_pieces, sync_blob, version_of
+from .blob_files import (
+    FileBytes,
+    PartialFile,
+    StagedBlob,
+    Version,
+    good_chunks,
+    publish,
+    read_pieces,
+    sync_blob,
+    version_of,
+)
 from .durable import sync_files, sync_folder
 from .errors import CorruptBlobError, MissingError, QuotaError, StorageError, disk_errors
 from .failpoints import Operation, after, before
@@ -148,6 +159,8 @@ class BlobStore:
         self._used_bytes = math.inf
         self._manifests: dict[BlobId, _Hashed] = {}
         self._lock = Lock()
+        self._partials = WeakValueDictionary[BlobId, PartialFile]()
+        self._renaming = Lock()
         with disk_errors(root, "opening the blob store"):
             for name in (PARTIAL, TEMPORARY, CORRUPT):
                 (root / name).mkdir(parents=True, exist_ok=True)
@@ -198,13 +211,12 @@ class BlobStore:
         with disk_errors(self.root, "storing a blob"):
             sync_blob(staged.path)
             try:
-                self._publish(staged.path, staged.id, staged.manifest.size)
+                self._publish(staged.path, staged.manifest)
             except OSError as error:
                 if error.errno != EXDEV:
                     raise
                 return self.put_file(staged.path, move=True)
             staged.path.unlink(missing_ok=True)  # renaming a hard link onto its own file leaves it
-        self._remember(staged.id, staged.manifest)
         return staged.id
 
     def has(self, blob: BlobId) -> bool:
@@ -322,14 +334,21 @@ class BlobStore:
         manifest.verify_id(blob)
         partial = self.root / PARTIAL / blob.hex()
         with self._storing, disk_errors(partial, "starting a download"):
+            if self._known(blob) is not None:
+                everything = set(range(len(manifest.chunks)))
+                return Download(blob, manifest, partial, self._file(blob), everything, _file=PartialFile(is_gone=True))
             self._require_room(blob, manifest.size - (_size(partial) or 0))
-            descriptor = os.open(partial, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o644)
+            with self._renaming:
+                file = self._partials.get(blob)
+                if file is None or file.is_gone:
+                    file = self._partials[blob] = PartialFile(self._renaming)
+                descriptor = os.open(partial, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o644)
             try:
                 present = good_chunks(descriptor, manifest)
                 os.ftruncate(descriptor, manifest.size)
             finally:
                 os.close(descriptor)
-        return Download(blob, manifest, partial, self._file(blob), present, self._remember)
+        return Download(blob, manifest, partial, self._file(blob), present, self._remember, file)
 
     def list(self) -> tuple[BlobId, ...]:
         """Ids of all blobs that are here, ascending."""
@@ -366,7 +385,8 @@ class BlobStore:
         with self._lock:
             self._manifests.pop(blob, None)
         with disk_errors(path, "deleting a blob"):
-            (self.root / PARTIAL / blob.hex()).unlink(missing_ok=True)
+            with self._ending_downloads(blob) as partial:
+                partial.unlink(missing_ok=True)
             was_here = path.is_file()
             path.unlink(missing_ok=True)
         self.shortage = None
@@ -416,19 +436,29 @@ class BlobStore:
                         after(Operation.BLOB_FSYNC)
                 blob = hasher.manifest().id
                 if is_durable or not self.has(blob):  # what is here may not be on the disk yet
-                    self._publish(temporary, blob, hasher.manifest().size, is_durable=is_durable)
+                    self._publish(temporary, hasher.manifest(), is_durable=is_durable)
             finally:
                 temporary.unlink(missing_ok=True)
-        self._remember(blob, hasher.manifest())
         return blob
 
-    def _publish(self, source: Path, blob: BlobId, size_bytes: int, *, is_durable: bool = True) -> None:
-        """Rename a complete file into the store. It supersedes an unfinished download, and takes over its room."""
-        target, partial = self._file(blob), self.root / PARTIAL / blob.hex()
+    def _publish(self, source: Path, manifest: BlobManifest, *, is_durable: bool = True) -> None:
+        """Rename a complete file into the store. It supersedes an unfinished download, and reuses its quota."""
+        blob = manifest.id
         with self._storing:
-            self._require_room(blob, size_bytes - (_size(target) or 0) - (_size(partial) or 0))
-            publish(source, target, is_durable=is_durable)
-            partial.unlink(missing_ok=True)
+            reserved = sum(_size(path) or 0 for path in (self._file(blob), self.root / PARTIAL / blob.hex()))
+            self._require_room(blob, manifest.size - reserved)
+            publish(source, self._file(blob), is_durable=is_durable)
+            self._remember(blob, manifest)
+            with self._ending_downloads(blob) as partial:
+                partial.unlink(missing_ok=True)
+
+    @contextmanager
+    def _ending_downloads(self, blob: BlobId) -> Iterator[Path]:
+        """The path of a blob's partial file, for removing or replacing it; no download can finish with it any more."""
+        with self._renaming:
+            if (file := self._partials.get(blob)) is not None:
+                file.is_gone = True
+            yield self.root / PARTIAL / blob.hex()
 
     def sync(self, blob: BlobId) -> None:
         """Have a blob on the disk that was stored without waiting for it.
@@ -461,7 +491,8 @@ class BlobStore:
         with self._reading(blob):  # another thread may have moved it
             is_cut_off = _first_hole(path) < (known.manifest.size if known else path.stat().st_size)
             aside = self.root / (PARTIAL if is_cut_off else CORRUPT) / blob.hex()
-            path.replace(aside)
+            with self._ending_downloads(blob) if is_cut_off else nullcontext():
+                path.replace(aside)
         remedy = "It counts as missing; fetch it again"
         if is_cut_off:
             return MissingError(path, "this blob is incomplete on disk, probably after a power cut", remedy)

@@ -184,8 +184,6 @@ class Exchange:
         self, manifest: BlobManifest, blob: BlobId, peers: list[PeerId], *, is_durable: bool
     ) -> bool:
         """Fetch the chunks that aren't here yet; what comes is kept for the next attempt if it isn't all."""
-        if self._blobs.has(blob):  # this node has computed it meanwhile
-            return True
         download = await trio.to_thread.run_sync(self._blobs.begin_download, blob, manifest)
         outlets = Outlets(
             lambda peer, index: self._request_chunk(peer, blob, index),
@@ -194,7 +192,7 @@ class Exchange:
             slowest_chunk_s=SLOWEST_CHUNK_S,
         )
         if not await Transfer(download, peers, outlets).run():
-            return False
+            return self._blobs.has(blob)  # this node may have computed it meanwhile
         await trio.to_thread.run_sync(partial(download.finish, is_durable=is_durable))
         return True
 

@@ -224,6 +224,41 @@ def test_a_blob_stored_during_its_download_takes_its_room_once(store, tmp_path, 
     assert (store.used_size(), store.get(MANIFEST.id)) == (len(MODEL), MODEL)
 
 
+def test_a_download_of_a_blob_that_was_just_stored_needs_no_chunks_and_no_room(store):
+    with_quota(store, len(MODEL), [])
+    store.put(MODEL)
+    download = store.begin_download(MANIFEST.id, MANIFEST)
+    assert download.missing() == ()
+    download.finish()
+    assert (store.used_size(), store.get(MANIFEST.id)) == (len(MODEL), MODEL)
+
+
+@pytest.mark.parametrize("is_stored", [True, False])
+def test_a_download_never_finishes_with_the_file_of_a_later_one(store, is_stored):
+    first = store.begin_download(MANIFEST.id, MANIFEST)
+    for index in first.missing():
+        first.write_chunk(index, chunk(index))
+    store.delete(MANIFEST.id)
+    if is_stored:
+        BlobStore(store.root).put(MODEL)
+    assert store.begin_download(MANIFEST.id, MANIFEST).missing() == (0, 1, 2)
+    if is_stored:
+        first.finish()
+        assert store.get(MANIFEST.id) == MODEL
+    else:
+        with pytest.raises(StorageError, match="finishing a download"):
+            first.finish()
+        assert not store.has(MANIFEST.id)
+
+
+def test_storing_without_waiting_does_not_mark_a_corrupt_file_as_checked(store):
+    flip_byte(file_of(store, store.put(MODEL)), 5)
+    reopened = BlobStore(store.root)
+    reopened.put(MODEL, is_durable=False)
+    with pytest.raises(CorruptBlobError):
+        reopened.path(MANIFEST.id)
+
+
 def test_a_download_whose_file_is_gone_fails(store):
     download = store.begin_download(MANIFEST.id, MANIFEST)
     store.delete(MANIFEST.id)

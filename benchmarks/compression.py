@@ -2,8 +2,8 @@
 
 Run with `python -m benchmarks.compression`. The last round's base model gives the global accuracy, and its model after
 local training the personalised accuracy. The control has no compression, and a server learning rate that is higher by
-0.001: it shows how far any small change moves the result. With differential privacy, all runs of a seed get the same
-noise, unless you ask for `--fresh-noise`.
+0.001: it shows how far an unrelated small change moves the result. With differential privacy, all runs of a seed get
+the same noise, unless you ask for `--fresh-noise`.
 """
 
 import io
@@ -102,7 +102,7 @@ def change_text(before: list[float], after: list[float]) -> str:
 @click.option("--control/--no-control", default=True, help="Also run the control.")
 @click.option("--fresh-noise", is_flag=True, help="Let each run draw its own privacy noise, as nodes do.")
 def main(names: tuple[str, ...], seeds: int, last: int, control: bool, fresh_noise: bool) -> None:
-    click.echo("| case | accuracy | uncompressed | change with int8 | change in the control |")
+    click.echo("| case | accuracy | uncompressed | change with int8 |" + control * " change in the control |")
     for name in names or CASES:
         nudged = {"server_step": 1.001 if "task" in CASES[name] else 1.251}  # the default is 1 with an epsilon
         tasks = ({}, {"compression": "int8"}, nudged)[: 2 + control]

@@ -8,8 +8,9 @@ from typing import Any
 import numpy as np
 import pytest
 import tomli_w
+from safetensors.numpy import load_file
 
-from benchmarks.compression import CASES, METRICS, accuracies, same_noise
+from benchmarks.compression import same_noise
 from bflnode.consensus.keys import SecretKey, account_text
 from bflnode.consensus.task import SettledRound
 from bflnode.consensus.types import TOKEN
@@ -127,13 +128,17 @@ def test_compression_changes_the_models_and_the_bytes_sent(make: Make) -> None:
     assert column(compressed, "clients", "bytes_up")[0] < 0.3 * column(whole, "clients", "bytes_up")[0]
 
 
-def test_compression_keeps_the_accuracy_of_private_training_with_the_same_noise() -> None:
-    case = CASES["digits, linear, epsilon 2"]
+def test_with_the_same_noise_compression_changes_a_private_model_far_less_than_the_noise_does(make: Make) -> None:
+    def weights(task: dict[str, Any]) -> np.ndarray:
+        folder = make({"epsilon": 2, "clusters": 1} | task, rounds=4)
+        output = play(folder, until=4).aggregation.outputs[0]
+        model = folder.run(*folder.plans).model_path(output.hex())
+        return np.concatenate([tensor.ravel() for tensor in load_file(model).values()])
+
     with same_noise():
-        whole, compressed = (accuracies(case, {"compression": name}, [1, 2, 3], last=1) for name in ("none", "int8"))
-    for metric in METRICS:
-        assert np.mean(whole[metric]) > 0.8
-        assert np.mean(compressed[metric]) == pytest.approx(np.mean(whole[metric]), abs=0.005)
+        whole, compressed = weights({}), weights({"compression": "int8"})
+    other_noise = weights({})
+    assert 0 < np.linalg.norm(compressed - whole) < 0.01 * np.linalg.norm(other_noise - whole)
 
 
 def test_aggregation_settings_change_private_models(make: Make) -> None:

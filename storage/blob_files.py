@@ -35,14 +35,14 @@ class StagedBlob:
 
 @dataclass(slots=True, weakref_slot=True)
 class PartialFile:
-    """The state that all downloads into one file share. A later file of the same name does not have their chunks.
+    """State shared by all downloads that write to one partial file; a later file of the same name gets its own.
 
     Attributes:
-        renaming: held while the file is created, removed or renamed.
-        is_gone: whether it was removed or renamed.
+        lock: held while the partial file is created, removed or renamed.
+        is_gone: set after the partial file has been removed or renamed.
     """
 
-    renaming: Lock = field(default_factory=Lock)
+    lock: Lock = field(default_factory=Lock)
     is_gone: bool = False
 
 
@@ -91,6 +91,8 @@ class Download:
     def finish(self, *, is_durable: bool = True) -> None:
         """Move the blob, of which nothing may be missing, into the store; `is_durable` is as in `BlobStore.put`.
 
+        A superseded download leaves the stored blob as it is.
+
         Raises:
             StorageError: the disk is full or at fault.
         """
@@ -98,7 +100,7 @@ class Download:
         with self._using_partial("finishing a download"):
             if is_durable:
                 sync_blob(self._partial)
-            with self._file.renaming:
+            with self._file.lock:
                 self._require_file()
                 try:
                     publish(self._partial, self._target, is_durable=is_durable)

@@ -149,6 +149,7 @@ class BlobStore:
             StorageError: the folder can't be made or read.
         """
         self.root = root
+        self._is_shared = is_shared
         self.pins = Pins(root)
         self.quota: Quota | None = None
         self.shortage: str | None = None
@@ -159,8 +160,8 @@ class BlobStore:
         self._used_bytes = math.inf
         self._manifests: dict[BlobId, _Hashed] = {}
         self._lock = Lock()
+        # Within this process only. Lock order: `_storing`, a partial file's lock, `_lock`.
         self._partials = WeakValueDictionary[BlobId, PartialFile]()
-        self._renaming = Lock()
         with disk_errors(root, "opening the blob store"):
             for name in (PARTIAL, TEMPORARY, CORRUPT):
                 (root / name).mkdir(parents=True, exist_ok=True)
@@ -326,6 +327,8 @@ class BlobStore:
     def begin_download(self, blob: BlobId, manifest: BlobManifest) -> Download:
         """Start or resume fetching a blob; chunks that an earlier attempt left in `partial/` are kept if they are good.
 
+        No chunk is missing if the blob is stored and has been checked.
+
         Raises:
             Rejection: WRONG_HASH, this isn't the manifest of that blob.
             QuotaError: there is no room for it.
@@ -338,10 +341,7 @@ class BlobStore:
                 everything = set(range(len(manifest.chunks)))
                 return Download(blob, manifest, partial, self._file(blob), everything, _file=PartialFile(is_gone=True))
             self._require_room(blob, manifest.size - (_size(partial) or 0))
-            with self._renaming:
-                file = self._partials.get(blob)
-                if file is None or file.is_gone:
-                    file = self._partials[blob] = PartialFile(self._renaming)
+            with self._locked_partial(blob) as file:
                 descriptor = os.open(partial, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o644)
             try:
                 present = good_chunks(descriptor, manifest)
@@ -385,7 +385,7 @@ class BlobStore:
         with self._lock:
             self._manifests.pop(blob, None)
         with disk_errors(path, "deleting a blob"):
-            with self._ending_downloads(blob) as partial:
+            with self._invalidating_downloads(blob) as partial:
                 partial.unlink(missing_ok=True)
             was_here = path.is_file()
             path.unlink(missing_ok=True)
@@ -442,23 +442,36 @@ class BlobStore:
         return blob
 
     def _publish(self, source: Path, manifest: BlobManifest, *, is_durable: bool = True) -> None:
-        """Rename a complete file into the store. It supersedes an unfinished download, and reuses its quota."""
+        """Rename a complete file into the store, in place of this process's unfinished download of the blob."""
         blob = manifest.id
         with self._storing:
-            reserved = sum(_size(path) or 0 for path in (self._file(blob), self.root / PARTIAL / blob.hex()))
-            self._require_room(blob, manifest.size - reserved)
+            reserved = 0 if self._is_shared else _size(self.root / PARTIAL / blob.hex()) or 0
+            self._require_room(blob, manifest.size - reserved - (_size(self._file(blob)) or 0))
             publish(source, self._file(blob), is_durable=is_durable)
             self._remember(blob, manifest)
-            with self._ending_downloads(blob) as partial:
-                partial.unlink(missing_ok=True)
+            if reserved:
+                with self._invalidating_downloads(blob) as partial:
+                    partial.unlink(missing_ok=True)
 
     @contextmanager
-    def _ending_downloads(self, blob: BlobId) -> Iterator[Path]:
-        """The path of a blob's partial file, for removing or replacing it; no download can finish with it any more."""
-        with self._renaming:
-            if (file := self._partials.get(blob)) is not None:
-                file.is_gone = True
+    def _locked_partial(self, blob: BlobId) -> Iterator[PartialFile]:
+        """The state of a blob's current partial file, with its lock held."""
+        while True:
+            with self._lock:
+                file = self._partials.get(blob)
+                if file is None or file.is_gone:
+                    file = self._partials[blob] = PartialFile()
+            with file.lock:
+                if not file.is_gone:
+                    yield file
+                    return
+
+    @contextmanager
+    def _invalidating_downloads(self, blob: BlobId) -> Iterator[Path]:
+        """The path of a blob's partial file, to remove or replace it; running downloads can then no longer use it."""
+        with self._locked_partial(blob) as file:
             yield self.root / PARTIAL / blob.hex()
+            file.is_gone = True
 
     def sync(self, blob: BlobId) -> None:
         """Have a blob on the disk that was stored without waiting for it.
@@ -491,7 +504,7 @@ class BlobStore:
         with self._reading(blob):  # another thread may have moved it
             is_cut_off = _first_hole(path) < (known.manifest.size if known else path.stat().st_size)
             aside = self.root / (PARTIAL if is_cut_off else CORRUPT) / blob.hex()
-            with self._ending_downloads(blob) if is_cut_off else nullcontext():
+            with self._invalidating_downloads(blob) if is_cut_off else nullcontext():
                 path.replace(aside)
         remedy = "It counts as missing; fetch it again"
         if is_cut_off:

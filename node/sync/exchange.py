@@ -147,7 +147,7 @@ class Exchange:
             else:
                 # One that has the manifest has the blob: it comes first, and others help as far as they can.
                 return await self._fetch_chunks(manifest, blob, [peer, *peers], is_durable=is_durable)
-        return False
+        return self._blobs.has(blob)
 
     async def _fetch_whole(self, peer: PeerId, blob: BlobId, *, is_durable: bool) -> bool:
         """Fetch a blob that should be one chunk: its id can be checked without a manifest, in half the requests.

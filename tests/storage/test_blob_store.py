@@ -210,7 +210,7 @@ def test_download_in_any_order_gives_the_blob(store: BlobStore) -> None:
 
 @pytest.mark.parametrize("written", [1, 3])
 @pytest.mark.parametrize("how", ["put", "adopt"])
-def test_a_blob_stored_during_its_download_takes_its_room_once(store, tmp_path, how, written):
+def test_a_blob_stored_during_its_download_counts_once_against_the_quota(store, tmp_path, how, written):
     with_quota(store, len(MODEL), [])
     download = store.begin_download(MANIFEST.id, MANIFEST)
     for index in range(written):
@@ -249,6 +249,17 @@ def test_a_download_never_finishes_with_the_file_of_a_later_one(store, is_stored
         with pytest.raises(StorageError, match="finishing a download"):
             first.finish()
         assert not store.has(MANIFEST.id)
+
+
+def test_a_command_that_stores_a_blob_leaves_the_nodes_download_of_it_intact(store):
+    first = store.begin_download(MANIFEST.id, MANIFEST)
+    first.write_chunk(0, chunk(0))
+    BlobStore(store.root, is_shared=True).put(MODEL)
+    assert store.begin_download(MANIFEST.id, MANIFEST).missing() == (1, 2)
+    for index in first.missing():
+        first.write_chunk(index, chunk(index))
+    first.finish()
+    assert store.get(MANIFEST.id) == MODEL
 
 
 def test_storing_without_waiting_does_not_mark_a_corrupt_file_as_checked(store):

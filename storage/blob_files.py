@@ -109,8 +109,7 @@ class Download:
             self._on_finished(self.blob, self.manifest)
         if self.is_superseded and is_durable:
             with disk_errors(self._target, "finishing a download"):
-                sync_files([self._target])
-                sync_folder(self._target.parent.parent)
+                sync_published(self._target)
 
     def _require_file(self) -> None:
         if self._file.is_gone:
@@ -159,6 +158,12 @@ def stage(paths: Iterable[Path]) -> tuple[StagedBlob, ...]:
             manifests[version] = manifest_of(read_pieces(path))
         staged.append(StagedBlob(manifests[version].id, manifests[version], path))
     return tuple(staged)
+
+
+def sync_published(target: Path) -> None:
+    """Make a stored blob durable that `publish` may have renamed without waiting for the disk."""
+    sync_files([target])
+    sync_folder(target.parent.parent)
 
 
 def version_of(path: Path) -> Version:

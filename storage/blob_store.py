@@ -42,9 +42,10 @@ from .blob_files import (
     publish,
     read_pieces,
     sync_blob,
+    sync_published,
     version_of,
 )
-from .durable import sync_files, sync_folder
+from .durable import sync_folder
 from .errors import CorruptBlobError, MissingError, QuotaError, StorageError, disk_errors
 from .failpoints import Operation, after, before
 
@@ -434,9 +435,10 @@ class BlobStore:
                         before(Operation.BLOB_FSYNC)
                         os.fsync(file.fileno())
                         after(Operation.BLOB_FSYNC)
-                blob = hasher.manifest().id
+                manifest = hasher.manifest()
+                blob = manifest.id
                 if is_durable or not self.has(blob):  # what is here may not be on the disk yet
-                    self._publish(temporary, hasher.manifest(), is_durable=is_durable)
+                    self._publish(temporary, manifest, is_durable=is_durable)
             finally:
                 temporary.unlink(missing_ok=True)
         return blob
@@ -468,7 +470,7 @@ class BlobStore:
 
     @contextmanager
     def _invalidating_downloads(self, blob: BlobId) -> Iterator[Path]:
-        """The path of a blob's partial file, to remove or replace it; running downloads can then no longer use it."""
+        """The path of a blob's partial file, for a caller that removes or replaces it. Invalidates its downloads."""
         with self._locked_partial(blob) as file:
             yield self.root / PARTIAL / blob.hex()
             file.is_gone = True
@@ -481,8 +483,7 @@ class BlobStore:
             StorageError: the disk is at fault.
         """
         with self._reading(blob):
-            sync_files([self._file(blob)])
-            sync_folder(self.root)
+            sync_published(self._file(blob))
 
     def _check(self, blob: BlobId, pieces: Iterable[bytes]) -> BlobManifest:
         """Hash what was read of a blob; other bytes than its id says are moved aside."""

@@ -128,7 +128,9 @@ class Exchange:
             Rejection: TOO_LARGE.
             StorageError: the disk is at fault.
         """
-        return self._blobs.has(blob) or await self._try_peers(blob, max_bytes, None)
+        if not self._blobs.has(blob):
+            await self._try_peers(blob, max_bytes, None)
+        return self._blobs.has(blob)  # this node may also have computed it meanwhile
 
     async def _try_peers(self, blob: BlobId, max_bytes: int, first: PeerId | None, *, is_durable: bool = True) -> bool:
         peers = sorted(self._peers(), key=lambda peer: peer != first)
@@ -147,7 +149,7 @@ class Exchange:
             else:
                 # One that has the manifest has the blob: it comes first, and others help as far as they can.
                 return await self._fetch_chunks(manifest, blob, [peer, *peers], is_durable=is_durable)
-        return self._blobs.has(blob)
+        return False
 
     async def _fetch_whole(self, peer: PeerId, blob: BlobId, *, is_durable: bool) -> bool:
         """Fetch a blob that should be one chunk: its id can be checked without a manifest, in half the requests.
@@ -192,7 +194,7 @@ class Exchange:
             slowest_chunk_s=SLOWEST_CHUNK_S,
         )
         if not await Transfer(download, peers, outlets).run():
-            return self._blobs.has(blob)  # this node may have computed it meanwhile
+            return False
         await trio.to_thread.run_sync(partial(download.finish, is_durable=is_durable))
         return True
 

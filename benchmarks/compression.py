@@ -22,18 +22,16 @@ from scipy.stats import t as student
 from bflnode.node.commands.experiment import run
 
 FASHION = {"kind": "fashion-mnist", "samples": 4000, "test_samples": 4000}
+FASHION_ALL_TESTS = FASHION | {"test_samples": 10_000}
+PRIVATE = {"architecture": "linear", "clients": 4, "rounds": 15, "task": {"epsilon": 2}}
+RESNET = {"architecture": "resnet18", "clients": 4, "rounds": 16, "training": {"epochs": 1}}
+FASHION_RESNET = RESNET | {"rounds": 12, "data": FASHION_ALL_TESTS}
 
 CASES: dict[str, dict[str, Any]] = {
     "digits, mlp": {"architecture": "mlp", "clients": 8, "rounds": 20},
-    "digits, linear, epsilon 2": {"architecture": "linear", "clients": 4, "rounds": 15, "task": {"epsilon": 2}},
+    "digits, linear, epsilon 2": PRIVATE,
     "Fashion-MNIST, mlp": {"architecture": "mlp", "clients": 20, "rounds": 20, "data": FASHION},
-    "Fashion-MNIST, linear, epsilon 2": {
-        "architecture": "linear",
-        "clients": 4,
-        "rounds": 15,
-        "data": FASHION | {"test_samples": 10_000},
-        "task": {"epsilon": 2},
-    },
+    "Fashion-MNIST, linear, epsilon 2": PRIVATE | {"data": FASHION_ALL_TESTS},
     "Fashion-MNIST, cnn": {
         "architecture": "cnn",
         "clients": 8,
@@ -41,19 +39,10 @@ CASES: dict[str, dict[str, Any]] = {
         "data": FASHION,
         "training": {"epochs": 2},
     },
-    "digits, resnet18": {"architecture": "resnet18", "clients": 4, "rounds": 16, "training": {"epochs": 1}},
-    "Fashion-MNIST, resnet18": {
-        "architecture": "resnet18",
-        "clients": 4,
-        "rounds": 12,
-        "data": FASHION | {"test_samples": 10_000},
-        "training": {"epochs": 1},
-    },
+    "digits, resnet18": RESNET,
+    "Fashion-MNIST, resnet18": FASHION_RESNET,
     "Fashion-MNIST, resnet18, learning rate 0.0001": {
-        "architecture": "resnet18",
-        "clients": 4,
-        "rounds": 12,
-        "data": FASHION | {"test_samples": 10_000},
+        **FASHION_RESNET,
         "training": {"epochs": 1, "learning_rate": 0.0001},
     },
 }

@@ -24,6 +24,7 @@ from tests.node.command_line import read, run
 
 from .comparison import changes
 from .formats import Description
+from .released import FORMAT_3, FORMAT_4, RELEASES
 
 NETWORK = ("--validators", 2, "--rounds", 2, "--epochs", 2)
 
@@ -114,6 +115,29 @@ ROUTES_OF_FORMAT_3 = (
     *("/model", "/model?cluster=0&number=1&task=0", "/model?task=99"),
 )
 
+METHODS_OF_FORMAT_4: tuple[tuple[str, dict[str, Any]], ...] = (
+    ("privacy_context", {}),
+    ("decisions", {}),
+    ("check_decision", {"decision": "00"}),
+    ("manifest", {"task": "0"}),
+    ("analysis", {"task": "0"}),
+    ("proof", {"kind": "tx", "reference": "TRANSACTION"}),
+)
+"""This network has no decision, manifest or analysis; the "studies" archive has the responses for those."""
+
+VERBS_OF_FORMAT_4 = (
+    *("decision list", "task pending", "data policy shard", "data report", "model use", "model eval", "recipe list"),
+    "proof tx TRANSACTION --output FOLDER/transaction",
+)
+
+ROUTES_OF_FORMAT_4 = ("/rounds/", "/tasks/0/")
+
+ADDED: dict[str, tuple[tuple[tuple[str, dict[str, Any]], ...], tuple[str, ...], tuple[str, ...]]] = {
+    FORMAT_3: (METHODS_OF_FORMAT_3, VERBS_OF_FORMAT_3, ROUTES_OF_FORMAT_3),
+    FORMAT_4: (METHODS_OF_FORMAT_4, VERBS_OF_FORMAT_4, ROUTES_OF_FORMAT_4),
+}
+"""The RPC methods, commands and routes that each release added."""
+
 ANY = "*"
 """Stands for a key that names something of this network, such as a task or a protocol."""
 
@@ -121,8 +145,13 @@ Seen = dict[str, Counter[str]]
 """How often a value of each type was at a path."""
 
 
-def describe_answers(folder: Path, *, is_format_1: bool = False) -> Description:
-    """The answers of a network that is made in an empty folder, and the exit codes that were met on the way."""
+def describe_answers(folder: Path, release: str = RELEASES[-1]) -> Description:
+    """The answers of a network that is made in an empty folder, and the exit codes that were met on the way.
+
+    Only the requests that `release` knows are made.
+    """
+    added = [ADDED[commit] for commit in RELEASES[1 : RELEASES.index(release) + 1]]
+    methods, verbs, routes = (tuple(item for one in added for item in one[part]) for part in range(3))
     answers: dict[str, Seen] = defaultdict(lambda: defaultdict(Counter))
     net, home = folder / "net", folder / "net" / "node0"
     made = run("testnet", "init", *NETWORK, "--output", net)
@@ -138,10 +167,10 @@ def describe_answers(folder: Path, *, is_format_1: bool = False) -> Description:
                 "ACCOUNT": client.call("queue")["validators"][0]["account"],
                 "FOLDER": str(folder),
             }
-            for method, params in AFTERWARDS if is_format_1 else (*AFTERWARDS, *METHODS_OF_FORMAT_3):
+            for method, params in (*AFTERWARDS, *methods):
                 _ask(client, method, _filled(params, places), answers)
-        _look(url, () if is_format_1 else ROUTES_OF_FORMAT_3, places, answers)
-        _take_verbs(VERBS if is_format_1 else (*VERBS, *VERBS_OF_FORMAT_3), home, places, answers)
+        _look(url, routes, places, answers)
+        _take_verbs((*VERBS, *verbs), home, places, answers)
         _note(answers["bflnode testnet status"], "", read("testnet", "status", net))
         codes = _exit_codes(net, home, folder)
     finally:

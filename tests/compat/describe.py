@@ -13,7 +13,7 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any
 
-from .released import FORMAT_1, RELEASES, REPOSITORY, Released
+from .released import RELEASES, REPOSITORY, Released
 
 
 def main() -> None:
@@ -39,7 +39,7 @@ def _write(commit: str) -> None:
     from .surface import describe_surface
 
     with TemporaryDirectory(prefix="d") as folder:
-        surface = describe_surface() | describe_answers(Path(folder), is_format_1=commit == FORMAT_1)
+        surface = describe_surface() | describe_answers(Path(folder), commit)
     for earlier in RELEASES[: RELEASES.index(commit) + 1]:
         if description_file(earlier, "surface").exists():
             _add_types(surface["answers"], stored(earlier, "surface")["answers"])

@@ -35,6 +35,9 @@ KINDS = "consensus.transaction.Kind"
 
 LATEST_EDITION = "consensus.edition.LATEST_EDITION"
 
+NEEDS_FLOWER = "fl.recipes.runner.flower"
+"""Prefix of the modules that import Flower. They run in a recipe's interpreter, and cannot be imported here."""
+
 PROSE = re.compile(r"[A-Za-z]{2,}[,:;.]? [a-z]+[,:;.]? [a-z]{2,}")
 """Three words in a row: a text for people, whose wording is not frozen."""
 
@@ -125,7 +128,8 @@ def loaded_modules(places: Iterable[str]) -> Iterator[types.ModuleType]:
         parent = importlib.import_module(f"bflnode.{place}")
         yield parent
         for found in pkgutil.walk_packages(getattr(parent, "__path__", ()), f"{parent.__name__}."):
-            yield importlib.import_module(found.name)
+            if not found.name.startswith(f"bflnode.{NEEDS_FLOWER}"):
+                yield importlib.import_module(found.name)
 
 
 def named(classes: Iterable[type], known: Iterable[str]) -> dict[str, Any]:

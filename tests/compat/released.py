@@ -17,7 +17,10 @@ FORMAT_1 = "7672124"
 FORMAT_3 = "3fb9324"
 """Version 0.2.0, whose new chains have edition 3."""
 
-RELEASES = (FORMAT_1, FORMAT_3)
+FORMAT_4 = "84671556"
+"""Version 0.3.0, whose new chains have edition 4."""
+
+RELEASES = (FORMAT_1, FORMAT_3, FORMAT_4)
 """Oldest first. Each has its formats and its surface in `releases/`."""
 
 PACKAGES = ("node", "consensus", "fl", "storage")

@@ -23,11 +23,19 @@ from bflnode.node.configuration import Configuration
 from bflnode.node.experiments.file import Experiment
 
 from .comparison import changes
-from .formats import Description, constant_text, loaded_modules, member_at, sources
+from .formats import NEEDS_FLOWER, Description, constant_text, loaded_modules, member_at, sources
 
 PACKAGES = ("consensus", "fl", "node", "storage")
 
 SECTIONS = ("commands", "settings", "environment", "python")
+
+SETTINGS_FILES = (
+    "node.tasks.task_file.Order",
+    "node.founding.network_file.NetworkFile",
+    "node.privacy.policy.Policy",
+    "node.data.recipes.Approval",
+)
+"""Models of the task file, network.toml, dataset policies and recipe approvals, described from 0.3.0 on."""
 
 MISSING = object()
 
@@ -38,9 +46,10 @@ PLAIN = (int, float, bool, str, bytes, Path)
 def describe_surface(released: Iterable[str] | None = None) -> Description:
     """The surface of the `bflnode` that is imported; of its public names only those in `released`, if that is given."""
     variables = {name for source in sources() for name in re.findall(r'"(BFLNODE_[A-Z_]*[A-Z])"', source)}
+    models = (Configuration, Experiment, *filter(None, map(member_at, SETTINGS_FILES)))
     return {
         "commands": dict(_commands(bflnode, "bflnode")),
-        "settings": {model.__name__: _settings(model.model_json_schema()) for model in (Configuration, Experiment)},
+        "settings": {model.__name__: _settings(model.model_json_schema()) for model in models},
         "environment": dict.fromkeys(sorted(variables), True),
         "python": {path: _described(path, member, released is not None) for path, member in _public(released)},
     }
@@ -105,9 +114,20 @@ def _model(facts: Mapping[str, Any]) -> str:
 
 
 def _public(released: Iterable[str] | None) -> Iterator[tuple[str, Any]]:
-    for path in _declared_paths() if released is None else released:
-        if (member := member_at(path, MISSING)) is not MISSING:
+    unimportable = set(_flower_paths())
+    for path in (*_declared_paths(), *unimportable) if released is None else released:
+        if path in unimportable:
+            yield path, None
+        elif (member := member_at(path, MISSING)) is not MISSING:
             yield path, member
+
+
+def _flower_paths() -> Iterator[str]:
+    """The public names of the modules that need Flower, read from their source."""
+    package, _, prefix = NEEDS_FLOWER.rpartition(".")
+    for folder in importlib.import_module("bflnode.fl").__path__:
+        for file in Path(folder, *package.split(".")[1:]).glob(f"{prefix}*.py"):
+            yield from (f"{package}.{file.stem}.{name}" for name in public_names(file.read_text()))
 
 
 def _declared_paths() -> Iterator[str]:

@@ -17,10 +17,10 @@ from tests.answer_types import faults
 from .answers import answer_changes, describe_answers, describe_outputs
 from .formats import Description
 from .promises import promised, stored, with_newer_constants
-from .released import FORMAT_3, RELEASES
+from .released import FORMAT_4, RELEASES
 from .surface import describe_surface, public_names, surface_changes
 
-RELEASED = stored(FORMAT_3, "surface")
+RELEASED = stored(FORMAT_4, "surface")
 
 
 @pytest.fixture(scope="module")
@@ -76,6 +76,10 @@ PLANTED: dict[str, tuple[Callable[[Description], object], str]] = {
         lambda surface: surface["settings"]["Configuration"]["storage.keep_rounds"].update(default=10),
         "/settings/Configuration/storage.keep_rounds/default",
     ),
+    "a removed key of the task file": (
+        lambda surface: surface["settings"]["Order"].pop("times.approval"),
+        "/settings/Order/times.approval",
+    ),
     "a parameter more that calls have to give": (
         lambda surface: surface["python"]["fl.robust.krum"].update(clip="named float"),
         "/python/fl.robust.krum/clip",
@@ -87,8 +91,8 @@ PLANTED: dict[str, tuple[Callable[[Description], object], str]] = {
         "/answers/status/.height",
     ),
     "a command that left its module": (
-        lambda surface: surface["python"].pop("node.verbs.tasks.task_list"),
-        "/python/node.verbs.tasks.task_list",
+        lambda surface: surface["python"].pop("node.commands.tasks.task_list"),
+        "/python/node.commands.tasks.task_list",
     ),
     "a removed client function": (lambda surface: surface["python"].pop("client.connect"), "/python/client.connect"),
     "a removed metric": (

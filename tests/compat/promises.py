@@ -69,7 +69,7 @@ def with_latest_versions(released: Description, constants: Description, today: d
             return {key: follow(item, f"{place}/{value.get('name', '')}/{key}") for key, item in value.items()}
         if isinstance(value, list):
             return [follow(item, place) for item in value]
-        if LATEST_EDITION not in risen or not re.search(r"\b[Ee]dition(/|$)", place):
+        if LATEST_EDITION not in risen or not re.search(r"(\b|_)[Ee]dition(/|$)", place):
             return value
         old, new = constants[LATEST_EDITION], risen[LATEST_EDITION]
         if isinstance(value, str):

@@ -15,7 +15,7 @@ from types import MappingProxyType
 FIRST_EDITION = 1
 """The released rules, which a genesis that names no edition has."""
 
-LATEST_EDITION = 4
+LATEST_EDITION = 5
 """What new networks begin with."""
 
 
@@ -104,6 +104,15 @@ class Rules:
     has_compression: bool = False
     """A task may have its clients send compressed updates. Else they send whole models."""
 
+    has_plain_names: bool = False
+    """The names of a task, its architecture and its classes have no control characters. Else any ASCII is accepted."""
+
+    has_analysis_versions: bool = False
+    """An analysis may name the version of its statistics, which all sites then use. Else it has the first version."""
+
+    has_input_versions: bool = False
+    """A task may name the version of its preprocessing, which all sites then use. Else it has the first version."""
+
 
 _SECOND = Rules(
     waits_by_heads=True,
@@ -136,7 +145,9 @@ _FOURTH = replace(
     has_compression=True,
 )
 
-_RULES: Mapping[int, Rules] = MappingProxyType({FIRST_EDITION: Rules(), 2: _SECOND, 3: _THIRD, 4: _FOURTH})
+_FIFTH = replace(_FOURTH, has_plain_names=True, has_analysis_versions=True, has_input_versions=True)
+
+_RULES: Mapping[int, Rules] = MappingProxyType({FIRST_EDITION: Rules(), 2: _SECOND, 3: _THIRD, 4: _FOURTH, 5: _FIFTH})
 
 
 def rules_of(edition: int) -> Rules:

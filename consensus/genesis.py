@@ -12,7 +12,7 @@ from types import MappingProxyType
 from typing import Annotated, TypedDict
 
 from .block import Validator
-from .economy.terms import Terms, contract_faults, unsupported_term
+from .economy.terms import Terms, contract_faults, name_faults, unsupported_term
 from .edition import FIRST_EDITION, LATEST_EDITION, rules_of
 from .encoding import MAX_ITEMS, encode
 from .hashing import tagged_hash
@@ -319,6 +319,8 @@ def validate_genesis(genesis: Genesis) -> None:
         term = unsupported_term(task.terms, rules_of(genesis.edition))
         fault = f"is not supported by edition {genesis.edition}"
         _require(not term, f"tasks[{index}].terms.{term}", fault, "remove it, or name a later edition")
+        for broken in name_faults(task.specification, task.terms, rules_of(genesis.edition)):
+            _require(False, f"tasks[{index}].{broken.field}", broken.text, broken.remedy)
         _validate_task(f"tasks[{index}]", task)
     _require(
         genesis.supply <= MAX_SUPPLY,

@@ -8,6 +8,7 @@ than a third of the stake is honest and has them, so the requester may go offlin
 """
 
 from dataclasses import replace
+from itertools import chain
 
 from bflnode.consensus.edition import Rules
 from bflnode.consensus.quorum import ValidatorSet
@@ -21,7 +22,7 @@ from bflnode.consensus.types import MAX_VALIDATORS, TOKEN, AccountId, Amount, Ha
 from bflnode.consensus.workspace import EventKind, Workspace
 
 from .tables import MAX_OPEN_TASKS
-from .terms import approval_time_ms, contract_faults, is_valued_by_recipe, terms_in_force, unsupported_term
+from .terms import approval_time_ms, contract_faults, is_valued_by_recipe, name_faults, terms_in_force, unsupported_term
 from .turns import enter_task, open_tasks, task_index
 
 MAX_TASKS_OF_REQUESTER = 4
@@ -64,7 +65,8 @@ def check_publish(work: Workspace, sender: AccountId, body: TaskPublish) -> None
         raise Rejection(Reason.UNSUPPORTED, advice="a schema and epsilon need a later edition: `bflnode chain upgrade`")
     if term := unsupported_term(body.terms, work.rules):
         raise Rejection(Reason.UNSUPPORTED, advice=f"{term} needs a later edition: `bflnode chain upgrade`")
-    fault = next(contract_faults(body.specification, body.terms), None)
+    faults = contract_faults(body.specification, body.terms), name_faults(body.specification, body.terms, work.rules)
+    fault = next(chain(*faults), None)
     if fault is not None:
         raise Rejection(Reason.MALFORMED, field=fault.field, fault=fault.text, advice=fault.remedy)
     contracts = _open_contracts(work.view)

@@ -278,6 +278,18 @@ def seal_of(key: Hash) -> Hash:
     return tagged_hash("seal", key)
 
 
+def name_faults(specification: TaskSpecification, terms: Terms | None, rules: Rules) -> Iterator[FieldFault]:
+    """The names of a task that contain control characters, where the rules forbid them."""
+    names = {
+        "specification.name": specification.name,
+        "specification.architecture": specification.architecture,
+        "terms.class_names": "".join(terms.class_names) if terms else "",
+    }
+    for field, name in names.items():
+        if rules.has_plain_names and not name.isprintable():
+            yield FieldFault(field, "has a control character", "use printable characters only")
+
+
 def contract_faults(specification: TaskSpecification, terms: Terms) -> Iterator[FieldFault]:
     """Rules of a contract that span fields and are broken."""
     yield from specification_faults(specification)

@@ -189,4 +189,4 @@ def test_the_refund_of_a_founding_task_goes_to_the_pool(edition, monkeypatch):
         harness.wait(DEADLINES.registration_ms)
     lost = ACCOUNTS.get(harness.tree, harness.task.requester).balance
     gained = money(harness.tree)["pool"] - before["pool"]
-    assert (lost, gained) == ((0, before["escrow"]) if edition == 4 else (before["escrow"], 0))
+    assert (lost, gained) == ((0, before["escrow"]) if edition >= 4 else (before["escrow"], 0))

@@ -42,4 +42,4 @@ def test_a_straggler_is_told_the_rule_of_its_edition(tmp_path, edition):
     harness.play_round((1, 2, 3))
     text = " ".join(read("reward", "explain", "--home", home_of(tmp_path / "home", harness).root)["explanation"])
     told = [words in text for words in ("of the samples", "last training time", "wait_for_all")]
-    assert told == [edition == 1, edition > 1, edition == 4]
+    assert told == [edition == 1, edition > 1, edition >= 4]

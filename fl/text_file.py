@@ -5,6 +5,7 @@ business.
 """
 
 import os
+import re
 import tomllib
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -14,6 +15,12 @@ from typing import Any, TextIO
 
 NO_BREAK_SPACE = "\N{NO-BREAK SPACE}"
 """What web pages and word processors put in the place of blanks; TOML has no such thing but in quotes."""
+
+MAX_KEY_PARTS = 32
+"""Parts of a dotted key in TOML. The parser needs time and memory quadratic in them; real files have up to eight."""
+
+_KEY_PART = r"""(?:[\w-]++|"(?:[^"\\\n]|\\.)*+"|'[^'\n]*+')"""
+_LONG_KEY = re.compile(rf"(?:^|[\[{{,])[ \t]*+(?:{_KEY_PART}[ \t]*+\.[ \t]*+){{{MAX_KEY_PARTS}}}", re.MULTILINE)
 
 
 class TextFileError(ValueError):
@@ -61,8 +68,12 @@ def parse_toml_text(text: str) -> dict[str, Any]:
 
     Raises:
         tomllib.TOMLDecodeError: it isn't TOML.
+        TextFileError: a dotted key is nested too deep.
         RecursionError: its brackets are nested too deep.
     """
+    if found := _LONG_KEY.search(text.replace(NO_BREAK_SPACE, " ")):
+        line = text.count("\n", 0, found.start()) + 1
+        raise TextFileError(f"has a key of more than {MAX_KEY_PARTS} dotted parts (line {line}): shorten or remove it")
     try:
         return tomllib.loads(text)
     except tomllib.TOMLDecodeError:

@@ -7,10 +7,11 @@ file that the recipe writes does not change the approved folder.
 import hashlib
 import os
 import re
-import tomllib
 from collections.abc import Iterator
 from itertools import islice
 from pathlib import Path
+
+from bflnode.fl.text_file import TextFileError, parse_toml_text
 
 from .installation import RecipeError
 
@@ -19,6 +20,9 @@ MAX_FILES = 2000
 
 MAX_BYTES = 256 * 2**20
 """All files together, since they are copied at each start. Leaves room for a small checkpoint."""
+
+MAX_DEPTH = 64
+"""Levels of folders; far more than code has, and far below Python's recursion limit."""
 
 _IGNORED = re.compile(r"__pycache__|\.(git|hg|DS_Store|idea|vscode|ipynb_checkpoints|\w+_cache)|.*\.(egg-info|pyc)")
 """Files and folders that tools create, and that differ between two copies of the same code."""
@@ -72,7 +76,11 @@ def recipe_digest(folder: Path, copy_to: Path | None = None) -> str:
 def recipe_name(folder: Path) -> str:
     """The project's name in pyproject.toml, or else the folder's, reduced to the characters that a manifest allows."""
     try:
-        name = str(tomllib.loads((folder / "pyproject.toml").read_text("utf-8"))["project"]["name"])
+        name = str(parse_toml_text((folder / "pyproject.toml").read_text("utf-8"))["project"]["name"])
+    except TextFileError as error:
+        raise RecipeError(f"{folder / 'pyproject.toml'} {error}") from error
+    except RecursionError as error:
+        raise RecipeError(f"{folder / 'pyproject.toml'} has brackets that are nested too deep: correct it") from error
     except (OSError, ValueError, KeyError, TypeError):
         name = folder.resolve().name
     return re.sub(r"[^\w.-]+", "-", name, flags=re.ASCII).strip(".-")[:64] or "recipe"
@@ -83,13 +91,16 @@ def is_flower(folder: Path) -> bool:
     return not (folder / "recipe.py").is_file()
 
 
-def _walk(folder: Path) -> Iterator[Path]:
+def _walk(folder: Path, depth: int = 0) -> Iterator[Path]:
+    if depth > MAX_DEPTH:
+        top = folder.parents[depth - 2]
+        raise RecipeError(f"{top} has folders more than {MAX_DEPTH} levels deep: move it out of the recipe")
     for path in folder.iterdir():
         if _IGNORED.fullmatch(path.name) or (path / "pyvenv.cfg").is_file():
             continue
         if path.is_symlink() or not (path.is_dir() or path.is_file()):
             raise RecipeError(f"{path} is a link or a special file, which the hash cannot cover: replace it by a copy")
         if path.is_dir():
-            yield from _walk(path)
+            yield from _walk(path, depth + 1)
         else:
             yield path

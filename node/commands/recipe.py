@@ -3,7 +3,6 @@
 import re
 import shlex
 import tempfile
-import tomllib
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, suppress
 from dataclasses import asdict
@@ -11,6 +10,8 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import click
+
+from bflnode.fl.text_file import parse_toml_text
 
 from .approval import open_gate
 from .data_policy import changed_policy
@@ -42,8 +43,8 @@ def _node_config(_context: click.Context, _parameter: click.Parameter, pairs: tu
         if key == "data-path":
             raise click.BadParameter("data-path is always the dataset's path: choose the dataset with --data")
         settings[key] = text
-        with suppress(ValueError):
-            value = tomllib.loads(f"value = {text}")["value"]
+        with suppress(ValueError, RecursionError):
+            value = parse_toml_text(f"value = {text}")["value"]
             if isinstance(value, (int, str)) or (isinstance(value, float) and abs(value) < float("inf")):
                 settings[key] = value
         if key in ("partition-id", "num-partitions") and not text.isdecimal():

@@ -6,7 +6,7 @@ import os
 import pytest
 
 from bflnode.fl.recipes import RecipeError
-from bflnode.fl.recipes.folder import MAX_BYTES, recipe_digest, recipe_name
+from bflnode.fl.recipes.folder import MAX_BYTES, MAX_DEPTH, recipe_digest, recipe_name
 from tests.fl.recipes.tiny import write_files
 
 
@@ -44,3 +44,18 @@ def test_unsuitable_folder_is_refused(tmp_path, spoil, message):
 def test_name_fits_a_manifest(tmp_path):
     assert [recipe_name(tmp_path / name) for name in (".my model (2)", "模型")] == ["my-model-2", "recipe"]
     assert recipe_name(write_files(tmp_path, {"pyproject.toml": "project.name = 'app'"})) == "app"
+
+
+def test_folders_that_are_nested_too_deep_are_refused(tmp_path):
+    write_files(tmp_path, {"recipe.py": "", "d/" * MAX_DEPTH + "x": ""})
+    recipe_digest(tmp_path)
+    (tmp_path / ("d/" * (MAX_DEPTH + 1))).mkdir()
+    with pytest.raises(RecipeError, match=f"{tmp_path}/d has folders more than 64 levels deep"):
+        recipe_digest(tmp_path)
+
+
+@pytest.mark.parametrize("text", ["a." * 20_000 + "a = 1", "a = " + "[" * 20_000])
+def test_a_deeply_nested_project_file_is_refused(tmp_path, text):
+    write_files(tmp_path, {"pyproject.toml": text})
+    with pytest.raises(RecipeError, match=r"pyproject\.toml has"):
+        recipe_name(tmp_path)

@@ -22,6 +22,12 @@ WRITES = frozenset({"ban", "unban", "create_snapshot", "delete_snapshot"})
 FORWARDED = ("forwarded", "x-forwarded-for", "via")
 """Headers of proxies: who is behind one on this machine may be anywhere."""
 
+_PROXY_HEADER = re.compile(
+    r"forward|(client|connecting|real|remote|originating)-?(ip|addr|host|user)|^x-(original|envoy|scheme|auth-request)"
+    r"|^(cdn-loop|front-end-https|x-amzn-trace-id)$"
+)
+"""The names of other headers that proxies add, such as X-Real-IP, X-Forwarded-Proto and CF-Connecting-IP."""
+
 TOKEN = re.compile(r"[0-9a-f]{64}")
 
 
@@ -59,7 +65,12 @@ def read_token(path: Path) -> str:
 
 def is_trusted(client: str, headers: Mapping[str, str], token: str | None) -> bool:
     """Whether a request may change the node: it comes from this machine, or has the token."""
-    return has_token(headers, token) or (_is_loopback(client) and not any(name in headers for name in FORWARDED))
+    return has_token(headers, token) or (_is_loopback(client) and not any(map(_is_of_proxy, headers)))
+
+
+def _is_of_proxy(header: str) -> bool:
+    name = header.lower().replace("_", "-")
+    return name in FORWARDED or _PROXY_HEADER.search(name) is not None
 
 
 def has_token(headers: Mapping[str, str], token: str | None) -> bool:

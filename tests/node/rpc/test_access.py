@@ -27,6 +27,18 @@ ELSEWHERE = "192.0.2.7"  # of the addresses for documentation: the request never
         ("::ffff:127.0.0.1", {}, True),
         ("127.0.0.1", {"x-forwarded-for": ELSEWHERE}, False),
         ("127.0.0.1", {"x-forwarded-for": ELSEWHERE, "authorization": f"Bearer {TOKEN}"}, True),
+        *(
+            ("127.0.0.1", {name: "1"}, False)
+            for name in (
+                "x-real-ip",
+                "x-forwarded-proto",
+                "X_Forwarded_Host",
+                "cf-connecting-ip",
+                "true-client-ip",
+                "via",
+            )
+        ),
+        ("127.0.0.1", {"host": "localhost", "user-agent": "curl", "x-request-id": "7"}, True),
         (ELSEWHERE, {}, False),
         ("::ffff:192.0.2.7", {}, False),
         ("", {}, False),

@@ -1,5 +1,6 @@
 """Amounts, ids, percentages and times as people read and write them."""
 
+import re
 from collections.abc import Sequence
 from datetime import UTC, datetime
 
@@ -74,3 +75,9 @@ def duration(milliseconds: int) -> str:
     if seconds < 7200:
         return f"{seconds / 60:.1f} min"
     return f"{seconds / 3600:.1f} h" if seconds < 172_800 else f"{seconds / 86_400:.1f} days"
+
+
+def without_password(url: str) -> str:
+    """A URL for messages, without its `user:password@`. The password may itself contain `@` and `/`."""
+    scheme = found[0] if (found := re.match(r"\w+://", url)) else ""
+    return scheme + url.removeprefix(scheme).rpartition("@")[2]

@@ -15,6 +15,7 @@ from io import TextIOWrapper
 from logging.handlers import RotatingFileHandler
 from pathlib import Path
 
+from bflnode.node.p2p.peer_text import printable
 from bflnode.node.p2p.rate_limits import Rate, TokenBucket
 
 LOG_FORMAT = "%(asctime)s %(levelname)-7s %(name)s: %(message)s"
@@ -42,7 +43,15 @@ def set_up_logging(level: str, file: Path) -> None:
     descriptors = tuple(descriptor for descriptor in STANDARD_STREAMS if _is_open_as(descriptor, file))
     handler = RotatedLog(file, descriptors) if descriptors else logging.StreamHandler(sys.stderr)
     handler.addFilter(LineLimit(time.monotonic))
-    logging.basicConfig(level=level.upper(), format=LOG_FORMAT, handlers=[handler], force=True)
+    handler.setFormatter(_SingleLine(LOG_FORMAT))
+    logging.basicConfig(level=level.upper(), handlers=[handler], force=True)
+
+
+class _SingleLine(logging.Formatter):
+    """Formats a message as one printable line, whatever names it quotes. A traceback follows on lines of its own."""
+
+    def formatMessage(self, record: logging.LogRecord) -> str:  # noqa: N802 - the name in `logging`
+        return printable(super().formatMessage(record))
 
 
 def _is_open_as(descriptor: int, file: Path) -> bool:

@@ -6,6 +6,7 @@ from typing import Any, Self
 import httpx
 
 from bflnode.fl.weights import MAX_FILE_SIZE
+from bflnode.node.formatting import without_password
 
 from .chain_types import Snapshot
 from .errors import InspectionError, RpcError, UnreachableError
@@ -32,7 +33,10 @@ def _http(url: str, timeout: httpx.Timeout, token: str | None = None) -> httpx.C
 def _unreachable(url: str, error: Exception, advice: str) -> UnreachableError:
     if "CERTIFICATE_VERIFY_FAILED" in str(error):
         advice = "use the host name in its certificate, and set SSL_CERT_FILE if a private authority issued it"
-    return UnreachableError(f"the node at {url} cannot be reached ({error}): {advice}")
+    shown = without_password(url)
+    if isinstance(error, httpx.InvalidURL):  # its message may quote a part of the password as the port
+        return UnreachableError(f"{shown} is not a valid URL: check the port, and percent-encode a password")
+    return UnreachableError(f"the node at {shown} cannot be reached ({error}): {advice}")
 
 
 def _with_final_slash(response: httpx.Response) -> str | None:
@@ -53,7 +57,11 @@ def fetch_model(url: str, **choice: Any) -> bytes:
         UnreachableError: no node answers there.
         InspectionError: it has no such model.
     """
-    wanted = httpx.URL(url).copy_merge_params({name: value for name, value in choice.items() if value is not None})
+    shown = without_password(url)
+    try:
+        wanted = httpx.URL(url).copy_merge_params({name: value for name, value in choice.items() if value is not None})
+    except httpx.InvalidURL as error:
+        raise _unreachable(url, error, "") from None
     if wanted.path.endswith("/") or (choice and not wanted.path.endswith("/model")):
         wanted = wanted.copy_with(path=f"{wanted.path.rstrip('/')}/model")
     content = bytearray()
@@ -65,7 +73,7 @@ def fetch_model(url: str, **choice: Any) -> bytes:
             for piece in response.iter_bytes():
                 content += piece
                 if len(content) > MAX_FILE_SIZE:
-                    raise UnreachableError(f"{url} sent more than the maximum model size: is that a bflnode?")
+                    raise UnreachableError(f"{shown} sent more than the maximum model size: is that a bflnode?")
     except (httpx.HTTPError, httpx.InvalidURL) as error:
         raise _unreachable(url, error, "check that it is running") from error
     if (corrected := _with_final_slash(response)) is not None:
@@ -74,7 +82,7 @@ def fetch_model(url: str, **choice: Any) -> bytes:
         said = content[:MAX_SHOWN].decode(errors="replace").strip()
         if response.status_code in (httpx.codes.BAD_REQUEST, httpx.codes.NOT_FOUND) and said:
             raise InspectionError(said)
-        raise UnreachableError(f"{url} answers {response.status_code} ({said}): is that a bflnode?")
+        raise UnreachableError(f"{shown} answers {response.status_code} ({said}): is that a bflnode?")
     return bytes(content)
 
 
@@ -108,9 +116,9 @@ class RpcClient(Questions):
             answer = response.json() if response.status_code == httpx.codes.OK else None
         except httpx.TimeoutException as error:
             raise UnreachableError(
-                f"the node at {self._url} did not answer in time: it may be busy, look at its log"
+                f"the node at {without_password(self._url)} did not answer in time: it may be busy, look at its log"
             ) from error
-        except (httpx.HTTPError, ValueError, RecursionError) as error:
+        except (httpx.HTTPError, httpx.InvalidURL, ValueError, RecursionError) as error:
             raise _unreachable(self._url, error, "check that it is running with `bflnode status`") from error
         match answer:
             case {"error": {"code": int(code), "message": str(message), **details}}:
@@ -118,7 +126,9 @@ class RpcClient(Questions):
             case {"result": result}:
                 return result
         text = response.text.strip()[:200]
-        raise UnreachableError(f"{self._url} answers {response.status_code} ({text}): is that a bflnode?")
+        raise UnreachableError(
+            f"{without_password(self._url)} answers {response.status_code} ({text}): is that a bflnode?"
+        )
 
     def create_snapshot(self) -> Snapshot:
         """Have the node make one, however long it takes."""

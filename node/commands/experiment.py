@@ -10,7 +10,8 @@ import click
 
 from .event_files import event_files, tensorboard_option
 from .options import INTERRUPTED, CommandError, OwnPath, examples, json_option
-from .output import duration, emit, percent, reading_bar, short, table, terminal_width
+from .output import duration, emit, percent, printable, reading_bar, short, table, terminal_width
+from .terminal import unfiltered
 
 if TYPE_CHECKING:
     from bflnode.node.experiments.run import Progress
@@ -195,7 +196,7 @@ def _show_progress(progress: "Progress") -> None:
         return
     is_last = progress.round == progress.rounds
     shown = line if len(line) < width else f"{line[: width - 2]}…"  # a line that goes on below isn't overwritten whole
-    click.echo(f"\r\x1b[K{shown}", err=True, nl=is_last)
+    click.echo(f"\r\x1b[K{printable(shown)}", file=unfiltered(sys.stderr), nl=is_last)
 
 
 def _show_runs(answer: Any) -> None:

@@ -17,6 +17,10 @@ from typing import TYPE_CHECKING, Any, TypeVar
 import click
 from click.core import ParameterSource
 
+from bflnode.node.formatting import without_password
+
+from .terminal import filtered_output
+
 if TYPE_CHECKING:
     from bflnode.node.api.chain_types import Audit, Verification
     from bflnode.node.api.client import RpcClient
@@ -185,7 +189,7 @@ def reading_options(function: Function) -> Function:
 
 def _note_rpc(context: click.Context, _parameter: click.Parameter, value: str | None) -> None:
     if value is not None and not value.startswith(("http://", "https://")):
-        raise click.BadParameter(f"{value!r} is not a URL: give one like http://127.0.0.1:26657")
+        raise click.BadParameter(f"{without_password(value)!r} is not a URL: give one like http://127.0.0.1:26657")
     context.meta[RPC_URL] = value
 
 
@@ -260,9 +264,10 @@ class Root(click.Group):
     def main(self, *arguments: Any, **options: Any) -> Any:
         """Run the command line; ends the process with the exit code unless `standalone_mode` is off."""
         run: Callable[..., Any] = super().main
-        if not options.pop("standalone_mode", True):
-            return run(*arguments, standalone_mode=False, **options)
-        sys.exit(_outcome(lambda: run(*arguments, standalone_mode=False, **options)))
+        with filtered_output():
+            if not options.pop("standalone_mode", True):
+                return run(*arguments, standalone_mode=False, **options)
+            sys.exit(_outcome(lambda: run(*arguments, standalone_mode=False, **options)))
 
 
 def _outcome(run: Callable[[], Any]) -> int:

@@ -1,13 +1,14 @@
 """How answers look in a terminal: JSON, tables, lists of facts and shortened ids."""
 
 import json
+import re
 import shutil
 import sys
 import time
 import unicodedata
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
-from typing import TextIO, TypeVar
+from typing import Any, TextIO, TypeVar
 
 import click
 
@@ -16,6 +17,8 @@ from bflnode.node.formatting import duration as duration
 from bflnode.node.formatting import moment as moment
 from bflnode.node.formatting import percent as percent
 from bflnode.node.formatting import short as short
+
+from .terminal import unfiltered
 
 Answer = TypeVar("Answer")
 
@@ -28,13 +31,24 @@ PATIENCE_S = 0.5
 FULL_WIDTH = 10_000
 """Columns in which every table fits."""
 
+_LINE_BREAK = re.compile(r"[\n\u2028\u2029]")
+
 
 def emit(answer: Answer, as_json: bool, render: Callable[[Answer], None]) -> None:
     """Print an answer as JSON, or as people like it."""
     if as_json:
         click.echo(json.dumps(answer, indent=2))
     else:
-        render(answer)
+        render(_in_single_lines(answer))
+
+
+def _in_single_lines(value: Any) -> Any:
+    """A JSON value without line breaks in its texts: another member's name must not forge a line of the output."""
+    if isinstance(value, str):
+        return _LINE_BREAK.sub("?", value) if _LINE_BREAK.search(value) else value
+    if isinstance(value, dict):
+        return {_in_single_lines(key): _in_single_lines(entry) for key, entry in value.items()}
+    return type(value)(map(_in_single_lines, value)) if type(value) in (list, tuple) else value
 
 
 def table(headings: Sequence[str], rows: Iterable[Sequence[object]], empty: str = "nothing to show") -> None:
@@ -62,7 +76,8 @@ def _print_grid(headings: Sequence[str], rows: Sequence[Sequence[str]]) -> bool:
     for row in rows:
         grid.add_row(*row)
     width = terminal_width(sys.stdout)
-    console = Console(width=PIPE_WIDTH if width is None else width, markup=False, emoji=False, highlight=False)
+    columns = PIPE_WIDTH if width is None else width
+    console = Console(file=unfiltered(sys.stdout), width=columns, markup=False, emoji=False, highlight=False)
     if (
         width is not None
         and console.measure(grid, options=console.options.update(max_width=FULL_WIDTH)).minimum > width
@@ -78,7 +93,7 @@ def progress_bar(what: str) -> Iterator[Callable[[int, int], None]]:
     if not sys.stderr.isatty():
         yield lambda _done, _all: None
         return
-    with click.progressbar(length=1, label=what, file=sys.stderr, show_eta=False, show_pos=True) as bar:
+    with click.progressbar(length=1, label=what, file=unfiltered(sys.stderr), show_eta=False, show_pos=True) as bar:
 
         def show(done: int, whole: int) -> None:
             bar.length = whole
@@ -114,7 +129,7 @@ def terminal_width(stream: TextIO) -> int | None:
 
 def facts(pairs: Iterable[tuple[str, object]]) -> None:
     """Print names and values below each other."""
-    known = [(name, printable(value)) for name, value in pairs]
+    known = [(printable(name), printable(value)) for name, value in pairs]
     width = max((len(name) for name, _ in known), default=0)
     for name, value in known:
         click.echo(f"{name:<{width}}  {value}")

@@ -5,6 +5,8 @@ from typing import TYPE_CHECKING
 
 import click
 
+from bflnode.node.formatting import without_password
+
 from .options import UNREACHABLE, CommandError, examples, home_option, json_option, rpc_url
 from .output import emit
 
@@ -40,6 +42,6 @@ def page(home: "Home", is_opened: bool, as_json: bool) -> None:
         address = running.rpc
     for general, own in ANY_ADDRESS.items():
         address = address.replace(general, own)
-    emit({"address": f"{address}/"}, as_json, lambda shown: click.echo(shown["address"]))
+    emit({"address": f"{without_password(address)}/"}, as_json, lambda shown: click.echo(shown["address"]))
     if is_opened and sys.stdout.isatty():
         click.launch(f"{address}/")

@@ -21,7 +21,8 @@ from bflnode.node.testnets.processes import NodeStatus
 from bflnode.node.testnets.run import View
 
 from .measures import metric_cell
-from .output import percent
+from .output import percent, printable
+from .terminal import unfiltered
 
 REFRESH_A_SECOND = 4
 """Redraws of the terminal; the nodes are asked less often."""
@@ -33,7 +34,7 @@ def open_view() -> Iterator[View]:
     if not sys.stderr.isatty():
         yield PlainView()
         return
-    console = Console(stderr=True, highlight=False)
+    console = Console(file=unfiltered(sys.stderr), markup=False, highlight=False)
     with Live(console=console, refresh_per_second=REFRESH_A_SECOND, transient=True) as live:
         yield LiveView(live)
 
@@ -88,7 +89,7 @@ class LiveView:
         self._draw()
 
     def _draw(self, more: str = "") -> None:
-        title = Text(f"{time.monotonic() - self._started:5.1f} s  {self._step}{more}", style="bold")
+        title = Text(f"{time.monotonic() - self._started:5.1f} s  {printable(self._step)}{more}", style="bold")
         self._live.update(Group(title, self._table) if self._table is not None else title)
 
 
@@ -129,7 +130,7 @@ def nodes_table(statuses: Sequence[NodeStatus]) -> Table:
     ):
         table.add_column(heading, justify="left" if heading in ("node", "phase", "activity") else "right")
     for found in statuses:
-        table.add_row(*map(Text, _cells(found)))  # a name is not markup
+        table.add_row(*(Text(printable(cell)) for cell in _cells(found)))  # a name is not markup
     return table
 
 

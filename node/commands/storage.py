@@ -15,6 +15,7 @@ import click
 
 from .options import VERIFICATION_FAILED, CommandError, OwnPath, examples, local_options, require_free, require_terminal
 from .output import emit, facts, size_text
+from .terminal import unfiltered
 
 if TYPE_CHECKING:
     from bflnode.node.config.home import Home
@@ -29,7 +30,7 @@ def _progress(what: str, first: int, last: int) -> Iterator[Callable[[int], None
     if not sys.stderr.isatty():
         yield lambda _height: None
         return
-    with click.progressbar(length=last - first + 1, label=what, file=sys.stderr, show_pos=True) as bar:
+    with click.progressbar(length=last - first + 1, label=what, file=unfiltered(sys.stderr), show_pos=True) as bar:
         yield lambda _height: bar.update(1)
 
 

@@ -1,42 +1,35 @@
 """One DICOM file as 8-bit pixels, through pydicom (the extra `dicom`).
 
-Grey images pass the modality transform, the window and the inversion of DICOM PS3.3, C.11. Messages never quote
-pydicom's errors, which can contain header values.
+`dicom_header` parses the file, and `dicom_pixels` turns its stored values into levels. Messages never quote pydicom's
+errors, which can contain header values.
 """
 
 import io
 import logging
 import math
-import zlib
 from contextlib import suppress
 from typing import Any
 
 import numpy as np
-import pydicom
 from numpy.typing import NDArray
 from PIL import Image, UnidentifiedImageError
 from pydicom import uid
 from pydicom.dataset import Dataset
 from pydicom.encaps import generate_frames
-from pydicom.filereader import read_dataset, read_preamble
 from pydicom.pixels.decoders.base import get_decoder
-from pydicom.pixels.processing import apply_color_lut, apply_modality_lut, apply_voi
 from pydicom.pixels.utils import pixel_array
 
+from .dicom_header import check_fragments, object_kind, parse_dicom
+from .dicom_pixels import Displayed, first_version, second_version, versions_may_differ
 from .image_formats import EXPORT_SLICES, UnsupportedImage
-from .image_intensity import (
-    HOUNSFIELD_RANGE,
-    SATURATED_SHARE,
-    Intensity,
-    Remark,
-    default_range,
-    scale_greys,
-    to_uint8,
-    value_extent,
-)
+from .image_intensity import Intensity, Remark
+from .manifest import ANY_VERSION, FIRST_VERSION
 
 MAX_INFLATED_SIZE = 2**27
 """Bytes of a deflated file once unpacked: the largest image at 16 bits."""
+
+ROUNDING_LEVELS = 1
+"""Input versions whose pixels differ by no more count as equal."""
 
 _PIXEL_ELEMENTS = ("PixelData", "FloatPixelData", "DoubleFloatPixelData")
 
@@ -52,41 +45,29 @@ logging.getLogger("pydicom").propagate = False
 
 
 def read_dicom(
-    content: bytes, intensity: Intensity | None, max_pixels: int, remarks: set[Remark]
+    content: bytes, intensity: Intensity | None, max_pixels: int, remarks: set[Remark], version: int = ANY_VERSION
 ) -> tuple[NDArray[np.uint8], str, Intensity | None]:
     """Return the pixels, (height, width) or (height, width, 3), the patient ID and the extent.
 
     The extent is the `value_extent` of a grey image of more than 8 bits, other than CT, that is read without a range.
+    `version` is that of `Preprocessing`.
 
     Raises:
         UnsupportedImage: the file is damaged, too large, not a single image, or needs another package.
     """
     try:
-        _check_inflated_size(content)
-        dataset = pydicom.dcmread(io.BytesIO(content), force=True)
+        dataset = parse_dicom(content, MAX_INFLATED_SIZE)
         stored = _stored_values(dataset, max_pixels)
         if dataset.get("BurnedInAnnotation") == "YES":
             remarks.add(Remark.BURNED_IN)
-        levels, extent = _displayed(dataset, stored, intensity, remarks)
+        if kind := object_kind(dataset):
+            remarks.add(kind)
+        levels, extent = _displayed(dataset, stored, intensity, remarks, version)
         return levels, str(dataset.get("PatientID") or ""), extent
     except (UnsupportedImage, MemoryError):
         raise
     except Exception as error:  # pydicom parses lazily, and its errors have no common base class
         raise UnsupportedImage("is a damaged DICOM file: export it again") from error
-
-
-def _check_inflated_size(content: bytes) -> None:
-    """Refuse a decompression bomb, which pydicom would inflate whole."""
-    file = io.BytesIO(content)
-    read_preamble(file, force=True)
-    meta = read_dataset(file, is_implicit_VR=False, is_little_endian=True, stop_when=lambda tag, *_: tag.group != 2)
-    if meta.get("TransferSyntaxUID") != uid.DeflatedExplicitVRLittleEndian:
-        return
-    inflater, size = zlib.decompressobj(-zlib.MAX_WBITS), 0
-    while not inflater.eof and (piece := file.read(4096)):
-        size += len(inflater.decompress(piece))
-        if size > MAX_INFLATED_SIZE:
-            raise UnsupportedImage(f"is a DICOM file that unpacks to over {MAX_INFLATED_SIZE} bytes: scale it down")
 
 
 def _stored_values(dataset: Dataset, max_pixels: int) -> NDArray[Any]:
@@ -107,6 +88,7 @@ def _stored_values(dataset: Dataset, max_pixels: int) -> NDArray[Any]:
     except NotImplementedError as error:
         raise UnsupportedImage("is DICOM with an unsupported transfer syntax: export it uncompressed") from error
     if decoder.is_encapsulated:
+        check_fragments(dataset.PixelData)
         _check_frame_size(dataset)
     try:
         return pixel_array(dataset, index=0)
@@ -133,73 +115,20 @@ def _check_frame_size(dataset: Dataset) -> None:
 
 
 def _displayed(
-    dataset: Dataset, stored: NDArray[Any], intensity: Intensity | None, remarks: set[Remark]
-) -> tuple[NDArray[np.uint8], Intensity | None]:
-    bits, photometric = dataset.get("BitsStored") or dataset.BitsAllocated, dataset.PhotometricInterpretation
-    if photometric == "PALETTE COLOR":
-        stored = apply_color_lut(stored, dataset)[..., :3]
-        bits = min(dataset.RedPaletteColorLookupTableDescriptor[2], 8 * stored.itemsize)
-    if intensity is not None and (stored.ndim == 3 or bits <= 8):
-        remarks.add(Remark.UNSCALED)
-        intensity = None
-    if stored.ndim == 3:  # pydicom has converted YBR to RGB
-        return to_uint8(stored, (0, 2**bits - 1)), None
-    values = _rescaled(_functional_group(dataset, "PixelValueTransformationSequence"), stored)
-    is_ct = dataset.get("Modality") == "CT" and bits > 8
-    if intensity is not None:
-        levels = scale_greys(values, intensity, remarks)
-        if not is_ct and Remark.CLIPPED not in remarks and np.mean(values > intensity[1]) > SATURATED_SHARE:
-            remarks.add(Remark.SATURATED)
-    elif is_ct:  # a window would give the same tissue another grey at each site
-        levels = scale_greys(values, HOUNSFIELD_RANGE, remarks)
-    elif window := _window(dataset, values):
-        levels = scale_greys(*window, remarks)
-    else:
-        levels = scale_greys(stored, _stored_range(stored, bits, remarks), remarks)
-    if intensity is None and bits > 8 and remarks.isdisjoint((Remark.TWELVE_BIT, Remark.SIXTEEN_BIT)):
-        remarks.add(Remark.HOUNSFIELD if is_ct else Remark.OWN_HEADER)
-    extent = value_extent(values) if intensity is None and bits > 8 and not is_ct else None
-    return np.invert(levels) if photometric == "MONOCHROME1" else levels, extent
-
-
-def _rescaled(source: Dataset, stored: NDArray[Any]) -> NDArray[Any]:
-    """Apply the modality transform. Unlike pydicom's, this takes empty elements and needs half the memory."""
-    if source.get("ModalityLUTSequence"):
-        return apply_modality_lut(stored, source)
-    values = stored.astype(np.float32)
-    values *= float(source.get("RescaleSlope") or 1)
-    values += float(source.get("RescaleIntercept") or 0)
-    return values
-
-
-def _functional_group(dataset: Dataset, name: str) -> Dataset:
-    """The item in which an enhanced object keeps attributes that other objects have at the top level."""
-    for groups in ("PerFrameFunctionalGroupsSequence", "SharedFunctionalGroupsSequence"):
-        if dataset.get(groups) and dataset[groups][0].get(name):
-            item: Dataset = dataset[groups][0][name][0]
-            return item
-    return dataset
-
-
-def _window(dataset: Dataset, values: NDArray[Any]) -> tuple[NDArray[Any], Intensity] | None:
-    """Values and range by the file's first window, or else its VOI lookup table (PS3.3, C.11.2); None without both."""
-    source = _functional_group(dataset, "FrameVOILUTSequence")
-    centre, width = (float(np.ravel(source.get(name) or 0)[0]) for name in ("WindowCenter", "WindowWidth"))
-    if width > 0 and math.isfinite(centre + width):
-        function = source.get("VOILUTFunction")
-        if function == "SIGMOID":
-            return np.tanh(2 * (values - centre) / width), (-1, 1)
-        span = width if function == "LINEAR_EXACT" or width <= 1 else width - 1
-        return values, (centre - width / 2, centre - width / 2 + span)
-    if dataset.get("VOILUTSequence"):
-        return apply_voi(values.astype(np.int32), dataset), (0, 2 ** dataset.VOILUTSequence[0].LUTDescriptor[2] - 1)
-    return None
-
-
-def _stored_range(stored: NDArray[Any], bits: int, remarks: set[Remark]) -> Intensity:
-    if bits > 16:
-        raise UnsupportedImage(f"is DICOM with {bits}-bit pixels and no window: set `intensity` in the task")
-    if bits == 16:  # many devices state the size of the container
-        return default_range(stored, remarks)
-    low = -(2 ** (bits - 1)) if stored.dtype.kind == "i" else 0
-    return low, low + 2**bits - 1
+    dataset: Dataset, stored: NDArray[Any], intensity: Intensity | None, remarks: set[Remark], version: int
+) -> Displayed:
+    """Apply one version, and add a remark if the other version gives other pixels."""
+    is_first = version == FIRST_VERSION
+    chosen, other = (first_version, second_version) if is_first else (second_version, first_version)
+    levels, extent = chosen(dataset, stored, intensity, remarks)
+    if versions_may_differ(dataset):
+        try:
+            others = other(dataset, stored, intensity, set())[0]
+            differs = (np.maximum(levels, others) - np.minimum(levels, others)).max() > ROUNDING_LEVELS
+        except MemoryError:
+            raise
+        except Exception:  # noqa: BLE001 - whatever pydicom raises, only the chosen version reads this file
+            differs = True
+        if differs:
+            remarks.add(Remark.MISREAD if is_first else Remark.CORRECTED)
+    return levels, extent

@@ -17,6 +17,7 @@ from numpy.typing import NDArray
 
 from .image_formats import DICOM_SUFFIXES, EXPORT_SLICES, UnsupportedImage, is_dicom
 from .image_intensity import Intensity, Remark, default_range, scale_greys
+from .manifest import ANY_VERSION
 from .samples import printable
 
 if TYPE_CHECKING:
@@ -88,7 +89,7 @@ def decode(content: bytes, shape: tuple[int, int, int] | None, *, grey_bits: int
 
 
 def decode_image(
-    content: bytes, shape: tuple[int, int, int] | None, intensity: Intensity | None = None
+    content: bytes, shape: tuple[int, int, int] | None, intensity: Intensity | None = None, version: int = ANY_VERSION
 ) -> DecodedImage:
     """Decode one image, the same way for training and for prediction.
 
@@ -96,14 +97,17 @@ def decode_image(
         content: the file's bytes.
         shape: channels (1 or 3, or 0 for the image's own), height, width to convert to; without it, the image's own.
         intensity: the task's range for grey images of more than 8 bits; None for the default.
+        version: as in `Preprocessing`.
 
     Raises:
         UnreadableImage: it is damaged, too large, a volume, or of another format.
     """
-    return _decode(content, partial(_in_shape, shape=shape), intensity, None)
+    return _decode(content, partial(_in_shape, shape=shape), intensity, None, version=version)
 
 
-def decode_shrunk(content: bytes, side: int, intensity: Intensity | None = None) -> DecodedImage:
+def decode_shrunk(
+    content: bytes, side: int, intensity: Intensity | None = None, version: int = ANY_VERSION
+) -> DecodedImage:
     """Decode for an encoder: an image of more than `side` squared pixels is resized to that square (bicubic).
 
     The pixels equal those of `decode_image` after `Encoder.resize`, without copying a photograph at its full size.
@@ -113,12 +117,12 @@ def decode_shrunk(content: bytes, side: int, intensity: Intensity | None = None)
         is_large = whole.width * whole.height > side**2
         return _in_shape(original, whole, (0, side, side) if is_large else None, is_bicubic=True)
 
-    return _decode(content, pixels, intensity, None)
+    return _decode(content, pixels, intensity, None, version=version)
 
 
-def check_image(content: bytes, intensity: Intensity | None = None) -> DecodedImage:
+def check_image(content: bytes, intensity: Intensity | None = None, version: int = ANY_VERSION) -> DecodedImage:
     """Give the errors and remarks of `decode_image`, with no pixels. For a JPEG this takes a third of the time."""
-    return _decode(content, lambda *_: np.empty((1, 0, 0), np.uint8), intensity, None, is_draft=True)
+    return _decode(content, lambda *_: np.empty((1, 0, 0), np.uint8), intensity, None, is_draft=True, version=version)
 
 
 def _decode(
@@ -128,6 +132,7 @@ def _decode(
     default: Intensity | None,
     *,
     is_draft: bool = False,
+    version: int = ANY_VERSION,
 ) -> DecodedImage:
     from PIL import Image, UnidentifiedImageError
 
@@ -135,7 +140,7 @@ def _decode(
     remarks: set[Remark] = set()
     try:
         if is_dicom(content):
-            levels, patient, extent = _read_dicom(content, intensity, remarks)
+            levels, patient, extent = _read_dicom(content, intensity, remarks, version)
             whole = Image.fromarray(levels)
             return DecodedImage(pixels(whole, whole), frozenset(remarks), patient, extent)
         with Image.open(io.BytesIO(content), formats=IMAGE_FORMATS) as image:
@@ -163,13 +168,13 @@ def _decode(
 
 
 def _read_dicom(
-    content: bytes, intensity: Intensity | None, remarks: set[Remark]
+    content: bytes, intensity: Intensity | None, remarks: set[Remark], version: int
 ) -> tuple[NDArray[np.uint8], str, Intensity | None]:
     try:
         from .image_dicom import read_dicom
     except ImportError as error:
         raise UnsupportedImage("is a DICOM file: install bflnode[dicom]") from error
-    return read_dicom(content, intensity, MAX_IMAGE_PIXELS, remarks)
+    return read_dicom(content, intensity, MAX_IMAGE_PIXELS, remarks, version)
 
 
 def _check_frames(image: "Image", content: bytes, remarks: set[Remark]) -> None:

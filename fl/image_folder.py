@@ -19,6 +19,7 @@ from .image_labels import NO_LABELS, LabelOptions
 from .image_layout import SPLITS
 from .image_listing import ImageListing, list_images, list_unlabelled
 from .image_reader import MAX_THREADS, ImageFolder, ImageReader, Rows, require_channels
+from .manifest import ANY_VERSION
 from .samples import DatasetError, printable
 
 __all__ = [
@@ -35,6 +36,7 @@ __all__ = [
     "ImageFolder",
     "load_image_folder",
     "load_images",
+    "load_images_with_notes",
 ]
 
 MAX_IMAGES = 2_000_000
@@ -63,6 +65,7 @@ def load_image_folder(
     is_for_new_model: bool = False,
     intensity: Intensity | None = None,
     labels: LabelOptions = NO_LABELS,
+    version: int = ANY_VERSION,
 ) -> ImageFolder:
     """Read images as uint8.
 
@@ -80,6 +83,7 @@ def load_image_folder(
             model, to `MODEL_SIDE`.
         intensity: the task's range for grey images of more than 8 bits; None for the default.
         labels: the labels table and its columns.
+        version: as in `Preprocessing`.
 
     Raises:
         DatasetError: names the file, what is wrong and what to do.
@@ -88,13 +92,13 @@ def load_image_folder(
         require_channels(input_shape[0])
     with _within_memory(path):
         listing = list_images(path, class_names, labels)
-        reader = ImageReader(listing, input_shape, intensity)
+        reader = ImageReader(listing, input_shape, intensity, version=version)
         try:
             rows = _read(listing, reader, progress, MAX_SIDE if is_for_new_model else MAX_IMAGE_PIXELS)
         except _UnfitSizes:
             if not is_for_new_model:
                 raise
-            reader = ImageReader(listing, (0, MODEL_SIDE, MODEL_SIDE), intensity)
+            reader = ImageReader(listing, (0, MODEL_SIDE, MODEL_SIDE), intensity, version=version)
             rows = _read(listing, reader, progress, MODEL_SIDE)
         return reader.labelled(rows)
 
@@ -109,10 +113,23 @@ def load_images(
     Raises:
         DatasetError: there is no readable image.
     """
+    return load_images_with_notes(path, input_shape, progress, intensity=intensity)[:2]
+
+
+def load_images_with_notes(
+    path: Path,
+    input_shape: tuple[int, int, int],
+    progress: Progress = silent,
+    *,
+    intensity: Intensity | None = None,
+    version: int = ANY_VERSION,
+) -> tuple[list[str], NDArray[np.uint8], dict[int, tuple[str, ...]]]:
+    """Like `load_images`, with an input version, and with the `prediction_notes` of the images."""
     with _within_memory(path):
         listing = list_unlabelled(path)
-        reader = ImageReader(listing, input_shape, intensity)
-        return reader.unlabelled(_read(listing, reader, progress, MAX_IMAGE_PIXELS))
+        reader = ImageReader(listing, input_shape, intensity, version=version)
+        names, pixels = reader.unlabelled(_read(listing, reader, progress, MAX_IMAGE_PIXELS))
+        return names, pixels, reader.notes(names)
 
 
 @contextmanager

@@ -29,6 +29,9 @@ HEAVY_CLIPPING = 0.9
 SATURATED_SHARE = 0.1
 """Share of pixels above the task's range that is reported for MR and X-ray, whose scale differs between devices."""
 
+NARROW_SHARE = 0.5
+"""A device whose values cannot fill this share of the task's range is reported: it stores fewer bits than others."""
+
 FEW_LEVELS = 16
 """So few grey levels are reported: 12-bit values have no more on a 16-bit scale."""
 
@@ -50,6 +53,13 @@ class Remark(enum.Enum):
     OWN_HEADER = enum.auto()
     FIRST_FRAME = enum.auto()
     BURNED_IN = enum.auto()
+    NARROW = enum.auto()
+    POLARITY = enum.auto()
+    LOCALISER = enum.auto()
+    SCREENSHOT = enum.auto()
+    OVERLAY = enum.auto()
+    MISREAD = enum.auto()
+    CORRECTED = enum.auto()
 
 
 def to_uint8(values: NDArray[Any], intensity: Intensity) -> NDArray[np.uint8]:
@@ -84,8 +94,9 @@ def default_range(values: NDArray[Any], remarks: set[Remark]) -> Intensity:
 
 def value_extent(values: NDArray[Any]) -> Intensity:
     """The 1st and the 99th percentile of an image, which ignore hot pixels and small markers."""
-    step = max(1, min(values.shape) // 256)
-    low, high = np.quantile(np.nan_to_num(values[::step, ::step]), (0.01, 0.99), method="nearest")
+    step = max(1, min(values.shape) // 256) if values.ndim == 2 else max(1, values.size >> 16) | 1
+    sample = values[::step, ::step] if values.ndim == 2 else values[::step]
+    low, high = np.quantile(np.nan_to_num(sample), (0.01, 0.99), method="nearest")
     return float(low), float(high)
 
 

@@ -26,7 +26,9 @@ from .image_report import (
     describe_remarks,
     describe_unknown_depth,
     examples,
+    prediction_notes,
 )
+from .manifest import ANY_VERSION, FIRST_VERSION, LATEST_VERSION
 from .samples import DatasetError, LabelledData, content_digest, naming, printable
 
 MAX_THREADS = 4
@@ -47,12 +49,14 @@ class ImageFolder:
         test: None if the files give no split.
         unit: the name of the privacy unit; empty if each image is its own.
         suggested_intensity: a range for a new task, if images of more than 8 bits were read without one.
+        version: the input version that gave the pixels; `ANY_VERSION` if all versions give them.
     """
 
     train: LabelledData
     test: LabelledData | None
     unit: str = ""
     suggested_intensity: Intensity | None = None
+    version: int = ANY_VERSION
 
 
 @dataclass(frozen=True, slots=True)
@@ -74,11 +78,13 @@ class ImageReader:
         intensity: Intensity | None = None,
         *,
         decode: Callable[[bytes], DecodedImage] | None = None,
+        version: int = ANY_VERSION,
     ) -> None:
-        """Take the shape and the intensity range of `decode_image`, or a thread-safe function to call in its place."""
+        """Take the shape, range and version of `decode_image`, or a thread-safe function to call in its place."""
         if shape is not None and shape[0]:
             require_channels(shape[0])
-        self._listing, self._decode = listing, decode or partial(decode_image, shape=shape, intensity=intensity)
+        self._listing = listing
+        self._decode = decode or partial(decode_image, shape=shape, intensity=intensity, version=version)
         self._unread = dict(listing.unread)
         self._digests: dict[PurePosixPath, bytes] = {}
         self._record_digests: dict[PurePosixPath, int] = {}
@@ -119,6 +125,10 @@ class ImageReader:
         self._warn(len(names), describe_unknown_depth(self._remarks))
         return [str(name) for name in names], np.stack([rows[name] for name in names])
 
+    def notes(self, names: Sequence[str]) -> dict[int, tuple[str, ...]]:
+        """The `prediction_notes` for the paths that `unlabelled` has returned."""
+        return prediction_notes(self._remarks, names)
+
     def labelled(self, rows: Rows) -> ImageFolder:
         """Return the dataset without copies, and log the warnings."""
         listing, entries = self._listing, self._entries(rows)
@@ -153,7 +163,9 @@ class ImageReader:
         self._warn(len(entries), (*describe_default_scaling(self._remarks), *self._undeclared_patients(entries)))
         counts = {remark: len(set(names) - self._extents.keys()) for remark, names in self._remarks.items()}
         suggested = suggest_range(counts, list(self._extents.values()))
-        return ImageFolder(stacked(train), stacked(test) if test else None, listing.unit, suggested)
+        versions = {Remark.MISREAD: FIRST_VERSION, Remark.CORRECTED: LATEST_VERSION}
+        version = next((number for remark, number in versions.items() if remark in self._remarks), ANY_VERSION)
+        return ImageFolder(stacked(train), stacked(test) if test else None, listing.unit, suggested, version)
 
     def _collect(self, name: PurePosixPath, job: Future[DecodedImage] | None) -> Iterator[StreamedImage]:
         if job is None:

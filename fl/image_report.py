@@ -5,7 +5,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from pathlib import PurePosixPath
 
 from .image_formats import REMEDIES, full_suffix
-from .image_intensity import FEW_LEVELS, HEAVY_CLIPPING, SATURATED_SHARE, Remark
+from .image_intensity import FEW_LEVELS, HEAVY_CLIPPING, NARROW_SHARE, SATURATED_SHARE, Remark
 from .samples import printable
 
 MAX_EXAMPLES = 3
@@ -20,6 +20,8 @@ MAX_CAUSES = 10
 _SET_RANGE = "set `intensity = [low, high]` in the task to the values for black and white"
 
 _GIVE_RANGE = "give `model predict` the range of the training images, such as --intensity 0 65535"
+
+_REMOVE = "remove them, unless the model is meant for such images"
 
 _WARNINGS = {
     Remark.OUTLIERS: (
@@ -38,7 +40,44 @@ _WARNINGS = {
     ),
     Remark.FIRST_FRAME: ("have further frames or smaller pages, which are ignored", "export those that you need"),
     Remark.BURNED_IN: ("declare burned-in text, which can identify the patient", "mask it before you train or publish"),
+    Remark.NARROW: (
+        f"store too few bits to fill {NARROW_SHARE * 100:.0f} % of the task's `intensity`, so they are darker than "
+        "images of devices that fill it",
+        "use a task with a narrower range, or without one, in which each file's window applies",
+    ),
+    Remark.POLARITY: (
+        "have a Presentation LUT Shape that contradicts their photometric interpretation",
+        "check in a viewer that they are not negatives",
+    ),
+    Remark.LOCALISER: ("are localisers (scouts), not slices", _REMOVE),
+    Remark.SCREENSHOT: ("are screenshots or dose reports, not slices, and often show the patient's name", _REMOVE),
+    Remark.OVERLAY: ("are segmentations or dose maps, not slices, and can give away the class", _REMOVE),
+    Remark.MISREAD: (
+        "are read with a known fault in DICOM polarity, padding or lookup tables, because the task has input version 1",
+        "for correct pixels, train in a new task on a chain of edition 5 or later",
+    ),
 }
+
+_NOTES = {
+    Remark.LOCALISER: "a localiser, not a slice",
+    Remark.SCREENSHOT: "a screenshot or dose report, not a slice",
+    Remark.OVERLAY: "a segmentation or dose map, not a slice",
+    Remark.MISREAD: "read with a known DICOM fault of input version 1, as in this model's training",
+    Remark.NARROW: "has too few bits to fill the model's intensity range",
+}
+"""Remarks that are repeated beside an image's prediction."""
+
+
+def prediction_notes(
+    remarks: Mapping[Remark, Sequence[PurePosixPath]], names: Sequence[str]
+) -> dict[int, tuple[str, ...]]:
+    """The reasons to distrust predictions, by the image's index in `names`."""
+    indices, notes = {name: index for index, name in enumerate(names)}, dict[int, tuple[str, ...]]()
+    for remark, note in _NOTES.items():
+        for path in remarks.get(remark, ()):
+            if (index := indices.get(str(path))) is not None:
+                notes[index] = (*notes.get(index, ()), note)
+    return notes
 
 
 def examples(items: Sequence[object], limit: int = MAX_EXAMPLES, separator: str = ", ") -> str:

@@ -8,7 +8,7 @@ import json
 import math
 import re
 from collections.abc import Callable
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, dataclass, field, replace
 from typing import Any, Self, TypeVar
 
 from .weights import MAX_DIMENSIONS, MAX_FILE_SIZE, MAX_TENSORS, DType, TensorSpec, TensorTable
@@ -26,6 +26,9 @@ RECIPE_PREFIX = "recipe/"
 
 ID_DIGITS = 56
 """Hexadecimal digits of a recipe's hash in its architecture id, which has at most 64 characters."""
+
+ANY_VERSION, FIRST_VERSION, LATEST_VERSION = 0, 1, 2
+"""Values of `Preprocessing.version`. The second version corrects DICOM polarity, padding and lookup tables."""
 
 _SHA256 = re.compile(r"[0-9a-f]{64}")
 _REPOSITORY = re.compile(r"\w[\w.-]{0,95}(/\w[\w.-]{0,95})?", re.ASCII)
@@ -118,12 +121,17 @@ class Preprocessing:
     Attributes:
         encoder: None where the model takes pixels.
         intensity: the values that become black and white in images of more than 8 bits; None for the default.
+        version: the input version of the image readers. A task's terms state it, not its manifest. `ANY_VERSION` reads
+            with the latest one, and marks a dataset whose pixels are the same in all versions.
     """
 
     encoder: EncoderSpec | None = None
     intensity: tuple[float, float] | None = None
+    version: int = field(default=ANY_VERSION, compare=False, repr=False)
 
     def __post_init__(self) -> None:
+        if not ANY_VERSION <= self.version <= LATEST_VERSION:
+            raise ManifestError(f"input version {self.version} needs a newer version of bflnode")
         if self.intensity is not None:
             low, high = (float(bound) + 0.0 for bound in self.intensity)  # equal ranges must have equal bytes
             _require(math.isfinite(high - low) and low < high, "the intensity range needs a low and a higher bound")
@@ -131,6 +139,10 @@ class Preprocessing:
 
     def __bool__(self) -> bool:
         return self.encoder is not None or self.intensity is not None
+
+    def with_version(self, version: int) -> Self:
+        """The same encoder and range with another input version."""
+        return replace(self, version=version)
 
 
 NO_PREPROCESSING = Preprocessing()

@@ -20,6 +20,15 @@ MAX_SELECTED_COLUMNS = 256
 MAX_SUM_TERMS_BYTES = 1024
 """Three bytes for each selected column, and the other fields."""
 
+FIRST_VERSION, LATEST_VERSION = 1, 2
+"""Versions of the statistics of analyses. A corrected statistic gets a new one, so that old tasks re-execute."""
+
+MAX_REPORT_TIMES = 24
+"""As many as a survival curve has intervals. With 256 columns, they still fit into `MAX_SUM_TERMS_BYTES`."""
+
+MAX_REPORT_TIME_MILLI = 10**13
+"""Three centuries, if follow-up is measured in seconds."""
+
 
 class Method(IntEnum):
     """The algorithm that computes the vectors and processes their sum."""
@@ -52,6 +61,12 @@ class SumTerms(Record):
     """An analysis fits an intercept, or a baseline hazard, for each site."""
     columns: Annotated[tuple[Annotated[int, Between(0, 65_535)], ...], AtMost(MAX_SELECTED_COLUMNS)] = ()
     """Positions of the schema's columns that an analysis uses, ascending; empty for all."""
+    version: Annotated[int, Between(FIRST_VERSION, LATEST_VERSION)] = FIRST_VERSION
+    """The version of an analysis' statistics, which all sites and validators compute."""
+    report_times_milli: Annotated[
+        tuple[Annotated[int, Between(1, MAX_REPORT_TIME_MILLI)], ...], AtMost(MAX_REPORT_TIMES)
+    ] = ()
+    """When survival is reported, in thousandths of the follow-up time's unit, ascending; empty for an even grid."""
 
     @property
     def is_analysis(self) -> bool:

@@ -21,6 +21,9 @@ class SumTask:
         columns: positions of the schema's columns that an analysis uses; empty for all.
         server_step: the factor on the mean update.
         min_sites: the fewest sites whose rows a sum must contain to hide each of them.
+        version: of an analysis' statistics. Version 2 corrects the survival curves, keeps the covariance matrix, and
+            counts the values that the import changed.
+        report_times: when survival is reported, ascending; empty for an even grid.
     """
 
     method: str
@@ -33,3 +36,5 @@ class SumTask:
     columns: tuple[int, ...] = ()
     server_step: float = 1.0
     min_sites: int = 3
+    version: int = 1
+    report_times: tuple[float, ...] = ()

@@ -99,6 +99,7 @@ def _unsupported(settings: TaskSettings, outer: Mapping[str, Any]) -> Iterator[s
     for setting, is_set in (
         *((key, getattr(settings, key)) for key in ("evaluate", "analysis", "shared_noise", "secure_aggregation")),
         *((key, settings.is_given(key)) for key in ("colluders", "columns", "site_effects")),
+        ("report_times", bool(settings.report_times)),
         ('solver = "newton"', settings.solver == "newton"),
     ):
         if is_set:

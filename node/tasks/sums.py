@@ -7,7 +7,14 @@ from collections.abc import Callable, Iterator
 from dataclasses import replace
 from typing import Any
 
-from bflnode.consensus.economy.sum_terms import MAX_COHORT, MAX_SELECTED_COLUMNS, Method, SumTerms
+from bflnode.consensus.economy.sum_terms import (
+    FIRST_VERSION,
+    LATEST_VERSION,
+    MAX_COHORT,
+    MAX_SELECTED_COLUMNS,
+    Method,
+    SumTerms,
+)
 from bflnode.consensus.economy.terms import Terms
 from bflnode.consensus.specification import TaskSpecification
 from bflnode.consensus.types import BlobId
@@ -18,7 +25,7 @@ from bflnode.node.config.toml_file import shown
 from bflnode.node.workers.sum_jobs import sum_task
 
 from .builder import OrderError, Spelling, default_minimum, toml_spelling
-from .task_file import TaskSettings
+from .task_file import MILLI, TaskSettings
 
 REGRESSIONS = ("linear", "logistic", "cox")
 
@@ -149,6 +156,8 @@ def _analysis_conflicts(settings: TaskSettings, spell: Spelling) -> Iterator[str
     ):
         if settings.is_given(key) and settings.analysis not in analyses:
             yield f"{spell(key, '')} is only for {spell('analysis', '')} {', '.join(analyses)}: leave it out"
+    if settings.report_times and settings.analysis not in ("describe", "cox"):
+        yield f"report_times is only for {spell('analysis', '')} describe, cox: leave it out"
     if not settings.analysis:
         return
     analysis = spell("analysis", settings.analysis)
@@ -171,6 +180,8 @@ def with_sum_terms(
 ) -> Terms:
     """The terms with the method of the resolved settings; `read` gives the task's schema and manifest.
 
+    An analysis gets the earliest version that has its settings; `with_analysis_version` raises it to the chain's.
+
     Raises:
         OrderError: the method cannot run with this schema or model.
     """
@@ -184,7 +195,16 @@ def with_sum_terms(
         shares_noise=settings.shared_noise,
         has_site_effects=settings.site_effects,
         columns=_column_positions(settings),
+        version=LATEST_VERSION if settings.report_times else FIRST_VERSION,
+        report_times_milli=tuple(sorted({round(time * MILLI) for time in settings.report_times})),
     )
+    return with_sized_sums(specification, terms, sums, read)
+
+
+def with_sized_sums(
+    specification: TaskSpecification, terms: Terms, sums: SumTerms, read: Callable[[BlobId], bytes]
+) -> Terms:
+    """The terms with `sums` and the size of their vectors; raises `OrderError` if the method cannot run."""
     try:
         size = update_bytes(sum_task(specification, replace(terms, sums=sums), read))
     except ValueError as error:

@@ -22,7 +22,12 @@ from pydantic import (
     model_validator,
 )
 
-from bflnode.consensus.economy.sum_terms import MAX_COHORT, MAX_SELECTED_COLUMNS
+from bflnode.consensus.economy.sum_terms import (
+    MAX_COHORT,
+    MAX_REPORT_TIME_MILLI,
+    MAX_REPORT_TIMES,
+    MAX_SELECTED_COLUMNS,
+)
 from bflnode.consensus.economy.terms import (
     MAX_CENTRES,
     MAX_CLASS_NAME,
@@ -216,6 +221,8 @@ def _with_defaults(values: Mapping[str, Any]) -> dict[str, Any]:
     training, defaults = said.get("training", {}), _training_defaults(said)
     if defaults and isinstance(training, Mapping):
         said["training"] = {**defaults, **training}
+    if isinstance(said.get("times"), list | tuple) and "report_times" not in said:
+        said["report_times"] = said.pop("times")
     # The key `columns` selects columns, but it is also the released Python name of the schema.
     if "columns" in said:
         said.setdefault("schema", said.pop("columns") if isinstance(said["columns"], Schema | Mapping | None) else None)
@@ -270,6 +277,11 @@ class TaskSettings(Section):
     """The schema's columns that an analysis uses; empty for all."""
     site_effects: bool = True
     """Whether a regression has an intercept, or a baseline hazard, for each site."""
+    report_times: Annotated[
+        tuple[Annotated[float, Field(ge=1 / MILLI, le=MAX_REPORT_TIME_MILLI // MILLI)], ...],
+        Field(strict=False, max_length=MAX_REPORT_TIMES),
+    ] = ()
+    """When survival curves are reported, in the unit of the follow-up time. A list in `times` means the same."""
     evaluate: str = ""
     """The model file to evaluate, which becomes `initial`. `task publish` also takes a finished task."""
 

@@ -38,6 +38,8 @@ def sum_task(specification: TaskSpecification, terms: Terms, read: Callable[[Blo
         columns=sums.columns,
         server_step=specification.step_permille / PERMILLE,
         min_sites=sums.min_cohort,
+        version=sums.version,
+        report_times=tuple(time / PERMILLE for time in sums.report_times_milli),
     )
 
 

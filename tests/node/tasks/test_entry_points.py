@@ -213,7 +213,7 @@ REFUSED: Mapping[tuple[str, object], str] = {
 def test_the_cases_cover_the_model() -> None:
     in_test_models = {"encoder", "text", "target", "recipe"}
     in_test_sums = {"solver", "secure_aggregation", "colluders", "shared_noise"}
-    in_test_sums |= {"analysis", "columns", "site_effects", "evaluate"}
+    in_test_sums |= {"analysis", "columns", "site_effects", "report_times", "evaluate"}
     assert {key for case in CASES.values() for key in case} | in_test_models | in_test_sums == set(setting_schemas())
 
 

@@ -1,0 +1,29 @@
+"""Gives a new analysis the latest version of its statistics that the chain accepts."""
+
+from dataclasses import replace
+
+from bflnode.consensus.blob import manifest_of
+from bflnode.consensus.economy.sum_terms import LATEST_VERSION
+from bflnode.consensus.edition import Rules
+
+from .builder import OrderError
+from .publish import Draft
+from .sums import with_sized_sums
+
+
+def with_analysis_version(draft: Draft, rules: Rules) -> Draft:
+    """The draft for a chain with these rules. Tasks other than analyses are unchanged.
+
+    Raises:
+        OrderError: the analysis has a setting that the chain's version lacks.
+    """
+    terms, sums = draft.body.terms, draft.body.terms.sums
+    if sums is None or not sums.is_analysis:
+        return draft
+    if not rules.has_analysis_versions:
+        if sums.report_times_milli:
+            raise OrderError("report_times needs edition 5: leave it out, or see `bflnode chain upgrade status`")
+        return draft
+    files = {manifest_of([content]).id: content for content in draft.files}
+    terms = with_sized_sums(draft.body.specification, terms, replace(sums, version=LATEST_VERSION), files.__getitem__)
+    return replace(draft, body=replace(draft.body, terms=terms))

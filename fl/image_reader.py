@@ -7,7 +7,7 @@ import warnings
 from collections import Counter, deque
 from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from hashlib import sha256
 from pathlib import PurePosixPath
@@ -28,8 +28,8 @@ from .image_report import (
     examples,
     prediction_notes,
 )
-from .manifest import ANY_VERSION, FIRST_VERSION, LATEST_VERSION
-from .samples import DatasetError, LabelledData, content_digest, naming, printable
+from .manifest import ANY_VERSION, FIRST_VERSION, LATEST_VERSION, Preprocessing
+from .samples import DatasetError, LabelledData, Shard, content_digest, naming, printable
 
 MAX_THREADS = 4
 """Threads that decode images: a photograph takes up to 200 MiB meanwhile."""
@@ -57,6 +57,11 @@ class ImageFolder:
     unit: str = ""
     suggested_intensity: Intensity | None = None
     version: int = ANY_VERSION
+
+    def describe(self, shard: Shard) -> Shard:
+        """Add the unit, the suggested range and the input version to a shard of these images."""
+        stamp = Preprocessing(version=self.version)
+        return replace(shard, unit=self.unit, suggested_intensity=self.suggested_intensity, preprocessing=stamp)
 
 
 @dataclass(frozen=True, slots=True)

@@ -25,7 +25,7 @@ from .parsing import ensure_parsed
 from .schema import Schema
 from .schema_text import toml_key, toml_value
 from .table import Column, Table
-from .translation import NOTHING, own_column, translated, translated_labels
+from .translation import NOTHING, Translated, own_column, translated, translated_labels
 
 __all__ = ["FEWEST", "MOST", "SHOWN_COLUMNS", "SHOWN_VALUES", "Checked", "Finding", "checked"]
 
@@ -85,6 +85,7 @@ def checked(table: Table, schema: Schema, answers: Answers = NOTHING_ANSWERED) -
             is_numeric = isinstance(column, NumberColumn)
             about_values += check_numbers(table, found, schema, answers) if is_numeric else coding.levels(found)
             about_values += _ambiguous_markers(table, column.name, found.own, answers)
+            about_values += _na_as_level(found, answers)
     asked = {finding.column for finding in about_values if finding.is_serious}
     about_values += [finding for finding in check_hints(table, schema, answers) if finding.column not in asked]
     # A suggestion for a guessed column becomes safe only after the guess is confirmed.
@@ -111,6 +112,20 @@ def _ambiguous_markers(table: Table, name: str, own: Column, answers: Answers) -
         line = mapping_line("value", name, "…", next(iter(counts)))
         text = f'has {counts_text(counts)}, which count as missing. Write {line} with a value, or with "" to confirm'
         yield Finding(name, text)
+
+
+def _na_as_level(found: Translated, answers: Answers) -> Iterator[Finding]:
+    """Ask whether cells that count as the schema's level NA are R's missing values."""
+    column, own = found.column, found.own
+    if own is None or not isinstance(column, CategoryColumn) or "NA" not in column.levels:
+        return
+    rows = int(np.sum(found.values == column.levels.index("NA")))
+    if rows and answers.reading.missing_in(own.name) is None and "NA" not in answers.value.get(column.name, {}):
+        text = (
+            f"has NA in {rows_text(rows)}, which the schema lists as a level. If it means missing, write "
+            f"{mapping_line('missing', own.name, ['NA'])}; otherwise confirm it with []"
+        )
+        yield Finding(column.name, text)
 
 
 def _idle_answers(schema: Schema, answers: Answers) -> Iterator[Finding]:

@@ -22,9 +22,11 @@ from .cells import match_key
 from .code_hints import with_hints
 from .columns import ASINH, MAX_NAME, CategoryColumn, NumberColumn, SchemaColumn, TargetClass, comparable, text_of
 from .draft_options import AUTOMATIC, DraftOptions
+from .events import with_evident_event, with_named_event
 from .findings import are_many
 from .gaps import codes_among
 from .leakage import leakage_warning, numeric_leakage_warning
+from .level_choices import missing_word_remark, na_remark, with_reference, without_na
 from .number_checks import is_likely_code
 from .persons import MAX_CATEGORY_VALUES, MIN_PERSONS, count_persons, is_personal, likely_persons
 from .schema import LATEST_VERSION, Schema
@@ -75,8 +77,6 @@ DRAFT_WARNING = (
 _NAME_OR_NUMBER = re.compile(r"[A-ZÀ-Þ][^\W\d]*(?:[-,.' ]+[A-ZÀ-Þ][^\W\d]*)+|\S*\d{4}\S*|\S+@\S+")
 
 _NAMES_RARE_VALUE = f"lists a value that fewer than {MIN_ROWS} persons have: check that you may share it"
-
-_EVENT = re.compile(r"dead|death|deceased|died|event|fail\w*|relapsed?|recur\w*|progress\w*|ja?|tot|verstorben")
 
 _TITLE = f"""\
 # The schema shared by all sites. Correct it, then give every site the same file.
@@ -147,27 +147,32 @@ def drafted(
     remarks: dict[str, str] = {}
     left_out: dict[str, str] = {}
     classes, numeric_target, time = tuple[TargetClass, ...](), None, None
-    if _is_regression(wanted, options, has_classes=bool(cuts or names or options.time)):
+    if _is_regression(wanted, options, has_classes=bool(cuts or names or options.time or options.event)):
         numeric_target = drafted_outcome(table, wanted.name, remarks, persons)
         if options.regression is None:
             _remark(remarks, wanted.name, "drafted as a numeric target (regression); for classes, give --cut")
     elif cuts:
         classes = _cut(table, wanted, sorted(set(cuts)))
     else:
-        classes = _classes(table, wanted, remarks, persons, 1 if options.for_analysis else MIN_ROWS)
+        known = without_na(table, wanted)
+        classes = _classes(table, known, remarks, persons, 1 if options.for_analysis else MIN_ROWS)
+        _remark(remarks, wanted.name, "" if known is wanted else na_remark(wanted.name))
+        _remark(remarks, wanted.name, missing_word_remark(table, wanted.name, [one.name for one in classes]))
     if names:
         if len(names) != len(classes):
             found = ", ".join(one.name for one in classes)
             raise DatasetError(f"{wanted.name} has {len(classes)} classes, not {len(names)}: give names for {found}")
         classes = tuple(replace(one, name=name) for one, name in zip(classes, names, strict=True))
+    classes = _event_last(wanted.name, classes, options, remarks)
     if options.time:
-        classes, time = _event_last(wanted.name, classes), drafted_outcome(table, options.time, remarks, persons)
-        event = f"{wanted.name} = {classes[1].name}"
-        _remark(remarks, time.name, f"the time until the event {event}; if that means censored, swap the classes")
+        time = drafted_outcome(table, options.time, remarks, persons)
+        _remark(remarks, time.name, f"the time until the event {wanted.name} = {classes[1].name}")
     columns, values = _inputs(table, wanted, persons, options, remarks=remarks, left_out=left_out)
     if not columns:
         reasons = "".join(f"; {printable(name)} {why}" for name, why in list(left_out.items())[:3])
         raise DatasetError(f"{table.path} has no column besides {wanted.name!r} to predict it from{reasons}")
+    references = options.reference_levels(table)
+    columns = [with_reference(one, references[one.name]) if one.name in references else one for one in columns]
     schema = Schema(
         target=wanted.name,
         classes=classes,
@@ -195,7 +200,7 @@ def _leakage_warnings(table: Table, schema: Schema) -> dict[str, str]:
 
 def _is_regression(target: Column, options: DraftOptions, *, has_classes: bool) -> bool:
     if options.regression and has_classes:
-        raise DatasetError("regression has no classes and no survival time: omit --cut, --classes and --time")
+        raise DatasetError("regression has no classes and no survival time: omit --cut, --classes, --event and --time")
     if options.regression is not None or has_classes:
         return bool(options.regression)
     if target.numbers is None or target.is_date or semantics.is_code(target):
@@ -218,13 +223,20 @@ def drafted_outcome(table: Table, name: str, remarks: dict[str, str], persons: N
     return replace(column, scale=scale, transform="", has_indicator=False)
 
 
-def _event_last(target: str, classes: tuple[TargetClass, ...]) -> tuple[TargetClass, ...]:
-    if len(classes) != 2:
-        raise DatasetError(
-            f"{target} has {len(classes)} classes, but survival data needs two, censored and event: give --cut, or "
-            "name the event indicator as --target"
-        )
-    return tuple(sorted(classes, key=lambda one: _EVENT.fullmatch(comparable(one.name)) is not None))
+def _event_last(
+    target: str, classes: tuple[TargetClass, ...], options: DraftOptions, remarks: dict[str, str]
+) -> tuple[TargetClass, ...]:
+    """Order the classes for survival data and logistic regression, which take the second for the event."""
+    if options.event:
+        others, event = with_named_event(target, classes, options.event)
+        if len(classes) > 2:
+            _remark(
+                remarks, target, f"{', '.join(others.values)} count as {'censored' if options.time else others.name}"
+            )
+        return others, event
+    if options.time or (options.for_analysis and not options.is_descriptive and len(classes) == 2):
+        return with_evident_event(target, classes, is_survival=bool(options.time))
+    return classes
 
 
 def _inputs(
@@ -263,7 +275,13 @@ def _inputs(
             elif derived:
                 column = _number(replace(found, name=name), remarks, persons, source=found.name)
             else:
-                column = drafted_column(found, remarks, persons, guess_codes=is_open, options=options)
+                known = without_na(table, found)
+                column = drafted_column(known, remarks, persons, guess_codes=is_open, options=options)
+                if isinstance(column, CategoryColumn):
+                    _remark(remarks, name, missing_word_remark(table, name, column.levels))
+                    if known is not found:
+                        column = replace(column, missing=("NA",))
+                        _remark(remarks, name, na_remark(name))
             if not isinstance(column, str) and features + len(column.features) > MAX_ROW:
                 column = f"would exceed the limit of {MAX_ROW} features"
             if isinstance(column, str):
@@ -297,7 +315,8 @@ def _is_name(text: str) -> bool:
 
 
 def _remark(remarks: dict[str, str], name: str, text: str) -> None:
-    remarks[name] = f"{remarks[name]}; {text}" if name in remarks else text
+    if text:
+        remarks[name] = f"{remarks[name]}; {text}" if name in remarks else text
 
 
 def drafted_column(

@@ -1,6 +1,5 @@
 """The verbs about tables: `data schema` drafts what all sites share, `data check` holds a site's table against it."""
 
-import csv
 import sys
 from collections.abc import Mapping
 from dataclasses import asdict, replace
@@ -60,6 +59,12 @@ _COLUMN_LISTS = {
     "categorical": "Input columns to draft as categories, even if their values are numbers.",
 }
 
+EVENT_HELP = (
+    "Target value that is the event of survival data, or the positive class of a logistic regression. Needed unless "
+    "it is evident, as with 0/1 or alive/dead."
+)
+REFERENCE_HELP = "Reference level of a categorical input in analyses; repeatable. Default: the first in sorted order."
+
 
 def draft_options(function: Function) -> Function:
     """The options of commands that draft a schema; `draft_options_of` reads them."""
@@ -73,16 +78,17 @@ def draft_options(function: Function) -> Function:
     time = click.option(
         "--time", metavar="COLUMN", help="For survival data: the follow-up time. The target then marks the event."
     )
-    return kind(time(function))
+    event = click.option("--event", metavar="VALUE", help=EVENT_HELP)
+    reference = click.option("--reference", multiple=True, metavar="COLUMN=LEVEL", help=REFERENCE_HELP)
+    return kind(time(event(reference(function))))
 
 
 def draft_options_of(given: Mapping[str, Any], *, for_analysis: bool = False) -> "DraftOptions":
     """Read the values of `draft_options`. In a list, a name with a comma stands in double quotes, as in CSV."""
-    from bflnode.fl.tables.draft_options import DraftOptions
+    from bflnode.fl.tables.draft_options import DraftOptions, column_list
 
     def names(key: str) -> tuple[str, ...]:
-        rows = csv.reader((given.get(key) or "").splitlines(), skipinitialspace=True)
-        return tuple(name.strip() for row in rows for name in row if name.strip())
+        return column_list(given.get(key) or "")
 
     return DraftOptions(
         regression=given.get("regression"),
@@ -92,6 +98,8 @@ def draft_options_of(given: Mapping[str, Any], *, for_analysis: bool = False) ->
         numeric=names("numeric"),
         categorical=names("categorical"),
         for_analysis=for_analysis,
+        event=given.get("event") or "",
+        reference=tuple(given.get("reference") or ()),
     )
 
 
@@ -164,6 +172,7 @@ def table_of_task(home: "Home", schema: bytes, known: "TableOptions") -> "TableO
         "bflnode data schema patients.csv --target glucose --cut 100 --cut 126 --classes normal,raised,high",
         "bflnode data schema houses.csv --target price --regression --exclude agent",
         "bflnode data schema trial.csv --target died --time days --columns age,sex,arm --for-analysis",
+        "bflnode data schema trial.csv --target status --time days --event 2 --reference arm=placebo --for-analysis",
     ),
 )
 @click.argument("file", type=FILE)

@@ -33,10 +33,11 @@ from bflnode.node.workers.aggregation_jobs import choice_name
 
 from .option_groups import OptionGroups
 from .options import FiniteRange, OwnPath
+from .tables import EVENT_HELP, REFERENCE_HELP
 
 _DEFAULTS = TestnetOptions()
 
-_DRAFT_OPTIONS = ("time", "exclude", "numeric", "categorical", "regression")
+_DRAFT_OPTIONS = ("time", "exclude", "numeric", "categorical", "regression", "event", "reference")
 _SITE_OPTIONS = ("target", "text", "cuts", "unit", "columns", *_DRAFT_OPTIONS)
 _PARTITION_OPTIONS = ("validators", "dataset", "dataset_path", "alpha", "samples", "edition")
 
@@ -113,7 +114,9 @@ def _partition_options(datasets: Sequence[str]) -> list[click.Option]:
 
 
 def _column_names(text: str) -> tuple[str, ...]:
-    return tuple(filter(None, map(str.strip, text.split(","))))
+    from bflnode.fl.tables.draft_options import column_list
+
+    return column_list(text)
 
 
 def _site_options() -> list[click.Option]:
@@ -213,6 +216,8 @@ def _analysis_options() -> list[click.Option]:
     return [
         _setting("analysis", analysis),
         _option("--time", "time", str, time, metavar="COLUMN"),
+        _option("--event", "event", str, EVENT_HELP, metavar="VALUE"),
+        _option("--reference", "reference", str, REFERENCE_HELP, multiple=True, metavar="COLUMN=LEVEL"),
         _setting("site_effects", "Fit an intercept or a baseline hazard for each site. Default: on."),
         _option("--evaluate", "evaluate", OwnPath(), "Model to evaluate on the nodes' test data.", metavar="FILE"),
     ]

@@ -27,6 +27,7 @@ from bflnode.fl.file_tree import Progress
 from bflnode.fl.image_labels import LabelOptions
 from bflnode.fl.samples import DatasetError, Shard, printable
 from bflnode.fl.tables.checking import checked
+from bflnode.fl.tables.columns import text_of
 from bflnode.fl.tables.draft_options import DraftOptions
 from bflnode.fl.tables.encoding import encoded
 from bflnode.fl.tables.formats import table_name
@@ -35,6 +36,7 @@ from bflnode.fl.tables.questions import log_questions
 from bflnode.fl.tables.schema import Schema
 from bflnode.fl.tables.schema_text import PLACES, schema_beside
 from bflnode.fl.tables.sites import common_schema, parted
+from bflnode.fl.tables.table import name_key
 from bflnode.node.config.toml_file import parse_table, parse_toml, read_bytes
 from bflnode.node.data.datasets import FOLDER, IMAGES, TABLE, kind_of, shown
 from bflnode.node.data.ingest import Source
@@ -191,10 +193,11 @@ def agreed_by(
     needs_schema = is_open and bool(tables) and not settings.encoder
     schema = schema_beside(file) if needs_schema else None
     if wish.drafting and (schema or not needs_schema):
-        option = next(iter(wish.drafting))
         raise DatasetError(
-            f"--{option} is for tables without a schema: leave it out, and edit the schema if there is one"
+            f"{_drafting_flags(wish)} is for tables without a schema: leave it out, and edit the schema if there is one"
         )
+    if (schema or "schema" in agreed) and tables:
+        _warn_of_unused_target(wish, schema.target if schema else Schema.from_document(agreed["schema"]).target)
     if needs_schema:
         if schema is None:
             read = {site.name: read_site(site.path, site.source_with(wish).table, progress) for site in tables}
@@ -224,8 +227,18 @@ def _draft_options(wish: Wish, settings: TaskSettings) -> DraftOptions:
         regression={"linear": True, "logistic": False}.get(settings.analysis or ""),
         columns=settings.selected_columns,
         for_analysis=settings.analysis is not None,
+        is_descriptive=settings.analysis == "describe",
     )
     return replace(options, **wish.drafting)
+
+
+def _drafting_flags(wish: Wish) -> str:
+    return ", ".join("--classification" if value is False else f"--{key}" for key, value in wish.drafting.items())
+
+
+def _warn_of_unused_target(wish: Wish, target: str) -> None:
+    if wish.cuts or name_key(wish.target or target) != name_key(target):
+        _log.warning("--target and --cut have no effect: the schema defines the target %s", printable(target))
 
 
 def _read_sites(sites: Sequence[Site], wish: Wish, options: LoadOptions) -> list[Shard]:
@@ -277,7 +290,7 @@ def data_of_all(place: Path, column: str, wish: Wish, progress: Progress) -> Map
     # Parsed columns refer to the file's columns, so each part keeps all of them once there is a schema.
     parts = parted(whole.table, column, keep_column=given is not None)
     tables = {name: replace(whole, table=part) for name, part in parts.items()}
-    schema = given or _common_schema(place, tables, wish, DraftOptions(**wish.drafting))
+    schema = given or _common_schema(place, tables, wish, DraftOptions(**wish.drafting), column)
     log_questions(whole.table, whole.check(schema).findings)
     if given is not None:
         _check_sites(tables, given)
@@ -295,7 +308,9 @@ def _check_sites(tables: Mapping[str, SiteTable], schema: Schema) -> None:
                 _log.warning("%s", text)
 
 
-def _common_schema(place: Path, tables: Mapping[str, SiteTable], wish: Wish, options: DraftOptions) -> Schema:
+def _common_schema(
+    place: Path, tables: Mapping[str, SiteTable], wish: Wish, options: DraftOptions, site_column: str = ""
+) -> Schema:
     """A schema that fits all tables; who should answer something first is told how."""
     written = place.with_name(PLACES[0])
     if not wish.target:
@@ -308,15 +323,27 @@ def _common_schema(place: Path, tables: Mapping[str, SiteTable], wish: Wish, opt
         finding = next((one for one in findings if one.is_serious), None)
         if finding is not None:
             log_questions(read.table, [one for one in findings if one is not finding])
-            largest = max((read.table for read in tables.values()), key=lambda table: table.rows).path
-            cuts = [f"--cut={cut:g}" for cut in wish.cuts]
-            draft = ["bflnode", "data", "schema", largest, "--target", wish.target, *cuts, "-o", written]
-            answer = ["bflnode", "data", "check", read.table.path, "--schema", written]
-            raise DatasetError(
-                f"{name}: {finding.column} {finding.text} Write a schema for all sites "
-                f"(`{join_words(map(str, draft))}`), and map its columns (`{join_words(map(str, answer))}`)"
-            )
+            if site_column:  # one file has one column mapping
+                advice = (
+                    f"Correct the site's rows, or split the table by {site_column} into a folder with a file for each"
+                )
+            else:
+                largest = max((read.table for read in tables.values()), key=lambda table: table.rows).path
+                if options.is_descriptive and len(schema.classes) == 2 and not (options.event or options.time):
+                    options = replace(options, event=schema.classes[1].name)  # `data schema` cannot know the analysis
+                advice = _mapping_advice(largest, read.table.path, written, wish, options)
+            raise DatasetError(f"{name}: {finding.column} {finding.text} {advice}")
     return schema
+
+
+def _mapping_advice(largest: Path, misfit: Path, written: Path, wish: Wish, options: DraftOptions) -> str:
+    """The commands that draft the schema with the user's options, and map the site that does not fit."""
+    unit = ["--unit", wish.unit] if wish.unit else []
+    choices = ["--target", wish.target, *(f"--cut={text_of(cut)}" for cut in wish.cuts), *options.arguments(), *unit]
+    draft = join_words(["bflnode", "data", "schema", str(largest), *choices, "-o", str(written)])
+    check = join_words(["bflnode", "data", "check", str(misfit), "--schema", str(written), *unit])
+    again = f". Then repeat this command without {_drafting_flags(wish)}" if wish.drafting else ""
+    return f"Write a schema for all sites (`{draft}`), and map its columns (`{check}`){again}"
 
 
 def _is_remark(path: Path) -> bool:

@@ -78,7 +78,7 @@ class TestnetOptions:
         encoder: the task's encoder, which is downloaded if necessary, unlike one in `agreed`.
         recipe: the folder of the task's recipe, which every home approves.
         python: the recipe's interpreter; empty for the one that runs bflnode.
-        drafting: options for drafting the sites' schema: `time`, `exclude`, `numeric`, `categorical`, `regression`.
+        drafting: options for drafting the sites' schema: fields of `DraftOptions`, such as `time` and `event`.
     """
 
     validators: int = DEFAULTS.participants

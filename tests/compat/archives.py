@@ -6,8 +6,12 @@ import tarfile
 from pathlib import Path
 from typing import Any
 
+from click.testing import Result
+
+from bflnode.node.testnets import homes
 from bflnode.node.testnets.folder import free_ports
 from tests.e2e.network import Network
+from tests.node.command_line import read, run
 
 FROZEN = Path(__file__).with_name("frozen")
 """A folder for each version of the formats; docs/how-to/upgrading.md says which commits they are of."""
@@ -23,7 +27,7 @@ def unpack(name: str, folder: Path) -> Path:
 
 
 def recorded(folder: Path, home: str) -> Any:
-    """The release's own JSON output for a home of an unpacked "tabular" or "founders" archive."""
+    """The release's own JSON output for a home of an unpacked "tabular", "founders" or "studies" archive."""
     return json.loads((folder / "released.json").read_text())[home]
 
 
@@ -36,3 +40,11 @@ def awake(directory: Path) -> Network:
     for path, text in settings.items():
         path.write_text(PORT.sub(lambda found: str(moved[int(found.group())]), text))
     return Network(directory)
+
+
+def upgrade(network: homes.Testnet, directory: Path) -> Result:
+    """Have all nodes of a network approve an upgrade of their chain, and apply it."""
+    files = [directory / f"{home.root.name}.json" for home in network.homes]
+    for home, file in zip(network.homes, files, strict=True):
+        read("chain", "upgrade", "approve", "--last-block", 100_000, "-o", file, "--home", home.root)
+    return run("chain", "upgrade", "apply", *files, "--home", network.homes[0].root, "--json")

@@ -7,8 +7,10 @@
                         more tasks wait for a sixth client
     played.tar.xz       homes of chains that the version's test harness played (see `played`)
     odd.tar.xz          homes of chains with odd models, by each rule and combination (see `odd`)
-    tabular.tar.xz      two sites that have spent privacy budget on their tables, from format 3 on (see `make_tabular`)
+    tabular.tar.xz      two sites that have spent privacy budget on their tables, format 3 only (see `make_tabular`)
     founders.tar.xz     two founders' homes and their genesis.json before `join`, from format 3 on
+    studies.tar.xz      three sites with Newton's method, analyses, masks, compression, a recipe, an encoder and a
+                        decision, from format 4 on (see `studies`)
     experiment.tar.xz   an experiment that was stopped in the middle
 
 Everything is made by the version's own command line, in its own processes. Their clock is late, so that the chains are
@@ -126,6 +128,7 @@ def main(commit: str, target: Path, kinds: Sequence[str]) -> None:
             "valued": make_valued,
             "tabular": make_tabular,
             "founders": make_founders,
+            "studies": partial(make_by, "studies.py"),
         }
         for kind in kinds or makers:
             makers[kind](version, folder / kind)

@@ -9,6 +9,7 @@ import sys
 from collections import Counter
 from collections.abc import Sequence
 from dataclasses import replace
+from itertools import islice
 from pathlib import Path
 from random import Random
 
@@ -42,9 +43,9 @@ ENDED = (TaskStatus.DONE, TaskStatus.CANCELLED)
 
 MOST_BLOCKS = 300
 
-SEEDS = (4, 6)
-"""Of chains that together change with each correction in `edition.Rules`, were it made without an edition. Under the
-rules of a later version other seeds may give chains that still have a task to go on with."""
+SEEDS = (4, 6, 7, 8, 9, 10)
+"""The first two that leave a task to continue are used. Under format 1, the chains of 4 and 6 together change with each
+correction in `edition.Rules`, were it made without an edition."""
 
 
 class Actors:
@@ -152,8 +153,8 @@ class Played(Harness):
         return super().task_id if current is None else current.slot.task
 
 
-def play(seed: int) -> Played:
-    """A chain whose last task isn't done."""
+def play(seed: int) -> Played | None:
+    """A chain whose last task isn't done; None if this seed ends all tasks."""
     random = Random(seed)
     specification = replace(
         SPECIFICATION,
@@ -174,7 +175,8 @@ def play(seed: int) -> Played:
     while True:
         actors.play()
         left = [task for task in all_tasks(harness.tree) if task.status not in ENDED]
-        assert left, f"seed {seed} leaves no task to go on with: take another one"
+        if not left:
+            return None
         assert harness.height < MOST_BLOCKS, f"seed {seed} makes too long a chain: take another one"
         if len(left) == 1 and left[0].round > 1 and harness.phase is Phase.AVAILABLE:
             return harness
@@ -182,8 +184,8 @@ def play(seed: int) -> Played:
 
 def main(folder: Path) -> None:
     """Play chains, each into a home of its own, and say what happened in them."""
-    for seed in SEEDS:
-        harness = play(seed)
+    first, second = islice(((seed, harness) for seed in SEEDS if (harness := play(seed)) is not None), 2)
+    for seed, harness in (first, second):
         home_of(folder / f"node{seed}", harness)
         counts = Counter(str(event.kind) for event in harness.events)
         clients = (client for _, settled in SETTLED.scan(harness.tree) for client in settled.clients)

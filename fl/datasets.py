@@ -20,6 +20,7 @@ from typing import IO, TYPE_CHECKING, Any
 import numpy as np
 from numpy.typing import NDArray
 
+from .array_labels import read_array_labels
 from .class_names import deciding_label, number_of
 from .file_tree import Progress, is_image_file, silent
 from .image_folder import load_image_folder, load_images
@@ -120,6 +121,8 @@ class LoadOptions:
         preprocessing: the task's encoder and intensity range.
         text: the column that a text encoder reads from a table.
         labels: the labels table of images, and its columns.
+        task_classes: the task's classes, if the data keeps its own for now because `class_names` is None. They are
+            never taken for missing values or merged.
     """
 
     seed: int = 0
@@ -133,6 +136,12 @@ class LoadOptions:
     preprocessing: Preprocessing = NO_PREPROCESSING
     text: str = ""
     labels: LabelOptions = NO_LABELS
+    task_classes: tuple[str, ...] = ()
+
+    @property
+    def image_labels(self) -> LabelOptions:
+        """`labels` with the task's classes."""
+        return replace(self.labels, task_classes=self.task_classes or self.labels.task_classes)
 
 
 DEFAULT_OPTIONS = LoadOptions()
@@ -217,7 +226,8 @@ def load_npz(path: Path, options: LoadOptions = DEFAULT_OPTIONS) -> Shard:
     """Arrays under x_train, y_train, x_test, y_test, or x and y, which are then split; optionally class_names.
 
     Inputs are (samples, channels, height, width), or with channels last, or (samples, height, width); uint8, or floats.
-    Labels are integers from 0. Where the options name classes and the file does so too, labels are translated.
+    Labels are whole numbers from 0, or class names; samples with a missing value are left out. Where the options name
+    classes and the file does so too, labels are translated.
 
     Raises:
         DatasetError: the file isn't that.
@@ -230,8 +240,14 @@ def load_npz(path: Path, options: LoadOptions = DEFAULT_OPTIONS) -> Shard:
             f"{path} has no {', '.join(missing)}: save arrays named x_train, y_train, x_test and y_test, or x and y"
         )
     with naming(path):
-        labels = [_as_labels(key, arrays[key]) for _, key in pairs]
         class_names = tuple(str(name) for name in arrays.get("class_names", np.array([])).ravel())
+        task = options.class_names or options.task_classes
+        labels, masks, class_names = read_array_labels({key: arrays[key] for _, key in pairs}, class_names, task)
+        for (key, label_key), mask in zip(pairs, masks, strict=True):
+            if arrays[key].ndim and len(arrays[key]) != len(mask):
+                raise DatasetError(f"{label_key} has {len(mask)} labels for {len(arrays[key])} samples: give one each")
+            if arrays[key].ndim and not mask.all():
+                arrays[key] = arrays[key][mask]
         if options.class_names:
             labels, class_names = _translated(labels, class_names, options.class_names), options.class_names
         elif not class_names:
@@ -375,7 +391,7 @@ def _load_images(path: Path, options: LoadOptions) -> Shard:
         progress=options.progress,
         is_for_new_model=options.is_for_new_model,
         intensity=options.preprocessing.intensity,
-        labels=options.labels,
+        labels=options.image_labels,
     )
     with naming(path):
         if images.test is not None:
@@ -471,12 +487,6 @@ def _as_inputs(key: str, array: NDArray[Any]) -> NDArray[Any]:
     if array.dtype.kind != "f":
         raise DatasetError(f"{key} is {array.dtype}: save uint8 from 0 to 255, or floats")
     return array
-
-
-def _as_labels(key: str, array: NDArray[Any]) -> Labels:
-    if array.dtype.kind not in "iu" or array.size != len(np.atleast_1d(array)):
-        raise DatasetError(f"{key} is {array.dtype} of shape {array.shape}: save one integer per sample, from 0")
-    return array.reshape(-1).astype(np.int64)
 
 
 def _translated(labels: list[Labels], own: tuple[str, ...], wanted: tuple[str, ...]) -> list[Labels]:

@@ -3,18 +3,22 @@
 Columns are chosen by name and cells are read one by one, so no row changes the meaning of another.
 """
 
-import re
 import unicodedata
 from collections.abc import Iterable, Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path, PurePosixPath
 
 from .image_file import IMAGE_SUFFIXES
 from .image_layout import SPLITS, Placement
 from .image_report import examples
+from .labels import SEPARATOR, LabelRules, ReadLabels, read_labels
 from .samples import DatasetError, printable
-from .tables.cells import as_text, is_missing
-from .tables.table import Column, Table, name_key
+from .tables.answers import NOTHING_ANSWERED, Answers
+from .tables.cells import as_text
+from .tables.questions import open_questions
+from .tables.rules import check_row_rules
+from .tables.table import Column, Table, name_key, setting_for
+from .tables.translation import left_out_rows
 
 IMAGE_COLUMNS = (
     *("path", "filepath", "imagepath", "imgpath", "imagefilepath", "filename", "file", "fname", "imagefile"),
@@ -55,28 +59,34 @@ class LabelOptions:
         target: the column with the class, or several one-hot columns separated by commas.
         unit: the column that identifies the patient. If it is set, images without patients are refused.
         image_column: the column with the file names.
+        task_classes: as `LoadOptions.task_classes`.
     """
 
     table: Path | None = None
     target: str = ""
     unit: str = ""
     image_column: str = ""
+    task_classes: tuple[str, ...] = ()
 
 
 NO_LABELS = LabelOptions()
 
 
 def place_by_table(
-    table: Table, names: Sequence[PurePosixPath], options: LabelOptions, notes: list[str]
+    table: Table,
+    names: Sequence[PurePosixPath],
+    options: LabelOptions,
+    notes: list[str],
+    answers: Answers = NOTHING_ANSWERED,
 ) -> tuple[dict[PurePosixPath, Placement], str]:
     """Return the placement of each image that has a label, and the name of the patient column.
 
-    Images without a label and rows without an image are reported in `notes`.
+    Images without a label and rows without an image are reported in `notes`. `answers` is the column mapping file.
 
     Raises:
         DatasetError: a column is missing, or rows are ambiguous or contradict each other.
     """
-    patient = _column(table, options.unit, PATIENT_COLUMNS)
+    patient = _column(table, options.unit or answers.unit, PATIENT_COLUMNS)
     key = _column(table, options.image_column, IMAGE_COLUMNS) or patient or _column(table, "", ("id", "name"))
     key = key or table.columns[0]
     keys = _texts(key)
@@ -86,13 +96,19 @@ def place_by_table(
             f"{table.path}: column {key.name!r} names none of the images, such as {examples(names[:1])}: "
             "name the column with the file names with --image-column"
         )
-    target, labels = _labels(table, options.target, (key, patient))
+    used = {row for rows in rows_of.values() for row in rows}
+    excluded = _excluded_rows(table, answers, notes)
+    left_out = {name for name, rows in rows_of.items() if not excluded.isdisjoint(rows)}
+    target, read = _labels(table, options, (key, patient), answers, used - excluded)
+    labels = read.names
     split = _column(table, "", SPLIT_COLUMNS)
     patients, parts = ([""] * table.rows if column is None else _texts(column) for column in (patient, split))
     placed = {}
     for name, rows in rows_of.items():
+        if name in left_out:
+            continue
         (label, part, person), *others = {(labels[row], parts[row].lower(), patients[row]) for row in rows}
-        if others or "|" in label:
+        if others or label in read.multiple:
             raise DatasetError(
                 f"{table.path} gives {examples([name])} several classes, patients or splits: keep one per image"
             )
@@ -104,10 +120,10 @@ def place_by_table(
             placed[name] = Placement(label, SPLITS.get(part, ""), person)
     if not placed:
         raise DatasetError(f"{table.path}: column {target!r} is empty for all images: name another with --target")
-    used = {row for rows in rows_of.values() for row in rows}
     unmatched: dict[str, Sequence[object]] = {
         "images without a row": [name for name in names if name not in rows_of],
-        "images with an empty label": [name for name in rows_of if name not in placed],
+        "images with an empty label": [name for name in rows_of if name not in placed and name not in left_out],
+        "images by the column mapping file": sorted(left_out),
         "rows without an image": [text or "(empty)" for row, text in enumerate(keys) if row not in used],
     }
     notes.append(
@@ -115,6 +131,7 @@ def place_by_table(
         + ("" if patient is None else f", patients from {patient.name!r}")
         + "".join(f"; left out {len(found)} {kind} ({examples(found)})" for kind, found in unmatched.items() if found)
     )
+    notes += (*table.notes, *read.notes)
     return placed, "" if patient is None else patient.name
 
 
@@ -129,21 +146,34 @@ def _texts(column: Column) -> list[str]:
     return [texts[code] for code in codes.tolist()]
 
 
-def _classes(column: Column) -> list[str]:
-    """Class names, empty where missing. A minus is a test result; pandas writes 1 as 1.0 beside missing values."""
-    return [
-        "" if text == "NA" or (text != "-" and is_missing(text)) else re.sub(r"^(-?\d+)\.0+$", r"\1", text)
-        for text in _texts(column)
-    ]
+def _excluded_rows(table: Table, answers: Answers, notes: list[str]) -> set[int]:
+    """The rows that `leave_out` matches. Raises `DatasetError` if a rule misses rows that it evidently means."""
+    for finding in check_row_rules(table, answers):
+        (text,) = open_questions(replace(table, doubts=()), [finding])
+        if finding.is_serious:
+            raise DatasetError(f"{table.path}: {text}")
+        notes.append(text)
+    return set(left_out_rows(table, answers).nonzero()[0].tolist())
 
 
-def _labels(table: Table, target: str, taken: Iterable[Column | None]) -> tuple[str, list[str]]:
-    """The name of the label column and each row's class; several classes are joined by `|`."""
+def _labels(
+    table: Table, options: LabelOptions, taken: Iterable[Column | None], answers: Answers, used: set[int]
+) -> tuple[str, ReadLabels]:
+    """The name of the label column and each row's class; empty for rows that are not used."""
+
+    def read(name: str, classes: tuple[str, ...]) -> ReadLabels:
+        column = table.column(answers.column.get(name) or name)
+        cells = [text if row in used else "" for row, text in enumerate(_texts(column))]
+        rules = LabelRules(classes, setting_for(name, answers.value) or {}, answers.reading.missing_in(column.name))
+        return read_labels(cells, rules)
+
+    target = options.target
     if "," in target and not table.has(target):
-        flags = {column.name: _classes(column) for column in map(table.column, target.split(","))}
+        flags = {table.column(name).name: read(name, ()).names for name in target.split(",")}
         if any(set(values) - {"", "0", "1"} for values in flags.values()):
             raise DatasetError(f"{table.path}: the columns {target} are not all 0 or 1: give --target one column")
-        return target, ["|".join(name for name in flags if flags[name][row] == "1") for row in range(table.rows)]
+        names = [SEPARATOR.join(name for name in flags if flags[name][row] == "1") for row in range(table.rows)]
+        return target, ReadLabels(names, sorted(set(names) - {"", *flags}), [])
     if not target:
         excluded = {*SPLIT_COLUMNS, *(name_key(column.name) for column in taken if column is not None)}
         free = [column.name for column in table.columns if name_key(column.name) not in excluded]
@@ -155,7 +185,7 @@ def _labels(table: Table, target: str, taken: Iterable[Column | None]) -> tuple[
                 f"the candidates are {examples(found, 20) or 'none'}"
             )
         target = found[0]
-    return target, _classes(table.column(target))
+    return target, read(target, options.task_classes)
 
 
 def _match(

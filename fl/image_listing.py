@@ -1,6 +1,5 @@
 """Listing a dataset's images with their label, part and patient, before any of them is decoded for use."""
 
-import tempfile
 import unicodedata
 import warnings
 from collections.abc import Mapping, Sequence
@@ -13,13 +12,14 @@ from .class_names import number_of, unknown
 from .file_tree import list_files, read_files
 from .image_file import IMAGE_SUFFIXES, UnreadableImage, decode_image
 from .image_formats import REMEDIES, full_suffix
+from .image_label_table import mapping_name, read_label_member, read_label_table
 from .image_labels import NO_LABELS, LabelOptions, place_by_table
 from .image_layout import SPLITS, Placement, infer_layout, part_in_path
 from .image_report import describe_left_out, examples
+from .labels import LabelRules, read_labels
 from .samples import DatasetError
 from .tables.persons import BLANK, hash_identifiers
-from .tables.reading import read_table
-from .tables.table import Column, Kind, Reading, Table
+from .tables.table import Column, Kind
 
 TABLE_SUFFIXES = frozenset({".csv", ".csv.gz", ".tsv", ".xlsx", ".xls", ".ods", ".parquet"})
 """Files among images that may be a labels table."""
@@ -104,8 +104,9 @@ def list_images(
     if class_names is not None:  # macOS encodes accents differently, and its copy must give the same dataset
         names.sort(key=lambda name: [unicodedata.normalize("NFC", part) for part in name.parts])
     listing = ImageListing(path, [], others, class_names or (), has_own_classes=class_names is None)
+    labels = replace(labels, task_classes=class_names or labels.task_classes)
     from_table = _from_table(listing, names, labels)
-    placed = from_table or _from_folders(listing, names)
+    placed = from_table or _with_folder_labels(listing, _from_folders(listing, names), labels.task_classes)
     if labels.unit and not listing.unit:
         raise DatasetError(
             f"{path} does not say which {labels.unit!r} each image belongs to: arrange it as "
@@ -139,8 +140,11 @@ def _from_table(listing: ImageListing, names: Sequence[PurePosixPath], options: 
         return {}
     notes: list[str] = []
     try:
-        table = _read_labels(options.table) if options.table else _read_member(listing.path, chosen[0])
-        placed, unit = place_by_table(table, names, options, notes)
+        if options.table:
+            table, answers = read_label_table(options.table, options)
+        else:
+            table, answers = read_label_member(listing.path, chosen[0], listing.others, options)
+        placed, unit = place_by_table(table, names, options, notes, answers)
     except DatasetError as error:
         if is_asked or len(folders) < 2:
             raise
@@ -151,31 +155,13 @@ def _from_table(listing: ImageListing, names: Sequence[PurePosixPath], options: 
     if not unit and layout.has_patients:
         notes.append("the table has no patient column, so each image is its own privacy unit: name one with --unit")
     listing.unit, listing.notes = unit, notes
-    listing.others = [name for name in listing.others if name.name != table.path.name]
+    read = (table.path.name, mapping_name(PurePosixPath(table.path.name)).name)
+    listing.others = [name for name in listing.others if name.name not in read]
     return placed if any(one.part for one in placed.values()) else _split_by_folders(listing.path, placed)
 
 
 def _is_called_labels(name: PurePosixPath) -> bool:
     return name.name.lower().startswith("labels.")
-
-
-def _read_labels(path: Path) -> Table:
-    return read_table(path, Reading(header=1, keep_all_rows=True))
-
-
-def _read_member(path: Path, name: PurePosixPath) -> Table:
-    if path.is_dir():
-        return _read_labels(path / name)
-    file = next(read_files(path, {name}))
-    if file.fault:
-        raise DatasetError(f"{path}: {examples([name])} is damaged or too large: unpack it, and give it with --labels")
-    with tempfile.TemporaryDirectory() as folder:
-        copy = Path(folder, f"labels{full_suffix(name)}")
-        copy.write_bytes(file.content)
-        try:
-            return replace(_read_labels(copy), path=path / name)
-        except DatasetError as error:
-            raise DatasetError(str(error).replace(str(copy), str(path / name))) from error
 
 
 def _are_class_folders(placed: _Placed, folder_of: Mapping[PurePosixPath, str]) -> bool:
@@ -230,6 +216,25 @@ def _from_folders(listing: ImageListing, names: Sequence[PurePosixPath]) -> _Pla
         listing.class_names = tuple(unknown({one.class_name for one in unsupported if one}, sorted(folders)))
     listing.unit = FOLDER_UNIT if layout.has_patients else ""
     return placed
+
+
+def _with_folder_labels(listing: ImageListing, placed: _Placed, classes: tuple[str, ...]) -> _Placed:
+    """Read the folders' names as labels. Where spellings differ, the training set's is kept."""
+    trained = sorted({one.class_name for one in placed.values() if one.part != "test"})
+    tested = unknown(sorted({one.class_name for one in placed.values()}), classes)
+    same = {name: trained[found] for name in tested if (found := number_of(name, trained)) is not None}
+    read = read_labels([same.get(one.class_name, one.class_name) for one in placed.values()], LabelRules(classes))
+    if read.multiple:
+        raise DatasetError(f"{listing.path}: the folder {examples(read.multiple)} names several classes: rename it")
+    labelled = {
+        name: replace(one, class_name=label)
+        for (name, one), label in zip(placed.items(), read.names, strict=True)
+        if label
+    }
+    if placed and not labelled:
+        raise DatasetError(f"{listing.path} has no labelled images; {'; '.join(read.notes)}")
+    listing.notes += read.notes
+    return labelled
 
 
 def _number_classes(listing: ImageListing, placed: _Placed, source: str) -> dict[str, int]:

@@ -135,7 +135,7 @@ def _pixel_records(encoder: Encoder, shard: Shard, preprocessing: Preprocessing,
 
 
 def _file_records(encoder: Encoder, path: Path, options: LoadOptions) -> Records:
-    listing = list_images(path, options.class_names, options.labels)
+    listing = list_images(path, options.class_names, options.image_labels)
     if len(listing.entries) > MAX_IMAGES:
         raise DatasetError(f"{path} has over {MAX_IMAGES} images: use fewer")
     intensity, held, held_bytes = options.preprocessing.intensity, dict[int, Pixels](), 0

@@ -11,9 +11,9 @@ from numpy.typing import NDArray
 from bflnode.fl.architectures import MAX_CLASSES
 from bflnode.fl.class_names import number_of
 from bflnode.fl.datasets import LoadOptions
+from bflnode.fl.labels import LabelRules, ReadLabels, read_labels
 from bflnode.fl.samples import MAX_CLASS_NAME, DatasetError, Labels, printable
 from bflnode.fl.tables.answers import Answers, answers_beside, parse_answers
-from bflnode.fl.tables.cells import as_text, is_missing
 from bflnode.fl.tables.checking import Finding
 from bflnode.fl.tables.loading import check_privacy_unit, read_mapping_file
 from bflnode.fl.tables.parsing import close_votes
@@ -84,7 +84,8 @@ def read_texts(path: Path, options: LoadOptions) -> LabelledTexts:
     text, target = _columns(table, options, answers)
     # Questions about a column concern its numbers and dates, which are not parsed here.
     doubts = tuple(doubt for doubt in table.doubts if doubt.column is None or table.has(f"{doubt.column} (2)"))
-    table = replace(table, doubts=doubts, parsed={text.name: text, target.name: target})
+    notes = tuple(note for note in table.notes if " counts as " not in note)  # the label reader has its own
+    table = replace(table, doubts=doubts, notes=notes, parsed={text.name: text, target.name: target})
     if unit := options.table.unit or answers.unit:
         column = table.column(unit)
         if column.name in table.parsed:
@@ -93,11 +94,14 @@ def read_texts(path: Path, options: LoadOptions) -> LabelledTexts:
             )
         units = hash_identifiers(column, answers.reading.missing_in(column.name) or ())
         table = replace(table, unit=column.name, units=units)
-    texts, labels = text.verbatim(), _labels(target, options.table.target, answers)
+    texts, excluded = text.verbatim(), left_out_rows(table, answers)
+    is_blank = np.array([not cell.strip() for cell in texts])
+    read = _labels(table.path, target, options, answers, excluded | is_blank)
+    labels = read.names
     reasons = {
-        "by the column mapping file": left_out_rows(table, answers),
-        "without a text": np.array([not cell.strip() for cell in texts]),
-        "without a label": np.array([not label for label in labels]),
+        "by the column mapping file": excluded,
+        "without a text": is_blank,
+        "without a label": np.array([not label for label in labels]) & ~excluded & ~is_blank,
     }
     is_used = ~np.logical_or.reduce(list(reasons.values()))
     if not is_used.any():
@@ -112,6 +116,7 @@ def read_texts(path: Path, options: LoadOptions) -> LabelledTexts:
         question = open_questions(replace(table, doubts=()), serious)[0]
         raise DatasetError(f"{path}: {question} (the column mapping file is {mapping_file})")
     rows, findings = np.flatnonzero(is_used), (*findings, *_left_out(reasons, used.rows))
+    findings += tuple(Finding("", note) for note in read.notes)
     return LabelledTexts([texts[row] for row in rows], [labels[row] for row in rows], used, mapping, findings)
 
 
@@ -146,19 +151,22 @@ def _columns(table: Table, options: LoadOptions, answers: Answers) -> tuple[Colu
     return text, target
 
 
-def _labels(column: Column, target: str, answers: Answers) -> list[str]:
-    """Each row's class name; empty for a missing value."""
-    renamed = {as_text(own): name for own, name in (setting_for(target, answers.value) or {}).items()}
-    stated = answers.reading.missing_in(column.name)
-
-    def label(cell: str) -> str:
-        name = "".join(filter(str.isprintable, as_text(cell)))  # a manifest takes no invisible characters
-        is_absent = is_missing(name) if stated is None else name in stated
-        return renamed.get(name, "" if is_absent else name)
-
-    cells = column.verbatim()
-    names = {cell: label(cell) for cell in set(cells)}
-    return [names[cell] for cell in cells]
+def _labels(
+    path: Path, column: Column, options: LoadOptions, answers: Answers, unused: NDArray[np.bool_]
+) -> ReadLabels:
+    """Each row's class name; empty for a missing value and for unused rows."""
+    target, classes = options.table.target, options.class_names or options.task_classes
+    rules = LabelRules(classes, setting_for(target, answers.value) or {}, answers.reading.missing_in(column.name))
+    cells = ["" if is_unused else cell for cell, is_unused in zip(column.verbatim(), unused, strict=True)]
+    read = read_labels(cells, rules)
+    if read.multiple:
+        first = read.multiple[0][:MAX_CLASS_NAME]
+        raise DatasetError(
+            f"{path}: the label {first!r} names several classes: keep one per row, or write "
+            f'value.{toml_key(target)}.{toml_key(first)} = "CLASS" ("" to leave the rows out) in the column '
+            "mapping file"
+        )
+    return read
 
 
 def _left_out(reasons: dict[str, NDArray[np.bool_]], used: int) -> Iterator[Finding]:

@@ -60,6 +60,19 @@ def is_missing_word(text: str) -> bool:
     return text.casefold().replace(" ", "_") in WORDS
 
 
+def is_missing_category(text: str, stated: tuple[str, ...] | None = None, *, among_numbers: bool = False) -> bool:
+    """Whether a plain text that is no known class or level marks a missing value.
+
+    Args:
+        text: as `plain` gives it.
+        stated: the column's `missing` entry. It turns off R's NA, and all markers if it is empty.
+        among_numbers: whether all classes or levels are numbers, so that `WORDS` cannot be values.
+    """
+    if among_numbers:
+        return is_missing(text) or is_missing_word(text)
+    return not text if stated == () else is_missing(text) or (text == "NA" and stated is None)
+
+
 def is_number(cell: Cell) -> bool:
     """Whether a cell is a number, in whatever notation."""
     return isinstance(cell, int | float) or (isinstance(cell, str) and numeral(plain(cell)) is not None)

@@ -60,6 +60,7 @@ def load_options(settings: TaskSettings, folder: Path, spell: Spelling = toml_sp
         text=settings.text,
         table=TableOptions(schema=settings.columns, target=settings.target),
         is_for_new_model=True,
+        task_classes=settings.classes,
     )
 
 

@@ -1,5 +1,6 @@
 """Installing an encoder from the Hugging Face Hub or a folder. No other module of the package uses the network."""
 
+import logging
 from contextlib import suppress
 from pathlib import Path
 
@@ -8,7 +9,10 @@ from bflnode.fl.samples import printable
 
 from .catalogue import built_in
 from .checkpoint import CONFIG, Checkpoint, EncoderError, read_checkpoint, require_packages
+from .side_files import require_plain_model, side_files
 from .store import REPOSITORY, install, installed_checkpoint, unknown_encoder
+
+_log = logging.getLogger(__name__)
 
 
 def fetch_encoder(name: str, *, source: Path | None = None, revision: str = "") -> EncoderSpec:
@@ -42,9 +46,31 @@ def _download(repository: str, revision: str) -> Checkpoint:
     """Download into the Hub's cache. The configuration comes first, so an unsupported model costs no large file."""
     snapshot = _download_file(repository, revision, CONFIG).parent
     checkpoint = read_checkpoint(snapshot, repository)
+    if built_in(repository) is None:
+        _download_side_files(repository, checkpoint)
+        require_plain_model(checkpoint, repository)
     for name in checkpoint.files:
         _download_file(repository, snapshot.name, name)  # a snapshot is named by its commit; a branch could move
     return checkpoint
+
+
+def _download_side_files(repository: str, checkpoint: Checkpoint) -> None:
+    """Most repositories lack some of these files. A mirror may not say whether it lacks one or cannot get it."""
+    from huggingface_hub.errors import RemoteEntryNotFoundError
+
+    unchecked = []
+    for name in side_files(checkpoint):
+        try:
+            _download_file(repository, checkpoint.folder.name, name)
+        except EncoderError as error:
+            if not isinstance(error.__cause__, RemoteEntryNotFoundError):
+                unchecked.append(name)
+    if unchecked:
+        _log.warning(
+            "cannot tell whether %s has %s: if it does, fetch it again or from a clone, so that its adapter, pooling, "
+            "prompt and normalisation are checked",
+            *(repository, " or ".join(unchecked)),
+        )
 
 
 def _download_file(repository: str, revision: str, name: str) -> Path:

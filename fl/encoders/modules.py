@@ -17,9 +17,8 @@ from bflnode.fl.manifest import EncoderSpec
 from bflnode.fl.samples import printable
 
 from .checkpoint import WEIGHTS, Checkpoint, EncoderError
-
-IMAGENET_MEAN = (0.485, 0.456, 0.406)
-IMAGENET_STD = (0.229, 0.224, 0.225)
+from .side_files import IMAGENET_MEAN as IMAGENET_MEAN
+from .side_files import IMAGENET_STD as IMAGENET_STD
 
 _SETTINGS = (
     *("hidden_size", "num_hidden_layers", "num_attention_heads", "hidden_act", "layer_norm_eps"),

@@ -15,6 +15,7 @@ from bflnode.fl.samples import printable
 
 from .catalogue import BUILT_IN, built_in
 from .checkpoint import WEIGHTS, Checkpoint, EncoderError, read_checkpoint
+from .side_files import require_plain_model
 
 STORE_VARIABLE = "BFLNODE_ENCODERS"
 
@@ -75,8 +76,10 @@ def install(checkpoint: Checkpoint, name: str = "") -> EncoderSpec:
         name: for manifests; by default the name under which these files are known. Built-in encoders keep theirs.
 
     Raises:
-        EncoderError: the files are damaged or are not those of the named built-in encoder, or writing fails.
+        EncoderError: the files are damaged, need settings that bflnode cannot apply, or are not those of the named
+            built-in encoder; or writing fails.
     """
+    require_plain_model(checkpoint, name)
     spec = _named(checkpoint, name)
     target = store_folder() / spec.digest
     is_intact = _verified(spec.digest) is not None

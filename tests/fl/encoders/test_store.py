@@ -46,7 +46,9 @@ def test_a_download_takes_only_the_needed_files_from_one_commit(folder, monkeypa
     monkeypatch.setattr("huggingface_hub.hf_hub_download", download)
 
     assert fetch_encoder("acme/model").name == "acme/model"
-    assert asked[1:] == [(name, folder.name) for name in ("config.json", "model.safetensors", "tokenizer.json")]
+    settings = ("adapter_config.json", "modules.json", "1_Pooling/config.json", "config_sentence_transformers.json")
+    files = (*settings, "config.json", "model.safetensors", "tokenizer.json")
+    assert asked[1:] == [(name, folder.name) for name in files]
     with pytest.raises(EncoderError, match="the files are not those of minilm"):
         fetch_encoder("minilm")
     assert ("config.json", BUILT_IN["minilm"].revision) in asked

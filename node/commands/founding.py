@@ -13,6 +13,7 @@ from .options import CommandError, OwnPath, examples, home_option, json_option, 
 from .output import emit, facts, printable, reading_bar, short, table
 
 if TYPE_CHECKING:
+    from bflnode.fl.image_labels import LabelOptions
     from bflnode.node.config.home import Home
     from bflnode.node.founding.genesis import Founded
     from bflnode.node.founding.joining import Joining
@@ -56,7 +57,9 @@ INITIAL_FILE = "initial.safetensors"
 )
 @click.option("--encoder", metavar="NAME", help="Installed pretrained encoder, for --draft.")
 @click.option("--text", metavar="COLUMN", help="Column that a text encoder reads, for --draft.")
-@click.option("--target", metavar="COLUMN", help="Column with the class of each text, for --draft.")
+@click.option("--target", metavar="COLUMN", help="Column with the class of each text or image, for --draft.")
+@click.option("--labels", type=FILE, help="Table with each image's file name and class, for --draft.")
+@click.option("--image-column", metavar="COLUMN", help="Column of file names in the labels table, for --draft.")
 @click.option(
     "--recipe",
     type=OwnPath(exists=True, file_okay=False),
@@ -84,6 +87,8 @@ def found(network: Path | None, members: tuple[Path, ...], output: Path, as_json
     if given["draft"] is not None:
         click.echo(_draft(given["draft"], model, given), nl=False)
         return
+    if given.get("labels") or given.get("image_column"):
+        raise click.UsageError("--labels and --image-column are for --draft; each founder gives them to `init`.")
     if model:
         raise click.UsageError(f"--{next(iter(model))} is for --draft; otherwise the network file has this setting.")
     if network is None or not members:
@@ -126,8 +131,11 @@ def _draft(data: str, model: dict[str, str], given: dict[str, Any]) -> str:
     founders = given["founders"]
     names = SOME_FOUNDERS if founders is None else tuple(name.strip() for name in founders.split(","))
     try:
+        labels = _label_options(data, model, given)
+        if labels.target:
+            model = {key: value for key, value in model.items() if key != "target"}
         if model:
-            return draft_for_model(_model_settings(data, model, given), names)
+            return draft_for_model(_model_settings(data, model, given, labels), names)
         if data.endswith(".toml"):
             return draft_for_tables(Path(data), names, given.get("analysis") or "")
         if kind_and_place(data)[0] == TABLE:
@@ -136,13 +144,26 @@ def _draft(data: str, model: dict[str, str], given: dict[str, Any]) -> str:
                 "then give --draft=schema.toml"
             )
         with reading_bar() as progress:
-            shard = read_data(data, LoadOptions(progress=progress, is_for_new_model=True))
+            shard = read_data(data, LoadOptions(progress=progress, is_for_new_model=True, labels=labels))
     except DatasetError as error:
         raise CommandError(str(error)) from error
     return draft_text(*fitting_model([shard]), names, drafted_intensity([shard]).get("intensity"))
 
 
-def _model_settings(data: str, model: dict[str, str], given: dict[str, Any]) -> dict[str, Any]:
+def _label_options(data: str, model: dict[str, str], given: dict[str, Any]) -> "LabelOptions":
+    """The labels table of images. It is each site's own, so its columns are no setting of the network."""
+    from bflnode.fl.image_labels import NO_LABELS, LabelOptions
+    from bflnode.node.data.datasets import IMAGES, kind_and_place
+
+    labels = LabelOptions(table=given.get("labels"), image_column=given.get("image_column") or "")
+    if not data.endswith(".toml") and model.keys().isdisjoint(("recipe", "text")) and kind_and_place(data)[0] == IMAGES:
+        return LabelOptions(table=labels.table, image_column=labels.image_column, target=model.get("target", ""))
+    if labels != NO_LABELS:
+        raise click.UsageError("--labels and --image-column apply only to images: give --draft=imagefolder:FOLDER.")
+    return labels
+
+
+def _model_settings(data: str, model: dict[str, str], given: dict[str, Any], labels: "LabelOptions") -> dict[str, Any]:
     """The draft's settings for an encoder, with the dataset's classes, or for a recipe, with its initial model."""
     from dataclasses import replace
 
@@ -156,7 +177,7 @@ def _model_settings(data: str, model: dict[str, str], given: dict[str, Any]) -> 
     settings, (kind, path) = model_settings(model, flag_spelling), kind_and_place(data)
     if settings.encoder:
         with reading_bar() as progress:
-            options = replace(load_options(settings, Path(), flag_spelling), progress=progress)
+            options = replace(load_options(settings, Path(), flag_spelling), progress=progress, labels=labels)
             records, _ = open_dataset(kind, path, options)
         return {**model, "classes": records.train.class_names, **drafted_intensity([records])}
     require_free(Path(INITIAL_FILE), given["force"])

@@ -158,7 +158,9 @@ def _input_conflicts(settings: TaskSettings, spell: Spelling) -> Iterator[str]:
             yield f"{spell(key, '')} cannot be used with a schema, which defines the inputs itself: leave one out"
     for key in ("text", "target"):
         if getattr(settings, key) and not settings.encoder:
-            yield f"{spell(key, '')} is a column for a text encoder: add {spell('encoder', 'minilm')}, or leave it out"
+            remedy = f"add {spell('encoder', 'minilm')}, or leave it out"
+            for_images = "; for images, each site gives --target to `init` or `data add`" if key == "target" else ""
+            yield f"{spell(key, '')} is a column for a text encoder: {remedy}{for_images}"
     if settings.text and settings.text == settings.target:
         yield f"{spell('text', '')} and {spell('target', '')} name the same column: change one of them"
     if settings.encoder and settings.model_kind not in DENSE:

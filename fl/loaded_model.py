@@ -19,6 +19,7 @@ from .inference import finite
 from .manifest import NO_PREPROCESSING, Preprocessing
 from .samples import as_float
 from .tables.schema import Schema
+from .text_flags import text_warnings
 from .unlabelled import read_unlabelled, takes_text
 
 _log = logging.getLogger(__name__)
@@ -115,6 +116,8 @@ class LoadedModel(nn.Module):
             text=text,
             encoder=self._encoder,
         )
+        for warning in samples.warnings:
+            _log.warning("%s: %s", file, warning)
         if samples.rows is not None:
             notes = (f"row {row + 1}: {'; '.join(found)}" for row, found in sorted(samples.rows.notes.items()))
             for line in (*samples.rows.remarks, *islice(notes, _LOGGED_ROWS)):
@@ -147,4 +150,6 @@ class LoadedModel(nn.Module):
         texts = [inputs] if isinstance(inputs, str) else list(inputs)
         if not all(isinstance(text, str) for text in texts):
             raise ValueError('every text must be a string: replace missing values by ""')
+        for warning in text_warnings(self._encoder.text_flags(texts)):
+            _log.warning("%s", warning)
         return torch.from_numpy(self._encoder.encode_texts(texts)).to(self.classifier.decision.weight)

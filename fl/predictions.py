@@ -20,6 +20,7 @@ from bflnode.fl.tables.translation import Translated
 from bflnode.fl.unlabelled import Unlabelled
 
 from .text_file import atomic_text
+from .text_flags import text_notes
 
 MAX_REASONS = 3
 """Columns that are named as what speaks for a class."""
@@ -90,11 +91,12 @@ class Predictions:
 
     def _notes(self, index: int) -> list[str]:
         """Reasons to distrust a row's prediction, such as a discarded value."""
-        rows = self.samples.rows
+        rows, flags = self.samples.rows, self.samples.text_flags
+        about_text = [] if flags is None else text_notes(int(flags[index]))
         if rows is None:
-            return []
+            return about_text
         about_row = rows.table.structure.row_notes.get(index)
-        return [*([about_row] if about_row else []), *rows.notes.get(index, ())]
+        return [*([about_row] if about_row else []), *rows.notes.get(index, ()), *about_text]
 
     def _cells_with_notes(self) -> Iterator[list[object]]:
         """Append a column of notes if there are any, so that the other columns keep their positions."""

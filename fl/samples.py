@@ -46,7 +46,7 @@ EXPLICIT_SPLIT = b"explicit"
 _SHARD_ARRAYS = ("x_train", "y_train", "x_test", "y_test", "class_names")
 """The arrays of every shard file, in the order in which they are written."""
 
-_RECORD_FIELDS = ("units", "digests", "targets", "exact")
+_RECORD_FIELDS = ("units", "digests", "targets", "exact", "text_flags", "changes")
 """Optional arrays of `LabelledData` with one entry per record; a shard file has them as NAME_train and NAME_test."""
 
 EXACT_TARGET, EXACT_TIME = -2, -1
@@ -91,6 +91,10 @@ class LabelledData:
         exact: (samples, schema columns + 2) float64, a table's unclipped values in the schema's units: each column's
             number or level index, the target's label or number, and the survival time. Missing values are NaN.
             None for other data, for tables stored without it, and after `load_shard(exact=False)`.
+        text_flags: (samples,) uint8, whether each text was truncated or unreadable; see `text_flags`. None for other
+            data, and for texts that 0.3.0 stored.
+        changes: (samples, schema columns + 3) uint8, what the import did to each value of `exact`, and whether the
+            row's person has other rows; see `tables.changes`. None without `exact`, and for tables stored by 0.3.0.
     """
 
     inputs: Inputs
@@ -100,6 +104,8 @@ class LabelledData:
     digests: NDArray[np.uint64] | None = field(default=None, kw_only=True)
     targets: NDArray[np.float32] | None = field(default=None, kw_only=True)
     exact: NDArray[np.float64] | None = field(default=None, kw_only=True)
+    text_flags: NDArray[np.uint8] | None = field(default=None, kw_only=True)
+    changes: NDArray[np.uint8] | None = field(default=None, kw_only=True)
 
     def __post_init__(self) -> None:
         if self.inputs.ndim != 4 or self.inputs.dtype not in (np.float32, np.uint8):
@@ -125,6 +131,10 @@ class LabelledData:
             raise DatasetError("invalid numeric targets: give one float32 within ±2^64 per sample, and one class name")
         if (exact := self.exact) is not None and (exact.dtype != np.float64 or exact.shape[:-1] != self.labels.shape):
             raise DatasetError(f"exact is {exact.dtype} of shape {exact.shape}: give one row of float64 per sample")
+        if (codes := self.changes) is not None and (codes.dtype != np.uint8 or codes.shape[:-1] != self.labels.shape):
+            raise DatasetError(f"changes is {codes.dtype} of shape {codes.shape}: give one row of uint8 per sample")
+        if (flags := self.text_flags) is not None and (flags.dtype != np.uint8 or flags.shape != self.labels.shape):
+            raise DatasetError(f"text_flags are {flags.dtype} of shape {flags.shape}: give one uint8 per sample")
         if not self.class_names or any(not name or len(name) > MAX_CLASS_NAME for name in self.class_names):
             raise DatasetError(f"class names must have 1 to {MAX_CLASS_NAME} characters, got {self.class_names[:5]}")
         if len(self.labels) and not 0 <= self.labels.min() <= self.labels.max() < self.classes:
@@ -331,8 +341,8 @@ def joined(one: LabelledData, other: LabelledData) -> LabelledData:
 def concatenated(parts: Sequence[LabelledData]) -> LabelledData:
     """The samples of all parts, with the classes of the first; uint8 only if all parts are.
 
-    If only some parts have units, each row of the others gets its position as its unit. `targets` and `exact` are
-    kept if all parts have them.
+    If only some parts have units, each row of the others gets its position as its unit. The other optional arrays
+    are kept if all parts have them.
     """
     is_mixed = len({part.inputs.dtype for part in parts}) > 1
     inputs = np.concatenate([as_float(part.inputs) if is_mixed else part.inputs for part in parts])
@@ -347,10 +357,9 @@ def concatenated(parts: Sequence[LabelledData]) -> LabelledData:
     if any(part.digests is not None for part in parts):
         digests = np.concatenate([input_digests(one.inputs) if one.digests is None else one.digests for one in parts])
     labels = np.concatenate([part.labels for part in parts])
-    targets, exact = _stacked([part.targets for part in parts]), _stacked([part.exact for part in parts])
-    return LabelledData(
-        inputs, labels, parts[0].class_names, units=units, digests=digests, targets=targets, exact=exact
-    )
+    stacked = ("targets", "exact", "text_flags", "changes")
+    others = {name: _stacked([getattr(part, name) for part in parts]) for name in stacked}
+    return LabelledData(inputs, labels, parts[0].class_names, units=units, digests=digests, **others)
 
 
 def _stacked(arrays: Sequence[NDArray[Any] | None]) -> NDArray[Any] | None:
@@ -419,7 +428,8 @@ def load_shard(path: Path, *, exact: bool = True) -> Shard:
         DatasetError: the file is missing or isn't a shard.
     """
     texts = ("schema", "answers", "unit", "split", PREPROCESSING_KEY, FOLDER_KEY)
-    records = [f"{name}_{part}" for name in _RECORD_FIELDS if exact or name != "exact" for part in ("train", "test")]
+    skipped = () if exact else ("exact", "changes")
+    records = [f"{name}_{part}" for name in _RECORD_FIELDS if name not in skipped for part in ("train", "test")]
     arrays = read_npz(path, (*_SHARD_ARRAYS, *records, *texts, "dropped"), is_mapped=True)
     if FOLDER_KEY in arrays:
         raise DatasetError(f"{path} refers to a folder that only a recipe can read: choose another dataset")

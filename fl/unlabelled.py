@@ -5,7 +5,7 @@ and `tables`.
 """
 
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
 
@@ -23,7 +23,8 @@ from .samples import DatasetError, Inputs
 from .tables.formats import is_table
 from .tables.loading import Rows, load_rows
 from .tables.schema import Schema
-from .unlabelled_text import read_lines, read_text_rows
+from .text_flags import TextFlags, text_warnings
+from .unlabelled_text import read_flagged_rows, read_lines
 
 ARRAY_SUFFIX = ".npz"
 
@@ -39,12 +40,19 @@ class Unlabelled:
         names: what each is called: an image's path in its folder, or its number.
         inputs: (samples, channels, height, width).
         rows: the table that they are from; None for other samples.
+        text_flags: which texts are truncated or unreadable; None for other samples.
     """
 
     kind: str
     names: Sequence[object]
     inputs: Inputs
     rows: Rows | None = None
+    text_flags: TextFlags | None = None
+
+    @property
+    def warnings(self) -> list[str]:
+        """The counts of truncated and unreadable texts."""
+        return text_warnings(self.text_flags)
 
 
 def read_unlabelled(
@@ -93,8 +101,10 @@ def read_unlabelled(
         encoder = encoder or _encoder(preprocessing)
         if suffix == ".txt" and not text and not keep:
             lines = read_lines(path)
-            return Unlabelled("line", range(1, len(lines) + 1), encoder.encode_texts(lines, progress))
-        return _of_rows(read_text_rows(path, text, encoder, progress, keep))
+            embeddings = encoder.encode_texts(lines, progress)
+            return Unlabelled("line", range(1, len(lines) + 1), embeddings, text_flags=encoder.text_flags(lines))
+        rows, flags = read_flagged_rows(path, text, encoder, progress, keep)
+        return replace(_of_rows(rows), text_flags=flags)
     if text:
         raise DatasetError("this model has no text encoder: leave out --text")
     if schema is not None and suffix != ARRAY_SUFFIX:
@@ -136,7 +146,8 @@ def encode_sentence(sentence: str, preprocessing: Preprocessing) -> Unlabelled:
     if not sentence.strip():
         raise DatasetError("the text is empty: give a sentence in quotes")
     name = sentence.encode(errors="replace").decode()  # a command line can hold invalid UTF-8
-    return Unlabelled("text", [name], _encoder(preprocessing).encode_texts([name]))
+    encoder = _encoder(preprocessing)
+    return Unlabelled("text", [name], encoder.encode_texts([name]), text_flags=encoder.text_flags([name]))
 
 
 def _encoder(preprocessing: Preprocessing) -> Encoder:

@@ -11,6 +11,7 @@ from .tables.loading import Rows, read_mapping_file
 from .tables.questions import open_questions
 from .tables.reading import read_table
 from .text_file import TextFileError, read_text
+from .text_flags import TextFlags
 
 DEFAULT_COLUMN = "text"
 
@@ -37,6 +38,13 @@ def read_text_rows(path: Path, column: str, encoder: Encoder, progress: Progress
     Raises:
         DatasetError: the table cannot be read, or lacks a column.
     """
+    return read_flagged_rows(path, column, encoder, progress, keep)[0]
+
+
+def read_flagged_rows(
+    path: Path, column: str, encoder: Encoder, progress: Progress, keep: tuple[str, ...] = ()
+) -> tuple[Rows, TextFlags]:
+    """As `read_text_rows`, with the flags of the truncated and the unreadable texts."""
     mapping_file = answers_beside(path)
     answers = parse_answers(read_mapping_file(mapping_file, is_needed=False), mapping_file)
     table = read_table(path, replace(answers.reading, for_prediction=True), progress)
@@ -51,4 +59,5 @@ def read_text_rows(path: Path, column: str, encoder: Encoder, progress: Progress
     # Questions about a column concern its numbers and dates, which are not parsed here.
     table = replace(table, doubts=tuple(doubt for doubt in table.doubts if doubt.column is None))
     notes = {row: ("the text is empty",) for row, text in enumerate(texts) if not text.strip()}
-    return Rows(table, (), encoder.encode_texts(texts, progress), (*table.notes, *open_questions(table)), notes)
+    remarks = (*(note for note in table.notes if " counts as " not in note), *open_questions(table))
+    return Rows(table, (), encoder.encode_texts(texts, progress), remarks, notes), encoder.text_flags(texts)

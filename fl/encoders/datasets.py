@@ -4,6 +4,7 @@ Records are first read, labelled and split, and only then encoded. So a mistake 
 part, and a caller that needs a subset pays only for that. Records are identified by `LabelledData.digests`.
 """
 
+import logging
 from collections.abc import Callable, Generator, Mapping, Sequence
 from contextlib import closing
 from dataclasses import dataclass, replace
@@ -21,6 +22,7 @@ from bflnode.fl.image_listing import ImageListing, list_images
 from bflnode.fl.image_reader import ImageReader
 from bflnode.fl.manifest import Preprocessing
 from bflnode.fl.samples import EXPLICIT_SPLIT, DatasetError, LabelledData, Shard, content_digest, input_digests, naming
+from bflnode.fl.text_flags import text_warnings
 
 from .cached import embed_images, embed_texts
 from .checkpoint import EncoderError
@@ -32,6 +34,8 @@ MAX_HELD_BYTES = 256 * 2**20
 px. Further files are only checked at first, and decoded when they are encoded."""
 
 Pixels = NDArray[np.uint8]
+
+_log = logging.getLogger(__name__)
 
 
 @dataclass(frozen=True, slots=True)
@@ -104,10 +108,15 @@ def _text_records(encoder: Encoder, path: Path, options: LoadOptions) -> Records
     names = options.class_names or classes_of(rows.labels, path)
     labels = rows.numbered(names, options.table.target)
     rows.report()
+    flags = encoder.text_flags(rows.texts)
+    for warning in text_warnings(flags):
+        _log.warning("%s: %s", path, warning)
     digests = [content_digest(text.encode()) for text in rows.texts]
     texts, placeholders = dict(zip(digests, rows.texts, strict=True)), np.zeros((len(labels), 1, 1, 1), np.uint8)
     with naming(path):
-        data = LabelledData(placeholders, labels, names, units=rows.table.units, digests=np.array(digests, np.uint64))
+        data = LabelledData(
+            placeholders, labels, names, units=rows.table.units, digests=np.array(digests, np.uint64), text_flags=flags
+        )
         shard = split_off_tests(data, options.seed, options.test_share)
     return Records(
         replace(shard, unit=rows.table.unit, answers=rows.mapping),

@@ -1,5 +1,6 @@
 """Running an encoder: resizing, tokenisation and batching, which training and prediction share."""
 
+import json
 from collections.abc import Callable, Iterable, Iterator, Sequence, Sized
 from functools import cached_property
 from itertools import chain, islice
@@ -12,13 +13,14 @@ from numpy.typing import NDArray
 from bflnode.fl.file_tree import Progress, silent
 from bflnode.fl.manifest import EncoderSpec
 from bflnode.fl.samples import as_float, printable
+from bflnode.fl.text_flags import MAX_UNKNOWN_SHARE, TRUNCATED, UNREADABLE, TextFlags
 
 from .checkpoint import TOKENIZER, Checkpoint, EncoderError, require_packages
 from .parallel import MAX_WORKERS, run_batches
 from .store import installed_checkpoint
 
 if TYPE_CHECKING:
-    from tokenizers import Tokenizer
+    from tokenizers import Encoding, Tokenizer
     from torch import nn
 
 Embeddings = NDArray[np.float32]
@@ -91,9 +93,38 @@ class Encoder:
 
     def tokenize(self, texts: Sequence[str]) -> tuple[NDArray[np.int64], NDArray[np.int64]]:
         """Token ids and attention mask, each (n, tokens of the longest text)."""
-        # Undecodable bytes of a command line arrive as lone surrogates, which the tokenizer rejects.
-        rows = self.tokenizer.encode_batch([text.encode(errors="replace").decode() for text in texts])
+        rows = self._encodings(texts)
         return np.array([row.ids for row in rows], np.int64), np.array([row.attention_mask for row in rows], np.int64)
+
+    def text_flags(self, texts: Sequence[str]) -> TextFlags:
+        """Find the texts that are truncated or unreadable. This only tokenises, so it also serves cached embeddings."""
+        flags = np.zeros(len(texts), np.uint8)
+        for start in range(0, len(texts), TOKENIZED_TEXTS):
+            for row, found in enumerate(self._encodings(texts[start : start + TOKENIZED_TEXTS]), start):
+                is_unreadable = bool(texts[row].strip()) and self._unknown_share(found) > MAX_UNKNOWN_SHARE
+                flags[row] = TRUNCATED * bool(found.overflowing) + UNREADABLE * is_unreadable
+        return flags
+
+    def _encodings(self, texts: Sequence[str]) -> "list[Encoding]":
+        # Undecodable bytes of a command line arrive as lone surrogates, which the tokenizer rejects.
+        return list(self.tokenizer.encode_batch([text.encode(errors="replace").decode() for text in texts]))
+
+    def _unknown_share(self, encoding: "Encoding") -> float:
+        """By characters, since one unknown token can stand for a whole sentence. Padding and [CLS] have none."""
+        ids = encoding.ids
+        if self._unknown_id not in ids:
+            return float(all(encoding.special_tokens_mask))
+        sizes = [end - start for start, end in encoding.offsets]
+        unknown: int = sum(size for size, token in zip(sizes, ids, strict=True) if token == self._unknown_id)
+        return unknown / max(1, int(sum(sizes)))
+
+    @cached_property
+    def _unknown_id(self) -> int | None:
+        """WordPiece and BPE name the unknown token, and Unigram gives its id. Byte-level tokenizers have none."""
+        model = json.loads(self.tokenizer.to_str())["model"]
+        token = model.get("unk_token")
+        found: int | None = self.tokenizer.token_to_id(token) if token else model.get("unk_id")
+        return found
 
     def resize(self, image: NDArray[Any]) -> NDArray[np.uint8]:
         """Resize an image as for `rgb_pixels` to (3, size, size): bicubic, without cropping."""

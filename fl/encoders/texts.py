@@ -39,6 +39,8 @@ class LabelledTexts:
         table: the same rows with all columns, and their privacy units.
         mapping: the content of the column mapping file; empty if there is none.
         findings: warnings for the owner, such as the number of rows that were left out.
+        unlabelled: the number of rows that were left out for lack of a text or a label.
+        left_out: the number of rows that the column mapping file excludes.
     """
 
     texts: list[str]
@@ -46,6 +48,8 @@ class LabelledTexts:
     table: Table
     mapping: bytes
     findings: tuple[Finding, ...]
+    unlabelled: int = 0
+    left_out: int = 0
 
     def report(self) -> None:
         """Log the warnings."""
@@ -117,7 +121,15 @@ def read_texts(path: Path, options: LoadOptions) -> LabelledTexts:
         raise DatasetError(f"{path}: {question} (the column mapping file is {mapping_file})")
     rows, findings = np.flatnonzero(is_used), (*findings, *_left_out(reasons, used.rows))
     findings += tuple(Finding("", note) for note in read.notes)
-    return LabelledTexts([texts[row] for row in rows], [labels[row] for row in rows], used, mapping, findings)
+    return LabelledTexts(
+        [texts[row] for row in rows],
+        [labels[row] for row in rows],
+        used,
+        mapping,
+        findings,
+        unlabelled=int((~is_used & ~excluded).sum()),
+        left_out=int(excluded.sum()),
+    )
 
 
 def classes_of(labels: Iterable[str], path: Path) -> tuple[str, ...]:

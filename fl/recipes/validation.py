@@ -24,7 +24,7 @@ MAX_ARRAYS = 64
 MAX_HEADER_BYTES = 64 * 2**10
 """Bounds the JSON that is parsed for a stranger."""
 
-_UNPUBLISHED = frozenset({"class_names", "units_test", "digests_test"})
+_UNPUBLISHED = frozenset({"class_names", "text_flags_test", "changes_test", "units_test", "digests_test"})
 """Arrays of a stored dataset that are not samples. The last two identify people and files."""
 
 _TEST = "_test"

@@ -196,19 +196,21 @@ def _introduce(home: "Home", data: dict[str, Any], as_json: bool, given: dict[st
 
 def _dataset_json(home: "Home", context: "Context") -> dict[str, Any]:
     """The encoder, folder and policy of the new home's dataset."""
+    from bflnode.fl.text_flags import stored_text_warnings
     from bflnode.node.data.datasets import summary
     from bflnode.node.privacy.gate import Gate
     from bflnode.node.privacy.report import policy_json
     from bflnode.node.privacy.store import FIRST, DatasetStore
 
     if not home.shard.is_file():
-        return dict.fromkeys(("encoder", "folder", "policy"))
+        return {**dict.fromkeys(("encoder", "folder", "policy")), "text_warnings": []}
     found = summary(home.shard)
     encoder = found.preprocessing.encoder
     return {
         "encoder": encoder and {"name": encoder.name, "digest": encoder.digest},
         "folder": found.folder and str(found.folder),
         "policy": policy_json(Gate(DatasetStore(home)), context, FIRST),
+        "text_warnings": stored_text_warnings(home.shard),
     }
 
 

@@ -147,11 +147,11 @@ def model_predict(
         raise CommandError(str(error)) from error
     except OSError as error:
         raise CommandError(f"{error.filename or output}: {error.strerror}") from error
-    for remark in () if predictions.samples.rows is None else predictions.samples.rows.remarks:
+    for remark in (*(() if samples.rows is None else samples.rows.remarks), *samples.warnings):
         click.echo(f"? {printable(remark)}", err=True)
     predictor.warn_of_absent_classes()
     announce_model(found, as_json)
-    answer = {**found, **predictor.to_json()}
+    answer = {**found, **predictor.to_json(), "text_warnings": samples.warnings}
     if rule is not None:
         answer |= {"threshold": rule.probability, "positive": names[rule.label]}
         if not as_json:

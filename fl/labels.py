@@ -70,6 +70,23 @@ def read_labels(cells: Sequence[str], rules: LabelRules) -> ReadLabels:
     )
 
 
+def doubtful_classes(class_names: Sequence[str], histogram: Sequence[int]) -> str:
+    """Signs that an earlier version misread a stored dataset's labels, as the predicate of a sentence; else empty."""
+    read, found = read_labels(class_names, LabelRules()), []
+    sizes = Counter(read.names)
+    pairs = list(zip(class_names, read.names, strict=True))
+    for names, fault in (
+        ([own for own, name in pairs if name and sizes[name] > 1], "may be spellings of one class"),
+        ([own for own, name in pairs if not name], "may be missing values"),
+        (read.multiple, "may be several classes"),
+    ):
+        if names:
+            found.append(f"has the classes {_listed([repr(name) for name in names])}, which {fault}")
+    if tuple(class_names) == ("0", "1") and not histogram[0]:
+        found.append("has only samples of class 1, which may include those labelled -1")
+    return ", and ".join(found)
+
+
 class _Reader:
     """Decides whether a label is renamed or missing."""
 

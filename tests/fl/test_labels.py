@@ -13,7 +13,7 @@ from bflnode.fl.datasets import LoadOptions, load
 from bflnode.fl.encoders.texts import classes_of, read_texts
 from bflnode.fl.image_labels import LabelOptions
 from bflnode.fl.image_listing import list_images
-from bflnode.fl.labels import LabelRules, read_labels
+from bflnode.fl.labels import LabelRules, doubtful_classes, read_labels
 from bflnode.fl.samples import DatasetError, save_shard
 from bflnode.fl.tables.columns import NumberColumn, TargetClass
 from bflnode.fl.tables.loading import TableOptions, draft_site
@@ -165,6 +165,15 @@ def test_merged_and_missing_labels_are_reported():
         "the label 'Card' counts as 'card'",
         "the labels 'A' and 'a' are different classes",
     ]
+
+
+def test_classes_that_an_earlier_version_misread_are_found():
+    assert doubtful_classes(("Card", "NA", "card", "card|fee"), (5, 5, 5, 5)) == (
+        "has the classes 'Card', 'card', which may be spellings of one class, and has the classes 'NA', which may be "
+        "missing values, and has the classes 'card|fee', which may be several classes"
+    )
+    assert "labelled -1" in doubtful_classes(("0", "1"), (0, 24))
+    assert [doubtful_classes(names, (5, 5)) for names in (("0", "1"), ("A", "a"), ("+", "-"))] == ["", "", ""]
 
 
 def test_the_column_mapping_matches_labels_in_any_spelling():

@@ -148,6 +148,12 @@ def _mark(value: object) -> str:
     raise DatasetError(f'{printable(repr(value))} should be "." or ","')
 
 
+def _quoting(value: object) -> str:
+    if value in ("double", "none"):
+        return _text(value)
+    raise DatasetError(f'{printable(repr(value))} should be "double" or "none"')
+
+
 def _value(value: object) -> str:
     if isinstance(value, str | int | float):
         return text_of(value)
@@ -194,6 +200,7 @@ def _table(value: object) -> dict[str, Any]:
 _READING: Mapping[str, Callable[[object], Any]] = {
     "encoding": _text,
     "separator": _text,
+    "quoting": _quoting,
     "header": _row,
     "names": _values,
     "decimal": _mark,

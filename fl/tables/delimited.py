@@ -7,10 +7,10 @@ from collections.abc import Iterator, Mapping, Sequence
 from bflnode.fl.file_tree import Progress
 
 from .decoding import encoding_of
-from .dialect import HEAD_SIZE, has_rival, rows_of, separator_of
+from .dialect import HEAD_SIZE, NO_QUOTING, OFTEN_UNQUOTED, has_rival, rows_of, separator_of, stray_quote_lines
 from .limits import check_shape
 from .source import Source
-from .table import Reading, Remarks, UnreadableTable, Vote
+from .table import Doubt, Reading, Remarks, UnreadableTable, Vote
 
 _JSON_START = re.compile(r'\s*(?:\[\s*)?\{\s*"')
 _QUOTED_STARTS = re.compile(r'"[^\n]*\n"')
@@ -29,6 +29,7 @@ class DelimitedText:
     ) -> None:
         """Inspect the parts, each of which comes with its partition values."""
         self._parts, self._reading, self._progress = parts, reading, progress
+        self._remarks, self._has_asked = remarks, False
         self._size_bytes = sum(source.size_bytes for source, _ in parts)
         self._lines = sum(source.count_lines() for source, _ in parts)
         self._encodings = []
@@ -49,6 +50,29 @@ class DelimitedText:
             f'{re.escape(self.separator)} +"', beginning
         )
         self._keep_spaces = reading.for_prediction and not is_padded
+        self._has_quoting = reading.quoting != "none"
+        if reading.quoting is None and self.separator in OFTEN_UNQUOTED and (strays := self._stray_quote_lines()):
+            self._has_quoting = False
+            remarks.structure.votes.append(Vote("quoting", "none", strays))
+            remarks.notes.append(f"Read quotes as ordinary characters: {strays} lines have one that encloses no cell.")
+
+    def _stray_quote_lines(self) -> int:
+        if len(self._parts) > 1:  # parts come from programs that quote properly
+            return 0
+        with self._parts[0][0].open() as file, io.TextIOWrapper(file, self._encodings[0], newline="") as text:
+            return stray_quote_lines(text, self.separator)
+
+    def _ask_about_quotes(self, row: int, lines: int) -> None:
+        """Two stray quotes join the rows between them. With commas, a text of several lines can look the same."""
+        text = f"{row} has a quoted cell that spans {lines} lines which look like rows"
+        remedy = f'{NO_QUOTING}; if it is one cell, write quoting = "double"'
+        if self.separator in OFTEN_UNQUOTED:
+            raise UnreadableTable(f"row {text}. {remedy}")
+        if not self._has_asked:
+            self._has_asked = True
+            self._remarks.doubts.append(
+                Doubt(None, f"Row {text}. Are its quotes stray? It is read as one row.", remedy)
+            )
 
     def rows(self) -> Iterator[list[str]]:
         """Yield all rows from the start; parts share one header, and partition columns come first."""
@@ -79,7 +103,14 @@ class DelimitedText:
     def _part_rows(self, index: int, done_bytes: int) -> Iterator[list[str]]:
         width = 0
         with self._parts[index][0].open() as file, io.TextIOWrapper(file, self._encodings[index], newline="") as text:
-            for number, row in enumerate(rows_of(text, self.separator, keep_spaces=self._keep_spaces)):
+            rows = rows_of(
+                text,
+                self.separator,
+                keep_spaces=self._keep_spaces,
+                has_quoting=self._has_quoting,
+                on_joined_rows=None if self._reading.quoting else self._ask_about_quotes,
+            )
+            for number, row in enumerate(rows):
                 if len(row) > width:
                     width = len(row)
                     check_shape(self._lines, width, self._reading.max_columns)

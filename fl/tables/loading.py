@@ -157,11 +157,12 @@ def load_rows(path: Path, schema: Schema, answers: bytes = b"", progress: Progre
     outcomes = [schema.target, *(column.name for column in schema.outcome_columns)]
     site = replace(site, column={**site.column, **dict.fromkeys(outcomes, "")})
     # Predictions stay at the site, so guesses that depend on one row need no answer.
-    table, _ = parse_table(table, schema, replace(site, leave_out={}))
+    table, questions = parse_table(table, schema, replace(site, leave_out={}))
     # Rows that may be totals or footers get a prediction and a note, but cannot make the table misfit.
     is_record = ~np.isin(np.arange(table.rows), list(table.structure.row_notes))
     records = table.rows_where(is_record) if is_record.any() and not is_record.all() else table
     findings = (*checked(records, schema, site).findings, *check_column_rules(table, schema, own))
+    findings += tuple(finding for finding in questions if not finding.is_serious)
     faults = tuple(finding for finding in findings if finding.is_serious)
     if faults:
         raise MisfitError(

@@ -17,6 +17,7 @@ from .limits import check_shape, check_size
 from .numerals import MAX_DIGITS
 from .raw import IndexedCells
 from .records import shown
+from .short_floats import widened
 from .table import Column, Kind, Reading, Remarks, UnreadableTable
 from .typed import index_cells, inferred_column, numeric_column
 
@@ -176,12 +177,23 @@ def _joined(name: str, parts: Sequence[Any]) -> Any:
 
     if len(parts) == 1:
         return parts[0]
+    if len({part.type for part in parts}) > 1 and any(pa.types.is_floating(part.type) for part in parts):
+        parts = [_as_doubles(part) for part in parts]
     if any(pa.types.is_dictionary(part.type) for part in parts):
         parts = [part if pa.types.is_null(part.type) else part.dictionary_encode() for part in parts]
     try:
         return pa.concat_tables([pa.table({name: part}) for part in parts], promote_options="permissive").column(0)
     except (pa.ArrowTypeError, pa.ArrowInvalid) as error:
         raise UnreadableTable(f"has parts with different types for {name!r}: export all with one type") from error
+
+
+def _as_doubles(part: Any) -> Any:
+    """Widen a part's numbers by their own precision, which joining the parts would hide."""
+    import pyarrow as pa
+
+    if not (pa.types.is_floating(part.type) or pa.types.is_decimal(part.type)):
+        return part
+    return pa.chunked_array([_decimals(part, _floats(part))], pa.float64())
 
 
 def _column(name: str, cells: Any, reading: Reading, remarks: Remarks) -> Column:
@@ -201,7 +213,9 @@ def _column(name: str, cells: Any, reading: Reading, remarks: Remarks) -> Column
             remarks.structure.other_units = True
         return numeric_column(name, _floats(cells.cast(pa.int64())) / _PER_DAY[kind.unit], reading, remarks)
     elif is_number:
-        column = numeric_column(name, _floats(cells), reading, remarks)
+        stored = _floats(cells)
+        numbers = _decimals(cells, stored)
+        column = replace(numeric_column(name, numbers, reading, remarks), stored=None if numbers is stored else stored)
     else:
         return inferred_column(name, _texts(cells), reading, remarks)
     if reading.for_prediction and not types.is_integer(kind) and not types.is_float64(kind):
@@ -212,6 +226,17 @@ def _column(name: str, cells: Any, reading: Reading, remarks: Remarks) -> Column
 
 def _floats(cells: Any) -> Any:
     return cells.cast("float64", safe=False).to_numpy().astype(np.float64)
+
+
+def _decimals(cells: Any, stored: Any) -> Any:
+    """The numbers as their decimal text gives them; `stored` itself for types that double precision holds exactly."""
+    from pyarrow import types
+
+    if types.is_decimal(cells.type):  # Arrow's direct cast is often off by one bit
+        return _floats(cells.cast("large_string"))
+    if types.is_float16(cells.type) or types.is_float32(cells.type):
+        return widened(stored, "rounded", cells.type.bit_width // 8)
+    return stored
 
 
 def _texts(cells: Any) -> IndexedCells:

@@ -30,6 +30,7 @@ from .raw import IndexedCells, NumericCells, PackedCells
 from .records import shown, summary_word
 from .schema import Schema
 from .schema_text import toml_key, toml_value
+from .stored_numbers import as_stored
 from .table import Column, Kind, Reading, Table
 from .translation import (
     NOTHING,
@@ -68,6 +69,8 @@ def parse_table(table: Table, schema: Schema, answers: Answers) -> tuple[Table, 
             continue
         renamed, missing = answers.value.get(name, {}), answers.reading.missing_in(own.name)
         parser = parsers[name] = CellParser(entry, renamed, missing)
+        own, about_dates = as_stored(own, entry, [*renamed, *(missing or ())])
+        questions += [replace(finding, column=name) for finding in about_dates]
         own = resolve_labels(own, entry, parser, missing)
         if schema.version > 1 and parser.is_number and not parser.is_date:
             own = _with_limits(own, parser, missing or ())
@@ -84,7 +87,7 @@ def parse_table(table: Table, schema: Schema, answers: Answers) -> tuple[Table, 
     if schema.target in parsers:
         questions += _doubtful_rows(table, schema, answers, parsers)
     # Several date columns can ask for the same line, which TOML allows only once.
-    return table, tuple({finding.answers: finding for finding in questions}.values())
+    return table, tuple({finding.answers or finding: finding for finding in questions}.values())
 
 
 def ensure_parsed(table: Table, schema: Schema, answers: Answers) -> Table:
@@ -211,7 +214,7 @@ def _column(own: Column, values: Sequence[Value]) -> Column:
 
 
 def close_votes(table: Table, answers: Answers) -> Iterator[Finding]:
-    """Ask about an encoding, separator or sheet that one person's rows could overturn."""
+    """Ask about an encoding, separator, quoting or sheet that one person's rows could overturn."""
     for vote in table.structure.votes:
         if vote.margin > np.unique(unit_keys(table.units, table.rows), return_counts=True)[1].max():
             continue

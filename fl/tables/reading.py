@@ -33,7 +33,7 @@ from .workbook import read_workbook
 Rows = Callable[[], Iterable[Sequence[Cell]]]
 """Gives all rows from the first one on, each time it is called."""
 
-_LAYOUT_SETTINGS = ("separator", "header", "names", "sheet")
+_LAYOUT_SETTINGS = ("separator", "quoting", "header", "names", "sheet")
 
 NOTHING_SAID = Reading()
 """All is found out from the file."""
@@ -100,7 +100,7 @@ def _file_columns(path: Path, reading: Reading, remarks: Remarks, progress: Prog
         with source.on_disk() as plain:
             return parquet_columns(plain, reading, remarks, progress)
     if kind == "workbook":
-        _note_unused(reading, ("encoding", "separator"), remarks)
+        _note_unused(reading, ("encoding", "separator", "quoting"), remarks)
         with source.on_disk() as plain:
             rows = read_workbook(plain, reading, remarks, path.stat().st_size)
         return _columns(lambda: rows, reading, remarks)

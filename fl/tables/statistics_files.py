@@ -9,18 +9,22 @@ from pathlib import Path
 from typing import Any
 
 import numpy as np
+from numpy.typing import NDArray
 
 from bflnode.fl.file_tree import Progress
 
 from .cells import Cell, as_text, is_missing, match_key
+from .date_formats import date_unit, stored_date
 from .formats import table_name
 from .layout import UniqueNames
 from .limits import check_shape
 from .native.process import ParserFailure, run_parser
-from .raw import cell_text
+from .raw import IndexedCells, NumericCells, cell_text
 from .records import shown
+from .short_floats import widened
 from .source import Source
 from .table import Column, Kind, Reading, Remarks, UnreadableTable
+from .translation import number_in
 from .typed import index_cells, inferred_column, numeric_column
 
 FORMAT_NAMES = {
@@ -65,7 +69,7 @@ def statistics_columns(
                 check_shape(len(variable["cells"]), width, reading.max_columns)
                 if len(variable["cells"]) < rows:
                     raise ParserFailure(f"it has {len(variable['cells'])} of {rows} rows")
-                columns.append(_column(names.add(variable["name"], index), variable, reading, remarks))
+                columns.append(_column(names.add(variable["name"], index), variable, kind, reading, remarks))
                 progress(index + 1, width)
     except ParserFailure as error:
         next_step = "copy it again, or export it as CSV" + (f"; also check {catalogue}" if catalogue else "")
@@ -95,7 +99,7 @@ def _catalogue(path: Path, remarks: Remarks) -> str | None:
     return None
 
 
-def _column(name: str, variable: Mapping[str, Any], reading: Reading, remarks: Remarks) -> Column:
+def _column(name: str, variable: Mapping[str, Any], kind: str, reading: Reading, remarks: Remarks) -> Column:
     stored, missing = variable["cells"], set(variable["missing"])
     cells = ["" if cell in missing else cell for cell in stored] if missing else stored
     if missing:
@@ -114,7 +118,16 @@ def _column(name: str, variable: Mapping[str, Any], reading: Reading, remarks: R
         column = Column(name, Kind.CATEGORY, texts=np.array([texts.get(cell) for cell in cells], dtype=np.object_))
     elif all(isinstance(cell, int | float) for cell in used):
         numbers = np.array([np.nan if cell == "" else cell for cell in cells], dtype=np.float64)
-        column = numeric_column(name, numbers, reading, remarks)
+        if not labels and variable["type"] != "string" and (unit := date_unit(kind, variable["format"])):
+            column = _date_column(name, numbers, unit, reading, remarks)
+        elif (precision := _precision(variable, kind)) is not None:
+            column = replace(numeric_column(name, widened(numbers, *precision), reading, remarks), stored=numbers)
+        else:
+            column = numeric_column(name, numbers, reading, remarks)
+        if column.stored is not None:
+            values, codes = column.cells()
+            cells = [values[code] for code in codes.tolist()]
+            stored = [cell if cell in missing else read for cell, read in zip(stored, cells, strict=True)]
     else:
         column = inferred_column(name, index_cells(cells), reading, remarks)
     if not is_labelled and (some := [f"{cell_text(cell)}={labels[cell]}" for cell in used if cell in labels]):
@@ -122,12 +135,28 @@ def _column(name: str, variable: Mapping[str, Any], reading: Reading, remarks: R
     if labels:
         # The raw cell does not depend on other rows; `parsing` chooses between label and code by the schema.
         raw = index_cells(labels.get(cell, cell) for cell in cells)
-        column = replace(column, raw=raw, label_codes={label: code for code, label in labels.items()})
+        column = replace(column, raw=raw, stored=None, label_codes={label: code for code, label in labels.items()})
     if labels or missing:
         column = replace(
             column, display=index_cells(labels.get(cell, cell) if is_labelled else cell for cell in stored)
         )
     return column
+
+
+def _precision(variable: Mapping[str, Any], kind: str) -> tuple[str, int] | None:
+    """The arguments of `widened` for a variable with less than double precision."""
+    if variable["type"] == "float":
+        return "rounded", 4
+    if kind == "por" or (kind in ("sas7bdat", "xport") and variable["size_bytes"] in range(2, 8)):
+        return kind, variable["size_bytes"]
+    return None
+
+
+def _date_column(name: str, numbers: NDArray[np.float64], unit: str, reading: Reading, remarks: Remarks) -> Column:
+    values, codes = NumericCells(numbers).distinct()
+    listed = set(map(number_in, reading.missing_in(name) or ()))
+    dates = [stored_date(one, unit) if isinstance(one, float) and one not in listed else "" for one in values]
+    return replace(inferred_column(name, IndexedCells(dates, codes), reading, remarks), stored=numbers)
 
 
 def _distinct_labels(pairs: Sequence[tuple[Cell, str]]) -> dict[Cell, str]:

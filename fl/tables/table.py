@@ -56,6 +56,7 @@ class Column:
         display: the cells for `verbatim`, where `raw` loses their notation.
         label_codes: for each value label among the cells, the code that a statistics file stores for it.
         variants: by value of `Reading.stored_units`, the column under that setting, if it was left open and matters.
+        stored: (rows,) the numbers exactly as the file stores them, where the reader made decimals or dates of them.
     """
 
     name: str
@@ -67,6 +68,7 @@ class Column:
     display: IndexedCells | None = field(default=None, repr=False, compare=False)
     label_codes: Mapping[Cell, Cell] = field(default_factory=dict, repr=False, compare=False)
     variants: Mapping[bool, "Column"] = field(default_factory=dict, repr=False, compare=False)
+    stored: NDArray[np.float64] | None = field(default=None, repr=False, compare=False)
 
     def verbatim(self) -> list[str]:
         """Return each row's cell as the file has it; an empty cell is an empty string. Call this before `take`."""
@@ -97,6 +99,7 @@ class Column:
             raw=IndexedCells(self.raw.values, self.raw.codes[rows]) if isinstance(self.raw, IndexedCells) else None,
             display=self.display and IndexedCells(self.display.values, self.display.codes[rows]),
             variants={stored: column.take(rows) for stored, column in self.variants.items()},
+            stored=None if self.stored is None or not isinstance(self.raw, IndexedCells) else self.stored[rows],
         )
 
 
@@ -184,6 +187,7 @@ class Reading:
             version 1 expect; otherwise they are 40 and in days. None gives 0.4 and days, and a table that is converted
             when it meets a schema of either version.
         max_columns: the limit on columns.
+        quoting: `double` if double quotes enclose cells, as in CSV; `none` if they are ordinary characters.
     """
 
     encoding: str | None = None
@@ -201,6 +205,7 @@ class Reading:
     for_prediction: bool = False
     stored_units: bool | None = None
     max_columns: int = MAX_COLUMNS
+    quoting: str | None = None
 
     def missing_in(self, name: str) -> tuple[str, ...] | None:
         """Return the missing-value codes stated for a column, here or for an earlier file."""

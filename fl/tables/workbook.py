@@ -1,5 +1,6 @@
 """Workbooks: .xlsx, .xlsm, .xlsb, .xls and .ods."""
 
+import json
 import shutil
 import tempfile
 import zipfile
@@ -31,7 +32,7 @@ def rows_of_workbook(file: BinaryIO, sheet: str | None, remarks: Remarks) -> lis
 
 
 def read_workbook(path: Path, reading: Reading, remarks: Remarks, stored_bytes: int = 0) -> list[list[Cell]]:
-    """Return all rows of `reading.sheet`, or of the sheet with the most rows that have several cells.
+    """Return all rows of `reading.sheet`, or of the visible sheet with the most rows that have several cells.
 
     `stored_bytes` is the size of the compressed file that `path` was unpacked from, for the expansion limit.
 
@@ -56,6 +57,7 @@ def read_workbook(path: Path, reading: Reading, remarks: Remarks, stored_bytes: 
         next_step = "copy the table to a new workbook without a password, or save it as CSV"
         raise UnreadableTable(f"cannot be read as a workbook ({error}): {next_step}") from error
     _note_choice(sheet["name"], dict(sheet["sizes"]), remarks)
+    _note_hidden(sheet["name"], dict(sheet["sizes"]), dict(sheet["hidden_sizes"]), remarks)
     if not sheet["has_formats"] and any(isinstance(cell, float) and 0 < cell < 1 for row in rows for cell in row):
         remarks.notes.append("Number formats cannot be read from this workbook: a cell shown as 40% counts as 0.4.")
     for row, column, form in sheet["formats"]:
@@ -106,6 +108,18 @@ def _note_choice(name: str, sizes: Mapping[str, int], remarks: Remarks) -> None:
         remarks.structure.votes.append(Vote("sheet", name, sizes[name] - max(others.values())))
     if others:
         remarks.notes.append(f"Read the sheet {name!r}, not {', '.join(map(repr, others))}.")
+
+
+def _note_hidden(name: str, sizes: Mapping[str, int], hidden: Mapping[str, int], remarks: Remarks) -> None:
+    if not hidden:
+        return
+    longest = max(hidden, key=hidden.__getitem__)
+    to_read = f"sheet = {json.dumps(longest, ensure_ascii=False)}"
+    if sizes.get(name, 0) < 2 <= hidden[longest]:
+        raise UnreadableTable(
+            f"has a table only in a hidden sheet: unhide it, or write {to_read} in the column mapping file"
+        )
+    remarks.notes.append(f"Left out hidden sheets: {', '.join(map(repr, hidden))}. To read one, write {to_read}.")
 
 
 def _cell(value: Cell, reading: Reading) -> Cell:

@@ -21,21 +21,26 @@ BATCH_ROWS = 500
 
 def parse(path: str, wanted: str | None) -> Iterator[Any]:
     """Yield the sheets' names, a description of the chosen sheet, and batches of its rows."""
-    from python_calamine import CalamineWorkbook
+    from python_calamine import CalamineWorkbook, SheetVisibleEnum
 
     with ExitStack() as stack:
         book = CalamineWorkbook.from_filelike(file := stack.enter_context(Path(path).open("rb")))
         yield book.sheet_names
         file.seek(0)
         scanner = WorkbookScanner(stack.enter_context(zipfile.ZipFile(path))) if file.read(2) == b"PK" else None
-        sizes, best = [], None
+        hidden = {one.name for one in book.sheets_metadata if one.visible != SheetVisibleEnum.Visible}
+        if wanted is not None or hidden.issuperset(book.sheet_names):
+            hidden.clear()
+        sizes, hidden_sizes, best = [], [], None
         for name in book.sheet_names if wanted is None else [wanted]:
             scan = scanner.scan(name) if scanner else SheetScan()
             sheet = None if _is_sparse(scan) else book.get_sheet_by_name(name)
             if sheet is not None:
                 _measure(sheet, scan)
             if scan.filled:
-                sizes.append((name, scan.records))
+                (hidden_sizes if name in hidden else sizes).append((name, scan.records))
+            if name in hidden:
+                continue
             if best is None or (scan.records, bool(scan.filled)) > (best[1].records, bool(best[1].filled)):
                 best = name, scan, sheet
         if best is None:
@@ -44,6 +49,7 @@ def parse(path: str, wanted: str | None) -> Iterator[Any]:
         yield {
             "name": name,
             "sizes": sizes,
+            "hidden_sizes": hidden_sizes,
             "shape": (scan.height, scan.width),
             "is_sparse": _is_sparse(scan),
             "formats": scan.formats + (scanner.ods_formats(name) if scanner else []),

@@ -58,7 +58,15 @@ def _variables(data: dict[str, Any], metadata: Any, *, formats: dict[str, Any]) 
         missing = list(metadata.missing_user_values.get(name, ()))
         for span in metadata.missing_ranges.get(name, ()):
             missing += [cell for cell in dict.fromkeys(cells) if _is_within(cell, span["lo"], span["hi"])]
-        yield {"name": name or "", "cells": cells, "labels": list(labels.items()), "missing": missing}
+        yield {
+            "name": name or "",
+            "cells": cells,
+            "labels": list(labels.items()),
+            "missing": missing,
+            "format": metadata.original_variable_types.get(name) or "",
+            "type": metadata.readstat_variable_types.get(name),
+            "size_bytes": metadata.variable_storage_width.get(name),
+        }
 
 
 def _format_name(sas_format: str) -> str:

@@ -47,6 +47,36 @@ def test_percentages_are_read_as_displayed(tmp_path: Path, book: openpyxl.Workbo
     assert inputs == pytest.approx([0.4, 40])
 
 
+@pytest.mark.parametrize("state", ["hidden", "veryHidden"])
+def test_hidden_sheet_is_read_only_by_name(tmp_path: Path, book: openpyxl.Workbook, state: str) -> None:
+    codes = book.create_sheet("codes", 0)
+    for row in (["code", "text"], *([number, "x"] for number in range(20))):
+        codes.append(row)
+    codes.sheet_state, book.active = state, 1
+    book.save(path := tmp_path / "a.xlsx")
+    table = read_table(path)
+
+    assert (table.rows, table.structure.votes) == (3, [])
+    assert table.notes == ("Left out hidden sheets: 'codes'. To read one, write sheet = \"codes\".",)
+    assert read_table(path, Reading(sheet="codes")).rows == 20
+    book.active.delete_rows(1, 4)
+    book.save(path)
+    with pytest.raises(DatasetError, match=r'only in a hidden sheet: .* sheet = "codes"'):
+        read_table(path)
+
+
+def test_hidden_ods_sheet_is_left_out(tmp_path: Path) -> None:
+    def rows(count: int) -> str:
+        cell = '<table:table-cell office:value-type="float" office:value="{}"/>'
+        return "".join(f"<table:table-row>{cell.format(row) * 2}</table:table-row>" for row in range(count))
+
+    hidden = (
+        '</table:table><style:style style:name="h" style:family="table"><style:table-properties table:display="false"/>'
+        '</style:style><table:table table:name="codes" table:style-name="h">'
+    )
+    assert read_table(write_ods(tmp_path / "a.ods", rows(3) + hidden + rows(9))).rows == 3
+
+
 def test_repeated_ods_percentages_are_read_as_displayed(tmp_path: Path) -> None:
     cell = '<table:table-cell office:value-type="{}" office:value="0.4" table:number-columns-repeated="2"/>'.format
     rows = f'<table:table-row table:number-rows-repeated="2">{cell("float")}{cell("percentage")}</table:table-row>'

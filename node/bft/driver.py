@@ -67,7 +67,7 @@ from bflnode.node.p2p.messages import (
 )
 from bflnode.node.p2p.network import PeerId
 from bflnode.node.state.chain import Chain
-from bflnode.node.state.recovery import WATCHED_PART, why_silent
+from bflnode.node.state.recovery import WATCHED_PART, LostHistory, why_silent
 from bflnode.storage.failpoints import Operation, after, before
 from bflnode.storage.signer_wal import SignerWal
 
@@ -175,7 +175,17 @@ class AgreementDriver:
             it came; below zero if it was behind, as it is by a block's way here.
     """
 
-    def __init__(self, chain: Chain, account: AccountId, wal: SignerWal, mempool: Mempool, outlets: Outlets) -> None:
+    def __init__(
+        self,
+        chain: Chain,
+        account: AccountId,
+        wal: SignerWal,
+        mempool: Mempool,
+        outlets: Outlets,
+        *,
+        lost_history: LostHistory | None = None,
+    ) -> None:
+        self._lost_history = lost_history
         self._chain = chain
         self._account = account
         self._wal = wal
@@ -278,10 +288,13 @@ class AgreementDriver:
         validators = current_validators(tree)
         was_silent, self.silence = self.silence is not None, None
         self._last_signed = self._reception.decided.precommit_of(self._account) or self._last_signed
+        if self._lost_history is not None:
+            self._lost_history.note(self._chain.height, self._last_signed)
         if self._account in validators:
             watched_ms = self._chain.genesis.parameters.jail_ms // WATCHED_PART
             is_absent = not current_rules(tree).jails_by_time or is_away(tree, self._account, watched_ms)
-            self.silence = why_silent(self._wal, height, self._last_signed, is_absent=is_absent)
+            waiting = None if self._lost_history is None else self._lost_history.why_silent()
+            self.silence = waiting or why_silent(self._wal, height, self._last_signed, is_absent=is_absent)
         if self.silence is not None and not was_silent:
             _log.warning("height %d: not voting, because %s", height, self.silence)
         for known in (self.heard_s, self.clock_distances_ms, self._relayed_at_height):

@@ -20,6 +20,9 @@ PATIENCE_FOR_ONE_S = 0.03
 """The same for each validator there is, once those that are connected can decide: who comes later has to catch up, and
 many nodes that greet each other on one machine are too busy to decide."""
 
+CLAIM_PATIENCE_S = 60.0
+"""How long a peer that claims later blocks may take to send the first: several block requests time out in this time."""
+
 LOOK_S = 0.1
 
 SHARE_FOR_GONE = 0.1
@@ -61,6 +64,18 @@ class Gathering:
     def end(self) -> None:
         """Wait no longer: others have decided already."""
         self._over.set()
+
+    async def ask_peers(self, has_peer: Callable[[], bool], is_behind: Callable[[], bool]) -> None:
+        """Wait for a first peer, and then for its blocks if it claims later ones.
+
+        A block that this key has signed and its WAL lacks silences the key, but only if it arrives before the node
+        finalises its own. Both waits are limited, since peers may be down and a claim may be false.
+        """
+        for patience_s, is_done in ((PATIENCE_S, has_peer), (CLAIM_PATIENCE_S, lambda: not is_behind())):
+            until_s = trio.current_time() + patience_s
+            while not (self.is_over or is_done()) and trio.current_time() < until_s:
+                with trio.move_on_after(LOOK_S):
+                    await self._over.wait()
 
     async def wait(
         self, account: AccountId, validators: ValidatorSet, peers: Callable[[], Mapping[PeerId, AccountId]]

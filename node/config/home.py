@@ -19,6 +19,7 @@ HOME/data/blobs/               models by content
 HOME/data/rounds/              what this node did in each learning round (see `journal`)
 HOME/data/evidence/            proofs of double signatures that this node found and no block has yet
 HOME/data/signer.wal           what this node has signed
+HOME/data/first-start          present until the first start: the key has signed nothing on this chain
 HOME/data/shard.npz            the node's own data, where it is not elsewhere
 HOME/data/sets/                further data of the node (see `data.datasets`)
 HOME/data/recipes/             approved recipes, with their state and logs (see `data.recipes`)
@@ -130,6 +131,11 @@ class Home:
     def signer_wal(self) -> Path:
         """The signer's write-ahead log."""
         return self.root / "data" / "signer.wal"
+
+    @property
+    def first_start_file(self) -> Path:
+        """An empty file that tells a new home from a restored one, since neither has a signer WAL."""
+        return self.root / "data" / "first-start"
 
     @property
     def shard(self) -> Path:
@@ -418,6 +424,8 @@ def make_home(root: Path, *, account_seed: bytes | None = None, remote_key: Remo
         for folder in (home.rounds.parent, home.run):
             make_private_folder(folder)
         home.rounds.mkdir(exist_ok=True)
+        if not home.account_key_file.exists():
+            write_durably(home.first_start_file, b"", mode=KEY_MODE)
         if remote_key is not None and not home.account_key_file.exists():
             write_durably(home.account_key_file, remote_key.to_text().encode(), mode=KEY_MODE)
         for path, seed in (

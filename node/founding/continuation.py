@@ -169,6 +169,7 @@ def switch_chain(home: Home, continuation: Continuation) -> Home:
             _close_old_chain(home, previous)
             write_durably(home.genesis_file, continuation.to_bytes())
         if previous.root.exists() and not previous.chain.exists():
+            write_durably(home.first_start_file, b"")
             for path in filter(Path.exists, (*moved, home.blobs, home.signer_wal, home.chain)):
                 target = previous.root / path.relative_to(home.root)
                 shutil.move(path, target)

@@ -26,7 +26,7 @@ from bflnode.fl.image_labels import NO_LABELS, LabelOptions
 from bflnode.fl.manifest import MAX_MANIFEST_BYTES
 from bflnode.fl.samples import Shard
 from bflnode.fl.tables.loading import UNKNOWN, TableOptions
-from bflnode.node.config.home import Home, HomeError, make_home, read_account_key, read_genesis, write_seed
+from bflnode.node.config.home import KEY_MODE, Home, HomeError, make_home, read_account_key, read_genesis, write_seed
 from bflnode.node.data.ingest import (
     FOR_LATER_TASKS,
     Learnt,
@@ -172,6 +172,9 @@ def initialise(wanted: NewHome, progress: Progress = silent) -> Initialised:
     )
     own = home.load_account_key()
     try:
+        if key is not None:  # it may have signed in the home that it comes from
+            home.first_start_file.unlink(missing_ok=True)
+            home.signer_wal.touch(mode=KEY_MODE)
         _write(wanted, home, own, genesis, blobs, manifests)
         if folder is not None:
             DatasetStore(home).add_folder(FIRST, folder)

@@ -56,7 +56,7 @@ from bflnode.node.p2p.tunnel import usable_proxy
 from bflnode.node.state.chain import Chain
 from bflnode.node.state.journal import Journal
 from bflnode.node.state.pruning import Pruner
-from bflnode.node.state.recovery import begin_log, open_chain
+from bflnode.node.state.recovery import mark_unstarted_home, open_chain, resume_signing
 from bflnode.node.sync.announcements import MAX_FINALS as MAX_FINALS  # as released, importable from here
 from bflnode.node.sync.announcements import TELL_PAUSE_S as TELL_PAUSE_S
 from bflnode.node.sync.announcements import FinalBlocks
@@ -116,9 +116,11 @@ class Node:
         self.pruner = Pruner(store, self.blobs, self.journal, configuration.storage.keep_rounds, home)
         if configuration.storage.blob_quota > 0:
             self.blobs.quota = Quota(configuration.storage.blob_quota, self.pruner.make_room)
+        if self.chain.height == 0:
+            mark_unstarted_home(home)
         self._wal = stack.enter_context(SignerWal(home.signer_wal, self.key, genesis.chain_id))
         votes_anyway = configuration.signing.new_log == "vote"
-        begin_log(self._wal, self.chain, self.key.account, votes_anyway=votes_anyway)
+        self._lost_history = resume_signing(home, self._wal, self.chain, self.key.account, votes_anyway=votes_anyway)
 
         self.network = Network(self._network_config(), self, LateNursery(), Bans(now_ms, home.bans_file))
         training = configuration.training
@@ -137,7 +139,9 @@ class Node:
         self._forwarder = Forwarder(
             self.network, self.relays, self.mempool, lambda: self.agreement.leader_accounts(LEADERS)
         )
-        self.agreement = AgreementDriver(self.chain, self.key.account, self._wal, self.mempool, self._outlets())
+        self.agreement = AgreementDriver(
+            self.chain, self.key.account, self._wal, self.mempool, self._outlets(), lost_history=self._lost_history
+        )
         pin = configuration.sync.state_sync
         trusted = parse_trust(pin) if pin else None
         self.synchroniser = Synchroniser(self.chain, self.network, self.peers, self.agreement, trusted)
@@ -275,7 +279,9 @@ class Node:
         heard = {self.key.account, *(peer.account for peer in self.peers.all())}
         age_ms = now_ms() - self.chain.tip_time_ms
         is_recent = self.chain.height > 0 and age_ms < 2 * self.chain.genesis.parameters.heartbeat_ms
-        is_confirmed = validators.is_quorum(validators.weight_of(heard)) or (len(heard) > 1 and is_recent)
+        is_restored = self._lost_history is not None and not self._lost_history.is_over
+        witnesses = heard - {self.key.account} if is_restored else heard
+        is_confirmed = validators.is_quorum(validators.weight_of(witnesses)) or (len(heard) > 1 and is_recent)
         return is_confirmed and not self.synchroniser.knows_of_more
 
     async def connect(self, stack: AsyncExitStack) -> None:
@@ -294,7 +300,7 @@ class Node:
         """Keep everything going until cancelled."""
         self._review()
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(self.agreement.run)
+            nursery.start_soon(self._agree)
             nursery.start_soon(self.key_watch.run, self.agreement.sign_again)
             nursery.start_soon(self.accusations.run)
             nursery.start_soon(self.synchroniser.run)
@@ -316,6 +322,16 @@ class Node:
                     announce_locally, self.network, self.chain.genesis.chain_id, self.peers.discovery.suggest
                 )
             nursery.start_soon(self.pruner.run, self.chain)
+
+    async def _agree(self) -> None:
+        """Run consensus. A validator that is a quorum by itself first asks its peers: its home may be an old copy."""
+        validators, p2p = current_validators(self.chain.tree), self.configuration.p2p
+        knows_peers = bool(p2p.persistent_peers or p2p.bootstrap or len(self.peers.discovery.book))
+        if knows_peers and validators.is_quorum(validators.stake_of(self.key.account)):
+            await self.agreement.gathering.ask_peers(
+                lambda: bool(self.peers.all()), lambda: self.synchroniser.knows_of_more
+            )
+        await self.agreement.run()
 
     def _decided(self, block: Block, commit: BlockCommit) -> None:
         """A block is final here."""

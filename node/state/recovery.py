@@ -1,9 +1,9 @@
 """What a node does at its start about a home that lost something: a damaged chain, a signer's log that is gone.
 
 A damaged chain is moved aside, never repaired, and fetched from peers anew; the signer's log stays and keeps this key
-from voting on heights that it has voted on. A log that is gone has forgotten the votes on the next height; older ones
-don't matter, since a node votes on no height that it has the block of. An old copy of a log that was put back shows
-later, when a block comes that this key has signed: see `why_silent`.
+from voting on heights that it has voted on. Without its log, a node cannot know how far the chain had come: see
+`LostHistory`. An old copy of a log that was put back shows later, when a block comes that this key has signed: see
+`why_silent`.
 """
 
 import logging
@@ -15,8 +15,8 @@ from bflnode.consensus.tables import current_validators
 from bflnode.consensus.types import AccountId
 from bflnode.node.config.home import Home
 from bflnode.storage.chain_store import ChainStore
-from bflnode.storage.durable import sync_folder
-from bflnode.storage.errors import CorruptStore, from_os_error
+from bflnode.storage.durable import sync_folder, write_durably
+from bflnode.storage.errors import CorruptStore, disk_errors, from_os_error
 from bflnode.storage.signer_wal import SignerWal
 
 from .chain import Chain
@@ -90,12 +90,90 @@ def _move_aside(path: Path, damage: CorruptStore) -> Path:
     return aside
 
 
+class LostHistory:
+    """Keeps a key without a signer WAL from voting until the network has finalised a block without it.
+
+    The node's chain may be any old prefix, in which this key, alone or with other restored keys, is still a quorum.
+    Peers' heights prove nothing, since peers may be restored too. But more than two thirds of the stake signed each old
+    block, and those keys all stay silent at the height after it, so restored nodes cannot extend an old prefix.
+
+    The WAL stays empty meanwhile: a restart waits again, and the operator can still override the wait.
+    """
+
+    def __init__(self, wal: SignerWal, height: int) -> None:
+        """For a node that starts with `height` blocks."""
+        self.is_over = False
+        self._wal = wal
+        self._height = height
+
+    def note(self, height: int, signed: Vote | None) -> None:
+        """Take the chain's height and the key's last known precommit, and begin the WAL if the wait is over.
+
+        Raises:
+            StorageError: the disk is at fault.
+        """
+        if not self.is_over and height > self._height and (signed is None or signed.height < height):
+            self._wal.abstain(self._height + 1)
+            self.is_over = True
+
+    def why_silent(self) -> str | None:
+        """The reason and the remedy; None once the wait is over."""
+        if self.is_over:
+            return None
+        return (
+            f"the signer WAL {self._wal.path} is missing or empty, as after a restore, so a vote could fork the chain. "
+            "The node votes once its peers have finalised a block without it. If they cannot, or if the network has "
+            "never run, check that no member has a later block (`bflnode chain head`) and that no other node has this "
+            "key, then start once with BFLNODE_SIGNING__NEW_LOG=vote"
+        )
+
+
+def mark_unstarted_home(home: Home) -> None:
+    """Add the first-start file to a home that 0.3.0 or earlier made and nobody has started. Call before the WAL opens.
+
+    `init` made the journal's folder before it wrote the genesis; in a restored home the folder is the newer one.
+
+    Raises:
+        StorageError: the disk is at fault.
+    """
+    traces = (*home.signer_wal.parent.glob(f"{home.signer_wal.name}*"), home.address_book_file, home.first_start_file)
+    if any(path.exists() for path in traces) or not home.rounds.is_dir():
+        return
+    with disk_errors(home.first_start_file, "marking a new home"):
+        if home.rounds.stat().st_mtime_ns < home.genesis_file.stat().st_mtime_ns:
+            write_durably(home.first_start_file, b"")
+
+
+def resume_signing(
+    home: Home, wal: SignerWal, chain: Chain, account: AccountId, *, votes_anyway: bool
+) -> LostHistory | None:
+    """Prepare the signer WAL at a node's start; return the wait if the key's signing history is unknown.
+
+    Raises:
+        StorageError: the disk is at fault.
+    """
+    validators = current_validators(chain.tree).accounts
+    # In a new home with imported blocks, a key among several validators may have come with them.
+    is_new = home.first_start_file.exists() and (
+        chain.height == 0 or account not in validators or validators == (account,)
+    )
+    is_lost = wal.mark == (0, 0, Step.PROPOSE) and not (is_new or votes_anyway)
+    if not is_lost:
+        begin_log(wal, chain, account, votes_anyway=votes_anyway)
+    if home.first_start_file.exists():
+        with disk_errors(home.first_start_file, "recording the first start"):
+            home.first_start_file.unlink()
+            sync_folder(home.first_start_file.parent)
+    return LostHistory(wal, chain.height) if is_lost else None
+
+
 def begin_log(wal: SignerWal, chain: Chain, account: AccountId, *, votes_anyway: bool) -> None:
     """Say in a new signer's log from which height on it knows what this key signs.
 
     That is the next height, or, where the key may have voted on that one, the height after it. A node that is killed
     before its first signature finds a log that is begun, and needn't be silent. Where the key is the only validator's
-    nobody else can go on, so it signs for the next height, also with an old copy of its log.
+    nobody else can go on, so it signs for the next height, also with an old copy of its log. Nodes call this through
+    `resume_signing`, which first rules out a restored home.
 
     Args:
         wal: the signer's log.

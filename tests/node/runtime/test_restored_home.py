@@ -16,7 +16,6 @@ from tests.consensus.harness import Harness
 from tests.node.nodes import going, opened, running, until
 from tests.node.stored_homes import home_of, home_with, store_chain
 
-
 LOST = "is missing or empty, as after a restore"
 
 

@@ -1,0 +1,68 @@
+"""Who cannot join a task, and for which sites a task waits, read from the state for commands and health checks."""
+
+from bflnode.consensus.economy.book import is_barred
+from bflnode.consensus.economy.terms import is_masked
+from bflnode.consensus.membership import is_removed
+from bflnode.consensus.registration import has_broken_too_often
+from bflnode.consensus.state import StateReader
+from bflnode.consensus.tables import PARTICIPANTS, participant_key, round_of
+from bflnode.consensus.task import Exclusion, Phase, Task, TaskStatus
+from bflnode.consensus.types import AccountId
+
+JOINABLE = (TaskStatus.PROPOSED, TaskStatus.REGISTRATION, TaskStatus.RUNNING)
+"""A proposed task takes registrations as soon as the validators have accepted it."""
+
+
+def registration_refusal(state: StateReader, task: Task, account: AccountId) -> str:
+    """Why `consensus.registration.register` refuses this account for an open task, whatever its data, in ASCII.
+
+    Empty if it does not, if the account takes part already, or if the task is over.
+    """
+    if task.status not in JOINABLE:
+        return ""
+    participant = PARTICIPANTS.get(state, participant_key(task.id, account))
+    if participant is not None and not participant.is_leaving:
+        return ""
+    is_contract = task.terms is not None
+    reasons = (
+        (is_removed(state, account), "a decision has removed this account or replaced its key: see `bflnode health`"),
+        (
+            bool(task.cohort) and account not in task.cohort,
+            "its cohort is closed, because secure aggregation without noise pins the sites of the first round: ask "
+            "the requester for a new task",
+        ),
+        (
+            is_contract and has_broken_too_often(participant),
+            "it has expelled this node for updates that it committed to and did not deliver: run `bflnode doctor` "
+            "before the next task",
+        ),
+        (
+            is_contract and is_barred(state, task.requester, account),
+            "this account's reputation with the requester is too low, and recovers as the requester's tasks end: see "
+            "`bflnode reputation show`",
+        ),
+        (
+            task.clients >= task.specification.clients_max,
+            f"all its {task.clients} participant slots are taken: try again if a participant leaves",
+        ),
+    )
+    return next((reason for applies, reason in reasons if applies), "")
+
+
+def awaited_sites(state: StateReader, task: Task) -> tuple[AccountId, ...]:
+    """The sites without which a task does not go on, and whose next step is outstanding, in ascending order.
+
+    These are the members of a pinned cohort, the clients of a task that waits for all, and the clients whose masks are
+    needed. They may well be at work.
+    """
+    if task.terms is None or task.status not in JOINABLE:
+        return ()
+    members = ((account, PARTICIPANTS.get(state, participant_key(task.id, account))) for account in task.cohort)
+    awaited = {account for account, participant in members if participant is None or participant.is_leaving}
+    if (current := round_of(state, task.id)) is not None:
+        clients = [client for client in current.clients if client.exclusion is Exclusion.NONE]
+        if current.phase is Phase.COMMIT and (task.cohort or task.terms.waits_for_all):
+            awaited.update(client.account for client in clients if client.committed is None)
+        elif current.phase is Phase.REVEAL and is_masked(task.terms):
+            awaited.update(client.account for client in clients if client.committed and client.revealed is None)
+    return tuple(sorted(awaited))

@@ -179,7 +179,8 @@ def load(kind: str, path: Path | None = None, options: LoadOptions = DEFAULT_OPT
 
         shard = load_encoded(kind, path, options)
     else:
-        shard = replace(loader(path, options), preprocessing=options.preprocessing)
+        shard = loader(path, options)
+        shard = replace(shard, preprocessing=options.preprocessing.with_version(shard.preprocessing.version))
     if options.class_names is not None and shard.train.class_names != options.class_names:
         raise DatasetError(
             f"{kind} data has the classes {', '.join(shard.train.class_names[:20])}, expected "
@@ -308,7 +309,7 @@ def read_inputs(path: Path, input_shape: tuple[int, int, int], *, intensity: Int
         )
     if inputs.dtype == np.uint8:
         return inputs
-    floats = floats_of(f"{path}: {PREDICTION_INPUTS}", inputs)
+    floats = floats_of(f"{path}: {PREDICTION_INPUTS}", inputs, is_strict=True)
     if not np.isfinite(floats).all():
         raise DatasetError(f"{path}: inputs have a NaN or an infinity, clean the data first")
     return floats
@@ -389,6 +390,7 @@ def _load_images(path: Path, options: LoadOptions) -> Shard:
         input_shape=options.input_shape,
         class_names=options.class_names,
         progress=options.progress,
+        version=options.preprocessing.version,
         is_for_new_model=options.is_for_new_model,
         intensity=options.preprocessing.intensity,
         labels=options.image_labels,
@@ -398,7 +400,7 @@ def _load_images(path: Path, options: LoadOptions) -> Shard:
             shard = Shard(images.train, images.test, split=EXPLICIT_SPLIT)
         else:
             shard = split_off_tests(images.train, options.seed, options.test_share)
-    return replace(shard, unit=images.unit, suggested_intensity=images.suggested_intensity)
+    return images.describe(shard)
 
 
 def _load_table(path: Path, options: LoadOptions) -> Shard:

@@ -94,7 +94,7 @@ class Predictions:
         rows, flags = self.samples.rows, self.samples.text_flags
         about_text = [] if flags is None else text_notes(int(flags[index]))
         if rows is None:
-            return about_text
+            return [*self.samples.notes.get(index, ()), *about_text]
         about_row = rows.table.structure.row_notes.get(index)
         return [*([about_row] if about_row else []), *rows.notes.get(index, ()), *about_text]
 

@@ -18,7 +18,7 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
-from .manifest import NO_PREPROCESSING, ManifestError, Preprocessing, TaskManifest
+from .manifest import ANY_VERSION, FIRST_VERSION, NO_PREPROCESSING, ManifestError, Preprocessing, TaskManifest
 from .mapped_arrays import mapped_array
 
 Inputs = NDArray[np.float32] | NDArray[np.uint8]
@@ -58,6 +58,9 @@ MAX_TARGET = 2.0**64
 PREPROCESSING_KEY = "preprocessing_manifest"
 """The array of a shard file that holds `Shard.preprocessing`."""
 
+_VERSION_KEY = "input_version"
+"""The array of a shard file that holds `Preprocessing.version`, as one byte."""
+
 FOLDER_KEY = "recipe_folder"
 """The only array in the file of a `folder_dataset.FolderDataset`."""
 
@@ -66,6 +69,12 @@ _UNUSUAL_RANGE = "%s goes up to %g: divide it by its highest possible value, mod
 _MIXED_RANGES = (
     "%s: %s sample is divided by 255, but %d of %d would be scaled differently in a file of their own: give uint8 or "
     "floats from 0 to 1, or set `intensity = [low, high]` in the task"
+)
+
+_NO_COMMON_SCALE = (
+    "%s: %d of %d samples would be scaled differently in a file of their own, because floats up to 255 are divided by "
+    "255 if some exceed 16: give uint8, or floats from 0 to 1, or `model predict --intensity 0 255`; for a model of "
+    "unscaled features, pass a tensor to the module from `bflnode.load_model`"
 )
 
 _log = logging.getLogger(__name__)
@@ -248,22 +257,24 @@ def input_digests(inputs: Inputs) -> NDArray[np.uint64]:
     return np.array([content_digest(input_bytes(row)) for row in inputs], dtype=np.uint64)
 
 
-def floats_of(name: str, array: NDArray[Any]) -> NDArray[np.float32]:
+def floats_of(name: str, array: NDArray[Any], *, is_strict: bool = False) -> NDArray[np.float32]:
     """Numbers other than uint8 as samples: what plainly goes from 0 to 255, and not to 1, is scaled as uint8 is.
 
     Args:
         name: of the array, for a warning where its range is no usual one.
         array: what overflows float32 becomes infinite.
+        is_strict: raise `DatasetError` instead of a warning if a sample's scale depends on the other samples.
     """
     with np.errstate(over="ignore"):
         floats = np.ascontiguousarray(array, dtype=np.float32)
     if not floats.size or np.isnan(floats).any():
         return floats
     samples = floats.reshape(len(floats), -1)
-    return floats / np.float32(255.0) if _is_byte_range(name, samples.min(axis=1), samples.max(axis=1)) else floats
+    is_divided = _is_byte_range(name, samples.min(axis=1), samples.max(axis=1), is_strict=is_strict)
+    return floats / np.float32(255.0) if is_divided else floats
 
 
-def _is_byte_range(name: str, lowest: NDArray[Any], highest: NDArray[Any]) -> bool:
+def _is_byte_range(name: str, lowest: NDArray[Any], highest: NDArray[Any], *, is_strict: bool = False) -> bool:
     """Whether to divide a file by 255, given each sample's extremes. Warns if a sample alone would be read otherwise.
 
     Deciding per sample would make a dark image 255 times as bright as the others, and tear feature vectors apart.
@@ -272,6 +283,8 @@ def _is_byte_range(name: str, lowest: NDArray[Any], highest: NDArray[Any]) -> bo
     is_bright = is_inside & (highest > MAX_UNSCALED)
     is_divided = bool(is_inside.all() and is_bright.any())
     if dependent := np.count_nonzero((is_bright != is_divided) & (highest > 0)):
+        if is_strict:
+            raise DatasetError(_NO_COMMON_SCALE % (name, dependent, len(highest)))
         _log.warning(_MIXED_RANGES, name, "every" if is_divided else "no", dependent, len(highest))
     elif not is_divided and lowest.min(initial=0) >= 0 and 2 < highest.max(initial=0) < np.inf:
         _log.warning(_UNUSUAL_RANGE, name, highest.max())
@@ -407,8 +420,10 @@ def save_shard(path: Path, shard: Shard) -> None:
         "class_names": np.array(shard.train.class_names, dtype=np.str_),
     }
     texts = {"schema": shard.schema, "answers": shard.answers, "unit": shard.unit.encode(), "split": shard.split}
-    if shard.preprocessing:
+    if shard.preprocessing or shard.preprocessing.version:
         texts[PREPROCESSING_KEY] = TaskManifest(preprocessing=shard.preprocessing).to_bytes()
+    if shard.preprocessing.intensity or shard.preprocessing.version:
+        texts[_VERSION_KEY] = bytes([shard.preprocessing.version])
     arrays |= {key: np.frombuffer(text, dtype=np.uint8) for key, text in texts.items() if text}
     for name in _RECORD_FIELDS:
         parts = {f"{name}_train": getattr(shard.train, name), f"{name}_test": getattr(shard.test, name)}
@@ -427,7 +442,7 @@ def load_shard(path: Path, *, exact: bool = True) -> Shard:
     Raises:
         DatasetError: the file is missing or isn't a shard.
     """
-    texts = ("schema", "answers", "unit", "split", PREPROCESSING_KEY, FOLDER_KEY)
+    texts = ("schema", "answers", "unit", "split", PREPROCESSING_KEY, _VERSION_KEY, FOLDER_KEY)
     skipped = () if exact else ("exact", "changes")
     records = [f"{name}_{part}" for name in _RECORD_FIELDS if name not in skipped for part in ("train", "test")]
     arrays = read_npz(path, (*_SHARD_ARRAYS, *records, *texts, "dropped"), is_mapped=True)
@@ -465,7 +480,11 @@ def _stored_preprocessing(arrays: Mapping[str, NDArray[Any]]) -> Preprocessing:
     if PREPROCESSING_KEY not in arrays:
         return NO_PREPROCESSING
     try:
-        return TaskManifest.from_bytes(arrays[PREPROCESSING_KEY].tobytes()).preprocessing
+        stored = TaskManifest.from_bytes(arrays[PREPROCESSING_KEY].tobytes()).preprocessing
+        if _VERSION_KEY in arrays:
+            return stored.with_version(int.from_bytes(arrays[_VERSION_KEY].tobytes()[:1], "big"))
+        # 0.3.0 did not record the format of image files. Those that it read with a range may have been DICOM.
+        return stored.with_version(FIRST_VERSION if stored.intensity and "digests_train" in arrays else ANY_VERSION)
     except ManifestError as error:
         raise DatasetError(f"its preprocessing cannot be read ({error}): add the dataset again") from error
 

@@ -4,8 +4,8 @@ Here belongs telling these apart, and what each sample is called. How a file is 
 and `tables`.
 """
 
-from collections.abc import Iterator, Sequence
-from dataclasses import dataclass, replace
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, field, replace
 from functools import partial
 from pathlib import Path
 
@@ -13,7 +13,7 @@ from .datasets import read_inputs
 from .encoders import Encoder, load_encoder
 from .file_tree import Progress, is_image_file, silent
 from .image_file import decode_shrunk
-from .image_folder import load_images
+from .image_folder import load_images_with_notes
 from .image_formats import refuse_unsupported
 from .image_intensity import Intensity
 from .image_listing import list_unlabelled
@@ -41,6 +41,7 @@ class Unlabelled:
         inputs: (samples, channels, height, width).
         rows: the table that they are from; None for other samples.
         text_flags: which texts are truncated or unreadable; None for other samples.
+        notes: reasons to distrust an image's prediction, by its index.
     """
 
     kind: str
@@ -48,6 +49,7 @@ class Unlabelled:
     inputs: Inputs
     rows: Rows | None = None
     text_flags: TextFlags | None = None
+    notes: Mapping[int, Sequence[str]] = field(default_factory=dict)
 
     @property
     def warnings(self) -> list[str]:
@@ -123,13 +125,16 @@ def read_unlabelled(
     if preprocessing.encoder is not None:
         encoder = encoder or _encoder(preprocessing)
         if has_images:
-            return _encode_files(path, encoder, intensity, progress)
+            return _encode_files(path, encoder, intensity, preprocessing.version, progress)
         pixels = read_inputs(path, (3, encoder.spec.size, encoder.spec.size), intensity=intensity)
         if pixels.shape[1:] == input_shape:
             raise DatasetError(f"{path} holds embeddings, whose encoder cannot be verified: give the images")
         return Unlabelled("sample", range(len(pixels)), encoder.encode_images(pixels, progress))
     if has_images:
-        return Unlabelled("image", *load_images(path, input_shape, progress, intensity=intensity))
+        names, images, notes = load_images_with_notes(
+            path, input_shape, progress, intensity=intensity, version=preprocessing.version
+        )
+        return Unlabelled("image", names, images, notes=notes)
     inputs = read_inputs(path, input_shape, intensity=intensity)
     return Unlabelled("sample", range(len(inputs)), inputs)
 
@@ -159,9 +164,11 @@ def _of_rows(rows: Rows) -> Unlabelled:
     return Unlabelled("row", range(1, rows.table.rows + 1), rows.inputs, rows)
 
 
-def _encode_files(path: Path, encoder: Encoder, intensity: Intensity | None, progress: Progress) -> Unlabelled:
+def _encode_files(
+    path: Path, encoder: Encoder, intensity: Intensity | None, version: int, progress: Progress
+) -> Unlabelled:
     """Decode and encode in batches. The embedding cache is not used, so predictions leave no trace on disk."""
-    decode = partial(decode_shrunk, side=encoder.spec.size, intensity=intensity)
+    decode = partial(decode_shrunk, side=encoder.spec.size, intensity=intensity, version=version)
     reader, paths = ImageReader(list_unlabelled(path), None, decode=decode), []
 
     def images() -> Iterator[Inputs]:
@@ -171,4 +178,5 @@ def _encode_files(path: Path, encoder: Encoder, intensity: Intensity | None, pro
             yield image.pixels
 
     embeddings = encoder.encode_images(images())
-    return Unlabelled("image", *reader.unlabelled(dict(zip(paths, embeddings, strict=True))))
+    names, inputs = reader.unlabelled(dict(zip(paths, embeddings, strict=True)))
+    return Unlabelled("image", names, inputs, notes=reader.notes(names))

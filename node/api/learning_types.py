@@ -197,6 +197,8 @@ class TaskDetails(TaskLine):
     """Why validators have not accepted the task, with the refund once it has expired; otherwise empty."""
     class_names: list[str]
     """In label order, from the manifest or the terms; empty if the task names none."""
+    waiting_for: NotRequired[list[str]]
+    """The accounts of sites without which the task does not go on, and whose next step is outstanding."""
 
 
 class Task(TaskDetails):

@@ -145,6 +145,7 @@ def _test_set(home: "Home", found: "learning_types.Model", data: str) -> "Labell
 def _read_labelled(home: "Home", found: "learning_types.Model", source: str, text: str, target: str) -> "LabelledData":
     """Raw samples, prepared as the task's training data is."""
     from bflnode.fl.datasets import LoadOptions
+    from bflnode.fl.image_labels import LabelOptions
     from bflnode.fl.samples import concatenated
     from bflnode.fl.tables.loading import TableOptions
     from bflnode.node.data.datasets import read_data
@@ -157,6 +158,7 @@ def _read_labelled(home: "Home", found: "learning_types.Model", source: str, tex
         table=table_of_task(home, bytes.fromhex(found["schema"]), TableOptions(target=target)),
         preprocessing=model.manifest.preprocessing,
         text=text,
+        labels=LabelOptions(target=target),
     )
     with reading_bar() as progress:
         dataset = read_data(source, replace(options, progress=progress))
@@ -185,6 +187,7 @@ def _measure(
 ) -> dict[str, Any]:
     from bflnode.fl.evaluation import evaluate_outputs, margin
     from bflnode.fl.metrics import metrics_of
+    from bflnode.fl.text_flags import text_warnings
 
     predictor.require_inputs(samples.inputs)
     if samples.classes != predictor.model.classes:
@@ -197,6 +200,7 @@ def _measure(
         **({"margin": margin([result])} if samples.targets is None else {"accuracy": None, "margin": None}),
         "class_names": list(samples.class_names),
         "metrics": metrics_of(result),
+        "text_warnings": text_warnings(samples.text_flags),
         "comparison": asdict(_compare(home, found, predictor, samples, outputs)) if found.get("schema") else None,
     }
 
@@ -265,5 +269,6 @@ def _render_classifier(answer: dict[str, Any]) -> None:
             ("AUC", area(answer["auc"])),
             ("loss", f"{answer['loss']:.4f} nats"),
             ("recall by class", recalls(answer["class_accuracies"], answer["class_names"])),
+            *(("warning", text) for text in answer.get("text_warnings", ())),
         ]
     )

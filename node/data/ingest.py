@@ -153,6 +153,7 @@ def load_options(source: Source, task: Learnt | None) -> datasets.LoadOptions:
         class_names=source.class_names or (None if task.manifest == NO_BLOB else task.class_names),
         input_shape=None if task.preprocessing.encoder else task.model.input_shape,
         preprocessing=task.preprocessing,
+        task_classes=task.class_names,
     )
 
 

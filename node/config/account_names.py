@@ -80,6 +80,12 @@ class Names:
         return self._accounts
 
 
+def named_account(account: str, accounts: Mapping[str, str]) -> str:
+    """The first digits of an account, after its name if it has one."""
+    digits = account[:SHORT_ID]
+    return next((f"{name} ({digits})" for name, known in accounts.items() if known == account), digits)
+
+
 def with_names(text: str, accounts: Mapping[str, str]) -> str:
     """A text in which accounts have their names."""
     names = {account[:SHORT_ID]: name for name, account in accounts.items()}

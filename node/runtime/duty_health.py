@@ -4,12 +4,14 @@ Pure, like `health`, which covers consensus and the machine. A problem makes the
 reports a failure that is over, may not repeat, or is another operator's.
 """
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
 from bflnode.consensus.duties import Train
 from bflnode.consensus.economy.terms import is_masked
+from bflnode.consensus.economy.turns import open_tasks
 from bflnode.consensus.genesis import Genesis
+from bflnode.consensus.keys import account_text
 from bflnode.consensus.membership import admission_obstacle, is_removed
 from bflnode.consensus.registration import has_broken_too_often
 from bflnode.consensus.staking import Standing, standing
@@ -28,9 +30,11 @@ from bflnode.consensus.tables import (
 from bflnode.consensus.task import MAX_PROPOSED_MS, Exclusion, SettledRound, Task, TaskStatus
 from bflnode.consensus.transaction import SumOutcome
 from bflnode.consensus.types import AccountId
+from bflnode.node.config.account_names import named_account
 from bflnode.node.duties.failures import PERSISTENT_FAILURES, Failure, is_enrolled, is_learning
 from bflnode.node.duties.runner import late_training_remedy
 from bflnode.node.formatting import moment
+from bflnode.node.state.participation import awaited_sites
 from bflnode.node.sync.peer_access import NOT_A_MEMBER, REMOVED
 
 from .health import Cause, Finding
@@ -169,6 +173,30 @@ def task_findings(
                 reason, remedy = _cancellation(task, last)
                 text = f"{_label(task)} was cancelled {reason}"
                 yield Rated(Finding(Cause.TASK_CANCELLED, "the task's requester", text, remedy))
+
+
+def missing_site_findings(
+    state: StateReader, account: AccountId, present: Collection[AccountId], names: Mapping[str, str]
+) -> Iterator[Rated]:
+    """Sites that hold up a task which this node requested or takes part in.
+
+    A site that is merely still training is not reported: it must have left the task, or not be among `present`.
+    """
+    for task in open_tasks(state):
+        if not (task.requester == account or account in task.cohort or is_enrolled(state, task.id, account)):
+            continue
+        for site in awaited_sites(state, task):
+            if not is_enrolled(state, task.id, site):
+                why = "is in its pinned cohort but no longer registered"
+                remedy = f"its operator has to start it, or rejoin with `bflnode task register {task.number}`"
+            elif site not in present:
+                why, remedy = "is not connected to this node", "its operator has to start it, or run `bflnode health`"
+            else:
+                continue
+            name = named_account(account_text(site), names)
+            text = f"{_label(task)} waits for site {name}, which {why}"
+            goes_on = "the task goes on if the site returns in time, and is cancelled otherwise" if task.cohort else ""
+            yield Rated(Finding(Cause.SITE_MISSING, f"the operator of {name}", text, remedy, goes_on))
 
 
 def was_expelled(state: StateReader, task: Task, account: AccountId) -> bool:

@@ -49,6 +49,8 @@ class Cause(StrEnum):
     JAILED = "jailed"
     TOMBSTONED = "tombstoned"
     PEER_JAILED = "peer-jailed"
+    SITE_MISSING = "site-missing"
+    RESULT_EVICTED = "result-evicted"
 
 
 @dataclass(frozen=True, slots=True)

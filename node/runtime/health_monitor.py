@@ -8,7 +8,7 @@ import logging
 import math
 import random
 import shutil
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from statistics import median_low
 from typing import Protocol
 
@@ -20,16 +20,18 @@ from bflnode.consensus.tables import current_validators
 from bflnode.consensus.types import AccountId
 from bflnode.node.bft.driver import AgreementDriver
 from bflnode.node.clock import now_ms
+from bflnode.node.config.account_names import Names
 from bflnode.node.config.home import Home
 from bflnode.node.duties.runner import DutyRunner
 from bflnode.node.formatting import duration
 from bflnode.node.keys.async_signing import KeyWatch
 from bflnode.node.p2p.peers import Peer, Peers
 from bflnode.node.state.chain import Chain
+from bflnode.node.state.pruning import EVICTION_REMEDY, Pruner, eviction_text
 from bflnode.node.sync.synchroniser import Synchroniser
 from bflnode.storage.blob_store import BlobStore
 
-from .duty_health import Rated, account_findings, failure_finding, jail_findings, task_findings
+from .duty_health import Rated, account_findings, failure_finding, jail_findings, missing_site_findings, task_findings
 from .health import Cause, Facts, Finding, Voter, diagnose
 from .unjailing import Unjailer
 
@@ -83,6 +85,7 @@ class MonitoredNode(Protocol):
     key_watch: KeyWatch
     participant: DutyRunner
     peers: Peers
+    pruner: Pruner
     started_ms: int
     synchroniser: Synchroniser
     unjailer: Unjailer
@@ -105,6 +108,7 @@ class Watch:
         self._pause_s = 0.0
         self._clocks_ms: dict[AccountId, int] = {}
         self._task_findings: tuple[int, tuple[Rated, ...]] = (-1, ())
+        self._known_names: Names | None = None
 
     def look(self, *, is_owner: bool = True) -> tuple[Finding, ...]:
         """The problems that make the node not ready now. Only the owner gets error messages, which may quote data."""
@@ -132,9 +136,21 @@ class Watch:
             found = task_findings(genesis, state, account, started_ms=node.started_ms, time_ms=chain.tip_time_ms)
             self._task_findings = chain.height, tuple(found)
         yield from self._task_findings[1]
+        yield from missing_site_findings(state, account, self._present(), self._names())
+        if evicted := node.pruner.evicted:
+            yield Rated(Finding(Cause.RESULT_EVICTED, "this node", eviction_text(evicted), EVICTION_REMEDY))
         for problem in node.evaluation_problems() if is_owner else ():
             remedy = "correct the cause in the error; only this node's own metrics are affected"
             yield Rated(Finding(Cause.EVALUATION, "this node", f"local evaluation failed ({problem})", remedy))
+
+    def _present(self) -> set[AccountId]:
+        """The accounts whose nodes are known to run."""
+        node = self._node
+        return {node.key.account, *node.peers.accounts().values(), *node.agreement.relayed_validators}
+
+    def _names(self) -> Mapping[str, str]:
+        self._known_names = self._known_names or Names(self._node.home.names_file)
+        return self._known_names.accounts()
 
     def _refusals(self) -> list[str]:
         """Peers' reasons for refusing this node. Any peer can claim one, so none counts while a validator serves it."""

@@ -307,7 +307,7 @@ class Node:
             nursery.start_soon(self.relay.run)
             nursery.start_soon(self.participant.run)
             nursery.start_soon(self.scorer.run)
-            nursery.start_soon(keep_manifests, self.chain, self.exchange)
+            nursery.start_soon(keep_manifests, self.chain, self.exchange, self.key.account)
             nursery.start_soon(self.peers.run)
             nursery.start_soon(self.relays.run)
             nursery.start_soon(self.access.run)

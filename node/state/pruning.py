@@ -11,8 +11,9 @@ state, so this may run at any time, again and again, and after a crash.
     kept by doubt  what no learning round of the chain has named, while it is younger than the rounds that are kept: it
                    may be on its way into the chain
 
-Of a contract that has ended nothing is kept once as many others have ended as the chain remembers, or if it has never
-learned: anybody can publish one. The task whose model this node serves is exempt.
+Anybody can publish a contract, so an ended one is forgotten once as many others have ended as the chain remembers, or
+if it has never learned. The task whose model this node serves is exempt. Of a forgotten task only the result stays
+(`results`): always if the task is this node's own, and until the quota needs the room if the node trained for it.
 
 All else may go: with `keep_rounds` as soon as a learning round is settled, without it when a quota asks for room, what
 was needed longest ago first. Which files there are is the stores' business, when this runs is the node's.
@@ -20,18 +21,21 @@ was needed longest ago first. Which files there are is the stores' business, whe
 
 import logging
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import TypeAlias
 
 import trio
 
 from bflnode.consensus.duties import last_settled
+from bflnode.consensus.economy.tables import OPEN_TASKS
 from bflnode.consensus.economy.terms import Pay, is_analysis, task_files
 from bflnode.consensus.economy.turns import ENDED, open_tasks, task_index
+from bflnode.consensus.membership import lineage
 from bflnode.consensus.state import StateReader
 from bflnode.consensus.tables import (
     MODELS,
     SETTLED,
+    TASKS,
     all_tasks,
     current_attendance,
     current_round,
@@ -40,14 +44,15 @@ from bflnode.consensus.tables import (
     settled_key,
 )
 from bflnode.consensus.task import Aggregation, RoundClient, SettledClient, Task
-from bflnode.consensus.types import BlobId, Hash
+from bflnode.consensus.types import AccountId, BlobId, Hash
 from bflnode.node.config.home import Home, HomeError
 from bflnode.storage.blob_store import BlobStore, StoredBlob
 from bflnode.storage.chain_store import ChainStore
 
 from .chain import Chain
 from .journal import Journal, RoundEntry
-from .served_task import served_task
+from .results import KeptResult, kept_result
+from .served_task import read_choice, served_task
 
 _log = logging.getLogger(__name__)
 
@@ -57,6 +62,14 @@ look ahead from and remember."""
 
 DOUBT_MS = 24 * 3600 * 1000
 """How much older than a kept learning round an unknown file must be: clocks of disks and of blocks may differ."""
+
+MAX_REPORTED_EVICTIONS = 5
+"""Evicted results that a health warning names; the log has all of them."""
+
+EVICTION_REMEDY = (
+    "raise storage.blob_quota, and keep other results with `bflnode model pin`; `bflnode task result TASK` fetches a "
+    "global model again from its requester or another peer"
+)
 
 Use: TypeAlias = tuple[Task, int]
 """A task, and the number of its learning round."""
@@ -96,6 +109,8 @@ class Retention:
         pins: Iterable[BlobId],
         rounds: int,
         served: Iterable[Hash] = (),
+        *,
+        tasks: Iterable[Task] | None = None,
     ) -> None:
         """Read what is needed.
 
@@ -105,10 +120,11 @@ class Retention:
             pins: ids that stay in any case.
             rounds: settled learning rounds of each task of which everything stays, at least `NEEDED_ROUNDS`.
             served: tasks that are kept however many others have ended since.
+            tasks: the tasks to consider, by default all. `pins` must hold the files that are kept of the others.
         """
         assert rounds >= NEEDED_ROUNDS, rounds
         self._reader = reader
-        self._tasks = all_tasks(reader)
+        self._tasks = all_tasks(reader) if tasks is None else tuple(tasks)
         self._forgotten = frozenset(task.id for task in self._tasks if _is_forgotten(reader, task)).difference(served)
         self.kept_from = {task.id.hex(): self._first_kept(task, rounds) for task in self._tasks}
         self._latest = _latest_task(reader, self._tasks)
@@ -127,6 +143,15 @@ class Retention:
         ranked = ((self._rank(blob, found), blob) for blob, found in known_uses.items())
         known = [(rank, blob.written_ms, blob) for rank, blob in ranked if rank is not None]
         return tuple(blob for *_, blob in sorted(known, key=lambda entry: entry[:2]))
+
+    def is_needed(self, blob: StoredBlob) -> bool:
+        """Whether a blob is pinned, or belongs to a learning round that is kept."""
+        uses = () if blob.id in self._kept else self._uses(blob)
+        return blob.id in self._kept or any(number >= self.kept_from[task.id.hex()] for task, number in uses)
+
+    def is_waiting(self, task: Task, stored: Collection[BlobId]) -> bool:
+        """Whether a forgotten task still has initial files among `stored`, which stay until they are a day old."""
+        return task.id in self._forgotten and any(blob in stored and blob not in self._kept for blob in _files_of(task))
 
     def _uses(self, blob: StoredBlob) -> tuple[Use, ...]:
         """The last learning round of each task that used a blob, as long as the chain remembers it to tell copies."""
@@ -176,20 +201,24 @@ class Retention:
     def _needed(self) -> Iterator[BlobId]:
         """What tasks start from, and what rounds that are kept name; bases and outputs are among models seen too."""
         for task in self._tasks:
-            if task.id in self._forgotten:
-                continue
-            yield from _files_of(task)
-            kept = range(self.kept_from[task.id.hex()], task.round + 1)
-            for number in sorted({*kept, *_valued_later(task)}):
-                settled = SETTLED.get(self._reader, settled_key(task.id, number))
-                if settled is not None:
-                    yield settled.state
-                    yield from _of_clients(settled.clients)
-                    yield from _of_aggregation(settled.aggregation)
+            yield from self.files_kept(task)
         for current in running_rounds(self._reader):
             yield current.state
             yield from _of_clients(current.clients)
             yield from _of_aggregation(current.aggregation)
+
+    def files_kept(self, task: Task) -> Iterator[BlobId]:
+        """The initial files of a task and the files of its kept settled rounds; none of a forgotten task."""
+        if task.id in self._forgotten:
+            return
+        yield from _files_of(task)
+        kept = range(self.kept_from[task.id.hex()], task.round + 1)
+        for number in sorted({*kept, *_valued_later(task)}):
+            settled = SETTLED.get(self._reader, settled_key(task.id, number))
+            if settled is not None:
+                yield settled.state
+                yield from _of_clients(settled.clients)
+                yield from _of_aggregation(settled.aggregation)
 
     def _of_journal(self, entries: Iterable[RoundEntry]) -> Iterator[BlobId]:
         """What this node trained in a learning round that is kept: its model is on no chain before it is revealed."""
@@ -244,11 +273,94 @@ def _of_aggregation(aggregation: Aggregation | None) -> Iterator[BlobId]:
             yield aggregation.opening.samples
 
 
+@dataclass(frozen=True, slots=True)
+class _Retired:
+    """Old tasks that have been pruned for good, so that later passes do not read them again.
+
+    Attributes:
+        rounds: the `keep_rounds` that they were pruned with.
+        tasks: their ids.
+        files: the files that stay in any case.
+        trained: the results that stay until the quota needs the room.
+    """
+
+    rounds: int = 0
+    tasks: frozenset[Hash] = frozenset()
+    files: frozenset[BlobId] = frozenset()
+    trained: tuple[KeptResult, ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class _Listing:
+    """The tasks that are not retired, and the served ones; valid until `key` changes, as when a task begins or ends."""
+
+    key: object = None
+    tasks: tuple[Hash, ...] = ()
+    served: tuple[Hash, ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class _Pass:
+    """One look at the state; it can be used while the state is readable.
+
+    Attributes:
+        retention: covers `tasks`, and keeps the node's own results.
+        retired: the tasks that it omits.
+        tasks: the others, each with its result if the node keeps that.
+        served: the served tasks.
+        trained: the results of all other members' tasks that the node trained for, oldest first.
+    """
+
+    retention: Retention
+    retired: _Retired
+    tasks: tuple[tuple[Task, KeptResult | None], ...]
+    served: tuple[Hash, ...]
+    trained: tuple[KeptResult, ...]
+
+    def removable(self, stored: Iterable[StoredBlob]) -> tuple[StoredBlob, ...]:
+        """As `Retention.removable`, without the files of results."""
+        spared = {blob for result in self.trained for blob in result.files}
+        return self.retention.removable(blob for blob in stored if blob.id not in spared)
+
+    def evictable(self, stored: Iterable[StoredBlob]) -> list[tuple[KeptResult, list[StoredBlob]]]:
+        """The results that the quota may take, oldest first. A shared file goes with the last result that has it."""
+        last = {blob: result.number for result in self.trained for blob in result.files}
+        files: dict[int, list[StoredBlob]] = {}
+        for blob in stored:
+            if blob.id in last and not self.retention.is_needed(blob):
+                files.setdefault(last[blob.id], []).append(blob)
+        return [(result, files[result.number]) for result in self.trained if result.number in files]
+
+    def retire(self, reader: StateReader, stored: Collection[BlobId]) -> _Retired:
+        """The retired tasks after a complete pruning that has left `stored`."""
+        index = OPEN_TASKS.get(reader)
+        if index is None:
+            return self.retired
+        recent = {*index.open, *index.ended, *self.served}
+        stored = set(stored).difference(*(result.files for result in self.trained))
+        old = [
+            (task, result)
+            for task, result in self.tasks
+            if task.id not in recent and not self.retention.is_waiting(task, stored)
+        ]
+        if not old:
+            return self.retired
+        results = [result for _, result in old if result is not None]
+        own = (result.files for result in results if result.is_own)
+        return replace(
+            self.retired,
+            tasks=self.retired.tasks.union(task.id for task, _ in old),
+            files=self.retired.files.union(*own, *(self.retention.files_kept(task) for task, _ in old)),
+            trained=(*self.retired.trained, *(result for result in results if not result.is_own)),
+        )
+
+
 class Pruner:
     """Removes from one home what its retention doesn't keep.
 
     Attributes:
         keep_rounds: settled learning rounds of each task whose models stay; 0 for all of them.
+        evicted: the latest results that the quota has removed since the node started.
     """
 
     def __init__(
@@ -259,16 +371,44 @@ class Pruner:
         self._blobs = blobs
         self._journal = journal
         self._home = home
+        self.evicted: tuple[KeptResult, ...] = ()
+        # Any thread may read these two, so they are immutable and replaced whole.
+        self._retired = _Retired()
+        self._listing = _Listing()
 
-    def _served(self, reader: StateReader) -> tuple[Hash, ...]:
-        """The served task; all tasks if it cannot be determined, because a deletion is final."""
-        if self._home is None:
-            return ()
+    def _list(self, reader: StateReader, retired: _Retired) -> tuple[tuple[AccountId, ...], _Listing]:
+        """The account's keys and the tasks to consider. If the home is unreadable, all tasks count as served."""
+        index, listing = OPEN_TASKS.get(reader), self._listing
         try:
-            task = served_task(self._store.genesis, reader, self._home.load_account(), self._home)
-        except HomeError:
-            return tuple(task.id for task in all_tasks(reader))
-        return () if task is None else (task.id,)
+            account = None if self._home is None else self._home.load_account()
+            choice = "" if self._home is None else read_choice(self._home)
+            key = index and (index.open, index.published, choice, retired.rounds, len(retired.tasks))
+            if key is None or key != listing.key:
+                task = None if account is None else served_task(self._store.genesis, reader, account, self._home)
+                served = () if task is None else (task.id,)
+                omitted = retired.tasks.difference(served)
+                tasks = tuple(one.id for one in all_tasks(reader) if one.id not in omitted)
+                listing = self._listing = _Listing(key, tasks, served)
+        except HomeError:  # a deletion is final
+            tasks = tuple(one.id for one in all_tasks(reader))
+            return (), _Listing(None, tasks, tasks)
+        return () if account is None else lineage(reader, account), listing
+
+    def _look(self, reader: StateReader, entries: Iterable[RoundEntry], rounds: int) -> _Pass:
+        retired = self._retired
+        if retired.rounds != rounds:
+            retired = _Retired(rounds)
+        keys, listing = self._list(reader, retired)
+        if not retired.tasks.isdisjoint(listing.tasks):  # a retired task is served now
+            retired = self._retired = _Retired(rounds)
+            keys, listing = self._list(reader, retired)
+        tasks = [task for task in (TASKS.get(reader, one) for one in listing.tasks) if task is not None]
+        found = tuple((task, kept_result(self._store.genesis, reader, task, keys)) for task in tasks)
+        results = [result for _, result in found if result is not None]
+        pins = retired.files.union(self._blobs.pins.all(), *(result.files for result in results if result.is_own))
+        trained = sorted((*retired.trained, *(one for one in results if not one.is_own)), key=lambda one: one.number)
+        retention = Retention(reader, entries, pins, rounds, listing.served, tasks=tasks)
+        return _Pass(retention, retired, found, listing.served, tuple(trained))
 
     async def run(self, chain: Chain) -> None:
         """Prune whenever a learning round is settled, in a thread, until cancelled."""
@@ -297,8 +437,9 @@ class Pruner:
             return Pruned((), 0, 0, {})
         entries = self._journal.entries()
         with self._store.freeze() as reader:
-            retention = Retention(reader, entries, self._blobs.pins.all(), self.keep_rounds, self._served(reader))
-            removable = retention.removable(self._blobs.stored())
+            look, stored = self._look(reader, entries, self.keep_rounds), tuple(self._blobs.stored())
+            retention, removable = look.retention, look.removable(stored)
+            retired = look.retire(reader, {blob.id for blob in stored} - {blob.id for blob in removable})
         over = [entry for entry in entries if retention.is_over(entry)]
         if not is_dry_run:
             for blob in removable:
@@ -307,11 +448,14 @@ class Pruner:
             for entry in over:
                 step()
                 self._journal.delete(entry)
+            self._retired = retired
         size_bytes = sum(blob.size_bytes for blob in removable)
         return Pruned(removable, size_bytes, len(over), retention.kept_from)
 
     def make_room(self, wanted_bytes: int) -> None:
         """Remove what isn't needed until so many bytes are free, or nothing is left to remove; any thread may call it.
+
+        Results that this node trained for go last, and only if that makes enough room.
 
         Raises:
             StorageError: the disk is at fault.
@@ -319,9 +463,11 @@ class Pruner:
         if self._store.tip().height == 0:
             return
         with self._store.freeze() as reader:
-            rounds = max(NEEDED_ROUNDS, self.keep_rounds)
-            retention = Retention(reader, self._journal.entries(), self._blobs.pins.all(), rounds, self._served(reader))
-            removable = retention.removable(self._blobs.stored())
+            look = self._look(reader, self._journal.entries(), max(NEEDED_ROUNDS, self.keep_rounds))
+            stored = tuple(self._blobs.stored())
+            removable = look.removable(stored)
+            lacking_bytes = wanted_bytes - sum(blob.size_bytes for blob in removable)
+            evictable = look.evictable(stored) if lacking_bytes > 0 else []
         freed_bytes = 0
         for blob in removable:
             if freed_bytes >= wanted_bytes:
@@ -329,3 +475,21 @@ class Pruner:
             self._blobs.delete(blob.id)
             freed_bytes += blob.size_bytes
         _log.info("removed models of old rounds to make room: %d of %d bytes", freed_bytes, wanted_bytes)
+        if sum(blob.size_bytes for _, files in evictable for blob in files) >= lacking_bytes:
+            self._evict(evictable, lacking_bytes)
+
+    def _evict(self, evictable: Iterable[tuple[KeptResult, list[StoredBlob]]], wanted_bytes: int) -> None:
+        for result, files in evictable:
+            if wanted_bytes <= 0:
+                return
+            _log.warning("%s: %s", eviction_text([result]), EVICTION_REMEDY)
+            self.evicted = (*self.evicted, result)[-MAX_REPORTED_EVICTIONS:]
+            for blob in files:
+                self._blobs.delete(blob.id)
+                wanted_bytes -= blob.size_bytes
+
+
+def eviction_text(results: Sequence[KeptResult]) -> str:
+    """The warning that the quota has removed results."""
+    tasks = ", ".join(f"task {result.number} ({result.name!r})" for result in results)
+    return f"storage.blob_quota was reached, so this node deleted the result that it trained for in {tasks}"

@@ -1,7 +1,8 @@
 """Keeps the manifests of tasks in the blob store, on every node.
 
 A data owner needs a task's manifest before taking part: it says which encoder or recipe to install. The results of
-analyses are kept too, so that a stopped home can show them.
+analyses are kept too, so that a stopped home can show them, and so is the result of a task that this node published:
+its peers need not keep that.
 """
 
 import logging
@@ -17,9 +18,11 @@ from bflnode.consensus.rejection import Rejection
 from bflnode.consensus.state import StateReader
 from bflnode.consensus.tables import SETTLED, TASKS, current_rules, settled_key
 from bflnode.consensus.task import TaskStatus
-from bflnode.consensus.types import BlobId
+from bflnode.consensus.types import AccountId, BlobId
 from bflnode.fl.manifest import MAX_MANIFEST_BYTES
+from bflnode.fl.tables.schema import MAX_BYTES as MAX_SCHEMA_BYTES
 from bflnode.node.state.chain import Chain
+from bflnode.node.state.results import final_outputs
 from bflnode.storage.errors import QuotaError
 
 from .exchange import Exchange
@@ -33,21 +36,35 @@ MAX_PAUSE_S = 10.0
 """While a manifest is unavailable, the pause doubles up to this."""
 
 
-async def keep_manifests(chain: Chain, exchange: Exchange) -> None:
-    """Fetch missing manifests until cancelled."""
+async def keep_manifests(chain: Chain, exchange: Exchange, account: AccountId | None = None) -> None:
+    """Fetch missing manifests, and the results of the tasks that `account` published, until cancelled."""
     pause_s = PAUSE_S
     while True:
         changed, is_complete = chain.changed, True
-        for blob in set(_wanted(chain.tree)) - {NO_BLOB}:
+        limits = dict.fromkeys(_wanted(chain.tree), MAX_MANIFEST_BYTES) | dict(_own_results(chain.tree, account))
+        limits.pop(NO_BLOB, None)
+        for blob, max_bytes in limits.items():
             try:
-                is_complete &= await exchange.attempt(blob, max_bytes=MAX_MANIFEST_BYTES)
+                is_complete &= await exchange.attempt(blob, max_bytes=max_bytes)
             except (Rejection, QuotaError) as error:
-                _log.debug("manifest %s was not fetched: %s", blob.hex()[:12], error)
+                _log.debug("file %s was not fetched: %s", blob.hex()[:12], error)
                 is_complete = False
         pause_s = PAUSE_S if is_complete else min(2 * pause_s, MAX_PAUSE_S)
         await trio.sleep(pause_s)
         if is_complete:
             await changed.wait()
+
+
+def _own_results(reader: StateReader, account: AccountId | None) -> Iterator[tuple[BlobId, int]]:
+    """The global models and schemas of an account's recently ended tasks, each with its size limit."""
+    if account is None or not current_rules(reader).has_contracts:
+        return
+    for task in (TASKS.get(reader, ended) for ended in task_index(reader).ended):
+        if task is None or task.terms is None or task.requester != account or is_analysis(task.terms):
+            continue
+        if outputs := final_outputs(reader, task):
+            yield outputs[-1], task.specification.model_bytes
+            yield task.terms.schema, MAX_SCHEMA_BYTES
 
 
 def _wanted(reader: StateReader) -> Iterator[BlobId]:

@@ -293,7 +293,7 @@ def test_models_of_a_contract_stay_until_they_have_been_valued() -> None:
     assert gone() == {found for number in range(3) for found in made[number]}
 
 
-def test_of_a_contract_that_the_chain_has_forgotten_nothing_stays() -> None:
+def test_of_a_contract_that_the_chain_has_forgotten_no_round_stays() -> None:
     work = make_work(after_ms=2 * DOUBT_MS)
     ATTENDANCE.put(work.view, Attendance.of((), (), work.context.time_ms))
     learned, never = put_ended(work, [{0, 1}]), put_ended(work, [], number=1)

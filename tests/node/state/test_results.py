@@ -1,0 +1,153 @@
+"""Results outlive the tasks that the chain remembers, and pruning does not read those tasks again."""
+
+import os
+from contextlib import nullcontext
+from dataclasses import replace
+from types import SimpleNamespace
+
+import pytest
+
+from bflnode.consensus.economy.tables import MAX_REMEMBERED_TASKS
+from bflnode.consensus.economy.turns import leave_task
+from bflnode.consensus.tables import ATTENDANCE, PARTICIPANTS, SETTLED, TASKS, Attendance, participant_key, settled_key
+from bflnode.consensus.task import TaskStatus
+from bflnode.node.state.journal import Journal
+from bflnode.node.state.pruning import DOUBT_MS, Pruner
+from bflnode.node.state.served_task import write_choice
+from bflnode.node.sync.manifests import _own_results
+from bflnode.storage.blob_store import BlobStore
+from tests.consensus.economy.ended import QUICK_TERMS, make_work, put_ended
+from tests.consensus.setups import make_keys, make_setup
+from tests.node.stored_homes import home_with
+
+SIZE = 100
+RESULT = {"global", "cluster", "schema"}
+PERSONAL = {"update"}
+EVERYTHING = RESULT | PERSONAL | {"base", "other update", "validation"}
+
+
+class Site:
+    """A home beside a state in which tasks end, each with files of its own."""
+
+    def __init__(self, root):
+        self.work = work = make_work(after_ms=2 * DOUBT_MS)
+        ATTENDANCE.put(work.view, Attendance.of((), (), work.context.time_ms))
+        self.account, self.other = (entry.account for entry in work.genesis.accounts[:2])
+        key = next(key for key in make_keys(make_setup().actors) if key.account == self.account)
+        self.home = home_with(root, work.genesis, key)
+        self.blobs, self.files, self.tasks = BlobStore(self.home.blobs), {}, {}
+        tip = SimpleNamespace(height=1)
+        store = SimpleNamespace(genesis=work.genesis, tip=lambda: tip, freeze=lambda: nullcontext(work.view))
+        self.pruner = Pruner(store, self.blobs, Journal(self.home.rounds), 50, self.home)
+
+    def store(self, name):
+        files = self.files[name] = {kind: self.blobs.put(f"{name} {kind}".encode().ljust(SIZE)) for kind in EVERYTHING}
+        for blob in files.values():
+            os.utime(self.blobs.path(blob), (self.work.genesis.time_ms / 1000,) * 2)
+        return files
+
+    def end(self, name, *, is_own=False, has_trained=False):
+        view, files = self.work.view, self.store(name)
+        terms = replace(QUICK_TERMS, schema=files["schema"])
+        task = put_ended(self.work, [{0, 1}], terms=terms, number=len(self.tasks))
+        specification = replace(task.specification, name=name, validation_set=files["validation"])
+        requester = self.account if is_own else self.other
+        task = self.tasks[name] = replace(
+            task, status=TaskStatus.DONE, requester=requester, specification=specification
+        )
+        settled = SETTLED.get(view, settled_key(task.id, 1))
+        clients = tuple(
+            replace(client, base=files["base"], revealed=replace(client.revealed, model=files[kind]))
+            for client, kind in zip(settled.clients, ("update", "other update"), strict=False)
+        )
+        aggregation = replace(settled.aggregation, outputs=(files["cluster"], files["global"]))
+        SETTLED.put(view, settled_key(task.id, 1), replace(settled, clients=clients, aggregation=aggregation))
+        key = participant_key(task.id, self.account)
+        PARTICIPANTS.put(view, key, replace(PARTICIPANTS.get(view, key), base=files["cluster"]))
+        if not has_trained:
+            PARTICIPANTS.delete(view, key)
+        self.work.put_task(task)
+        leave_task(self.work, task)
+
+    def forget(self):
+        """End as many tasks as the chain remembers; the last one is the served task."""
+        for _ in range(MAX_REMEMBERED_TASKS - 1):
+            task = replace(put_ended(self.work, [], number=len(self.tasks)), status=TaskStatus.CANCELLED)
+            self.tasks[task.id] = task
+            self.work.put_task(task)
+            leave_task(self.work, task)
+        self.end(f"served {len(self.tasks)}", is_own=True)
+
+    def left(self, *names):
+        return [{kind for kind, blob in self.files[name].items() if self.blobs.has(blob)} for name in names]
+
+
+@pytest.fixture
+def site(tmp_path):
+    made = Site(tmp_path)
+    made.end("own", is_own=True)
+    made.end("older", has_trained=True)
+    made.end("newer", has_trained=True)
+    made.end("foreign")
+    return made
+
+
+def test_only_results_that_the_node_published_or_trained_for_outlive_the_chains_memory(site):
+    site.pruner.prune()
+    assert site.left("own", "older", "foreign") == [EVERYTHING] * 3
+    for _ in range(2):
+        site.forget()
+        for _ in range(2):
+            site.pruner.prune()
+            assert site.left("own", "older", "foreign") == [RESULT, RESULT | PERSONAL, set()]
+
+
+@pytest.mark.parametrize("has_pruned", [True, False])
+def test_the_quota_takes_the_oldest_trained_result_last_and_says_so_but_never_an_own_one(site, caplog, has_pruned):
+    site.forget()
+    if has_pruned:
+        site.pruner.prune()
+    site.pruner.make_room(10**9)
+    assert site.left("own", "older", "newer") == [RESULT, RESULT | PERSONAL, RESULT | PERSONAL], "it would not help"
+    site.blobs.pins.add(site.files["older"]["global"])
+    site.pruner.make_room(SIZE)
+    assert site.left("own", "older", "newer") == [RESULT, {"global"}, RESULT | PERSONAL]
+    assert "deleted the result that it trained for in task 101 ('older')" in caplog.text
+    site.pruner.make_room(4 * SIZE)
+    site.pruner.make_room(SIZE)
+    assert site.left("own", "newer") == [RESULT, set()]
+    assert [result.name for result in site.pruner.evicted] == ["older", "newer"]
+
+
+def test_an_old_task_that_the_owner_serves_again_keeps_its_files(site):
+    site.forget()
+    site.pruner.prune()
+    write_choice(site.home, site.tasks["foreign"].id.hex())
+    site.store("foreign")
+    site.pruner.make_room(10**9)
+    assert site.left("own", "foreign") == [RESULT, EVERYTHING]
+    write_choice(site.home, "")
+    site.pruner.prune()
+    assert site.left("own", "foreign") == [RESULT, set()]
+
+
+def test_pruning_after_a_round_reads_no_more_tasks_on_a_longer_chain(site, monkeypatch):
+    def reads():
+        site.forget()
+        site.pruner.prune()
+        site.pruner.prune()
+        keys, view = [], type(site.work.view)
+        with monkeypatch.context() as patch:
+            get, scan = view.find, view.find_all
+            patch.setattr(view, "find", lambda self, key: keys.append(key) or get(self, key))
+            patch.setattr(view, "find_all", lambda self, prefix: keys.append(prefix) or scan(self, prefix))
+            site.pruner.prune()
+        assert TASKS.prefix not in keys
+        return len(keys)
+
+    assert reads() == reads() > 0
+
+
+def test_a_requester_fetches_the_global_model_and_the_schema_of_its_ended_task(site):
+    wanted = {blob for blob, _ in _own_results(site.work.view, site.account)}
+    assert wanted == {site.files["own"]["global"], site.files["own"]["schema"]}

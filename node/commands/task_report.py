@@ -1,11 +1,12 @@
 """What a task is, and what a new one would cost, as lines for people."""
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import Any, NotRequired
 
 import click
 
 from bflnode.node.api import chain_types, learning_types
+from bflnode.node.config.account_names import named_account
 from bflnode.node.formatting import duration, plain_tokens, tokens_text
 
 from .measures import class_list
@@ -155,8 +156,9 @@ def _candidates(candidates: list[learning_types.Candidate]) -> str:
     return f"{len(candidates)} accounts have registered matching data: {', '.join(shown)}"
 
 
-def render_task(answer: learning_types.Task) -> None:
-    """A task with its participants."""
+def render_task(answer: learning_types.Task, names: Mapping[str, str] | None = None) -> None:
+    """A task with its participants; `names` has the owner's names of accounts."""
+    awaited = ", ".join(named_account(account, names or {}) for account in answer.get("waiting_for", ()))
     specification = dict(answer["specification"])
     deadlines = specification.pop("deadlines")
     if answer.get("method", "gradient") != "gradient":
@@ -167,6 +169,7 @@ def render_task(answer: learning_types.Task) -> None:
             ("task", answer["id"]),
             ("status", f"{status}, round {answer['round']} of {answer['rounds']}"),
             *([("reason", answer["status_reason"])] if answer.get("status_reason") else []),
+            *([("waiting for", awaited)] if awaited else []),
             *([] if answer.get("is_analysis") else [("model", answer.get("model_label", answer["architecture"]))]),
             *_method_facts(answer),
             ("requester", answer["requester"]),
@@ -229,7 +232,7 @@ def _contract_facts(answer: learning_types.Task) -> list[tuple[str, object]]:
     terms, acceptance = answer["terms"], answer["acceptance"]
     found: list[tuple[str, object]] = []
     if answer["obstacle"]:
-        found.append(("refused by this node", answer["obstacle"]))
+        found.append(("obstacle at this node", answer["obstacle"]))
     if terms is None or acceptance is None:
         return found
     if answer["status"] == "proposed":

@@ -63,6 +63,7 @@ from bflnode.node.privacy.context import Context, ContextReader
 from bflnode.node.privacy.guarantee import epsilon_asked
 from bflnode.node.privacy.history import import_history
 from bflnode.node.state.chain import Chain
+from bflnode.node.state.participation import registration_refusal
 from bflnode.node.state.privacy_ledger import Event
 from bflnode.node.tasks.policy import TaskPolicy
 from bflnode.node.workers.trainer import JobError, TrainerError
@@ -208,7 +209,7 @@ class DutyRunner:
         )
 
     def reason_against(self, task: Hash) -> str:
-        """Why this node hasn't registered for a task, or accepted it, although it could; empty if nothing is known."""
+        """Why this node hasn't registered for a task, or accepted it; empty if nothing is known."""
         for duty in self._running:
             if isinstance(duty, (Register, AcceptTask)) and duty.task == task:
                 is_fetching = isinstance(duty, AcceptTask)
@@ -216,7 +217,9 @@ class DutyRunner:
                 return self._obstacles.get(duty) or (missing and f"not available yet: {missing}")
             if isinstance(duty, ReleaseUpdate) and duty.task == task and duty in self._obstacles:
                 return self._obstacles[duty]
-        return self._policy.reasons.get(task) or self._unusable.get(task, "")
+        record = TASKS.get(self._chain.tree, task) if self.is_client else None
+        refusal = "" if record is None else registration_refusal(self._chain.tree, record, self._key.account)
+        return refusal or self._policy.reasons.get(task) or self._unusable.get(task, "")
 
     async def run(self) -> None:
         """Fulfil duties until cancelled."""

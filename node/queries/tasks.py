@@ -26,6 +26,7 @@ from bflnode.node.api import chain_types, learning_types
 from bflnode.node.formatting import plain_tokens
 from bflnode.node.privacy.guarantee import epsilons_told, privacy_text
 from bflnode.node.state.journal import RoundEntry
+from bflnode.node.state.participation import awaited_sites
 from bflnode.storage.blob_store import BlobStore
 
 from .manifests import known_model, model_label, task_class_names
@@ -95,6 +96,7 @@ def task_json(state: StateReader, task: Task, blobs: BlobStore | None = None) ->
         "privacy": privacy_text(task.terms, task.specification.clients_max),
         "status_reason": status_reason(state, task),
         "class_names": task_class_names(task, known_model(blobs, task)),
+        "waiting_for": [account_text(account) for account in awaited_sites(state, task)],
     }
 
 

@@ -60,7 +60,7 @@ class Records:
             shard,
             train=replace(shard.train, inputs=train),
             test=replace(shard.test, inputs=test),
-            preprocessing=self.preprocessing,
+            preprocessing=self.preprocessing.with_version(self.shard.preprocessing.version),
         )
 
 
@@ -151,8 +151,8 @@ def _file_records(encoder: Encoder, path: Path, options: LoadOptions) -> Records
 
     def decode(content: bytes) -> DecodedImage:
         if held_bytes < MAX_HELD_BYTES:
-            return decode_shrunk(content, encoder.spec.size, intensity)
-        return check_image(content, intensity)
+            return decode_shrunk(content, encoder.spec.size, intensity, options.preprocessing.version)
+        return check_image(content, intensity, options.preprocessing.version)
 
     reader, paths = ImageReader(listing, None, decode=decode), dict[PurePosixPath, int]()
     for image in reader.images(options.progress):
@@ -168,7 +168,7 @@ def _file_records(encoder: Encoder, path: Path, options: LoadOptions) -> Records
         else:
             shard = Shard(images.train, images.test, split=EXPLICIT_SPLIT)
     return Records(
-        replace(shard, unit=images.unit, suggested_intensity=images.suggested_intensity),
+        images.describe(shard),
         options.preprocessing,
         partial(_embed_files, encoder, _Files(listing, paths, held), options),
     )
@@ -188,7 +188,8 @@ def _embed_files(encoder: Encoder, files: _Files, options: LoadOptions, digests:
     wanted, rows = set(digests), dict[int, int]()
     missing = wanted - files.held.keys()
     entries = [entry for entry in files.listing.entries if files.digests.get(entry.path) in missing]
-    decode = partial(decode_shrunk, side=encoder.spec.size, intensity=options.preprocessing.intensity)
+    intensity, version = options.preprocessing.intensity, options.preprocessing.version
+    decode = partial(decode_shrunk, side=encoder.spec.size, intensity=intensity, version=version)
     reader = ImageReader(replace(files.listing, entries=entries), None, decode=decode)
 
     def images() -> Generator[Pixels, None, None]:

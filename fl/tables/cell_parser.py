@@ -5,7 +5,7 @@ import math
 from collections.abc import Mapping
 from dataclasses import dataclass
 
-from .cells import Cell, as_text, is_missing, is_missing_word, match_key, plain
+from .cells import Cell, as_text, is_missing_category, match_key, plain
 from .columns import DATE, CategoryColumn, NumberColumn, SchemaColumn, TargetClass, comparable, text_of
 from .dates import days_since_epoch, written_date
 from .numerals import is_limit, numeral
@@ -84,11 +84,11 @@ class CellParser:
         return None if self._is_missing(text) else as_text(cell)
 
     def _is_missing(self, text: str) -> bool:
-        if self._is_numeric:
-            return is_missing(text) or is_missing_word(text) or (is_limit(text) and self._missing != ())
-        if self._missing == ():
-            return not text
-        return is_missing(text) or (text == "NA" and self._missing is None and not self._has_country_codes)
+        if self._is_numeric and is_limit(text):
+            return self._missing != ()
+        if text == "NA" and self._has_country_codes and not self._is_numeric:
+            return False
+        return is_missing_category(text, self._missing, among_numbers=self._is_numeric)
 
     def _number(self, cell: Cell, text: str, notation: Notation) -> float:
         if not self.is_date:

@@ -1,6 +1,7 @@
 """A site's file as data to learn from, or to predict from: read, held against the schema, encoded."""
 
 import logging
+import shlex
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from pathlib import Path
@@ -45,6 +46,7 @@ class TableOptions:
         answers: the site's file of answers; None takes the one beside the data, if there is one.
         unit: the column that identifies the person (the privacy unit); empty takes `unit` from the answers file.
         draft: how to draft the schema if there is none.
+        schema_file: the file that has the schema, for advised commands; None if it is unknown.
     """
 
     schema: Schema | None = None
@@ -52,6 +54,7 @@ class TableOptions:
     answers: Path | None = None
     unit: str = ""
     draft: DraftOptions = AUTOMATIC
+    schema_file: Path | None = field(default=None, compare=False)
 
 
 UNKNOWN = TableOptions()
@@ -297,8 +300,9 @@ def load_table(path: Path, options: TableOptions, progress: Progress = silent) -
     if serious:
         questions = "this" if len(serious) == 1 else f"this and {len(serious) - 1} more"
         raise DatasetError(
-            f"{path} doesn't fit the schema: {f'{serious[0].column} {serious[0].text}'.strip()} (`bflnode data check` "
-            f"asks about {questions}, and saves your answers in the column mapping file)"
+            f"{path} doesn't fit the schema: {f'{serious[0].column} {serious[0].text}'.strip()} "
+            f"({_check_advice(path, options)} asks about {questions}, and saves your answers in the column mapping "
+            "file)"
         )
     log_questions(site.table, findings)
     data = encoded(site.table, schema, site.answers)
@@ -309,6 +313,18 @@ def load_table(path: Path, options: TableOptions, progress: Progress = silent) -
             *(path, len(data), unlabelled, schema.target, site.left_out),
         )
     return SiteData(data, schema, site.answers_text, site.table.unit, unlabelled)
+
+
+def _check_advice(path: Path, options: TableOptions) -> str:
+    """The command that checks the table with the same options, after one that drafts the schema if there is none."""
+    given = {"--answers": options.answers, "--unit": options.unit}
+    kept = [word for option, value in given.items() if value for word in (option, str(value))]
+    place = "schema.toml" if options.schema is None else str(options.schema_file or "SCHEMA_FILE")
+    check = f"`bflnode data check {shlex.join([str(path), '--schema', place, *kept])}`"
+    if options.schema is not None:
+        return check
+    draft = [str(path), "--target", options.target, *options.draft.arguments(), *kept, "-o", place]
+    return f"after `bflnode data schema {shlex.join(draft)}`, {check}"
 
 
 def read_mapping_file(place: Path, *, is_needed: bool) -> bytes:

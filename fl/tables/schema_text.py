@@ -69,9 +69,14 @@ def schema_beside(path: Path) -> Schema | None:
     Raises:
         SchemaError: there is one with a fault.
     """
+    place = schema_file_beside(path)
+    return None if place is None else _schema_in(place)
+
+
+def schema_file_beside(path: Path) -> Path | None:
+    """The file from which `schema_beside` takes the schema."""
     places = [*([path] if path.suffix == SUFFIX else []), *map(path.with_name, PLACES)]
-    found = (_schema_in(place) for place in places if place.is_file())
-    return next((schema for schema in found if schema is not None), None)
+    return next((place for place in places if place.is_file() and _schema_in(place) is not None), None)
 
 
 def _schema_in(path: Path) -> Schema | None:

@@ -1,5 +1,6 @@
 """`found --continue`, and `join` with the genesis that it makes."""
 
+import shlex
 from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -49,7 +50,7 @@ def found_continued(files: Sequence[Path], output: Path, as_json: bool, given: d
     if files:
         continuation = read_continuation(files)
         answer = _show(continuation, as_json)
-        step = f"every member stops its node and runs `bflnode join {output.name}`"
+        step = f"every member stops its node and runs `bflnode join {shlex.quote(output.name)}`"
     else:
         home = Home(expanded(given["home"] or DEFAULT_HOME))
         with reading(home) as reader:
@@ -86,7 +87,8 @@ def join_continued(path: Path, home: "Home", *, yes: bool, as_json: bool, approv
         if approval:
             set_approval(home, Approval(approval))
         previous = switch_chain(home, continuation)
-    done = f"joined: {home.how_to_start}. To read the old chain and its models, give --home {previous.root}"
+    old_home = shlex.quote(str(previous.root))
+    done = f"joined: {home.how_to_start}. To read the old chain and its models, give --home {old_home}"
     emit(answer | {"home": str(home.root), "previous_home": str(previous.root)}, as_json, lambda _: click.echo(done))
     return True
 

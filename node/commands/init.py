@@ -1,5 +1,6 @@
 """The verb `init`: makes the home of a node that joins a network, or founds one."""
 
+import shlex
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
@@ -249,7 +250,7 @@ def _render_founder(answer: dict[str, Any]) -> None:
         "number of rows (with noise if the task is private).\n"
         "One founder collects all member files, runs\n"
         "  bflnode found network.toml *.member\n"
-        f"and sends everybody genesis.json. Then run `bflnode join genesis.json --home {answer['home']}`."
+        f"and sends everybody genesis.json. Then run `bflnode join genesis.json --home {shlex.quote(answer['home'])}`."
     )
 
 
@@ -280,7 +281,7 @@ def _render(answer: dict[str, Any], is_new: bool) -> None:
         click.echo(
             f"{which} must be admitted before it can take part: have {who} run\n"
             f"  bflnode keys admit {key}--out admission.json {answer['account']}\n"
-            f"and then run `bflnode keys accept admission.json --home {answer['home']}`.\n"
+            f"and then run `bflnode keys accept admission.json --home {shlex.quote(answer['home'])}`.\n"
             "If admission is closed, or to get a vote, first ask any member for `bflnode decision draft --add-member`."
         )
-    click.echo(f"Start the node with `bflnode start --home {answer['home']}`.")
+    click.echo(f"Start the node with `bflnode start --home {shlex.quote(answer['home'])}`.")

@@ -19,6 +19,7 @@ from .options import (
     require_free,
 )
 from .output import emit, printable, reading_bar
+from .text_check import check_texts
 
 if TYPE_CHECKING:
     from bflnode.fl.tables.checking import Finding
@@ -118,7 +119,7 @@ def known_table(
     """
     from bflnode.fl.samples import DatasetError
     from bflnode.fl.tables.loading import TableOptions
-    from bflnode.fl.tables.schema_text import schema_beside
+    from bflnode.fl.tables.schema_text import schema_file_beside
 
     if not is_table:
         if schema or target or answers:
@@ -129,10 +130,13 @@ def known_table(
             raise click.UsageError("--unit names a column of a table: name your data as table:FILE.")
         return TableOptions()
     try:
-        found = schema_beside(near) if schema is None else _schema(schema)
+        place = schema or schema_file_beside(near)
+        found = None if place is None else _schema(place)
     except DatasetError as error:
         raise CommandError(str(error)) from error
-    return TableOptions(schema=found, target=target, answers=answers, unit=unit)
+    if place is None and near.suffix == ".json":
+        place = near  # the caller takes the schema from this genesis
+    return TableOptions(schema=found, target=target, answers=answers, unit=unit, schema_file=place)
 
 
 def table_of_task(home: "Home", schema: bytes, known: "TableOptions") -> "TableOptions":
@@ -156,7 +160,8 @@ def table_of_task(home: "Home", schema: bytes, known: "TableOptions") -> "TableO
     if not any(wanted) or (known.schema is not None and schema_blob(known.schema.to_bytes()) == wanted):
         return known
     try:
-        return replace(known, schema=Schema.from_bytes(BlobStore(home.blobs, is_shared=True).get(wanted)))
+        stored = Schema.from_bytes(BlobStore(home.blobs, is_shared=True).get(wanted))
+        return replace(known, schema=stored, schema_file=None)
     except MissingError as error:
         fault = "does not match the task's schema" if known.schema is not None else "is missing"
         raise CommandError(
@@ -289,11 +294,16 @@ def data_check(
     Suggests a fix for each mismatch: your column names, units and category labels may differ from the schema's. In a
     terminal you confirm each suggestion. Accepted suggestions are saved in the column mapping file beside the table,
     which `init` and `data add` read and which is never shared. Exit code 4 if a mismatch must be resolved first.
+
+    If the network file has a text encoder instead of a schema, checks the labels and counts truncated and unreadable
+    texts.
     """
     from bflnode.fl.samples import DatasetError
     from bflnode.fl.tables.answers import add_answers, answers_beside
     from bflnode.fl.tables.loading import TableOptions, read_site
 
+    if check_texts(file, place, answers, unit, as_json=as_json):
+        return
     kept = answers or answers_beside(file)
     asked, accepted = set[tuple[str, ...]](), list[str]()
     try:

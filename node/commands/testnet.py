@@ -1,5 +1,6 @@
 """The `bflnode testnet` commands, which run a whole network on this machine."""
 
+import shlex
 import signal
 import tempfile
 from collections.abc import Callable, Iterator, Sequence
@@ -119,7 +120,7 @@ def init(output: Path, compose: bool, **values: Any) -> None:
         click.echo(f"  {output / 'admission.key'} admits further nodes, whose data is in {output / 'spare'}")
     if compose:
         click.echo(f"  {write_compose_file(made)} runs them in containers: `docker compose up` in {output}")
-    click.echo(f"next: bflnode testnet up {output}")
+    click.echo(f"next: bflnode testnet up {shlex.quote(str(output))}")
 
 
 @testnet.command(epilog=examples("bflnode testnet up net", "bflnode testnet up net node2"))
@@ -135,7 +136,7 @@ def up(directory: Path, name: str | None) -> None:
     with _complaining():
         found = processes.up(_load(directory), _names(name))
     table(("node", "pid", "rpc", "height"), ((node.name, node.pid, node.rpc, _height(node)) for node in found))
-    click.echo(f"next: bflnode testnet status {directory}, or in a browser {found[0].rpc}/")
+    click.echo(f"next: bflnode testnet status {shlex.quote(str(directory))}, or in a browser {found[0].rpc}/")
 
 
 def _height(node: "NodeStatus") -> object:
@@ -241,7 +242,7 @@ def add(directory: Path) -> None:
             (node,) = processes.up(grown, (name,))
             click.echo(f"{name} runs: process {node.pid}, RPC {node.rpc}")
     if not is_up:
-        click.echo(f"next: bflnode testnet up {directory} {name}")
+        click.echo(f"next: bflnode testnet up {shlex.quote(str(directory))} {name}")
 
 
 @testnet.command(
@@ -285,7 +286,10 @@ def run(keep: Path | None, as_json: bool, **values: Any) -> None:
         report = run_testnet(folder.absolute(), options, view)
     emit(report, as_json, print_report)
     if keep is not None and not as_json:
-        click.echo(f"kept in {keep}: inspect it with `bflnode rounds --home {keep / report['balances'][0]['node']}`")
+        click.echo(
+            f"kept in {keep}: inspect it with "
+            f"`bflnode rounds --home {shlex.quote(str(keep / report['balances'][0]['node']))}`"
+        )
     _exit_by(report)
 
 

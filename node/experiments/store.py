@@ -18,6 +18,7 @@ import hashlib
 import io
 import json
 import os
+import shlex
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from pathlib import Path
@@ -326,7 +327,7 @@ def make_folder(path: Path, file: Path, experiment: Experiment, content: bytes) 
                     return open_folder(path)
                 raise ExperimentError(
                     f"{path} has an experiment with another file: choose another folder with -o, or continue "
-                    f"that one: `bflnode experiment resume {path}`"
+                    f"that one: `bflnode experiment resume {shlex.quote(str(path))}`"
                 )
             _refuse_links(path)
         elif path.exists() and any(path.iterdir()):
@@ -358,7 +359,8 @@ def open_folder(path: Path) -> ExperimentFolder:
         content = file.read_bytes()
     except OSError as error:
         raise ExperimentError(
-            f"{path} has no experiment ({error.strerror}): make one with `bflnode experiment run FILE.toml -o {path}`"
+            f"{path} has no experiment ({error.strerror}): make one with "
+            f"`bflnode experiment run FILE.toml -o {shlex.quote(str(path))}`"
         ) from error
     metadata = _metadata(path)
     if metadata.get("format") != FORMAT:

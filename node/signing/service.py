@@ -6,6 +6,7 @@ socket that OpenSSH forwards.
 
 import logging
 import os
+import shlex
 import signal
 import socket
 import struct
@@ -55,7 +56,9 @@ def _require_signer(home: Home) -> Genesis:
     if not home.genesis_file.is_file():
         raise HomeError(f"{home.root} is not the home of a signer: make one with `bflnode signer init --from HOME`")
     if home.peer_key_file.exists():
-        raise HomeError(f"{home.root} is a node's home: `bflnode signer init --from {home.root}` moves its key")
+        raise HomeError(
+            f"{home.root} is a node's home: `bflnode signer init --from {shlex.quote(str(home.root))}` moves its key"
+        )
     return home.load_genesis()
 
 

@@ -3,6 +3,7 @@
 Apart from `node`, so that reading a stopped home loads neither the network nor the trainer.
 """
 
+import shlex
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 
@@ -91,7 +92,8 @@ def stopped(home: Home, *, to_read: bool = False) -> Iterator[None]:
             stack.enter_context(lock_to_read(home.root) if to_read else HomeLock(home.root))
         except InUseError as error:
             raise HomeError(
-                f"{error.cause}: this needs a stopped node, stop it with `bflnode stop --home {home.root}`"
+                f"{error.cause}: this needs a stopped node, stop it with "
+                f"`bflnode stop --home {shlex.quote(str(home.root))}`"
             ) from error
         yield
 

@@ -6,6 +6,7 @@ What belongs here: all that makers of testnets share. What is in the homes is `h
 import json
 import os
 import secrets
+import shlex
 import shutil
 import socket
 from collections.abc import Iterator, Mapping, Sequence
@@ -175,7 +176,7 @@ def load_testnet(directory: Path) -> Testnet:
     except OSError as error:
         raise HomeError(
             f"{directory} is not a testnet ({path}: {error.strerror}): "
-            f"make one with `bflnode testnet init -o {directory}`"
+            f"make one with `bflnode testnet init -o {shlex.quote(str(directory))}`"
         ) from error
     except (ValueError, KeyError, TypeError) as error:
         raise HomeError(f"{path} is damaged ({error}): make a new testnet in another folder") from error

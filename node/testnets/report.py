@@ -4,6 +4,7 @@ What belongs here: the checks, and the figures of rounds and balances. How they 
 """
 
 import json
+import shlex
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import ExitStack
 from dataclasses import asdict, dataclass, field, replace
@@ -234,7 +235,9 @@ def make_report(testnet: Testnet) -> Report:
         height = min(node.store.tip().height for node in nodes)
         if height == 0:
             behind = next(node.name for node in nodes if node.store.tip().height == 0)
-            raise ReportError(f"{behind} has no blocks: see its log with `bflnode testnet logs {testnet.directory}`")
+            raise ReportError(
+                f"{behind} has no blocks: see its log with `bflnode testnet logs {shlex.quote(str(testnet.directory))}`"
+            )
         return _Reporter(testnet, nodes, height).report()
 
 

@@ -41,3 +41,15 @@ def test_following_the_advice_gives_the_analysis_that_was_asked_for(sites: Path)
     assert run(*check).exit_code == 0
     assert said.strip().endswith("repeat this command without --time, --event, --reference")
     assert run(*start, *kept).exit_code == 0
+
+
+def test_import_advises_a_check_with_its_own_schema_and_options(sites: Path) -> None:
+    schema, network = sites / "shared.toml", sites / "network.toml"
+    run("data", "schema", sites / "north.csv", "--target", "status", "--columns", "weight", "-o", schema)
+    network.write_text(f'name = "n"\nfounders = ["west"]\n{schema.read_text()}')
+    data = ("--data", f"table:{sites / 'west.csv'}", "--unit", "patient")
+    said = complaint(run("init", "--home", sites / "home", "--network", network, "--name", "west", *data), 1)
+
+    (check,) = map(shlex.split, re.findall("`bflnode (.*?)`", said))
+    assert check == ["data", "check", str(sites / "west.csv"), "--schema", str(network), "--unit", "patient"]
+    assert "is coded 2/3 here" in run(*check).stdout

@@ -111,7 +111,7 @@ class Rules:
     """An analysis may name the version of its statistics, which all sites then use. Else it has the first version."""
 
     has_input_versions: bool = False
-    """A task may name the version of its preprocessing, which all sites then use. Else it has the first version."""
+    """The chain records the version of the image readers in a new task's terms. Else all tasks have the first."""
 
 
 _SECOND = Rules(

@@ -26,7 +26,7 @@ from bflnode.consensus.specification import (
 )
 from bflnode.consensus.types import AccountId, AtMost, Between, BlobId, Hash
 
-from .sum_terms import MAX_COHORT, MAX_SUM_TERMS_BYTES, Method, SumTerms
+from .sum_terms import FIRST_VERSION, MAX_COHORT, MAX_SUM_TERMS_BYTES, Method, SumTerms
 
 WHOLE = 10_000
 """A whole in basis points, the unit in which a reward is split."""
@@ -70,6 +70,9 @@ DEFAULT_APPROVAL_MS = 7 * 86_400_000
 """How long a task waits for its minimum of participants: people who approve by hand need several working days."""
 
 BasisPoints = Annotated[int, Between(0, WHOLE)]
+
+FIRST_INPUT_VERSION, CORRECTED_INPUT_VERSION = 1, 2
+"""Versions of the image readers: those of 0.3.0, and those with corrected DICOM polarity, padding and lookup tables."""
 
 
 class Election(IntEnum):
@@ -149,6 +152,8 @@ class Terms(Record):
     compression: Compression = Compression.NONE
     compressed_bytes: Annotated[int, Between(0, MAX_BLOB_BYTES)] = 0
     """The exact size of a compressed update; 0 without compression."""
+    input_version: Annotated[int, Between(0, 255)] = 0
+    """The version of the image readers that all sites use; 0 is the first. The chain sets it: see `terms_in_force`."""
 
     @property
     def is_of_tables(self) -> bool:
@@ -185,7 +190,11 @@ def terms_in_force(terms: Terms | None, rules: Rules) -> Terms | None:
     """
     if terms is None:
         return None
-    return replace(terms, has_fixed_delta=rules.has_fixed_delta and terms.epsilon_milli > 0)
+    return replace(
+        terms,
+        has_fixed_delta=rules.has_fixed_delta and terms.epsilon_milli > 0,
+        input_version=CORRECTED_INPUT_VERSION if rules.has_input_versions and terms.schema == NO_BLOB else 0,
+    )
 
 
 def approval_time_ms(specification: TaskSpecification, terms: Terms | None, rules: Rules) -> int:
@@ -205,9 +214,19 @@ def unsupported_term(terms: Terms | None, rules: Rules) -> str:
         "waits_for_all": rules.skips_leavers,
         "compression": rules.has_compression,
         "compressed_bytes": rules.has_compression,
+        "input_version": rules.has_input_versions,
     }
     unknown = (name for name, is_known in supported.items() if not is_known)
-    return next((name for name in unknown if terms and getattr(terms, name) != getattr(BFLN_TERMS, name)), "")
+    if name := next((name for name in unknown if terms and getattr(terms, name) != getattr(BFLN_TERMS, name)), ""):
+        return name
+    sums = sums_of(terms)
+    is_versioned = sums is not None and (sums.version != FIRST_VERSION or bool(sums.report_times_milli))
+    return "sums.version" if is_versioned and not rules.has_analysis_versions else ""
+
+
+def input_version(terms: Terms | None) -> int:
+    """The version of the image readers of a task whose terms are in force."""
+    return FIRST_INPUT_VERSION if terms is None else terms.input_version or FIRST_INPUT_VERSION
 
 
 def manifest_id(terms: Terms | None) -> BlobId:
@@ -353,6 +372,12 @@ def _sum_faults(specification: TaskSpecification, terms: Terms, sums: SumTerms) 
         yield FieldFault("terms.schema", "is missing, but the method works on tables", "specify one")
     if sums.columns != tuple(sorted(set(sums.columns))) or (sums.columns and not sums.is_analysis):
         yield FieldFault("terms.sums.columns", "are not the ascending columns of an analysis", "sort or omit them")
+    if sums.version != FIRST_VERSION and not sums.is_analysis:
+        yield FieldFault("terms.sums.version", "is set, but only analyses have versions", "omit it")
+    times = sums.report_times_milli
+    has_curves = sums.version != FIRST_VERSION and sums.method in (Method.DESCRIBE, Method.COX)
+    if times != tuple(sorted(set(times))) or (times and not has_curves):
+        yield FieldFault("terms.sums.report_times_milli", "are not the ascending times of a curve", "sort or omit them")
     if sums.is_masked and specification.clients_min < sums.min_cohort:
         fault = f"is {specification.clients_min}, too few to hide an update from {sums.colluders} of them"
         yield FieldFault("specification.clients_min", fault, f"make it {sums.min_cohort} or more")

@@ -6,6 +6,7 @@ from numpy.typing import NDArray
 from bflnode.fl.samples import EXACT_TARGET, EXACT_TIME, LabelledData
 
 from .answers import NOTHING_ANSWERED, Answers
+from .changes import REPEATED, is_repeated, value_changes
 from .columns import CategoryColumn, NumberColumn, SchemaColumn
 from .parsing import ensure_parsed
 from .schema import Schema
@@ -30,15 +31,21 @@ def encoded(table: Table, schema: Schema, answers: Answers = NOTHING_ANSWERED) -
     labels = labels[is_labelled]
     inputs = np.zeros((len(labels), 1, 1, schema.features), dtype=np.float32)
     exact = np.full((len(labels), len(schema.columns) + 2), np.nan)
+    changes = np.zeros((len(labels), len(schema.columns) + 3), np.uint8)
     for index, (column, part) in enumerate(zip(schema.columns, schema.parts, strict=True)):
-        values = exact[:, index] = translated(table, column, answers).values[is_labelled]
+        found = translated(table, column, answers)
+        values = exact[:, index] = found.values[is_labelled]
+        changes[:, index] = value_changes(table, found, answers)[is_labelled]
         _fill(inputs[:, 0, 0, part], column, values, schema.clip)
     exact[:, EXACT_TARGET] = labels
     for index, outcome in ((EXACT_TARGET, schema.numeric_target), (EXACT_TIME, schema.time)):
         if outcome is not None:
-            exact[:, index] = translated(table, outcome, answers).values[is_labelled]
+            found = translated(table, outcome, answers)
+            exact[:, index] = found.values[is_labelled]
+            changes[:, index - 1] = value_changes(table, found, answers)[is_labelled]
+    changes[:, -1] = REPEATED * is_repeated(table, is_labelled)
     targets = None if schema.numeric_target is None else exact[:, EXACT_TARGET].astype(np.float32)
-    return LabelledData(inputs, labels, schema.class_names, units=units, targets=targets, exact=exact)
+    return LabelledData(inputs, labels, schema.class_names, units=units, targets=targets, exact=exact, changes=changes)
 
 
 def encoded_inputs(table: Table, schema: Schema, answers: Answers = NOTHING_ANSWERED) -> NDArray[np.float32]:

@@ -107,7 +107,8 @@ def repetition_warning(table: Table) -> str:
     column, persons = repeated
     return (
         f"{column.name!r} repeats: {table.rows} rows seem to belong to {persons} persons. Differential privacy and "
-        "the train/test split apply per row, so a person with several rows is protected less. Give --unit, or write "
+        "the train/test split apply per row, so a person with several rows is protected less. Analyses assume "
+        "one row per person, and would report intervals that are too narrow. Give --unit, or write "
         f"unit = {toml_value(column.name)} in the column mapping file"
     )
 

@@ -61,6 +61,6 @@ def show_analysis(found: AnalysisInfo) -> None:
     plots = ["histograms"] if any(variable["histogram"] for variable in found["variables"]) else []
     plots += ["survival curves by group"] if len(found["curves"]) > 1 else []
     if len(found["curves"]) == 1:
-        click.echo("Curves by group need a categorical column with two levels, and enough events in each.")
+        click.echo("Curves by group need a categorical column with few levels, and enough events in each.")
     if plots:
         click.echo(f"The dashboard and --json also have {' and '.join(plots)}.")

@@ -27,6 +27,7 @@ from bflnode.consensus.types import TOKEN, AccountId, Hash
 from bflnode.node.config.home import HomeError
 from bflnode.node.formatting import duration, listed
 from bflnode.node.p2p.hosts import is_loopback
+from bflnode.node.tasks.analysis_version import with_analysis_version
 from bflnode.node.tasks.builder import manifest_setting, task_deadlines, unsupported_setting
 
 from .member import Member, SignedMember
@@ -101,6 +102,7 @@ def _founded(agreement: Agreement, members: tuple[SignedMember, ...], beacon: Ha
     participants = sum(signed.member.rows > 0 for signed in members)
     rules, seed = rules_of(edition), int.from_bytes(beacon[:7], "big")
     task = first_task(network, agreement.folder, max(1, participants), seed, has_sums=rules.has_sums)
+    task = with_analysis_version(task, rules)
     if setting := unsupported_setting(task.body.terms, rules):
         setting = manifest_setting(network) or setting
         raise FoundingError(f"edition {edition} does not support {setting}: use the latest edition")

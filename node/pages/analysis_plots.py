@@ -22,6 +22,16 @@ HISTOGRAM_WIDTH, HISTOGRAM_HEIGHT = 400, 100
 
 MIN_TICK_DISTANCE = 44
 
+CURVE_STYLES = (
+    ("network", ""),
+    ("alone", " (dashed)"),
+    ("third", " (dotted)"),
+    ("fourth", " (long dashes)"),
+    ("fifth", " (dash-dot)"),
+    ("sixth", " (thick)"),
+)
+"""The CSS class of each curve in a plot, and its description for readers who cannot tell the colours apart."""
+
 _RATIO_TICKS = (
     1,
     10,
@@ -81,7 +91,7 @@ class Steps:
 
 @dataclass(frozen=True, slots=True)
 class SurvivalPlot:
-    """The curve of all rows, or those of a column's two levels, with the labels of both axes by position."""
+    """The curve of all rows, or those of a column's levels, with the labels of both axes by position."""
 
     curves: list[Steps]
     times: dict[float, str]
@@ -122,7 +132,7 @@ def forest_plot(found: Findings) -> Forest | None:
 
 
 def survival_plots(found: Findings) -> list[SurvivalPlot]:
-    """One plot for all rows, and one for each two-level column."""
+    """One plot for all rows, and one for each column that has curves."""
     return [_survival_plot(list(curves)) for _, curves in groupby(found["curves"], lambda curve: curve["column"])]
 
 
@@ -136,8 +146,9 @@ def _survival_plot(curves: Sequence[Curve]) -> SurvivalPlot:
         return round(BOTTOM - (BOTTOM - TOP) * survival, 1)
 
     def corners(curve: Curve, values: Sequence[float]) -> list[str]:
-        drops = zip(curve["points"], [1.0, *values[:-1]], values, strict=True)
-        return [f"{LEFT},{TOP}", *(f"{across(point['time'])},{down(one)}" for point, *ends in drops for one in ends)]
+        """Straight lines: a step would keep survival too high throughout an interval, in which events are spread."""
+        pairs = zip(curve["points"], values, strict=True)
+        return [f"{LEFT},{TOP}", *(f"{across(point['time'])},{down(value)}" for point, value in pairs)]
 
     drawn = []
     for curve in curves:

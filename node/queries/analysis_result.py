@@ -31,7 +31,7 @@ def analysis_json(task: Task, settled: SettledRound | None, files: Sequence[byte
 def _findings(task: Task, settled: SettledRound | None, files: Sequence[bytes] | None) -> Findings:
     terms, sums = task.terms, sums_of(task.terms)
     assert terms is not None and sums is not None, "the task is an analysis"  # noqa: PT018
-    empty = no_findings(sums.method.name.lower(), site_effects=sums.has_site_effects)
+    empty = no_findings(sums.method.name.lower(), site_effects=sums.has_site_effects, version=sums.version)
     if state_after(settled) == NO_BLOB:
         return empty
     if files is None:

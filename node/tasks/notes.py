@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator
 
-from bflnode.consensus.economy.sum_terms import Method
+from bflnode.consensus.economy.sum_terms import FIRST_VERSION, Method
 from bflnode.consensus.economy.terms import NO_BLOB, Terms, compresses, is_valued_by_recipe, sums_of
 from bflnode.consensus.specification import TaskSpecification
 from bflnode.fl.manifest import RecipeSpec, TaskManifest
@@ -46,11 +46,18 @@ def visibility_text(terms: Terms | None) -> str:
 
 
 def publishing_notes(specification: TaskSpecification, terms: Terms) -> Iterator[str]:
-    """Warnings about settings that keep nodes away from a published task."""
+    """Warnings about settings that keep nodes away from a published task, or weaken its result."""
     for reason in costs_against(Tasks(), specification, terms):
         yield (
             f"Warning: nodes with default settings refuse this task, because {reason}. Lower times.training, or ask "
             "validators and participants to raise their limit."
+        )
+    if terms.sums is not None and terms.sums.is_analysis and terms.sums.version == FIRST_VERSION:
+        curves = "its Kaplan-Meier curves can be wrong, and are marked or omitted, and "
+        yield (
+            "Warning: before edition 5, a chain computes version 1 of an analysis: "
+            f"{curves if terms.sums.method in (Method.DESCRIBE, Method.COX) else ''}its result does not count merged "
+            "levels or repeated persons. See `bflnode chain upgrade status`."
         )
     if 0 < terms.valued_rounds < specification.rounds:
         yield (

@@ -11,11 +11,12 @@ from bflnode.fl.tables.columns import CategoryColumn, NumberColumn
 from bflnode.fl.weights import Tensors
 
 from .cells import mean_and_deviation, merged_ends, power_sums, round_step, run_totals, suppressed
+from .curves import survival_curves
 from .layout import Layout, Parts, Sums, as_counts
 from .limits import MIN_CELL, ROWS_PER_BIN
 from .rows import Rows, Selection, standardised, varying_rows
 from .state import AnalysisError, State, Status
-from .survival import KaplanMeier, curves_in
+from .survival import curves_in
 
 MAX_BINS = 20
 """Of a histogram, however many rows there are."""
@@ -29,13 +30,13 @@ class Description:
         self.schema = schema = self.selection.schema
         target = schema.numeric_target or CategoryColumn(name=schema.target, levels=schema.class_names)
         self.variables = (*self.selection.columns, target, *([schema.time] if schema.time else []))
-        self.survival = None if schema.time is None else KaplanMeier(schema.time, self.selection.columns)
+        self.survival = None if schema.time is None else survival_curves(task, schema.time, self.selection.columns)
 
     def layout(self, rounds: int) -> Layout:
         """What is summed after this many rounds."""
         if rounds == 0:
             per_variable = dict.fromkeys(("present", "varying", "sites_with_values"), len(self.variables))
-            return {"rows": 1, "dropped": 1, **per_variable}
+            return {"rows": 1, "dropped": 1, **per_variable, **(self.survival.layout(0) if self.survival else {})}
         layout = dict(self.survival.layout(rounds)) if self.survival else {}
         for index, column in enumerate(self.variables):
             if isinstance(column, NumberColumn):
@@ -50,7 +51,8 @@ class Description:
         columns = (_values(rows, index) for index in range(len(self.variables)))
         present, varying = np.array([(len(values), varying_rows(values)) for values in columns]).T
         per_variable = {"present": present, "varying": varying, "sites_with_values": present > 0}
-        return {"rows": len(rows), "dropped": rows.dropped, **per_variable}
+        groups = self.survival.counts(rows) if self.survival else {}
+        return {"rows": len(rows), "dropped": rows.dropped, **per_variable, **groups}
 
     def check(self, state: State) -> None:
         """Apply the disclosure checks to the pooled counts; raises `AnalysisError`."""

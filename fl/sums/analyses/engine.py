@@ -11,9 +11,11 @@ from bflnode.fl.sums.engine import RoundResult, RoundStart, Statistic, Unsupport
 from bflnode.fl.sums.ring import SpoiltSumError, Total
 from bflnode.fl.sums.task import ANALYSES, SumTask
 
+from .changes import ChangeCounts
+from .curves import check_report_times
 from .description import Description
 from .evaluation import ModelEvaluation
-from .layout import Parts, as_counts, pack, packed_length, unpack
+from .layout import Layout, Parts, as_counts, pack, packed_length, unpack
 from .limits import MIN_ROUNDS, ROUNDS
 from .regression import Regression
 from .state import AnalysisError, State, Status
@@ -39,9 +41,15 @@ class AnalysisEngine:
                 f"the analysis {task.method} needs at least {MIN_ROUNDS[task.method]} rounds: allow "
                 f"{ROUNDS[task.method]}, it ends as soon as it has a result"
             )
+        check_report_times(task)
         self.task = task
         self.analysis = _KINDS.get(task.method, Regression)(task)
-        self.length = max(packed_length(self.analysis.layout(rounds)) for rounds in range(LAYOUTS))
+        self.changes = None if task.version == 1 or not task.schema else ChangeCounts(task)
+        self.length = max(packed_length(self.layout(rounds)) for rounds in range(LAYOUTS))
+
+    def layout(self, rounds: int) -> Layout:
+        """What is summed after this many rounds."""
+        return {**self.analysis.layout(rounds), **(self.changes.layout if self.changes and not rounds else {})}
 
     def budget_share(self, number: int) -> float:
         """Equal parts, although exact sums have no privacy budget."""
@@ -57,14 +65,17 @@ class AnalysisEngine:
         try:
             with np.errstate(all="ignore"):  # the ring refuses values that are not finite
                 state = State.from_bytes(start.state)
-                parts = self._checked_parts(state, start, shard) if state.rounds else self.analysis.counts(shard)
-                return Statistic(pack(self.analysis.layout(state.rounds), parts, self.length))
+                parts = self._checked_parts(state, start, shard) if state.rounds else self._counts(shard)
+                return Statistic(pack(self.layout(state.rounds), parts, self.length))
         except DatasetError:
             raise
         except AnalysisError as error:
             raise DatasetError(f"the analysis must not continue ({error}), so this site sends nothing") from error
         except (ValueError, LookupError, ArithmeticError) as error:
             raise DatasetError("the solver state does not fit the analysis: run `bflnode chain verify`") from error
+
+    def _counts(self, shard: Shard) -> Parts:
+        return self.analysis.counts(shard) | (self.changes.counts(shard) if self.changes else {})
 
     def _checked_parts(self, state: State, start: RoundStart, shard: Shard) -> Parts:
         if state.status is not Status.RUNNING:
@@ -92,12 +103,14 @@ class AnalysisEngine:
         return RoundResult(start.model, state.to_bytes(), state.status is not Status.RUNNING)
 
     def _next_state(self, state: State, total: Total, *, is_last: bool) -> State:
-        sums = unpack(self.analysis.layout(state.rounds), total.values)
+        sums = unpack(self.layout(state.rounds), total.values)
         try:
             if state.rounds == 0:
                 state = state.updated({name: as_counts(values) for name, values in sums.items()})
                 self.analysis.check(state)
-            state = self.analysis.advance(state, sums, is_last=is_last)
+            advanced = self.analysis.advance(state, sums, is_last=is_last)
         except AnalysisError as error:
             return state.ended({"terms": error.terms}, error.status)
+        is_finished = advanced.status is Status.FINISHED
+        state = advanced.updated(self.changes.published(state, advanced)) if self.changes and is_finished else advanced
         return state.ended({"terms": ()}, Status.OUT_OF_ROUNDS) if is_last and state.status is Status.RUNNING else state

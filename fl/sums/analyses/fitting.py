@@ -136,3 +136,14 @@ def in_original_units(fit: Fit, centres: Vector, scales: Vector, *, has_intercep
         coefficients[0] = dot(origin, fit.coefficients)
         errors[0] = np.sqrt(dot(origin, product(fit.covariance, origin)))
     return coefficients, errors
+
+
+def covariance_in_original_units(fit: Fit, centres: Vector, scales: Vector, *, has_intercept: bool) -> Vector:
+    """The covariance matrix of the coefficients of `in_original_units`."""
+    covariance = fit.covariance / np.outer(scales, scales)
+    if has_intercept:
+        origin = np.concatenate([[1.0], -centres[1:] / scales[1:]])
+        with_intercept = product(fit.covariance, origin)
+        covariance[0] = covariance[:, 0] = with_intercept / scales
+        covariance[0, 0] = dot(origin, with_intercept)
+    return covariance

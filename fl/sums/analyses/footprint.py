@@ -19,11 +19,14 @@ from .rows import Selection
 _DIFFERENCES = {
     "rows": "it uses other rows (a regression drops rows with a missing value in any of its columns)",
     "test rows": "it uses other test rows",
+    "report times": "it reports survival at other times",
 }
 
 
 def footprint(task: SumTask, shard: Shard) -> dict[str, str]:
     """Digests of "rows", "target", "time" and each "column:NAME"; for `evaluate` only of "test rows".
+
+    Chosen "report times" are pinned too: curves at times that differ slightly would date single events.
 
     A row is identified by its position in the stored dataset and by its outcome.
 
@@ -37,6 +40,7 @@ def footprint(task: SumTask, shard: Shard) -> dict[str, str]:
     rows = selection.rows(shard)
     values = {f"column:{column.name}": row for column, row in zip(selection.columns, rows.values, strict=True)}
     values |= {"target": rows.target} | ({"time": rows.time} if selection.schema.time else {})
+    values |= {"report times": np.array(task.report_times)} if task.report_times else {}
     return {"rows": _digest(rows.is_used, rows.target)} | {key: _digest(row) for key, row in values.items()}
 
 

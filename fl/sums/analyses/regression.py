@@ -11,14 +11,15 @@ from bflnode.fl.sums.task import SumTask
 from bflnode.fl.tables.schema import Schema
 from bflnode.fl.weights import Tensors
 
+from .curves import survival_curves
 from .design import candidate_terms, design_matrix, fitted_terms
-from .fitting import Fit, first_step, in_original_units, iterate
+from .fitting import Fit, covariance_in_original_units, first_step, in_original_units, iterate
 from .layout import Layout, Parts, Sums
 from .likelihoods import Likelihood, cox, least_squares, logistic
 from .limits import MAX_TERMS, MIN_CELL, ROWS_PER_TERM
 from .rows import Rows, Selection, standardised, varying_rows
 from .state import AnalysisError, State, Status
-from .survival import KaplanMeier, curves_in
+from .survival import curves_in
 
 MIN_RESIDUAL = 1e-12
 """A residual sum of squares below this fraction of the target's is rounding error."""
@@ -36,13 +37,14 @@ class Regression:
         if not 0 < self._size <= MAX_TERMS:
             raise UnsupportedTaskError(f"the regression has {self._size} terms: select 1 to {MAX_TERMS} with `columns`")
         time = self.schema.time if task.method == "cox" else None
-        self.survival = None if time is None else KaplanMeier(time, self.selection.columns)
+        self.survival = None if time is None else survival_curves(task, time, self.selection.columns)
 
     def layout(self, rounds: int) -> Layout:
         """What is summed after this many rounds."""
         if rounds == 0:
             singles = ("rows", "dropped", "events", "varying_outcome", "sites_with_rows", "informative_sites")
-            return dict.fromkeys(singles, 1) | dict.fromkeys(("counts", "varying"), len(self.terms))
+            counts = dict.fromkeys(singles, 1) | dict.fromkeys(("counts", "varying"), len(self.terms))
+            return {**counts, **(self.survival.layout(0) if self.survival else {})}
         fit = {"likelihood": 1, "underflows": 1, "gradient": self._size, "information": upper_length(self._size)}
         return {**fit, **(self.survival.layout(rounds) if self.survival else {})}
 
@@ -59,6 +61,7 @@ class Regression:
             "informative_sites": is_informative,
             "counts": [len(rows) if term.level is None else term.values(rows).sum() for term in self.terms],
             "varying": [varying_rows(term.values(rows)) if is_informative else 0 for term in self.terms],
+            **(self.survival.counts(rows) if self.survival else {}),
         }
 
     def check(self, state: State) -> None:
@@ -150,6 +153,9 @@ class Regression:
         centres, scales = np.array([term.centre for term in terms]), np.array([term.scale for term in terms])
         estimates, errors = in_original_units(fit, centres, scales, has_intercept=not self.task.has_site_effects)
         kept = {name: state[name] for name in ("counts", "informative_sites")}
+        if self.task.version > 1:
+            matrix = covariance_in_original_units(fit, centres, scales, has_intercept=not self.task.has_site_effects)
+            kept["covariance"] = upper(matrix)
         return {**kept, "estimates": estimates, "errors": errors}
 
 

@@ -4,10 +4,15 @@ import math
 from itertools import pairwise
 from statistics import NormalDist
 
+import numpy as np
+
+from bflnode.fl.sums.linalg import symmetric
 from bflnode.fl.sums.task import SumTask
 from bflnode.fl.tables.columns import CategoryColumn, SchemaColumn
 
+from .cautions import add_changes, curve_notes, mark_first_version_curves, uncounted_merges
 from .cells import SUPPRESSED
+from .curves import SurvivalCurves
 from .description import Description
 from .design import fitted_terms, reference_levels
 from .engine import AnalysisEngine
@@ -62,7 +67,9 @@ def findings(task: SumTask, state_bytes: bytes) -> Findings:
 
 
 def _findings(task: SumTask, state: State) -> Findings:
-    analysis, found = AnalysisEngine(task).analysis, no_findings(task.method, site_effects=task.has_site_effects)
+    engine = AnalysisEngine(task)
+    analysis = engine.analysis
+    found = no_findings(task.method, site_effects=task.has_site_effects, version=task.version)
     if (schema := analysis.schema) is not None:
         found["target"], found["time"] = schema.target, schema.time.name if schema.time else None
         found["event"] = schema.class_names[1] if len(schema.classes) == 2 else None
@@ -78,18 +85,26 @@ def _findings(task: SumTask, state: State) -> Findings:
     found["status"] = "finished"
     found["events"] = int(state.number("events")) if "events" in state.arrays else None
     found["metrics"] = {shown: state.number(name) for name, shown in _METRICS.items() if name in state.arrays}
+    if engine.changes is not None:
+        add_changes(found, engine.changes, state)
     if isinstance(analysis, ModelEvaluation):
         _add_evaluation(found, analysis, state)
         return found
     found["curves"] = _curves(analysis, state)
     if isinstance(analysis, Regression):
         _add_coefficients(found, analysis, state)
-        found["notes"] = _regression_notes(found, analysis, state)
+        found["notes"] += _regression_notes(found, analysis, state)
     else:
         found["variables"] = [_variable(column, index, state) for index, column in enumerate(analysis.variables)]
         if withheld := ", ".join(one["name"] for one in found["variables"] if one["is_withheld"]):
             reason = f"fewer than {MIN_CELL} rows vary within sites, or fewer than {task.min_sites} sites have values"
             found["notes"].append(f"Withheld because {reason}: {withheld}.")
+    if task.version == 1:
+        found["notes"] += uncounted_merges(analysis.selection.columns)
+    if isinstance(analysis.survival, SurvivalCurves):
+        found["notes"] += curve_notes(found, analysis.survival, analysis.selection.columns)
+    elif found["curves"]:
+        mark_first_version_curves(found)
     return found
 
 
@@ -125,6 +140,10 @@ def _add_coefficients(found: Findings, regression: Regression, state: State) -> 
                 ratio_high=math.exp(high) if has_ratio else None,
             )
         )
+    if "covariance" in state.arrays:
+        is_intercept = [terms[index].position is None for index in fitted_terms(terms, counts)]
+        order = np.argsort(is_intercept, kind="stable")
+        found["covariance"] = symmetric(state["covariance"])[np.ix_(order, order)].tolist()
 
 
 def _wald_test(statistic: float, freedom: float | None) -> tuple[float, float]:
@@ -202,7 +221,7 @@ def _add_evaluation(found: Findings, evaluation: ModelEvaluation, state: State) 
     metrics, rows, persons = found["metrics"], found["rows_used"], int(state.number("persons"))
     if persons < rows:
         found["notes"].append(f"The rows belong to {persons:,} persons. Each row counts once, so no interval is given.")
-    elif "auc_se" in state.arrays:
+    elif "auc_se" in state.arrays and all(change["kind"] != "repeated" for change in found["changes"]):
         margin = NORMAL_QUANTILE * state.number("auc_se")
         metrics |= {"auc_low": max(0.0, metrics["auc"] - margin), "auc_high": min(1.0, metrics["auc"] + margin)}
     if "calibration" in state.arrays:

@@ -91,8 +91,23 @@ class RiskGroup(TypedDict):
     observed: float
 
 
+class Change(TypedDict):
+    """Rows that the sites' imports changed or found suspect; `rows` is None if the count is suppressed.
+
+    `kind` is "merged" (an unlisted value became the level `other`), "missing" (an unlisted, unreadable or out-of-range
+    value became a missing value) or "repeated" (the row's person has other rows; `column` is None).
+    """
+
+    kind: str
+    column: str | None
+    rows: int | None
+
+
 class Findings(TypedDict):
-    """What an analysis found. `status` is "running", "finished" or "failed"; lists that do not apply are empty."""
+    """What an analysis found. `status` is "running", "finished" or "failed"; lists that do not apply are empty.
+
+    The rows and columns of `covariance` are in the order of `coefficients`. It and `changes` are empty in `version` 1.
+    """
 
     analysis: str
     status: str
@@ -113,9 +128,12 @@ class Findings(TypedDict):
     curves: list[Curve]
     calibration: list[RiskGroup]
     notes: list[str]
+    version: int
+    covariance: list[list[float]]
+    changes: list[Change]
 
 
-def no_findings(analysis: str, *, site_effects: bool) -> Findings:
+def no_findings(analysis: str, *, site_effects: bool, version: int = 1) -> Findings:
     """The findings before the first round."""
     return Findings(
         analysis=analysis,
@@ -137,4 +155,7 @@ def no_findings(analysis: str, *, site_effects: bool) -> Findings:
         curves=[],
         calibration=[],
         notes=[],
+        version=version,
+        covariance=[],
+        changes=[],
     )

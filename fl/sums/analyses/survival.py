@@ -1,4 +1,6 @@
-"""Kaplan-Meier curves on a coarse grid, overall and by two-level columns.
+"""Version 1 of the Kaplan-Meier curves, kept so that its tasks re-execute. `curves` has the current version.
+
+Its curves fall too low where many rows are censored early in one interval, as at a fixed end of follow-up.
 
 The second round sums the moments of the follow-up time and the events per group, which set the grid. The third sums
 binned times. Event times are rounded up to the grid, and censoring times to its nearest point: rounding those up too
@@ -44,6 +46,11 @@ class KaplanMeier:
         if rounds == 1:
             return {"time": 2, "group_events": len(self.groups)}
         return {f"intervals {index}": 2 * MAX_INTERVALS for index in range(len(self.groups)) if rounds == 2}
+
+    def counts(self, rows: Rows) -> Parts:
+        """This version adds nothing to the counting round."""
+        del rows
+        return {}
 
     def statistic(self, state: State, rows: Rows, may_group: Sequence[bool]) -> Parts:
         """A site's sums. `may_group` says for each column whether its counts allow a split by it."""

@@ -16,7 +16,8 @@ from bflnode.consensus.proof_file import AnalysisClaim, decode_proof, encode_pro
 from bflnode.consensus.sums import sum_outputs
 from bflnode.consensus.transaction import SumOutcome
 from bflnode.fl.architectures import architecture
-from bflnode.node.pages.analysis_plots import forest_plot
+from bflnode.fl.sums.analyses.curves import MAX_LEVELS
+from bflnode.node.pages.analysis_plots import CURVE_STYLES, forest_plot
 from bflnode.storage.blob_store import BlobStore
 from tests.consensus.economy.contract_harness import REQUESTER, ordered
 from tests.consensus.test_sums import ALL, SHAPE, aggregate, release, settle, terms, vote
@@ -46,7 +47,7 @@ def analysed(root, method, columns=COLUMNS, *, is_final=True, spoilt_rounds=0, i
     found = study.run(method)
     files = (study.schema.to_bytes(), study.states[-1 if is_final else 0])
     schema, state = (manifest_of([content]).id for content in files)
-    harness = ordered(replace(terms(Method[method.upper()], 0), schema=schema), ALL, **SHAPE)
+    harness = ordered(replace(terms(Method[method.upper()], 0, version=2), schema=schema), ALL, **SHAPE)
     outcome = SumOutcome.FINISHED if is_final else SumOutcome.CONTINUES
     settle_with(harness, outcome, harness.round.clients[0].base, state)
     for _ in range(spoilt_rounds):
@@ -150,7 +151,9 @@ def test_the_dashboard_has_a_forest_plot_and_survival_curves(cox):
 
     assert drug.low < drug.estimate.x < drug.high < forest.null < age.low
     assert forest.ticks[forest.null] == "1"
-    assert ("arm = drug vs control" in page, page.count("<polygon")) == (True, 3)
+    assert ("arm = drug vs control" in page, page.count("<polygon")) == (True, len(found["curves"]))
+    assert [escape(note) in page for note in found["notes"]] == [True]
+    assert len(set(CURVE_STYLES)) == MAX_LEVELS
 
 
 def test_a_description_offers_scales_and_its_column_names_stay_text(tmp_path):

@@ -47,12 +47,13 @@ class Study:
         inputs = np.nan_to_num(exact[:, None, None, :-2]).astype(np.float32)
         targets = exact[:, -2].astype(np.float32) if self.schema.numeric_target else None
         labels = (exact[:, -2] * (targets is None)).astype(np.int64)
-        data = LabelledData(inputs, labels, self.schema.class_names, targets=targets, exact=exact)
+        changes = np.zeros((len(exact), exact.shape[1] + 1), np.uint8)
+        data = LabelledData(inputs, labels, self.schema.class_names, targets=targets, exact=exact, changes=changes)
         return Shard(data.take(np.arange(1)), data.take(np.arange(1, len(data))), schema=self.schema.to_bytes())
 
     def task(self, method, **settings):
         architecture = f"linear/1x1x{self.schema.features}/{len(self.schema.class_names)}"
-        settings = {"rounds": ROUNDS[method], "architecture_id": architecture, **settings}
+        settings = {"rounds": ROUNDS[method], "version": 2, "architecture_id": architecture, **settings}
         return SumTask(method=method, schema=self.schema.to_bytes(), **settings)
 
     def run(self, method, model=None, **settings):

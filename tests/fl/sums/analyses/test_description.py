@@ -40,17 +40,20 @@ def test_values_of_a_few_rows_or_of_one_site_never_leave():
     assert sent == ["levels 2"]
 
 
-def test_curves_equal_kaplan_meier_where_times_lie_on_the_grid():
+@pytest.mark.parametrize(("version", "levels"), [(1, []), (2, ["I", "II", "III"])])
+def test_curves_equal_kaplan_meier_where_times_lie_on_the_grid(version, levels):
     columns, died, site, days = patients(3000)
     days = np.ceil(days / 10) * 10
     study = Study(columns, died, site, days)
 
-    curves = study.run("cox")["curves"]
+    settings = {"version": version, "report_times": (10.0, 20.0, 30.0, 40.0) if version > 1 else ()}
+    curves = study.run("cox", **settings)["curves"]
 
-    assert curves == study.run("describe")["curves"]
-    assert [curve["level"] for curve in curves] == [None, "control", "drug"]
+    assert curves == study.run("describe", **settings)["curves"]
+    assert [curve["level"] for curve in curves] == [None, "control", "drug", *levels]
     for curve in curves:
-        members = (columns["arm"] == curve["level"]) | (curve["level"] is None)
+        name = curve["column"] or "arm"
+        members = (columns[name] == curve["level"]) | (curve["level"] is None)
         for point in curve["points"]:
             times = np.arange(10, point["time"] + 1, 10)[:, None]
             events, at_risk = (members & died & (days == times)).sum(axis=1), (members & (days >= times)).sum(axis=1)

@@ -77,12 +77,12 @@ def test_a_damaged_sum_gives_a_state_or_is_spoilt(method):
     assert outcomes > {"spoilt", "running"}
 
 
-def test_a_final_state_holds_no_cross_products():
+def test_a_final_state_holds_only_reported_numbers():
     study = Study(COLUMNS, DAYS, SITE)
     study.run("linear")
 
     lists = {name for name, values in State.from_bytes(study.states[-1]).arrays.items() if len(values) > 1}
-    assert lists == {"counts", "estimates", "errors"}
+    assert lists == {"counts", "estimates", "errors", "covariance", "merged", "made_missing"}
 
 
 def test_the_footprint_changes_with_rows_and_values_but_not_with_scales_or_complete_columns():

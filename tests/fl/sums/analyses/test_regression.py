@@ -153,3 +153,24 @@ def test_a_disclosure_check_ends_the_analysis_after_the_counting_round(extra, di
 
     assert study.run("logistic")["message"].startswith(f"disclosure check: {message}")
     assert len(study.states) == 1
+
+
+@pytest.mark.parametrize("has_site_effects", [True, False])
+@pytest.mark.parametrize("method", ["linear", "logistic"])
+def test_the_covariance_matrix_equals_the_pooled_one_in_the_order_of_the_coefficients(method, has_site_effects):
+    design, target = pooled_design(has_site_effects), DAYS if method == "linear" else DIED
+    if method == "linear":
+        squares = np.linalg.lstsq(design, target, rcond=None)[1][0]
+        weights = np.full(len(target), (len(target) - design.shape[1]) / squares)
+    else:
+        coefficients = np.zeros(design.shape[1])
+        for _ in range(10):
+            risks = 1 / (1 + np.exp(-design @ coefficients))
+            weights = risks * (1 - risks)
+            coefficients += np.linalg.solve(design.T * weights @ design, design.T @ (target - risks))
+
+    found = Study(COLUMNS, target, SITE, is_scaled=True).run(method, has_site_effects=has_site_effects)
+
+    shown = len(found["coefficients"])
+    expected = np.linalg.inv(design.T * weights @ design)[:shown, :shown]
+    assert np.array(found["covariance"]) == pytest.approx(expected, rel=1e-5)

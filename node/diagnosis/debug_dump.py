@@ -44,6 +44,9 @@ MAX_FILES_LISTED = 20_000
 
 RECENT_BLOCKS = 50
 
+RECORD_LEVEL_KEYS = frozenset({"comparison", "calibration"})
+"""Removed from every JSON part: a calibration bin can be a single record, and then shows its outcome."""
+
 QUESTIONS: tuple[tuple[str, dict[str, Any]], ...] = (
     ("status", {}),
     ("head", {}),
@@ -121,10 +124,7 @@ def write_dump(home: Home, target: Path) -> Dumped:
     parts.add("files.txt", lambda: _files_text(home))
     parts.add("data-faults.json", lambda: [asdict(fault) for fault in data_faults(home)])
     parts.add("disk.json", lambda: disk_use(home))
-    # The calibration bins of a comparison can hold single records.
-    parts.add(
-        "journal.json", lambda: [asdict(entry) | {"comparison": None} for entry in Journal(home.rounds).entries()]
-    )
+    parts.add("journal.json", lambda: [asdict(entry) for entry in Journal(home.rounds).entries()])
     for log in _logs(home):
         parts.add("logs/" + "-".join(log.relative_to(home.run).parts), _tail_of(log))
     running = parts.attempt("process", lambda: find_running(home, patience_s=1.0))
@@ -234,7 +234,14 @@ def _process_text(home: Home, running: RunningNode) -> str:
 
 
 def _json(value: Any) -> bytes:
-    return json.dumps(value, indent=2, default=str).encode()
+    return json.dumps(_without_records(value), indent=2, default=str).encode()
+
+
+def _without_records(value: Any) -> Any:
+    """A JSON value with the `RECORD_LEVEL_KEYS` set to null, at any depth."""
+    if isinstance(value, dict):
+        return {key: None if key in RECORD_LEVEL_KEYS else _without_records(one) for key, one in value.items()}
+    return [_without_records(one) for one in value] if isinstance(value, list | tuple) else value
 
 
 def _write(target: Path, content: dict[str, bytes]) -> None:

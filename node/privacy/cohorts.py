@@ -1,4 +1,4 @@
-"""The gate's rules for one masked task. The chain has most of them too, but a site does not depend on that."""
+"""The gate's rules for one task on sums. The chain has most of them too, but a site does not depend on that."""
 
 from collections.abc import Iterable
 
@@ -39,10 +39,23 @@ def check_pins(store: DatasetStore, task: TaskView, entry: Entry) -> None:
         raise PolicyError(f"its cohort differs from its first round's in {changed}: ask for a new task")
     is_bound = pinned or task.takes_part or entry.event in (Event.MODEL, Event.MASKED)
     if is_bound and not has_registered_content(store, task, entry):
-        raise PolicyError(
-            f"dataset {entry.dataset} has changed since it was registered, and the difference of two sums without "
-            "noise would expose the change: add the registered data again, or run `bflnode task leave`"
-        )
+        raise _changed_data(entry)
+
+
+def check_unmasked_sums(store: DatasetStore, task: TaskView, entry: Entry) -> None:
+    """Exact sums without masks are the site's own, so two of them differ by exactly the rows that have changed."""
+    released = {one.version for one in store.ledger.entries(task.key) if one.event is Event.MODEL} - {""}
+    # A restored ledger lacks rounds, so the registration on the chain pins the data as well.
+    is_bound = task.participant is not None and (task.takes_part or task.participant.included > 0)
+    if released - {entry.version} or (is_bound and not has_registered_content(store, task, entry)):
+        raise _changed_data(entry)
+
+
+def _changed_data(entry: Entry) -> PolicyError:
+    return PolicyError(
+        f"dataset {entry.dataset} has changed since it was registered, and the difference of two sums without "
+        "noise would expose the change: add the registered data again, or run `bflnode task leave`"
+    )
 
 
 def has_registered_content(store: DatasetStore, task: TaskView, entry: Entry) -> bool:

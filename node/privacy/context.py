@@ -239,15 +239,19 @@ class ContextReader:
         flags = self._settled.setdefault(task.id, [])
         while (settled := SETTLED.get(state, settled_key(task.id, len(flags) + 1))) is not None:
             # The state keeps only the last attempt of a settled round, so a repeated round counts for every client.
-            flags.append(settled.slot.attempt > 0 or self._has_revealed(settled))
+            flags.append(settled.slot.attempt > 0 or self._has_committed(settled))
         rounds = {number for number, has_revealed in enumerate(flags, 1) if has_revealed}
         current = round_of(state, task.id)
-        if current is not None and self._has_revealed(current):
+        if current is not None and self._has_committed(current):
             rounds.add(current.slot.number)
         if len(flags) < task.round and (task.attempt or task.status not in OPEN):
             # Copy detection remembers the models of the void attempts of an unsettled round.
             rounds.update(seen.number for _, seen in MODELS.scan(state, task.id) if seen.owner in self._keys)
         return tuple(sorted(rounds))
+
+    def _has_committed(self, learning: LearningRound | SettledRound) -> bool:
+        """Without masks a site offers its model before its REVEAL, which the chain may include too late or never."""
+        return any(client.account in self._keys and client.committed is not None for client in learning.clients)
 
     def _has_revealed(self, learning: LearningRound | SettledRound) -> bool:
         return any(client.account in self._keys and client.revealed is not None for client in learning.clients)

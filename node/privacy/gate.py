@@ -24,7 +24,7 @@ from bflnode.node.state.privacy_ledger import RELEASES, Approval, Entry, Event
 from bflnode.node.workers.worker_protocol import Noise
 
 from .budget import TOLERANCE, balance, last_registration, models_cost, round_cost
-from .cohorts import check_masked
+from .cohorts import check_masked, check_unmasked_sums
 from .context import NO_TASK, Context, TaskView
 from .exact import check_analysis, check_consent
 from .guarantee import is_of_table
@@ -86,6 +86,8 @@ class Gate:
         self._check_policy(context, task, entry)
         if task.is_masked:
             check_masked(self.store, task, entry)
+        elif task.has_exact_sums:
+            check_unmasked_sums(self.store, task, entry)
         if entry.event is Event.MODEL:
             self._check_task_budget(task, entry)
         if not entry.cost and not entry.reserved:

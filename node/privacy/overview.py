@@ -35,8 +35,7 @@ def privacy_status(gate: Gate, context: Context) -> chain_types.PrivacyStatus:
     try:
         shared = budget_json(gate, context, "")
         names = sorted({policy.budget for policy in load_policies(gate.store.home).values()} - {""})
-        is_exact = any(task.has_exact_sums and task.key in shared["tasks_without_noise"] for task in context.tasks)
-        status["privacy"] = shared if shared["agreed_epsilon"] or is_exact else None
+        status["privacy"] = shared if shared["agreed_epsilon"] or shared["tasks_without_noise"] else None
         status["separate_budgets"] = {name: budget_json(gate, context, name) for name in names}
         status["pending_tasks"] = pending_tasks(gate, context)
     except HomeError as error:

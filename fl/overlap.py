@@ -1,8 +1,8 @@
 """Detecting records that two datasets share, from keyed fingerprints that hold no values.
 
-This catches mistakes in a declaration that datasets are disjoint; it cannot prove one. Without unit identifiers it
-misses rows that were encoded by another schema, and a proper subset of a table in which nearly every row has many
-equals: such a subset looks like a new sample from the same population.
+This catches mistakes in a declaration that datasets are disjoint; it cannot prove one. Rows that were encoded by
+another schema need `linkage`. Without unit identifiers it misses a proper subset of a table in which nearly every row
+has many equals: such a subset looks like a new sample from the same population.
 
 Fingerprints are a sequence of datasets, each in this little-endian layout:
 
@@ -18,7 +18,7 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
-from .samples import DatasetError, LabelledData, Shard, input_digests
+from .samples import DatasetError, Shard, input_digests
 from .splitting import all_records, subkey, unit_hashes
 
 PERMUTATIONS = 1999
@@ -32,6 +32,9 @@ MAX_COLUMNS = 256
 
 MARGIN_BITS = 14
 """A row identifies a record if a chance match among all pairs of rows has a probability below 2^-14."""
+
+_MIXERS = (np.uint64(0xBF58476D1CE4E5B9), np.uint64(0x94D049BB133111EB))
+"""The odd multipliers of SplitMix64, which spread each bit of a token over a row's hash."""
 
 _HEADER = struct.Struct("<II")
 _UNIT = np.dtype("<u8")
@@ -71,10 +74,29 @@ def fingerprints(shard: Shard, key: bytes) -> bytes:
         views.append(input_digests(data.inputs))
     # Different people write the same short text, and an embedding does not show how likely that is.
     is_text = encoder is not None and encoder.modality == "text"
-    bits = np.zeros(len(data)) if is_text else _information_bits(data).clip(max=255)
+    bits = np.zeros(len(data)) if is_text else _information_bits(data.inputs.reshape(len(data), -1))
     units = np.empty(0, dtype=np.uint64) if data.units is None else np.unique(data.units)
     units, row_key = np.unique(unit_hashes(units, subkey(key, "overlap units"))), subkey(key, "overlap inputs")
     return b"".join(_Dataset(units, _distinct_rows(unit_hashes(view, row_key), bits)).to_bytes() for view in views)
+
+
+def value_fingerprints(values: NDArray[np.uint64], key: bytes | None = None, *, min_distinct: int = 0) -> bytes:
+    """Fingerprints of the rows of a (rows, columns) array of tokens.
+
+    Args:
+        values: equal for equal cells.
+        key: for fingerprints that are stored; those without one must stay in memory.
+        min_distinct: with fewer distinct rows the result is empty, and matches nothing.
+    """
+    hashes = np.zeros(len(values), dtype=np.uint64)
+    for column in values.T:
+        hashes ^= column
+        for multiplier in _MIXERS:
+            hashes = (hashes ^ (hashes >> np.uint64(32))) * multiplier
+    if key is not None:
+        hashes = unit_hashes(hashes, subkey(key, "overlap values"))
+    rows = _distinct_rows(hashes, _information_bits(values))
+    return _Dataset(np.empty(0, dtype=np.uint64), rows).to_bytes() if len(rows) >= min_distinct else b""
 
 
 def _distinct_rows(hashes: NDArray[np.uint64], bits: NDArray[np.float64]) -> NDArray[Any]:
@@ -149,13 +171,13 @@ def _exceeds_chance(first: NDArray[np.int64], second: NDArray[np.int64]) -> bool
     return bool(np.minimum(first, second)[tested].sum() > by_chance)
 
 
-def _information_bits(data: LabelledData) -> NDArray[np.float64]:
+def _information_bits(data: NDArray[Any]) -> NDArray[np.float64]:
     """Minus log2 of each row's probability, if columns were independent with the frequencies in this data."""
-    columns, bits = data.inputs.reshape(len(data), -1).T, np.zeros(len(data))
+    columns, bits = data.T, np.zeros(len(data))
     for column in columns[:: -(-len(columns) // MAX_COLUMNS)]:
         _, values, counts = np.unique(column, return_inverse=True, return_counts=True)
         bits -= np.log2(counts[values] / len(data))
-    return bits
+    return bits.clip(max=255)
 
 
 def _parse(content: bytes) -> Iterator[_Dataset]:

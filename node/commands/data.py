@@ -1,6 +1,7 @@
 """The verbs about this node's own data: `data add`, `list`, `remove`. Data never leave the home."""
 
 import re
+from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -10,12 +11,20 @@ from bflnode.node.config.dataset_names import FIRST as FIRST
 from bflnode.node.config.dataset_names import NAME_PATTERN
 
 from .approval import open_gate
+from .data_inheritance import (
+    ask_same_people,
+    exact_sums_warnings,
+    has_terminal,
+    source_people,
+    with_inherited_unit,
+)
 from .data_policy import (
     POLICY_OPTIONS,
     changed_policy,
-    inherited_policy,
+    chosen_fields,
     policy_facts,
     policy_options,
+    print_warnings,
     recipe_hint,
     unprotected_hint,
 )
@@ -175,6 +184,8 @@ def data_add(
     The source is an .npz file with arrays x and y, a folder or archive with one image folder per class, a table, or a
     dataset kind such as digits or mnist:FOLDER. With automatic approval, a running node then registers for the tasks
     that the dataset fits. folder:PATH registers a folder in any format for recipes: it is neither read nor copied.
+
+    The dataset inherits the privacy unit and the restrictions of every dataset that holds some of the same people.
     """
     from bflnode.fl.architectures import UnknownArchitecture
     from bflnode.fl.samples import DatasetError
@@ -183,6 +194,7 @@ def data_add(
     from bflnode.node.data.datasets import IMAGES, TABLE, kind_and_place, summary
     from bflnode.node.data.ingest import own_folder
     from bflnode.node.privacy.gate import Gate
+    from bflnode.node.privacy.inheritance import Relatives
     from bflnode.node.privacy.report import policy_json
 
     if not re.fullmatch(NAME_PATTERN, name):
@@ -199,6 +211,7 @@ def data_add(
     given = {option: table.pop(option) for option in POLICY_OPTIONS if option in table}
     policy = changed_policy(home, name, **given)
     store, context = _open_store(home)
+    relatives, ask = Relatives(Gate(store), context), ask_same_people if has_terminal() and not as_json else None
     try:
         place, replaced = kind_and_place(source), _replaced(target)
         if place[0] in (TABLE, IMAGES):
@@ -213,22 +226,27 @@ def data_add(
             if is_protected and policy.privacy == "default"
             else policy
         )
+        people = source_people(relatives, name, wanted)
+        wanted, inherited = with_inherited_unit(relatives, name, wanted, people)
         if folder is not None:
-            store.add_folder(name, folder, required)
+            store.check_folder(folder)
+            result = relatives.inherit(name, people, required, chosen_fields(given), ask)
+            store.add_folder(name, folder, result.policy)
         else:
             shard = read_dataset(home, wanted, inputs, encoder, replaced)
             if not shard.schema and (is_private or shard.preprocessing):
                 policy = required
-            if not target.exists():
-                has_requesters = bool(given.get("requesters"))
-                policy = inherited_policy(Gate(store), context, shard, policy, has_requesters=has_requesters)
-            store.add(name, shard, policy, is_private=policy.privacy == "required")
+            result = relatives.inherit(name, replace(people, shard=shard), policy, chosen_fields(given), ask)
+            store.add(name, shard, result.policy, is_private=result.policy.privacy == "required")
             _warn_of_lost_rules(replaced.answers if replaced and place[0] == TABLE else b"", shard.answers, target)
         found = _summary_json(summary(target))
     except (DatasetError, UnknownArchitecture) as error:
         raise CommandError(str(error)) from error
     answer = {"name": name, "path": str(target), **found, "is_enabled": load_configuration(home).training.enabled}
     answer["policy"] = policy_json(Gate(store), context, name)
+    answer["inherited"] = inherited | {one: [*inherited.get(one, ()), *own] for one, own in result.inherited.items()}
+    answer["warnings"] = [*result.warnings, *exact_sums_warnings(Gate(store), context, name)]
+    print_warnings(answer["warnings"])
     answer["note"] = "" if folder else choice_note(name, {one: store.path(one) for one in store.names()})
     emit(answer, as_json, lambda _: _render_added(answer, home))
 
@@ -280,7 +298,11 @@ def _render_added(answer: dict[str, Any], home: "Home") -> None:
             ("classes", class_list(answer["class_names"])),
             ("samples", f"{answer['train']} for training, {answer['test']} for testing"),
         ]
-    facts([*rows, *policy_facts(home, answer["policy"])])
+    inherited = [
+        ("inherited", f"{', '.join(fields)} from dataset {other}, which has some of the same people")
+        for other, fields in answer["inherited"].items()
+    ]
+    facts([*rows, *policy_facts(home, answer["policy"]), *inherited])
     if answer["folder"]:
         click.echo(recipe_hint(answer["policy"]))
     elif answer["encoder"] and (hint := unprotected_hint(answer["policy"])):

@@ -9,7 +9,7 @@ from bflnode.node.config.dataset_names import FIRST
 
 from .approval import open_gate, refusals, require_dataset
 from .options import CommandError, Function, examples, local_options, reading
-from .output import emit, facts, short
+from .output import emit, facts, printable, short
 
 if TYPE_CHECKING:
     from bflnode.fl.samples import Shard
@@ -98,22 +98,27 @@ def inherited_policy(
     gate: "Gate", context: "Context", shard: "Shard", policy: "Policy", *, has_requesters: bool
 ) -> "Policy":
     """The policy of a new dataset, with the restrictions of stored datasets that have some of the same records."""
-    from bflnode.node.privacy.report import policy_json
+    from bflnode.node.privacy.inheritance import Relatives
+    from bflnode.node.privacy.people import People
+    from bflnode.node.privacy.policy import PolicyError
 
-    for name in gate.store.names():
-        other = policy_json(gate, context, name)
-        is_restricted = other["requires_privacy"] or other["requesters"] or other["unit"]
-        if other["requires_privacy"] is None or not is_restricted or not gate.store.overlaps(shard, name):
-            continue
-        if other["unit"] and not shard.unit:
-            raise CommandError(
-                f"some of these records are in dataset {name}, which protects persons: give --unit {other['unit']}"
-            )
-        if other["requires_privacy"] and policy.privacy == "default" and not (shard.schema and other["is_default"]):
-            policy = policy.model_copy(update={"privacy": "required"})
-        if not has_requesters and not policy.requesters:
-            policy = policy.model_copy(update={"requesters": tuple(other["requesters"])})
-    return policy
+    chosen = chosen_fields({"privacy": policy.privacy, "requesters": has_requesters or None})
+    try:
+        return Relatives(gate, context).inherit("", People(shard), policy, chosen).policy
+    except PolicyError as error:
+        raise CommandError(str(error)) from error
+
+
+def chosen_fields(given: dict[str, Any]) -> set[str]:
+    """The policy fields that these options set, and that inheritance therefore leaves alone."""
+    chosen = {field for field, value in given.items() if value is not None and field != "disjoint"}
+    return chosen - {"privacy"} if given.get("privacy") == "default" else chosen
+
+
+def print_warnings(warnings: list[str]) -> None:
+    """Write each warning to standard error."""
+    for text in warnings:
+        click.echo(printable(f"warning: {text}"), err=True)
 
 
 def _account(home: "Home", text: str, option: str) -> str:
@@ -163,6 +168,7 @@ def data_policy(name: str, home: "Home", as_json: bool, **given: Any) -> None:
     No task can weaken a policy. A change applies at once, also to running tasks. NAME defaults to `shard`, the dataset
     from `init`.
     """
+    from bflnode.node.privacy.inheritance import Relatives
     from bflnode.node.privacy.overview import budget_json
     from bflnode.node.privacy.report import policy_json
 
@@ -172,8 +178,13 @@ def data_policy(name: str, home: "Home", as_json: bool, **given: Any) -> None:
     require_dataset(gate, name)
     if is_changing:
         with refusals("the policy is unchanged"):
-            gate.store.set_policy(name, changed_policy(home, name, **given))
+            policy = changed_policy(home, name, **given)
+            Relatives(gate, context).check_move(name, policy.budget)
+            gate.store.set_policy(name, policy)
+    gaps = Relatives(gate, context).gaps(name) if is_changing else ()
     answer = policy_json(gate, context, name)
+    answer["warnings"] = [f"{gap.text}. Unless you intend that, {gap.advice}" for gap in gaps]
+    print_warnings(answer["warnings"])
     answer["privacy"] = budget_json(gate, context, answer["budget"])
     emit(answer, as_json, lambda _: facts([("dataset", name), *policy_facts(home, answer)]))
 

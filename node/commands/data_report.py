@@ -72,7 +72,9 @@ def _verified(path: Path) -> dict[str, Any]:
         document: dict[str, Any] = json.loads(read_text(path, MAX_REPORT_BYTES))
     except OSError as error:
         raise CommandError(f"cannot read {path}: {error.strerror}") from error
-    except (TextFileError, ValueError, RecursionError) as error:
+    except TextFileError as error:
+        raise CommandError(f"{path} {error}") from error
+    except (ValueError, RecursionError) as error:
         raise CommandError(f"{path} is not JSON: give a file written by `bflnode data report -o`") from error
     if not is_genuine(document):
         raise CommandError(f"{path} is not a signed report, or was changed: ask for it again", VERIFICATION_FAILED)
@@ -110,7 +112,8 @@ def _render(home: "Home", remark: str, document: dict[str, Any]) -> None:
         for use in report["uses"]
         if use.get("cohort")
     ]
-    facts([*cohorts, ("signature", document["signature"]), ("", remark)])
+    found = [("finding", f"{one['text']}. Next step: {one['advice']}") for one in report.get("findings", ())]
+    facts([*cohorts, *found, ("signature", document["signature"]), ("", remark)])
 
 
 def _loss(use: dict[str, Any]) -> str:

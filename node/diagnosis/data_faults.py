@@ -9,15 +9,20 @@ from bflnode.fl.folder_dataset import folder_fault
 from bflnode.fl.recipes.folder import recipe_digest
 from bflnode.fl.recipes.installation import RecipeError
 from bflnode.fl.samples import DatasetError
-from bflnode.node.config.home import Home
+from bflnode.node.config.home import Home, HomeError
 from bflnode.node.data.datasets import summary
 from bflnode.node.data.recipes import RecipeStore
+from bflnode.node.privacy.findings import findings
+from bflnode.node.privacy.gate import Gate
+from bflnode.node.privacy.setup import genesis_context
 from bflnode.node.privacy.store import DatasetStore
+from bflnode.node.state.journal import Journal
+from bflnode.storage.errors import StorageError
 
 
 @dataclass(frozen=True, slots=True)
 class DataFault:
-    """A fault of a `dataset`, an `encoder` or a `recipe`, with the next step."""
+    """A fault of a `dataset`, an `encoder`, a `recipe` or `privacy`, with the next step."""
 
     kind: str
     text: str
@@ -28,7 +33,20 @@ def data_faults(home: Home) -> list[DataFault]:
     """All faults; raises `HomeError` if the settings cannot be read."""
     store = DatasetStore.of(home)
     faults = [fault for name in store.names() for fault in _dataset_faults(store, name)]
-    return [*faults, *_recipe_faults(RecipeStore(home), store.names())]
+    return [*faults, *_recipe_faults(RecipeStore(home), store.names()), *_privacy_faults(store)]
+
+
+def _privacy_faults(store: DatasetStore) -> list[DataFault]:
+    """The chain is not opened, since the node may be stuck; the journal shows which tasks had a recipe."""
+    home = store.home
+    if not home.genesis_file.exists():
+        return []
+    try:
+        recipe_tasks = [entry.task for entry in Journal(home.rounds).entries() if entry.reported is not None]
+        found = findings(Gate(store), genesis_context(home, home.load_genesis()), recipe_tasks)
+    except (DatasetError, HomeError, StorageError) as error:
+        return [DataFault("privacy", "the datasets' policies cannot be compared", str(error))]
+    return [DataFault("privacy", finding.text, finding.advice) for finding in found]
 
 
 def _dataset_faults(store: DatasetStore, name: str) -> Iterator[DataFault]:

@@ -23,6 +23,7 @@ from bflnode.node.state.privacy_ledger import Entry, Event
 from .budget import last_registration, recovered_cost, unrecorded_cost
 from .cohorts import released_cohort
 from .context import NO_TASK, Context, TaskView
+from .findings import findings
 from .gate import Gate
 from .guarantee import MECHANISM, epsilon_asked, task_delta
 from .overview import budget_json, shared_noise_json
@@ -45,6 +46,7 @@ def signed_report(gate: Gate, context: Context, key: AccountKey, chain_id: Chain
             for name in names
         ],
         "uses": uses,
+        "findings": [asdict(finding) for finding in findings(gate, context)],
         # The unsalted digest of one column can be inverted by trying all values, as for a rare outcome.
         "ledger": [asdict(entry) | {"footprint": ()} for entry in entries],
     }

@@ -23,6 +23,7 @@ from bflnode.node.state.privacy_ledger import RELEASES, Entry, Event, Ledger
 from bflnode.storage.durable import atomic_file, write_durably
 from bflnode.storage.errors import disk_errors
 
+from .former import Former, keep_former, load_former
 from .policy import Policy, PolicyError, load_policies, save_policy
 
 TAG_BYTES = 16
@@ -38,6 +39,7 @@ class DatasetStore:
         self._first = first or home.shard
         self._folder = folder or home.data_sets
         self._copies = home.privacy_ledger.parent / "split"
+        self._former = home.privacy_ledger.parent / "former"
         self.sets = DataSets(self._first, self._folder)
 
     @classmethod
@@ -159,6 +161,15 @@ class DatasetStore:
         key = secrets.token_bytes(32)
         return shared_records(fingerprints(shard, key), fingerprints(load_shard(self.path(name), exact=False), key)) > 0
 
+    def former_names(self) -> tuple[str, ...]:
+        """The names under which a dataset was replaced or removed."""
+        return tuple(sorted(path.name for path in self._former.glob("*")))
+
+    def former(self, name: str) -> tuple[Former, ...]:
+        """The fingerprints of the datasets that were replaced or removed under a name."""
+        has_key = self.home.data_key_file.exists()
+        return load_former(self._former / name, self._secret("fingerprints")) if has_key else ()
+
     def used_budget(self, name: str) -> str | None:
         """The budget under which a dataset of this name was registered; None if it never was."""
         own = [one.budget for one in self.ledger.entries() if one.event is Event.REGISTRATION and one.dataset == name]
@@ -209,7 +220,7 @@ class DatasetStore:
                 "add new people as a dataset with a new name"
             )
         if shard is not None:
-            self._require_disjoint(name, policy.budget, shard)
+            self.require_disjoint(name, policy.budget, shard)
         if policy != before:
             save_policy(self.home, name, policy)
             note = f"privacy {policy.privacy}; requesters: {', '.join(policy.requesters) or 'any'}"
@@ -228,8 +239,9 @@ class DatasetStore:
         names = (name,) if is_new else (name, "")
         return any(entry.event in (*RELEASES, Event.APPROVED) and entry.dataset in names for entry in entries)
 
-    def _require_disjoint(self, name: str, budget: str, shard: Shard) -> None:
+    def require_disjoint(self, name: str, budget: str, shard: Shard) -> None:
         """Refuse records that are, or were when it was used, in a dataset of another budget."""
+        self._ensure_key()
         key = self._secret("fingerprints")
         known = [
             (
@@ -255,14 +267,18 @@ class DatasetStore:
                 )
 
     def _retire(self, name: str) -> None:
-        """Before a used dataset is replaced or removed, keep fingerprints of its records with its budget."""
+        """Before a dataset is replaced or removed, keep fingerprints: with its name, and if used with its budget."""
         self._drop_copies(name)
-        if not self.path(name).exists() or not self._is_used(name):
-            return
+        key = self._secret("fingerprints")
         try:
-            own = fingerprints(load_shard(self.path(name), exact=False), self._secret("fingerprints"))
+            shard = load_shard(self.path(name))
         except DatasetError:
             return  # a damaged file must stay replaceable
+        with suppress(DatasetError):
+            keep_former(self._former / name, shard, key)
+        if not self._is_used(name):
+            return
+        own = fingerprints(shard, key)
         path = self.ledger.path.with_name(f"used-{self.policy(name).budget}.fingerprints")
         with disk_errors(path, "writing fingerprints of a dataset"):
             write_durably(path, merged(path.read_bytes(), own) if path.exists() else own, mode=KEY_MODE)

@@ -2,7 +2,9 @@
 
 import json
 import shutil
+import tarfile
 from dataclasses import replace
+from pathlib import Path
 
 import httpx
 import pytest
@@ -11,6 +13,7 @@ from bflnode.consensus.tables import all_tasks
 from bflnode.consensus.task import TaskStatus
 from bflnode.node.commands import founding
 from bflnode.node.config.home import Home
+from bflnode.node.diagnosis.debug_dump import write_dump
 from bflnode.node.rpc.methods import RpcMethods
 from bflnode.node.rpc.server import make_application
 from bflnode.node.state.privacy_ledger import Event, approved_tasks
@@ -48,6 +51,12 @@ async def test_other_machines_get_no_local_metrics_of_a_protected_dataset(tmp_pa
                 assert ("bflnode_accuracy{" in (await http.get("/metrics")).text) == is_shown
                 assert ("<th>log loss</th>" in (await http.get("/me")).text) == is_shown
 
+    assert "observed" in json.dumps(read("status", "--home", homes[0].root)), "the owner sees the calibration bins"
+    with tarfile.open(write_dump(homes[0], tmp_path / "dump.tar.gz").file) as archive:
+        parts = {Path(one.name).name: archive.extractfile(one).read() for one in archive}
+    assert "status.json" in parts
+    assert [name for name, content in parts.items() if b'"observed"' in content] == []
+
 
 async def test_a_restored_home_releases_nothing_before_it_has_caught_up_and_keeps_its_unit(tmp_path):
     north, south = founded(tmp_path, ("north", "south"), "rounds = 1\nepsilon = 4", init=("--unit", "patient"))
@@ -73,12 +82,18 @@ async def test_one_peer_without_blocks_does_not_show_that_the_chain_is_current(t
             await eventually(node._is_current)
 
 
-def test_a_copy_of_a_dataset_keeps_its_requesters_and_needs_its_unit(tmp_path):
+def test_a_copy_of_a_dataset_keeps_its_requesters_and_its_unit(tmp_path):
     [home] = founded(tmp_path, init=("--unit", "patient"))
     policy = read("data", "policy", "--requesters", "north", "--home", home.root)
     add = ("data", "add", "copy", patients(tmp_path, "north", 150), "--home", home.root)
-    assert "give --unit patient" in complaint(run(*add), 1)
-    assert read(*add, "--unit", "patient")["policy"]["requesters"] == policy["requesters"]
+    copy = read(*add)["policy"]
+    assert (copy["unit"], copy["requesters"]) == ("patient", policy["requesters"])
+
+
+def test_a_report_file_above_the_size_limit_is_refused_for_its_size(tmp_path, monkeypatch):
+    monkeypatch.setattr("bflnode.node.commands.data_report.MAX_REPORT_BYTES", 10)
+    (tmp_path / "report.json").write_text(json.dumps({"report": "genuine or not"}))
+    assert "has more than 10 bytes" in complaint(run("data", "report", "--verify", tmp_path / "report.json"), 1)
 
 
 def test_replacing_a_table_without_its_exclusion_rule_gives_a_warning(tmp_path):

@@ -7,6 +7,7 @@ import numpy as np
 import pytest
 
 from bflnode.consensus.economy.terms import NO_BLOB
+from bflnode.consensus.transaction import Slot
 from bflnode.fl.manifest import TaskManifest
 from bflnode.fl.samples import DatasetError
 from bflnode.fl.weights import serialize
@@ -15,8 +16,10 @@ from bflnode.node.data.datasets import recipe_input
 from bflnode.node.data.recipes import RecipeStore
 from bflnode.node.diagnosis.data_faults import data_faults
 from bflnode.node.diagnosis.debug_dump import write_dump
+from bflnode.node.privacy.findings import SECRET_SEEDS, findings
 from bflnode.node.privacy.overview import pending_tasks
 from bflnode.node.privacy.policy import PolicyError
+from bflnode.node.state.journal import Journal
 from bflnode.node.tasks.recipe_task import described_model
 from bflnode.storage.blob_store import BlobStore
 from tests.fl.recipes.tiny import tiny_recipe, tiny_spec
@@ -161,3 +164,17 @@ def test_a_folder_that_replaces_an_approved_dataset_has_to_be_counted(site):
     site.command("data", "add", "shard", f"folder:{site.scans}", "--force", "--privacy", "optional")
     with pytest.raises(DatasetError, match="recipe add FOLDER --data shard"):
         site.register(1, "shard")
+
+
+def test_report_and_doctor_find_rounds_that_were_trained_with_public_seeds(site):
+    site.allow()
+    site.register(1, "scans")
+    task = site.task(1)
+    Journal(site.home.rounds).update(Slot(task.id, 1, 0), reported={"received": {}, "post": {}})
+    entry = site.gate.plan_model(site.context, task, 1).entry
+    site.gate.release(site.context, task, replace(entry, note=SECRET_SEEDS))
+    assert (findings(site.gate, site.context), data_faults(site.home)) == ([], [])
+    site.gate.release(site.context, task, entry)  # as version 0.3.0 recorded it
+    [finding], [fault] = findings(site.gate, site.context), data_faults(site.home)
+    assert (finding.kind, finding.dataset, finding.tasks) == ("public-seed", "scans", (task.key,))
+    assert f"recipe task {task.key[:12]} was trained up to round 1 by version 0.3.0" in fault.text

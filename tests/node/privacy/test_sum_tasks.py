@@ -13,7 +13,9 @@ from bflnode.fl.sums.newton_budget import budget_share
 from bflnode.fl.sums.noise import noisy_words
 from bflnode.fl.sums.ring import LIMIT, total
 from bflnode.fl.sums.site_vector import parse_statistic, serialize_statistic
+from bflnode.node.commands.data_inheritance import exact_sums_warnings
 from bflnode.node.privacy.enrolment import Consent, approve, register
+from bflnode.node.privacy.findings import findings
 from bflnode.node.privacy.guarantee import budget_text, cost_text, epsilons_told, privacy_text, unconditional_epsilon
 from bflnode.node.privacy.held import HeldFiles, own_model_path
 from bflnode.node.privacy.overview import budget_json, privacy_status
@@ -209,3 +211,48 @@ def test_the_owner_sets_and_clears_the_policy_for_sums(tmp_path):
     assert site.command("data", "policy", "--no-exact")["exact"] is False
     assert site.command("data", "policy", "--min-colluders", 0)["min_colluders"] == 0
     assert site.command("data", "policy", "--peers", "none")["peers"] == []
+
+
+async def test_a_round_with_a_commit_is_charged_after_a_restore_though_its_reveal_came_too_late(tmp_path):
+    world = World(tmp_path)
+    late, *others = world.sites
+    world.publish(epsilon=2, is_masked=False, shape={"rounds": 1})
+    await world.step()
+    late.back_up()
+    await world.step()
+    assert [await late.do(duty) is not None for duty in late.duties()] == [True], "the chain never gets this REVEAL"
+    await world.play(others)
+    late.restore()
+    assert (world.chain.task.status, budget(late)["epsilon"]) == (TaskStatus.DONE, pytest.approx(2))
+
+
+@pytest.mark.parametrize("is_restored", [False, True])
+async def test_exact_sums_without_masks_stop_at_a_withdrawal(tmp_path, is_restored):
+    world = World(tmp_path, 1, privacy="optional", exact=True)
+    [site] = world.sites
+    site.back_up()
+    world.publish(is_masked=False, shape={"clients_min": 1, "clients_start": 1})
+    await world.play(rounds=1)
+    if is_restored:
+        site.restore()
+    served = set(world.served)
+    site.withdraw_patient()
+    assert [await site.do(duty) for duty in site.duties()] == [None]
+    assert "has changed since it was registered" in site.refusal
+    assert set(world.served) == served
+    assert findings(site.gate, site.context()) == []
+    if not is_restored:
+        [warning] = exact_sums_warnings(site.gate, site.context(), "shard")
+        assert "would expose the changed rows" in warning
+        with site.gate.ledger.locked():  # version 0.3.0 went on
+            sent = replace(site.gate.store.describe(Event.MODEL, "shard"), task=site.task.key, round=2, cost=None)
+            site.gate.ledger.append(sent)
+        assert [one.kind for one in findings(site.gate, site.context())] == ["changed-data"]
+
+
+def test_status_says_that_there_is_no_guarantee_after_gradient_training_without_noise(tmp_path):
+    site = Site(tmp_path, settings='rounds = 1\nepsilon = 0\nsolver = "gradient"')
+    site.register(0)
+    site.train(0, 1)
+    assert not site.task(0).has_exact_sums
+    assert "NO GUARANTEE" in budget_text(privacy_status(site.gate, site.context)["privacy"])

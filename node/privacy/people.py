@@ -1,0 +1,174 @@
+"""Whether two datasets of a home hold the same people, by identifiers, raw records, table rows or their folder.
+
+Stored datasets are compared by their own content, so it does not matter which release or command stored them.
+`inheritance` draws the consequences.
+"""
+
+from collections.abc import Iterator
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from enum import Enum, auto
+from functools import cached_property
+from pathlib import Path
+
+import numpy as np
+from numpy.typing import NDArray
+
+from bflnode.fl.linkage import Trace, linked_rows, trace_shard, trace_table
+from bflnode.fl.overlap import fingerprints, shared_records
+from bflnode.fl.samples import DatasetError, Shard, load_shard
+from bflnode.fl.splitting import all_records
+from bflnode.fl.tables.answers import answers_beside, parse_answers
+from bflnode.fl.tables.loading import read_mapping_file
+from bflnode.fl.tables.persons import BLANK, hash_identifiers
+from bflnode.fl.tables.reading import read_table
+from bflnode.fl.tables.table import Table, name_key
+from bflnode.fl.tables.translation import without_left_out
+from bflnode.node.data.datasets import summary
+
+from .former import Former
+from .store import DatasetStore
+
+
+class Match(Enum):
+    """The result of comparing a dataset with another."""
+
+    SAME = auto()
+    """They share people."""
+    FORMER = auto()
+    """They shared people before the other was replaced or removed."""
+    DIFFERENT = auto()
+    """Both have the same kind of identifier, and share neither identifiers nor records."""
+    UNKNOWN = auto()
+
+
+@dataclass(frozen=True, eq=False)
+class People:
+    """The evidence about who is in a dataset.
+
+    Attributes:
+        shard: the dataset; None for a folder dataset, and for one that is removed or damaged.
+        table: the file that it is being read from, with all columns; None for stored datasets and other data.
+        path: the source that it is being read from, or the folder of a folder dataset.
+    """
+
+    shard: Shard | None = None
+    table: Table | None = None
+    path: Path | None = None
+
+    @cached_property
+    def traces(self) -> tuple[Trace, ...]:
+        """The dataset's columns, and those of its file."""
+        found = (self.shard and trace_shard(self.shard), self.table and trace_table(self.table))
+        return tuple(filter(None, found))
+
+    @cached_property
+    def records(self) -> bytes:
+        """Fingerprints for comparisons in memory, which need no secret key."""
+        return b"" if self.shard is None else fingerprints(self.shard, b"")
+
+    @cached_property
+    def units(self) -> NDArray[np.uint64]:
+        """The hashes of the declared identifiers."""
+        units = None if self.shard is None else all_records(self.shard).units
+        return np.empty(0, np.uint64) if units is None else np.unique(units)
+
+    def column_identifiers(self, unit: str) -> NDArray[np.uint64]:
+        """The hashes of a column of the file, declared or not; none if there is no such column."""
+        if unit and self.table is not None:
+            with suppress(DatasetError):
+                return np.setdiff1d(hash_identifiers(self.table.column(unit)), np.array([BLANK], np.uint64))
+        return np.empty(0, np.uint64)
+
+
+class Holder:
+    """A dataset name of the home, with the people that it holds and has held. Files are read when first needed."""
+
+    def __init__(self, store: DatasetStore, name: str) -> None:
+        self._store = store
+        self.name = name
+
+    @cached_property
+    def people(self) -> People:
+        """The present content; no evidence if it is removed or damaged."""
+        path = self._store.path(self.name)
+        try:
+            folder = summary(path).folder
+            return People(path=folder) if folder else People(load_shard(path))
+        except DatasetError:
+            return People()
+
+    @cached_property
+    def former(self) -> tuple[Former, ...]:
+        """The earlier contents; no evidence if their files are damaged."""
+        try:
+            return self._store.former(self.name)
+        except DatasetError:
+            return ()
+
+    @property
+    def unit(self) -> str:
+        """The column that identifies a person; empty if there is none."""
+        stored = "" if self.people.shard is None else self.people.shard.unit
+        return stored or self._store.policy(self.name).unit or next((one.unit for one in self.former if one.unit), "")
+
+    def has_identifiers_of(self, new: People) -> bool:
+        """Whether a file has this dataset's identifier column, with some of the same identifiers."""
+        found = new.column_identifiers(self.unit)
+        return bool(np.isin(found, self.people.units).any()) or any(one.has_people(found) for one in self.former)
+
+    def match(self, new: People) -> Match:
+        """Compare another dataset with this one."""
+        if self.shares_people(new):
+            return Match.SAME
+        if any(self._former_matches(new)):
+            return Match.FORMER
+        is_known = len(self.people.units) or any(len(one.people) for one in self.former)
+        is_comparable = is_known and new.shard is not None and name_key(new.shard.unit) == name_key(self.unit)
+        return Match.DIFFERENT if is_comparable else Match.UNKNOWN
+
+    def shares_people(self, new: People) -> bool:
+        """Whether the present content detectably has some of these people."""
+        own = self.people
+        if own.path is not None and new.path is not None:
+            one, other = own.path.resolve(), new.path.resolve()
+            return one.is_relative_to(other) or other.is_relative_to(one)
+        if own.shard is None or new.shard is None:
+            return False
+        return (
+            bool(np.isin(np.concatenate([new.units, new.column_identifiers(self.unit)]), own.units).any())
+            or any(linked_rows(trace, known) for known in own.traces for trace in new.traces)
+            or (_are_comparable(own.shard, new.shard) and shared_records(new.records, own.records) > 0)
+        )
+
+    def has_size_of(self, other: People) -> bool:
+        """Whether both are tables with equally many rows, as two imports of one file without a common column are."""
+        shards = [shard for shard in (self.people.shard, other.shard) if shard is not None and shard.schema]
+        return len(shards) == 2 and len(all_records(shards[0])) == len(all_records(shards[1]))
+
+    def _former_matches(self, new: People) -> Iterator[bool]:
+        for former in self.former:
+            yield former.has_people(new.column_identifiers(former.unit))
+            yield new.shard is not None and former.has_records(new.shard)
+            yield from map(former.has_rows, new.traces)
+
+
+def source_table(path: Path | None, mapping: Path | None) -> Table | None:
+    """A file with all its columns, without the rows that its column mapping leaves out.
+
+    None if it cannot be read; importing it then gives the reason.
+    """
+    if path is None or not path.is_file():
+        return None
+    place = mapping or answers_beside(path)
+    try:
+        answers = parse_answers(read_mapping_file(place, is_needed=False), place)
+        table = without_left_out(read_table(path, answers.reading), answers)
+    except DatasetError:
+        return None
+    return replace(table, unit=answers.unit) if table.rows else None
+
+
+def _are_comparable(one: Shard, other: Shard) -> bool:
+    """Whether records can be equal by their digests or inputs; if not, hashing them would be wasted."""
+    return one.input_shape == other.input_shape or any(shard.train.digests is not None for shard in (one, other))

@@ -189,6 +189,7 @@ def data_add(
     """
     from bflnode.fl.architectures import UnknownArchitecture
     from bflnode.fl.samples import DatasetError
+    from bflnode.fl.text_flags import stored_text_warnings
     from bflnode.node.config.settings import load_configuration
     from bflnode.node.data.dataset_choice import choice_note
     from bflnode.node.data.datasets import IMAGES, TABLE, kind_and_place, summary
@@ -247,6 +248,7 @@ def data_add(
     answer["inherited"] = inherited | {one: [*inherited.get(one, ()), *own] for one, own in result.inherited.items()}
     answer["warnings"] = [*result.warnings, *exact_sums_warnings(Gate(store), context, name)]
     print_warnings(answer["warnings"])
+    answer["text_warnings"] = stored_text_warnings(target)
     answer["note"] = "" if folder else choice_note(name, {one: store.path(one) for one in store.names()})
     emit(answer, as_json, lambda _: _render_added(answer, home))
 

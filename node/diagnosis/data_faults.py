@@ -4,8 +4,11 @@ import shutil
 from collections.abc import Iterator
 from dataclasses import dataclass
 
+from bflnode.consensus.economy.terms import NO_BLOB
 from bflnode.fl.encoders import load_encoder
 from bflnode.fl.folder_dataset import folder_fault
+from bflnode.fl.labels import doubtful_classes
+from bflnode.fl.manifest import FIRST_VERSION
 from bflnode.fl.recipes.folder import recipe_digest
 from bflnode.fl.recipes.installation import RecipeError
 from bflnode.fl.samples import DatasetError
@@ -58,6 +61,17 @@ def _dataset_faults(store: DatasetStore, name: str) -> Iterator[DataFault]:
         return
     if found.folder is not None and (fault := folder_fault(found.folder)):
         yield DataFault("dataset", f"dataset {name}: {fault}", f"restore the folder, or run {add_again}")
+    has_own_classes = found.schema == NO_BLOB and found.folder is None
+    if has_own_classes and (text := doubtful_classes(found.class_names, found.histogram)):
+        yield DataFault("dataset", f"dataset {name} {text}", f"if so, correct the task's classes and run {add_again}")
+    if found.preprocessing.version == FIRST_VERSION:
+        yield DataFault(
+            "dataset",
+            f"dataset {name} was read with input version 1: DICOM files with MONOCHROME1, padding or lookup tables may "
+            "have wrong pixels",
+            "keep it for tasks published before edition 5; for a later task run "
+            "`bflnode data add NAME SOURCE --task TASK`",
+        )
     if found.preprocessing.encoder is not None:
         try:
             load_encoder(found.preprocessing.encoder)

@@ -32,6 +32,7 @@ from bflnode.fl.manifest import is_recipe
 from bflnode.fl.privacy import TaskCost, task_cost
 from bflnode.node.api import chain_types
 from bflnode.node.config.settings import Configuration
+from bflnode.node.state.participation import registration_refusal
 
 from .guarantee import epsilon_asked, has_exact_sums, has_fixed_delta, rounds_in, rounds_share, summed_cohort
 
@@ -63,6 +64,8 @@ class TaskView(Record):
     """The present participants of an open masked task."""
     cohort: Annotated[tuple[AccountId, ...], AtMost(1_000_000)] = ()
     """The accounts of all masked sums that contain, or may contain, an update of this account."""
+    refusal: Annotated[str, AtMost(500)] = ""
+    """Why consensus would refuse this account's registration for the open task; empty if it would not."""
 
     @property
     def key(self) -> str:
@@ -209,6 +212,7 @@ class ContextReader:
             round=task.round,
             clients=task.clients,
             participant=participant,
+            refusal=registration_refusal(state, task, self._account),
         )
         if view.is_masked:
             return self._masked_view(state, view)

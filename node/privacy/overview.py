@@ -89,7 +89,7 @@ def pending_tasks(gate: Gate, context: Context) -> list[chain_types.PendingTask]
         decision, has_manifest = gate.ledger.decision(task.key), manifest_id(task.terms) != NO_BLOB
         needs_decision = decision is None and not context.is_automatic
         may_wait = needs_decision or ((has_manifest or task.has_exact_sums) and decision is not Event.REJECTED)
-        if not (may_wait and task.is_open and task.participant is None):
+        if task.refusal or not (may_wait and task.is_open and task.participant is None):
             continue
         with suppress(UnknownArchitecture):
             found = candidates(gate, context, task)

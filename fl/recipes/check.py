@@ -12,6 +12,7 @@ from bflnode.fl.weights import expected_size
 
 from .installation import Installation, RecipeConfig
 from .learner import count_samples, describe, recipe_learner
+from .runner.channel import WARNING_PREFIX
 
 LOSS_TOLERANCE = 1e-5
 """Validators accept this difference between two evaluations of one model."""
@@ -51,7 +52,8 @@ def check_recipe(
     after, again = learner.evaluate(trained, data, config), learner.evaluate(initial, data, config)
     progress("counting the training samples")
     samples = count_samples(installation, data, config)
-    warnings = []
+    lines = Path(installation.log).read_text(errors="replace").splitlines()
+    warnings = list(dict.fromkeys(line.partition(WARNING_PREFIX)[2] for line in lines if WARNING_PREFIX in line))
     if all(np.array_equal(trained[name], initial[name]) for name in initial):
         warnings.append("training changed no exchanged tensor: train the given model in place")
     elif after["loss"] >= before["loss"]:

@@ -1,6 +1,9 @@
 """The plain values that describe a call of a recipe: where it is installed, its settings, and its failure."""
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
+
+SECRET_SEEDS = "secret seeds"
+"""The note in the privacy ledger on a recipe's model. Version 0.3.0 trained with public seeds, and wrote no note."""
 
 
 class RecipeError(ValueError):
@@ -47,10 +50,11 @@ class RecipeConfig:
         epochs: local epochs.
         batch_size: samples per step.
         learning_rate: the local optimiser's.
-        seed: for the generators of Python, NumPy and PyTorch.
+        seed: the recipe's `config.seed`; without `entropy` it also seeds Python, NumPy and PyTorch.
         device: `auto`, `cpu` or `cuda`.
         threads: for numeric libraries.
         timeout_s: the process is killed after this time, which includes its start.
+        entropy: a secret from which these generators are seeded for training and evaluation; empty for none.
     """
 
     round: int = 1
@@ -61,3 +65,4 @@ class RecipeConfig:
     device: str = "auto"
     threads: int = 1
     timeout_s: float = 3600.0
+    entropy: str = field(default="", repr=False)

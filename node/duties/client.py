@@ -21,6 +21,7 @@ from bflnode.fl.architectures import UnknownArchitecture
 from bflnode.fl.interpolation import INTERPOLATION, share_of_training
 from bflnode.fl.momentum import share_of_last_round
 from bflnode.fl.privacy import noise_of
+from bflnode.fl.recipes.installation import SECRET_SEEDS
 from bflnode.fl.task_model import manifest_bytes
 from bflnode.node.data.datasets import recipe_input
 from bflnode.node.data.task_dependencies import training_obstacle
@@ -213,6 +214,8 @@ class ClientWork(Work):
             share = share_of_training(INTERPOLATION, slot.number)
             job = replace(job, has_prior=True, memory=await self._memory(duty, last), share=share)
         job = await self._with_model(job, duty, plan.entry.dataset)
+        if job.recipe is not None:
+            plan = replace(plan, entry=replace(plan.entry, note=SECRET_SEEDS))
         result = await tools.trainer.run(job)
         before, after = dict(result.received_metrics), dict(result.post_metrics)
         changes = "".join(f", {name} {before[name]:.3f} -> {after[name]:.3f}" for name in after if name in before)
@@ -283,6 +286,7 @@ def training_job(
 ) -> TrainJob:
     """The job of a learning round's training, without prior and momentum; its seed is the account's for the slot.
 
+    That seed is public, and only orders a built-in model's batches: noise and recipes use secrets.
     `data` is what it trains on, the node's first data set if none is given.
     """
     seed = int.from_bytes(tagged_hash("training-seed", tools.key.account, slot.to_bytes())[:4])

@@ -3,10 +3,13 @@
 Encoder tasks use the built-in learner, because their datasets hold embeddings. Aggregation needs no learner.
 """
 
+import logging
 import math
+import re
+import secrets
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from time import monotonic
 from typing import Literal, Protocol, cast
@@ -15,10 +18,10 @@ from bflnode.consensus.economy.contribution import MAX_LOSS
 from bflnode.fl.coalitions import Coalitions, coalition_loss
 from bflnode.fl.evaluation import MICRONATS
 from bflnode.fl.manifest import RecipeSpec
-from bflnode.fl.metrics import metrics_of
+from bflnode.fl.metrics import Metrics, metrics_of
 from bflnode.fl.momentum import looked_ahead
 from bflnode.fl.parts import ComputedModel, part_of, parts
-from bflnode.fl.recipes.learner import RecipeConfig, RecipeLearner, recipe_learner
+from bflnode.fl.recipes.learner import RecipeConfig, RecipeError, RecipeLearner, recipe_learner
 from bflnode.fl.recipes.validation import unpack_validation
 from bflnode.fl.samples import load_shard
 from bflnode.fl.task_model import TaskModel, task_model
@@ -36,9 +39,17 @@ from .job_files import (
 )
 from .worker_protocol import CoalitionsJob, EvaluateJob, EvaluateResult, LookAhead, RecipeRun, TrainJob, TrainResult
 
+_log = logging.getLogger(__name__)
+
 DEVICES = ("auto", "cpu", "cuda")
 
 _ZIP_MAGIC = b"PK\x03\x04"
+
+SEED_BITS = 63
+"""The length of a recipe's secret `config.seed`: too long to search, and still a signed 64-bit integer."""
+
+_SEED_TOO_LARGE = re.compile(r"2 ?\*\* ?32|4294967295")
+"""How NumPy's `RandomState`, scikit-learn and Lightning state their limit for a seed."""
 
 Report = Callable[[float, str], None]
 """Called with a fraction in [0, 1] and a few words; what it raises ends the job."""
@@ -172,7 +183,11 @@ class ExternalLearner:
     run: RecipeRun
 
     def train(self, job: TrainJob, report: Report, threads: int) -> TrainResult:
-        """Evaluate the received model, train, and evaluate the result."""
+        """Evaluate the received model, train, and evaluate the result.
+
+        `job.seed` is public, so noise drawn from it could be subtracted: the generators get a fresh secret. The two
+        evaluations share it, because a Flower client may split its data anew in every call.
+        """
         if job.noise is not None:
             raise ValueError("a recipe cannot train with differential privacy")
         learner, data, started_s = self._learner, Path(job.shard_path), monotonic()
@@ -185,12 +200,13 @@ class ExternalLearner:
             device=job.device,
             threads=threads,
             timeout_s=self.run.timeout_s,
+            entropy=secrets.token_hex(32),
         )
         base = self.starting_point(job.base_path, None)
         received = learner.evaluate(base, data, config)
         report(0.1, f"training with {self.model.label}")
         start = base if job.ahead is None else in_memory(self.starting_point(job.base_path, job.ahead), self.model)
-        tensors, training = learner.train(start, data, config)
+        tensors, training = self._train_secretly(start, data, config)
         report(0.9, "evaluating")
         post = learner.evaluate(tensors, data, config)
         write_models(
@@ -207,6 +223,20 @@ class ExternalLearner:
             received_metrics=tuple(received.items()),
             post_metrics=tuple(post.items()),
         )
+
+    def _train_secretly(self, start: Tensors, data: Path, config: RecipeConfig) -> tuple[Tensors, Metrics]:
+        """Train with a secret `config.seed`, which is short only if the recipe fails with a long one."""
+        try:
+            return self._learner.train(start, data, replace(config, seed=secrets.randbits(SEED_BITS)))
+        except RecipeError as error:
+            if not _SEED_TOO_LARGE.search(error.output):
+                raise
+        _log.warning(
+            "%s accepts only 32 bits in config.seed, and trains again with such a seed. Other members can search it: "
+            "privacy noise must come from the global generators, or from numpy.random.default_rng(config.seed)",
+            self.model.label,
+        )
+        return self._learner.train(start, data, replace(config, seed=secrets.randbits(32)))
 
     def evaluate(self, job: EvaluateJob) -> EvaluateResult:
         """Evaluate on the data that the job names."""

@@ -54,6 +54,7 @@ def _answer(request: dict[str, Any], tensors: OwnedArrays) -> tuple[dict[str, An
         device=_device(settings["device"]),
         state=Path(request["state"]),
         node_config=request["node_config"],
+        entropy=settings["entropy"],
     )
     data = request["data"] and Path(request["data"])
     if request["action"] == "describe":

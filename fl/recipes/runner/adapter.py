@@ -1,15 +1,14 @@
 """The interface of both kinds of recipe, and the conversion of their values to those that bflnode exchanges."""
 
-import random
-import sys
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Protocol
 
 import numpy as np
 
 from .channel import Arrays, Failure, Fault, OwnedArrays
+from .generators import seed_fixed, seed_secretly
 
 
 @dataclass(frozen=True)
@@ -24,6 +23,7 @@ class Config:
     device: str
     state: Path
     node_config: dict[str, Any]
+    entropy: str = field(default="", repr=False)
 
 
 class Adapter(Protocol):
@@ -43,11 +43,16 @@ class Adapter(Protocol):
 
 
 def seed_all(seed: int) -> None:
-    """Seed the global generators of Python, NumPy and, if the recipe imported it, PyTorch."""
-    random.seed(seed)
-    np.random.seed(seed % 2**32)
-    if "torch" in sys.modules:
-        sys.modules["torch"].manual_seed(seed % 2**64)
+    """Seed the global generators of Python, NumPy and PyTorch reproducibly."""
+    seed_fixed(seed)
+
+
+def seed_call(config: Config) -> None:
+    """Seed the global generators for training or evaluation: from the call's secret, or else from its seed."""
+    if config.entropy:
+        seed_secretly(config.entropy)
+    else:
+        seed_fixed(config.seed)
 
 
 def exchanged(weights: Mapping[str, Any]) -> Arrays:

@@ -6,6 +6,7 @@ u32 little endian: header size | header: JSON, with name, type and shape of each
 import json
 import math
 import socket
+import sys
 import time
 from collections.abc import Mapping
 from enum import Enum
@@ -24,6 +25,9 @@ MAX_HEADER_BYTES = 2**20
 
 MAX_ARRAY_BYTES = 2**30
 """All arrays of a message: the size of the largest file that a network stores."""
+
+WARNING_PREFIX = "bflnode warning: "
+"""Marks the lines of a recipe's log that `recipe check` shows."""
 
 _ITEM_BYTES = {"<f4": 4, "<i8": 8}
 
@@ -54,6 +58,11 @@ class Failure(Exception):
     def __init__(self, fault: Fault, detail: str = "") -> None:
         super().__init__(detail)
         self.fault = fault
+
+
+def warn(text: str) -> None:
+    """Write a warning for the data owner to the recipe's log."""
+    print(f"{WARNING_PREFIX}{text}", file=sys.stderr)
 
 
 class Channel:

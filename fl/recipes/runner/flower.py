@@ -5,6 +5,8 @@ import os
 import re
 import shlex
 from collections.abc import Iterator
+from contextlib import nullcontext
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -15,10 +17,12 @@ from flwr.proto.recorddict_pb2 import RecordDict as StoredRecords
 from flwr.supercore.task_identity import TaskIdentity
 from numpy.typing import NDArray
 
-from .adapter import Config, exchanged, placeholders, seed_all
+from .adapter import Config, exchanged, placeholders, seed_all, seed_call
 from .channel import Arrays, Failure, Fault, OwnedArrays, require_like
 from .flower_app import app_settings, component, script_app
+from .flower_privacy import check_unused_servers, forbid_private_strategies
 from .flower_server import NODES, Instruction, Plan, server_plan
+from .generators import warn_of_reseeding
 
 _STATISTICS = ("running_mean", "running_var", "num_batches_tracked")
 _COUNT = re.compile(r"num[-_](examples|samples)")
@@ -30,10 +34,12 @@ class FlowerRecipe:
 
     def __init__(self) -> None:
         TaskIdentity.task_id = TaskIdentity.run_id = TaskIdentity.node_id = 1
+        forbid_private_strategies()
         references, self._run_config = app_settings()
         self._client, self._server = (
             component(references[role]) if role in references else None for role in ("clientapp", "serverapp")
         )
+        check_unused_servers(self._server is not None)
         self._scripts: dict[str, Any] = {}
         self._plan = Plan()
         self._dtypes: dict[str, Any] = {}
@@ -70,25 +76,26 @@ class FlowerRecipe:
         if self._server:
             self._plan = server_plan(self._server, context)
         if not self._plan.initial:
-            if self._app(data, config)._call is None:
+            if self._app(data, config, config.seed)._call is None:
                 raise Failure(Fault.INTERFACE, "No initial weights: name the serverapp in pyproject.toml.")
             request = RecordDict({"getparametersins.config": ConfigRecord()})
             self._plan.initial = _model(self._send("get_parameters", request, data, config))
         kinds = {name: np.broadcast_to(np.zeros((), one.dtype), one.shape) for name, one in _arrays(self._plan.initial)}
         self._dtypes, self._expected = {name: kind.dtype for name, kind in kinds.items()}, placeholders(kinds)
 
-    def _app(self, data: Path | None, config: Config) -> Any:
+    def _app(self, data: Path | None, config: Config, seed: int = 0) -> Any:
         if self._client is not None:
             return self._client
         node_config = _node_config(data, config)
         key = json.dumps(node_config)
         if key not in self._scripts:  # a script binds its client to one dataset
+            seed_all(seed)  # its top level may split the data
             self._scripts[key] = script_app(node_config)
         return self._scripts[key]
 
     def _instruct(self, action: str, tensors: OwnedArrays, data: Path, config: Config) -> Any:
         if not self._expected:
-            self._start(data, config)
+            self._start(data, replace(config, seed=0, entropy=""))  # the same in every round, and after a restart
         require_like(self._expected, tensors, Fault.MODEL)
         # The app's own order and types: a NumPyClient takes its arrays by position.
         arrays = ArrayRecord(
@@ -105,8 +112,9 @@ class FlowerRecipe:
         stored = file.read_bytes() if file.exists() else b""
         state = recorddict_from_proto(StoredRecords.FromString(stored))
         context = Context(1, node, node_config, state, dict(self._run_config))
-        seed_all(config.seed)
-        reply = app(Message(content, node, message_type, group_id=str(config.round)), context)
+        seed_call(config)
+        with warn_of_reseeding() if message_type.startswith("train") else nullcontext():
+            reply = app(Message(content, node, message_type, group_id=str(config.round)), context)
         if reply.has_error():
             raise Failure(Fault.EXCEPTION, f"The ClientApp replied with an error: {reply.error.reason}")
         for key, record in reply.content.config_records.items():

@@ -5,6 +5,7 @@ The ServerApp runs until it starts its strategy or sends its first message. It n
 
 import copy
 import inspect
+import traceback
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 from types import SimpleNamespace
@@ -17,13 +18,12 @@ from flwr.server import SimpleClientManager
 from flwr.server.compat.grid_client_proxy import GridClientProxy
 from flwr.serverapp.strategy import Strategy
 
-from .channel import Failure, Fault
+from .channel import Failure, Fault, warn
 from .flower_app import Intercepted
+from .flower_privacy import PRIVATE_STRATEGIES, refusal
 
 NODES = range(2, 1002)
 """Pretended clients, so that no strategy waits for its minimum number."""
-
-_PRIVATE_STRATEGIES = ("DifferentialPrivacy", "DPFedAvg")
 
 
 @dataclass(frozen=True)
@@ -67,6 +67,11 @@ class _Grid:
         return list(NODES)
 
     def send_and_receive(self, messages: Iterable[Any], **_: Any) -> NoReturn:
+        callers = (frame.f_locals.get("self") for frame, _ in traceback.walk_stack(None))
+        if strategies := [caller for caller in callers if isinstance(caller, Strategy)]:  # with its own `start`
+            _checked(strategies[-1])
+        else:
+            warn("the ServerApp's own loop does not run: the task's settings decide how models are aggregated")
         raise Intercepted(_fixed_plan(next(iter(messages))))
 
     push_messages = send_and_receive
@@ -144,8 +149,8 @@ def _instruction(message_type: str, content: Any) -> Instruction:
 
 def _checked(strategy: Any) -> Any:
     name = type(strategy).__name__
-    if any(kind.__name__.startswith(_PRIVATE_STRATEGIES) for kind in type(strategy).__mro__):
-        raise Failure(Fault.INTERFACE, f"{name} adds its noise on the server, which does not run here: remove it.")
+    if any(kind.__name__.startswith(PRIVATE_STRATEGIES) for kind in type(strategy).__mro__):
+        raise refusal(name)
     if name != "FedAvg":
-        print(f"Note: {name} only configures the clients. The task's settings decide how models are aggregated.")
+        warn(f"{name} only configures the clients: the task's settings decide how models are aggregated")
     return strategy

@@ -8,8 +8,9 @@ from typing import Any
 
 import numpy as np
 
-from .adapter import Config, exchanged, placeholders, seed_all
+from .adapter import Config, exchanged, placeholders, seed_all, seed_call
 from .channel import Arrays, Failure, Fault, OwnedArrays, require_like
+from .generators import warn_of_reseeding
 
 _FUNCTIONS = ("build_model", "load_data", "train", "evaluate")
 
@@ -45,7 +46,10 @@ class NativeRecipe:
     def train(self, tensors: OwnedArrays, data: Path, config: Config) -> tuple[Arrays, dict[str, float]]:
         """Call the recipe's `train`."""
         self._load(tensors, config, is_training=True)
-        metrics = self._code.train(self._model, self._samples(data, "train", config), config)
+        samples = self._samples(data, "train", config)
+        with warn_of_reseeding():
+            metrics = self._code.train(self._model, samples, config)
+        del samples
         trained = exchanged(self._weights())
         if self._is_module:
             self._model.zero_grad()  # frees a model's worth of memory before the next request arrives
@@ -106,7 +110,7 @@ class NativeRecipe:
     def _samples(self, data: Path, split: str, config: Config) -> Any:
         seed_all(0)  # a random train/test split must be the same in every call
         samples = self._code.load_data(data, split)
-        seed_all(config.seed)
+        seed_call(config)
         return samples
 
 

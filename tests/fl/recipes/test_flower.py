@@ -5,6 +5,7 @@ import sys
 from dataclasses import replace
 from pathlib import Path
 
+import numpy as np
 import pytest
 
 from bflnode.fl.recipes import RecipeConfig, RecipeError, describe_recipe
@@ -129,11 +130,53 @@ def test_late_or_repeated_round_gets_the_servers_configuration(tmp_path, main, r
     assert [learner.train(tensors, tmp_path, RecipeConfig(round=3))[1] for _ in range(2)] == [{"lr": rate}] * 2
 
 
-def test_server_side_privacy_is_refused_instead_of_dropped(tmp_path):
-    main = "strategy.DifferentialPrivacyServerSideFixedClipping(strategy.FedAvg(), 1, 1, 2).start(grid, model)"
+OWN_START = """class Own(strategy.{base}):
+        def start(self, grid, model):
+            grid.send_and_receive(self.configure_train(1, model, config, grid))
+    Own({arguments}).start(grid, model)"""
+
+PRIVATE = "DifferentialPrivacyServerSideFixedClipping"
+
+
+@pytest.mark.parametrize(
+    "main",
+    [
+        f"strategy.{PRIVATE}(strategy.FedAvg(), 1, 1, 2).start(grid, model)",
+        OWN_START.format(base=PRIVATE, arguments="strategy.FedAvg(), 1, 1, 2"),
+        OWN_START.format(base="FedAvg", arguments="").replace("Own", "DifferentialPrivacyByHand"),
+    ],
+    ids=["plain", "own start", "own class"],
+)
+def test_server_side_privacy_is_refused_instead_of_dropped(tmp_path, main):
     with pytest.raises(RecipeError) as caught:
         started(app(tmp_path, MESSAGES + main))
     assert "adds its noise on the server" in caught.value.output
+
+
+def test_private_strategy_in_a_server_script_is_refused(tmp_path):
+    server = f"from flwr.server.strategy import {PRIVATE} as Private"
+    folder = write_files(tmp_path / "script", {"client.py": IMPORTS + SCRIPT, "server.py": server})
+    with pytest.raises(RecipeError) as caught:
+        started(installed(folder, PYTHON))
+    assert f"{PRIVATE} adds its noise in the server code of server.py, which does not run here" in caught.value.output
+
+
+def test_check_says_that_a_server_script_does_not_run(tmp_path):
+    client = IMPORTS + SCRIPT + "    def evaluate(self, parameters, config): return -float(parameters[0][0]), 1, {}"
+    folder = write_files(tmp_path / "script", {"client.py": client, "run.py": "flwr.server.start_server()  # DPFedAvg"})
+    assert check_recipe(installed(folder, PYTHON), tmp_path, RecipeConfig(), print).warnings == (
+        "the server in run.py does not run: the task's settings decide the rounds and the aggregation",
+    )
+
+
+def test_noise_follows_the_secret_while_a_scripts_split_stays_fixed(tmp_path):
+    code = SCRIPT.replace('config["lr"]', "np.random.normal()").replace('"has_data"', '"split": SPLIT, "has_data"')
+    folder = write_files(tmp_path / "script", {"client.py": f"{IMPORTS}SPLIT = np.random.rand(){code}"})
+    learner, tensors = started(installed(folder, PYTHON))
+    stop_processes()
+    first, second = (learner.train(tensors, tmp_path, RecipeConfig(seed=5, entropy=secret)) for secret in "ab")
+    assert first[1]["split"] == second[1]["split"] == np.random.RandomState(0).rand()
+    assert len({first[0]["0"][0], second[0]["0"][0], np.float32(np.random.RandomState(5).normal())}) == 3
 
 
 @pytest.mark.parametrize(

@@ -1,0 +1,74 @@
+"""Refuses Flower's strategies with central differential privacy: no server runs here, so nobody adds their noise."""
+
+import ast
+import sys
+from collections.abc import Iterable
+from pathlib import Path
+from typing import Any, NoReturn
+
+import flwr.server.strategy
+import flwr.serverapp.strategy
+
+from .channel import Failure, Fault, warn
+
+PRIVATE_STRATEGIES = ("DifferentialPrivacy", "DPFedAvg")
+"""Prefixes of their class names."""
+
+_SERVER_FILES = ("server.py", "server_app.py")
+_SERVER_NAMES = frozenset({"start_server", "start_simulation", "run_simulation", "ServerApp"})
+_CLIENT_FILES = ("client.py", "client_app.py")
+
+_STRATEGIES = {
+    (name, kind)
+    for module in (flwr.server.strategy, flwr.serverapp.strategy)
+    for name, kind in vars(module).items()
+    if name.startswith(PRIVATE_STRATEGIES)
+}
+
+
+def refusal(name: str, place: str = "on the server") -> Failure:
+    """The failure for a strategy's class name."""
+    return Failure(Fault.INTERFACE, f"{name} adds its noise {place}, which does not run here: remove it.")
+
+
+def forbid_private_strategies() -> None:
+    """Make their construction fail, however the app goes on to wrap or start them."""
+
+    def refuse(strategy: Any, *_: Any, **__: Any) -> NoReturn:
+        raise refusal(type(strategy).__name__)
+
+    for _, kind in _STRATEGIES:
+        kind.__init__ = refuse
+
+
+def check_unused_servers(has_server_app: bool) -> None:
+    """Read the server code in the recipe's folder that never runs: refuse a private strategy, and warn of the rest.
+
+    Call this after the app's components have been imported.
+    """
+    imported = {vars(module).get("__file__") for module in list(sys.modules.values()) if hasattr(module, "__dict__")}
+    private = {name for name, _ in _STRATEGIES}
+    for path in sorted(Path().rglob("*.py")):
+        if has_server_app and str(path.absolute()) in imported:
+            continue
+        names = set(_names_in(path))
+        is_server = path.name in _SERVER_FILES or (bool(names & _SERVER_NAMES) and path.name not in _CLIENT_FILES)
+        # Beside a ServerApp, another module may hold an option that the run config has switched off.
+        if (is_server or not has_server_app) and (found := sorted(names & private)):
+            raise refusal(found[0], f"in the server code of {path}")
+        if is_server:
+            warn(f"the server in {path} does not run: the task's settings decide the rounds and the aggregation")
+
+
+def _names_in(path: Path) -> Iterable[str]:
+    try:
+        tree = ast.parse(path.read_bytes())
+    except (SyntaxError, ValueError, OSError, RecursionError):  # such a file does not run under Flower either
+        return
+    for node in ast.walk(tree):
+        if isinstance(node, ast.Name):
+            yield node.id
+        elif isinstance(node, ast.Attribute):
+            yield node.attr
+        elif isinstance(node, ast.alias) and node.asname:
+            yield node.name

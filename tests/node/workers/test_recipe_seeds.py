@@ -1,0 +1,78 @@
+"""A recipe's randomness is secret on a node, and reproducible elsewhere."""
+
+import random
+from dataclasses import replace
+
+import numpy as np
+import pytest
+import torch
+
+from bflnode.fl.recipes.check import check_recipe
+from bflnode.fl.recipes.learner import RecipeConfig, recipe_learner, trial
+from bflnode.fl.recipes.runner.generators import MT_WORDS, TORCH_STATE_OFFSET, seed_secretly
+from bflnode.fl.task_model import RecipeModel
+from bflnode.fl.weights import parse, serialize
+from bflnode.node.workers.learners import ExternalLearner
+from bflnode.node.workers.worker_protocol import RecipeRun, TrainJob
+from tests.fl.recipes.tiny import tiny_recipe, tiny_spec
+
+START = {"bias": np.zeros(10, np.float32), "weight": np.zeros((64, 10), np.float32)}
+
+
+@pytest.fixture
+def data(tmp_path):
+    arrays = {"x": np.zeros((2, 64)), "y": np.array([0, 1])}
+    np.savez(tmp_path / "data", **{f"{key}_{part}": arrays[key] for key in arrays for part in ("train", "test")})
+    return tmp_path / "data.npz"
+
+
+def biases_on_a_node(data, in_train, runs):
+    """The recipe's trained bias for each run of one and the same job."""
+    folder, base, output = (data.with_name(name) for name in ("own", "base", "output"))
+    spec = tiny_spec(tiny_recipe(folder, in_train=in_train))
+    base.write_bytes(serialize(START))
+    job = TrainJob(spec.architecture_id, str(base), str(data), str(output), seed=7)
+    with trial(folder) as installation:
+        learner = ExternalLearner(RecipeModel(spec, spec.table), spec, RecipeRun(installation))
+        for _ in range(runs):
+            learner.train(job, lambda *_: None, 1)
+            yield parse(output.read_bytes(), spec.table)["bias"]
+
+
+def test_no_generator_repeats_when_a_node_repeats_a_job(data):
+    draws = "random.random(), np.random.rand(), np.random.default_rng(config.seed).random(), config.seed.bit_length()"
+    first, second = biases_on_a_node(data, f"import random\nmodel['bias'][:4] = {draws}", 2)
+    assert (first[:3] != second[:3]).all()
+    assert min(first[3], second[3]) > 32
+
+
+def test_recipe_that_needs_a_short_seed_still_trains_and_the_owner_is_told(data, caplog):
+    (bias,) = biases_on_a_node(data, "model['bias'][0] = np.random.RandomState(config.seed).rand()", 1)
+    assert bias[0] != np.float32(np.random.RandomState(7).rand())
+    assert "accepts only 32 bits in config.seed" in caplog.text
+
+
+def test_no_generator_has_the_state_of_a_32_bit_seed():
+    seed_secretly("secret")
+    in_torch = np.frombuffer(torch.get_rng_state().numpy(), np.uint64, MT_WORDS, TORCH_STATE_OFFSET)
+    for words in (in_torch, np.random.get_state()[1]):
+        assert words.tolist() != np.random.RandomState(int(words[0])).get_state()[1].tolist()
+    twin = np.random.RandomState()
+    twin.set_state(("MT19937", in_torch.astype(np.uint32), MT_WORDS))
+    assert torch.randint(2**16, (700,)).tolist() == (twin.randint(2**32, size=700, dtype=np.uint32) % 2**16).tolist()
+    assert random.random() != random.Random("secret").random()
+
+
+def test_torch_is_seeded_although_training_imports_it_late(data):
+    folder = tiny_recipe(data.with_name("own"), in_train="import torch\nreturn {'draw': torch.rand(1)}")
+    config = RecipeConfig(seed=3, entropy="secret")
+    with trial(folder) as installation:
+        train = recipe_learner(installation, tiny_spec(folder)).train
+        draws = [train(START, data, one)[1]["draw"] for one in (config, config, replace(config, entropy=""))]
+    assert draws[0] == draws[1] != draws[2] == torch.rand(1, generator=torch.Generator().manual_seed(3)).item()
+
+
+def test_check_warns_of_training_that_sets_its_own_seed(data):
+    with trial(tiny_recipe(data.with_name("own"), in_train="np.random.seed(42)")) as installation:
+        (warning,) = check_recipe(installation, data, RecipeConfig(), print).warnings
+    assert warning.startswith("training calls numpy.random.seed, which replaces the node's secret seed")

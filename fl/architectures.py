@@ -21,6 +21,7 @@ import numpy as np
 from .dimensions import CNN_CHANNELS as CNN_CHANNELS
 from .dimensions import CNN_KERNEL as CNN_KERNEL
 from .dimensions import RESNET_CHANNELS as RESNET_CHANNELS
+from .model_file import without_description
 from .weights import DType, Tensor, TensorSpec, TensorTable, expected_size, parse, serialize
 
 if TYPE_CHECKING:
@@ -139,14 +140,14 @@ class Architecture:
         return build_classifier(self)
 
     def load(self, model: bytes | memoryview) -> "Classifier":
-        """A torch module with the weights given.
+        """A torch module with the weights given, which may have the metadata that `bflnode model get` adds.
 
         Raises:
             InvalidWeights: the bytes are not canonical weights of this architecture.
         """
         from .networks import load_classifier
 
-        return load_classifier(self, parse(model, self.table))
+        return load_classifier(self, parse(without_description(model), self.table))
 
     def dump(self, classifier: "Classifier") -> bytes:
         """The canonical weights of a torch module.

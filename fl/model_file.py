@@ -14,7 +14,7 @@ import numpy as np
 import safetensors
 from numpy.typing import NDArray
 
-from .manifest import TaskManifest
+from .manifest import FIRST_VERSION, TaskManifest
 from .weights import HEADER_ALIGNMENT, SIZE_PREFIX, serialize
 
 IMAGES = "float32 (samples, channels, height, width), 0 to 1: bytes are divided by 255"
@@ -47,6 +47,7 @@ class ModelDescription:
         class_names: in the order of the logits.
         schema: canonical text of the schema by which rows of tables become inputs; empty for images.
         manifest: canonical text of the task's manifest (encoder, intensity range or recipe); empty if it has none.
+        input_version: the version of the image readers that the model was trained with; see `Preprocessing`.
     """
 
     id: str
@@ -54,6 +55,7 @@ class ModelDescription:
     class_names: tuple[str, ...]
     schema: str = ""
     manifest: str = ""
+    input_version: int = FIRST_VERSION
 
 
 def described_header(header: bytes, description: ModelDescription) -> bytes:
@@ -66,8 +68,26 @@ def described_header(header: bytes, description: ModelDescription) -> bytes:
         **({"outputs": VALUES} if description.schema and len(description.class_names) == 1 else {}),
         **({"schema": description.schema} if description.schema else {}),
         **({"manifest": description.manifest} if description.manifest else {}),
+        **({"input_version": str(description.input_version)} if description.input_version > FIRST_VERSION else {}),
     }
-    entries = {_METADATA: metadata, **json.loads(header[SIZE_PREFIX:])}
+    return _header({_METADATA: metadata, **json.loads(header[SIZE_PREFIX:])})
+
+
+def without_description(content: bytes | memoryview) -> bytes | memoryview:
+    """The canonical file that `described_header` has changed; any other content is returned as it is."""
+    marker = f'{{"{_METADATA}"'.encode()
+    if content[SIZE_PREFIX : SIZE_PREFIX + len(marker)] != marker:
+        return content
+    size = header_size(bytes(content[:SIZE_PREFIX]))
+    try:
+        entries = json.loads(bytes(content[SIZE_PREFIX:size]))
+    except (ValueError, RecursionError):
+        return content
+    del entries[_METADATA]
+    return b"".join([_header(entries), content[size:]])
+
+
+def _header(entries: dict[str, Any]) -> bytes:
     text = json.dumps(entries, separators=(",", ":")).encode("ascii")
     text += b" " * (-len(text) % HEADER_ALIGNMENT)
     return len(text).to_bytes(SIZE_PREFIX, "little") + text
@@ -116,7 +136,8 @@ def read_tensors(content: bytes) -> dict[str, NDArray[Any]]:
 def _description(metadata: dict[str, Any]) -> ModelDescription:
     names = tuple(map(str, json.loads(metadata["class_names"])))
     schema, manifest = str(metadata.get("schema", "")), str(metadata.get("manifest", ""))
-    return ModelDescription(metadata["id"], metadata["architecture"], names, schema, manifest)
+    version = max(FIRST_VERSION, int(metadata.get("input_version", FIRST_VERSION)))
+    return ModelDescription(metadata["id"], metadata["architecture"], names, schema, manifest, input_version=version)
 
 
 def _inputs(description: ModelDescription) -> str:

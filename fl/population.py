@@ -356,7 +356,9 @@ def population_of_sites(sites: Sequence[Shard], options: PopulationOptions) -> P
         DatasetError: there are more or fewer sites than clients.
     """
     require_one_client_per_site(len(sites), options.clients)
-    whole = Shard(_joined([site.train for site in sites]), _joined([site.test for site in sites]))
+    whole = Shard(
+        _joined([site.train for site in sites]), _joined([site.test for site in sites]), schema=sites[0].schema
+    )
     train, test = ([0, *accumulate(map(len, parts))] for parts in zip(*((s.train, s.test) for s in sites), strict=True))
     assignments = tuple(
         Assignment(np.arange(*train[place : place + 2]), np.arange(*test[place : place + 2]))

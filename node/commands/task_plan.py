@@ -1,9 +1,10 @@
 """Drafts a task for the chain that a node follows, and works out what publishing it would cost and require."""
 
 from collections.abc import Iterator
+from contextlib import suppress
 from pathlib import Path
 from tempfile import TemporaryDirectory
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import click
 
@@ -12,15 +13,19 @@ from bflnode.consensus.economy.terms import INITIAL_MODEL, WHOLE, is_analysis, t
 from bflnode.consensus.edition import rules_of
 from bflnode.consensus.record_json import record_to_json
 from bflnode.consensus.transaction import TaskPublish
+from bflnode.fl.manifest import FIRST_VERSION, LATEST_VERSION
+from bflnode.fl.model_file import ModelDescription, ModelFileError, read_model
 from bflnode.fl.sums.task import ANALYSES
+from bflnode.fl.weights import MAX_FILE_SIZE
 from bflnode.node.api.errors import InspectionError, RpcError
 from bflnode.node.api.learning_types import ENDED, OPEN
 from bflnode.node.config.home import Home, expanded
 from bflnode.node.config.settings import Storage
-from bflnode.node.data.model_files import description_of, with_description
+from bflnode.node.data.model_files import complete_description, content_id, with_description
 from bflnode.node.formatting import tokens_text
 from bflnode.node.privacy.guarantee import privacy_text
 from bflnode.node.queries.reader import Reader
+from bflnode.node.tasks.analysis_version import with_analysis_version
 from bflnode.node.tasks.builder import manifest_setting, unsupported_setting, with_default_participants
 from bflnode.node.tasks.notes import method_text, participation_notes, publishing_notes, task_notes, visibility_text
 from bflnode.node.tasks.publish import Draft, draft, waiting_text
@@ -32,6 +37,9 @@ from .options import CommandError, reading
 from .output import reading_bar, short
 from .task_report import Plan
 from .task_result import wait_for_result
+
+if TYPE_CHECKING:
+    from bflnode.node.api.learning_types import Model
 
 NO_MANIFESTS = (
     "encoders, recipes, intensity, and class names that are long, non-ASCII or over 100 need edition 4: the chain's "
@@ -66,27 +74,69 @@ def draft_for_chain(
     with reading_bar() as progress, TemporaryDirectory() as scratch:
         if settings.evaluate and settings.initial != settings.evaluate:
             raise CommandError("evaluate and initial name different models: leave out initial")
-        if settings.evaluate and not (folder / expanded(settings.evaluate)).is_file():
-            model = _export_result(home, settings.evaluate, Path(scratch))
+        if settings.initial:
+            model = _initial_file(home, settings, folder, Path(scratch))
             settings = settings.model_copy(update={"initial": str(model)})
-        return draft(settings, folder, progress, has_manifests=has_manifests, has_sums=rules.has_sums, **for_recipe)
+        version = LATEST_VERSION if rules.has_input_versions else FIRST_VERSION
+        order = draft(
+            settings,
+            folder,
+            progress,
+            has_manifests=has_manifests,
+            has_sums=rules.has_sums,
+            input_version=version,
+            **for_recipe,
+        )
+        return with_analysis_version(order, rules)
 
 
-def _export_result(home: Home, reference: str, folder: Path) -> Path:
+def _initial_file(home: Home, settings: TaskSettings, folder: Path, scratch: Path) -> Path:
+    """The model that `initial` names, as a file with all the metadata that this node has for it."""
+    path = folder.absolute() / expanded(settings.initial)
+    if not path.is_file():
+        return _export_result(home, settings.initial, scratch, "evaluate" if settings.evaluate else "initial")
+    with suppress(OSError, ModelFileError), path.open("rb") as file:  # drafting reports these
+        weights, description = read_model(file.read(min(path.stat().st_size, MAX_FILE_SIZE)))
+        if description is None and (known := _known_description(home, content_id(weights))):
+            (scratch / path.name).write_bytes(with_description(weights, known))
+            return scratch / path.name
+    return path
+
+
+def _known_description(home: Home, identifier: str) -> ModelDescription | None:
+    """The description of a model that a task of this chain has trained.
+
+    A task that only started from the model says nothing about it: version 0.3.0 did not check its classes.
+    """
+    with reading(home) as reader:
+        for task in reader.tasks():
+            with suppress(InspectionError, RpcError):
+                found: Model = reader.model(identifier=identifier, task=task["id"])
+                if not found["is_initial"]:
+                    return complete_description(found, ())
+    return None
+
+
+def _export_result(home: Home, reference: str, folder: Path, key: str) -> Path:
     """Write a finished task's global model with its description, and return the file."""
     with reading(home) as reader:
         try:
             task = reader.task(reference=reference)
         except (InspectionError, RpcError) as error:
-            raise CommandError(f"evaluate names neither a model file nor a task: {error}") from error
+            raise CommandError(f"{key} names neither a model file nor a task: {error}") from error
         if task["status"] not in (*ENDED, "valuing"):
             raise CommandError(f"task {task['name']} has not finished: wait with `bflnode task result --wait`")
         if ((task["terms"] or {}).get("sums") or {}).get("method") in ANALYSES:
-            raise CommandError(f"task {task['name']} is an analysis, which has no model: evaluate a training task")
+            raise CommandError(f"task {task['name']} is an analysis, which has no model: name a training task")
+        if task["terms"] is None:
+            raise CommandError(
+                f"task {task['name']} has only cluster models: write one with `bflnode model get --task "
+                f"{task['number']} -o FILE`, and name that file in {key}"
+            )
         found = wait_for_result(reader, task["id"])
     path = folder / f"task {task['number']}"
     copy_model(found, path)
-    path.write_bytes(with_description(path.read_bytes(), description_of(found, ())))
+    path.write_bytes(with_description(path.read_bytes(), complete_description(found, ())))
     return path
 
 
@@ -115,6 +165,7 @@ def duplicate_warning(task: str) -> str:
 
 def _notes(reader: Reader, order: Draft) -> Iterator[str]:
     specification, terms, manifest = order.body.specification, order.body.terms, order.model.manifest
+    yield from order.warnings
     yield from task_notes(specification, terms, manifest)
     yield from participation_notes(manifest)
     yield from publishing_notes(specification, terms)

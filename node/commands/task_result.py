@@ -66,7 +66,7 @@ def task_result(
     An analysis has no model: its result is printed, and the proof reproduces that table. If the analysis failed, the
     command says why and exits with code 1.
     """
-    from .models import copy_model
+    from .models import export_model
 
     with reading(home) as reader:
         reference = reader.task(reference=reference)["id"] if reference else _latest_own(reader)
@@ -82,7 +82,7 @@ def task_result(
             require_free(path, force)
         asked = {"reference": found["id"], "number": str(found["round"]), "task": found["task"]}
         proven = write_proof(reader, proof, kind="result", start=start, **asked)
-        copy_model(found, target)
+        export_model(home, found, target)
     answer = {**found, "output": str(target), "proof": str(proof), "proven": proven["proven"]}
     emit(answer | {key: proven[key] for key in ANCHOR_KEYS}, as_json, _render_result)
 

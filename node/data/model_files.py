@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any
 from bflnode.consensus.blob import manifest_of
 from bflnode.consensus.rejection import Rejection
 from bflnode.fl.architectures import UnknownArchitecture
-from bflnode.fl.manifest import is_recipe
+from bflnode.fl.manifest import FIRST_VERSION, ManifestError, is_recipe
 from bflnode.fl.model_file import (
     VALUES,
     ModelDescription,
@@ -26,6 +26,7 @@ from bflnode.fl.tables.schema import Schema
 from bflnode.fl.task_model import TaskModel, manifest_bytes, task_model
 from bflnode.fl.weights import InvalidWeights, parse, serialize
 from bflnode.node.api.errors import InspectionError, missing_manifest
+from bflnode.node.formatting import without_password
 
 from .datasets import summary
 
@@ -42,6 +43,7 @@ RECIPE_USE = (
 def load_model(source: str | Path | bytes, architecture_id: str) -> "LoadedModel":
     """See `bflnode.load_model`."""
     name = "the model" if isinstance(source, bytes) else str(source)
+    name = without_password(name) if name.startswith(("http://", "https://")) else name
     try:
         weights, description = checked_model(_content(source))
         chosen = architecture_id or (description.architecture if description else "")
@@ -59,8 +61,10 @@ def load_model(source: str | Path | bytes, architecture_id: str) -> "LoadedModel
         from bflnode.fl.loaded_model import LoadedModel
 
         schema = Schema.from_bytes(description.schema.encode()) if description and description.schema else None
-        return LoadedModel(found, weights, names, content_id(weights), schema, model.manifest.preprocessing)
-    except (ModelFileError, UnknownArchitecture, InvalidWeights, SchemaError) as error:
+        version = description.input_version if description else FIRST_VERSION
+        preprocessing = model.manifest.preprocessing.with_version(version)
+        return LoadedModel(found, weights, names, content_id(weights), schema, preprocessing)
+    except (ModelFileError, ManifestError, UnknownArchitecture, InvalidWeights, SchemaError) as error:
         fault = str(error) if isinstance(error, ModelFileError) else f"cannot be loaded: {error}"
         raise ModelFileError(f"{name} {fault}") from error
 
@@ -94,7 +98,7 @@ def as_program(
 
     weights, description = checked_model(content)
     if description is None:
-        raise ModelFileError("the model has no metadata: get it with `bflnode model get --described`")
+        raise ModelFileError("the model has no metadata: get it again with `bflnode model get`")
     model = task_model(description.architecture, description.manifest.encode())
     chosen, preprocessing = model.network, model.manifest.preprocessing
     encoder = None if preprocessing.encoder is None else load_encoder(preprocessing.encoder)
@@ -155,11 +159,16 @@ def description_of(found: Mapping[str, Any], data: Iterable[Path]) -> ModelDescr
         found: a node's answer to `model`.
         data: files that may know what the classes are called where the task doesn't say so.
     """
-    model = task_model_of(found)
+    model, version = task_model_of(found), found.get("input_version", FIRST_VERSION)
     if found.get("manifest"):
         schema = _schema_text(found)
         return ModelDescription(
-            found["id"], model.id, model.manifest.class_names, schema, manifest_bytes(model).decode()
+            found["id"],
+            model.id,
+            model.manifest.class_names,
+            schema,
+            manifest_bytes(model).decode(),
+            input_version=version,
         )
     chosen = model.network
     names = tuple(found.get("class_names", ())) or numbered_classes(chosen.classes)
@@ -171,7 +180,20 @@ def description_of(found: Mapping[str, Any], data: Iterable[Path]) -> ModelDescr
         if (known.input_shape, len(known.class_names)) == (chosen.input_shape, chosen.classes):
             names = known.class_names
             break
-    return ModelDescription(found["id"], chosen.id, names, _schema_text(found))
+    return ModelDescription(found["id"], chosen.id, names, _schema_text(found), input_version=version)
+
+
+def complete_description(found: Mapping[str, Any], data: Iterable[Path]) -> ModelDescription:
+    """Like `description_of`, for a file that outlives the command: it must not lack the task's schema.
+
+    Raises:
+        InspectionError: the schema or the manifest has not arrived, or this version cannot use the model.
+    """
+    if found.get("schema") and not found.get("schema_path"):
+        raise InspectionError(
+            f"the schema of task {found['task_name']} is not on this disk: start the node, which will fetch it"
+        )
+    return description_of(found, data)
 
 
 def task_model_of(found: Mapping[str, Any]) -> TaskModel:

@@ -490,7 +490,8 @@ class Run(Simulation):
             raise OrderError(f"task.classes differs from the dataset's classes, {', '.join(classes)}: correct it")
         manifest = TaskManifest(class_names=classes, preprocessing=preprocessing).to_bytes() if preprocessing else b""
         super().__init__(folder, plan, method, population, pool, task_model(self._architecture.id, manifest))
-        self._initial = initial_weights(self._settings, folder.source, self._architecture)
+        data = replace(population.held.rest, preprocessing=preprocessing)
+        self._initial = initial_weights(self._settings, folder.source, self._architecture, data)
         samples = samples_for(self._settings, folder.source, self._architecture, classes)
         self._probe = samples.probe or population.held.probe
         self._validation = self._validation_file(samples.validation)

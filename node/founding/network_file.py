@@ -7,6 +7,7 @@ What belongs here: the file, its hash, what it has learnt first, and a draft of 
 """
 
 import json
+import logging
 import os
 import re
 from collections import Counter
@@ -60,6 +61,8 @@ from bflnode.node.tasks.task_file import (
     parse_settings,
 )
 from bflnode.storage.blob_store import BlobStore
+
+_log = logging.getLogger(__name__)
 
 MAX_NAME = 40
 """Characters of an organisation's name: it is a file's name as well."""
@@ -225,6 +228,9 @@ def read_agreement(path: Path) -> Agreement:
         said["probe"] = task.body.specification.probe_set.hex()
     said |= {key: task.body.terms.manifest.hex() for key in ("encoder", "recipe") if getattr(network, key)}
     warn_of_unused(network)
+    is_kept_copy = path == Home(path.parent.parent).network_file  # its initial model was checked by `init`
+    for warning in () if is_kept_copy else task.warnings:
+        _log.warning("%s", warning)
     return Agreement(network, path.parent, initial_model, task, tagged_hash("network-file", _canonical(said)))
 
 

@@ -16,7 +16,7 @@ from bflnode.fl.model_file import described_header, header_size
 from bflnode.fl.weights import SIZE_PREFIX
 from bflnode.node.api.errors import InspectionError
 from bflnode.node.api.learning_types import Model
-from bflnode.node.data.model_files import description_of, task_model_of
+from bflnode.node.data.model_files import complete_description, task_model_of
 from bflnode.node.data.model_identity import identity_headers
 
 PIECE_BYTES = 256 * 1024
@@ -71,7 +71,7 @@ def open_model(found: Model, data: tuple[Path, ...]) -> ModelAnswer:
     size = found["size_bytes"]
     if size != model.size_bytes:
         raise InspectionError(f"{found['id']} is not a model: it is the {found['origin']}")
-    description = description_of(found, data)
+    description = complete_description(found, data)
     file = Path(found["path"]).open("rb")  # noqa: SIM115 - whoever sends it closes it
     start = file.read(SIZE_PREFIX)
     stored = start + file.read(header_size(start) - SIZE_PREFIX)

@@ -6,7 +6,6 @@ A draft is complete before anything is written or sent, so that the requester ca
 import logging
 import secrets
 from collections.abc import Mapping
-from contextlib import suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
@@ -23,14 +22,13 @@ from bflnode.fl.class_names import in_ascii
 from bflnode.fl.datasets import KINDS, LoadOptions
 from bflnode.fl.encoders.catalogue import built_in
 from bflnode.fl.file_tree import Progress, silent
-from bflnode.fl.manifest import EncoderSpec, ManifestError, RecipeSpec, TaskManifest
-from bflnode.fl.model_file import ModelDescription, ModelFileError, header_size, read_model
+from bflnode.fl.manifest import ANY_VERSION, EncoderSpec, Preprocessing, RecipeSpec
 from bflnode.fl.partition import subset
-from bflnode.fl.pretrained import adopted
 from bflnode.fl.prototypes import serialize_samples
 from bflnode.fl.samples import DatasetError, LabelledData, Shard, joined, numbered_classes
+from bflnode.fl.tables.schema import Schema
 from bflnode.fl.task_model import RecipeModel, TaskModel, manifest_bytes, task_model
-from bflnode.fl.weights import MAX_HEADER_SIZE, InvalidWeights, parse
+from bflnode.fl.warm_start import ModelInterface
 from bflnode.node.config.home import expanded
 from bflnode.node.data.datasets import MAX_SAMPLE_FILES_BYTES, kind_and_place
 from bflnode.node.formatting import duration
@@ -51,8 +49,10 @@ from .builder import (
     unused_settings,
 )
 from .evaluation import with_evaluated_model
+from .initial_model import LARGEST_START as LARGEST_START
+from .initial_model import initial_model, read_stored
 from .inputs import classifier_manifest, load_options, open_dataset, preprocessing_of
-from .recipe_task import RECIPE_HASH, recipe_start, recipe_validation
+from .recipe_task import RECIPE_HASH, checked_recipe_start, recipe_validation
 from .sums import resolve_method, with_sum_terms
 from .task_file import TaskSettings
 
@@ -64,9 +64,6 @@ MOST_PROBE_SAMPLES = 640
 MOST_VALIDATION_SAMPLES = 1000
 """Every validator measures each valued model on all of them."""
 
-LARGEST_START = 4
-"""A published model's file has at most so many times the bytes of ours: more classes, and longer numbers."""
-
 
 @dataclass(frozen=True, slots=True)
 class Draft:
@@ -77,12 +74,14 @@ class Draft:
         files: what its validators fetch from the requester.
         key: opens the validation set; None without one.
         manifest: the content of the manifest, which is also the last of the files; empty if the task has none.
+        warnings: how the initial model was adapted to the task, or what could not be checked.
     """
 
     body: TaskPublish
     files: tuple[bytes, ...]
     key: Hash | None
     manifest: bytes = b""
+    warnings: tuple[str, ...] = ()
 
     @property
     def model(self) -> TaskModel:
@@ -112,6 +111,7 @@ def draft(
     python: str = "",
     recipe_data: Path | None = None,
     has_sums: bool = False,
+    input_version: int = ANY_VERSION,
 ) -> Draft:
     """Build a task and its files without publishing anything. This runs the task's recipe, if it has one.
 
@@ -123,6 +123,7 @@ def draft(
         python: the recipe's interpreter.
         recipe_data: a dataset, for a recipe that needs one to build its model.
         has_sums: whether the chain can sum vectors, which makes Newton's method the default for tables.
+        input_version: the version of the image readers that the chain will give the task.
 
     Raises:
         OrderError: the settings conflict, or the samples or the initial model cannot be used.
@@ -132,8 +133,10 @@ def draft(
     warn_of_unused(order)
     if order.recipe:
         validation = recipe_validation(order, folder)
-        return draft_recipe(order, *recipe_start(order, folder, python, recipe_data), validation)
-    return draft_with_samples(order, folder, read_samples(order, folder, progress), has_manifests=has_manifests)
+        spec, weights, warnings = checked_recipe_start(order, folder, python, recipe_data)
+        return replace(draft_recipe(order, spec, weights, validation), warnings=warnings)
+    samples = read_samples(order, folder, progress, input_version)
+    return draft_with_samples(order, folder, samples, has_manifests=has_manifests, input_version=input_version)
 
 
 def check_publishable(settings: TaskSettings) -> None:
@@ -160,7 +163,14 @@ def warn_of_unused(settings: TaskSettings) -> None:
         _log.warning("%s", message)
 
 
-def draft_with_samples(order: TaskSettings, folder: Path, samples: Samples, *, has_manifests: bool = False) -> Draft:
+def draft_with_samples(
+    order: TaskSettings,
+    folder: Path,
+    samples: Samples,
+    *,
+    has_manifests: bool = False,
+    input_version: int = ANY_VERSION,
+) -> Draft:
     """Like `draft`, for the checked settings of a classifier whose samples have been read."""
     preprocessing, manifest = preprocessing_of(order, folder), b""
     try:
@@ -171,12 +181,14 @@ def draft_with_samples(order: TaskSettings, folder: Path, samples: Samples, *, h
         model = task_model(network.id, manifest)
         for data in filter(None, (samples.probe, samples.validation)):
             _require_fit(data, network)
-        initial = initial_weights(order, folder, network)
+        interface = _interface(order, network, names, preprocessing.with_version(input_version))
+        initial = initial_model(order, folder, network, interface)
     except (DatasetError, UnknownArchitecture) as error:
         raise OrderError(str(error)) from error
     probe = b"" if samples.probe is None or not needs_probe_set(order) else _serialized(samples.probe)
     validation = b"" if samples.validation is None else _serialized(samples.validation)
-    return _assemble(order.model_copy(update={"classes": names}), model, initial, probe, validation)
+    task = _assemble(order.model_copy(update={"classes": names}), model, initial.weights, probe, validation)
+    return replace(task, warnings=initial.warnings)
 
 
 def draft_recipe(order: TaskSettings, recipe: RecipeSpec, initial: bytes, validation: bytes = b"") -> Draft:
@@ -226,14 +238,16 @@ def with_absolute_paths(table: Mapping[str, Any], folder: Path) -> dict[str, Any
     return resolved
 
 
-def read_samples(settings: TaskSettings, folder: Path, progress: Progress = silent) -> Samples:
+def read_samples(
+    settings: TaskSettings, folder: Path, progress: Progress = silent, input_version: int = ANY_VERSION
+) -> Samples:
     """Read the probe set and the validation set that the settings name.
 
     Raises:
         OrderError: they cannot be read.
     """
     try:
-        return _read_samples(settings, folder, progress)
+        return _read_samples(settings, folder, progress, input_version)
     except (DatasetError, UnknownArchitecture) as error:
         raise OrderError(str(error)) from error
 
@@ -256,11 +270,14 @@ def fixed_input_shape(name: str) -> tuple[int, int, int] | None:
     return architecture(name).input_shape if name and name not in NAMES else None
 
 
-def _read_samples(order: TaskSettings, folder: Path, progress: Progress = silent) -> Samples:
+def _read_samples(
+    order: TaskSettings, folder: Path, progress: Progress = silent, input_version: int = ANY_VERSION
+) -> Samples:
     if not (order.probe or order.validation):
         return Samples(None, None)
     shape = architecture(order.architecture).input_shape if "/" in order.architecture else None
     options = replace(load_options(order, folder), input_shape=shape, progress=progress)
+    options = replace(options, preprocessing=options.preprocessing.with_version(input_version))
 
     def read(source: str, most: int, options: LoadOptions = options) -> LabelledData | None:
         if not source:
@@ -336,35 +353,27 @@ def _require_fit(data: LabelledData, model: Architecture) -> None:
         )
 
 
-def initial_weights(settings: TaskSettings, folder: Path, model: Architecture) -> bytes:
-    """The weights in `initial`, else zeros for Newton's method, else random ones; raises as `read_start`."""
-    if settings.initial:
-        path = folder / expanded(settings.initial)
-        weights, description = _read_start(path, model, may_adapt=not settings.analysis)
-        if description is not None:
-            _require_same_encoder(path, description, preprocessing_of(settings, folder).encoder)
-            if settings.analysis:
-                _require_same_meaning(path, description, settings)
-        return weights
-    if settings.solver == "newton" or settings.analysis:
-        weights = model.initial_weights(settings.seed)
-        return weights[: header_size(weights)].ljust(len(weights), b"\0")
-    return model.initial_weights(settings.seed)
+def initial_weights(settings: TaskSettings, folder: Path, model: Architecture, data: Shard | None = None) -> bytes:
+    """The weights of `initial_model`, whose warnings are logged; raises `OrderError`.
+
+    `data` is the dataset that decides the classes, schema and preprocessing; without it the settings do.
+    """
+    if data is None:
+        interface = _interface(settings, model, settings.classes, preprocessing_of(settings, folder))
+    else:
+        schema = Schema.from_bytes(data.schema) if data.schema else settings.columns
+        interface = ModelInterface(data.train.class_names, schema, data.preprocessing)
+    initial = initial_model(settings, folder, model, interface)
+    for warning in initial.warnings:
+        _log.warning("%s", warning)
+    return initial.weights
 
 
-def _require_same_meaning(path: Path, description: ModelDescription, settings: TaskSettings) -> None:
-    """Scores are meaningless if the model's inputs or classes merely have the right number."""
-    schema = "" if settings.columns is None else settings.columns.to_bytes().decode()
-    if description.schema != schema or settings.classes not in ((), description.class_names):
-        raise OrderError(f"the model in {path.name} has another schema or other classes than this task: use its own")
-
-
-def _require_same_encoder(path: Path, description: ModelDescription, wanted: EncoderSpec | None) -> None:
-    """Different encoders have embeddings of equal size, so a head's shape does not show where it belongs."""
-    with suppress(ManifestError, UnicodeError):  # no manifest
-        used = TaskManifest.from_bytes(description.manifest.encode()).preprocessing.encoder
-        if used is not None and (wanted is None or wanted.digest != used.digest):
-            raise OrderError(f"{path} was trained on embeddings of {used.name}: use that encoder, or leave out initial")
+def _interface(
+    settings: TaskSettings, model: Architecture, names: tuple[str, ...], preprocessing: Preprocessing
+) -> ModelInterface:
+    names = names if settings.columns is None else settings.columns.class_names
+    return ModelInterface(names or numbered_classes(model.classes), settings.columns, preprocessing)
 
 
 def read_start(path: Path, model: Architecture) -> bytes:
@@ -373,35 +382,7 @@ def read_start(path: Path, model: Architecture) -> bytes:
     Raises:
         OrderError: the file can't be read, or has no weights for this architecture.
     """
-    return _read_start(path, model)[0]
-
-
-def _read_start(path: Path, model: Architecture, may_adapt: bool = True) -> tuple[bytes, ModelDescription | None]:
-    most = LARGEST_START * model.size_bytes + MAX_HEADER_SIZE
-    try:
-        with path.open("rb") as file:
-            content = file.read(most + 1)
-    except OSError as error:
-        remedy = "put the file there, or name another one in `initial`"
-        raise OrderError(f"cannot read the initial model {path}: {error.strerror}: {remedy}") from error
-    remedy = (
-        "use a model trained with this architecture (`bflnode task result`, `bflnode model get`), or for a "
-        "resnet18 a published one"
-    )
-    if len(content) > most:
-        size = f"more than {most} bytes, the architecture's weights have {model.size_bytes}"
-        raise OrderError(f"{path} is not a model of {model.id} ({size}): {remedy}")
-    weights, description = content, None
-    with suppress(ModelFileError):  # `parse` says what is wrong
-        weights, description = read_model(content)
-    try:
-        parse(weights, model.table)
-    except InvalidWeights as error:
-        published = adopted(content, model) if may_adapt else None
-        if published is None:
-            raise OrderError(f"{path} is not a model of {model.id} ({error}): {remedy}") from error
-        return published, None
-    return weights, description
+    return read_stored(path, model).weights
 
 
 def _serialized(data: LabelledData) -> bytes:

@@ -72,8 +72,18 @@ def recipe_start(
     Raises:
         OrderError: the recipe fails, or `initial` does not have its tensors.
     """
+    spec, weights, warnings = checked_recipe_start(settings, folder, python, data)
+    for warning in warnings:
+        _log.warning("%s", warning)
+    return spec, weights
+
+
+def checked_recipe_start(
+    settings: TaskSettings, folder: Path, python: str | Path | None = None, data: Path | None = None
+) -> tuple[RecipeSpec, bytes, tuple[str, ...]]:
+    """Like `recipe_start`, but it returns the warnings about `initial` instead of logging them."""
     if described := described_start(settings, folder):
-        return described
+        return *described, ()
     if RECIPE_HASH.fullmatch(settings.recipe):
         raise OrderError("recipe is a hash, and initial is not a model of that recipe: name the recipe's folder")
     code = folder / expanded(settings.recipe)
@@ -81,9 +91,15 @@ def recipe_start(
         _log.warning("running the recipe %s (%s) to build its model", code, recipe_digest(code)[:12])
         spec, weights = describe_recipe(code, python or None, settings.seed, data)
     if not settings.initial:
-        return spec, weights
+        return spec, weights, ()
     path = folder / expanded(settings.initial)
-    return spec, _checked(_read_initial(path)[0], spec, path)
+    weights, other = _read_initial(path)
+    origin = "names no recipe" if other is None else f"comes from another recipe ({other.name}, {other.digest[:12]})"
+    warning = (
+        f"Warning: the model in {path.name} {origin}, so only its tensors' names and shapes are checked: make sure "
+        "that its classes and inputs are this recipe's."
+    )
+    return spec, _checked(weights, spec, path), (warning,)
 
 
 def described_model(spec: RecipeSpec, weights: bytes) -> bytes:
@@ -112,7 +128,7 @@ def _read_initial(path: Path) -> tuple[bytes, RecipeSpec | None]:
         manifest = description.manifest.encode() if description else b""
         return weights, TaskManifest.from_bytes(manifest).recipe if manifest else None
     except OSError as error:
-        remedy = "put the file there, or name another one in `initial`"
+        remedy = "put the file there, or name another one in `initial`; only `bflnode task publish` also takes a task"
         raise OrderError(f"cannot read the initial model {path}: {error.strerror}: {remedy}") from error
     except ModelFileError as error:
         raise OrderError(f"{path} {error}") from error

@@ -83,10 +83,11 @@ def warn_of_reseeding() -> Iterator[None]:
 
 def _warning_of(label: str, function: Callable[..., Any]) -> Callable[..., Any]:
     def seed(*arguments: Any, **options: Any) -> Any:
-        warn(
-            f"training calls {label}, which replaces the node's secret seed: if the recipe adds noise for privacy, "
-            "remove that call, or other members can subtract the noise"
-        )
+        if any(value is not None for value in (*arguments, *options.values())):
+            warn(
+                f"training calls {label}, which replaces the node's secret seed: if the recipe adds noise for "
+                "privacy, remove that call, or other members can subtract the noise"
+            )
         return function(*arguments, **options)
 
     return seed

@@ -1,0 +1,161 @@
+"""The model that a task with a built-in architecture starts from: reads `initial`, and checks it against the task."""
+
+from contextlib import suppress
+from dataclasses import dataclass
+from pathlib import Path
+
+from bflnode.fl.architectures import DECISION, Architecture, UnknownArchitecture, architecture
+from bflnode.fl.model_file import ModelDescription, ModelFileError, header_size, read_model, read_tensors
+from bflnode.fl.pretrained import adopted
+from bflnode.fl.samples import numbered_classes, printable
+from bflnode.fl.warm_start import MismatchError, ModelInterface, input_warnings, with_classes
+from bflnode.fl.weights import InvalidWeights, parse, serialize
+from bflnode.node.config.home import expanded
+
+from .builder import OrderError
+from .task_file import TaskSettings
+
+LARGEST_START = 4
+"""A published model's file has at most so many times the bytes of ours: more classes, and longer numbers."""
+
+EXTRA_BYTES = 2**25
+"""Room for a schema and a manifest in the header, and for a classifier head of 1,000 classes."""
+
+UNCHECKED = (
+    "has no metadata, so its classes, schema and encoder cannot be checked against this task: make sure that they "
+    "match, or write the file again with `bflnode model get` on the network that trained it"
+)
+
+_REMEDY = (
+    "use a model trained with this architecture (`bflnode task result`, `bflnode model get`), or for a resnet18 a "
+    "published one"
+)
+
+
+@dataclass(frozen=True, slots=True)
+class InitialModel:
+    """Canonical weights, and warnings for the requester: how they were adapted, or what could not be checked."""
+
+    weights: bytes
+    warnings: tuple[str, ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class StoredModel:
+    """The canonical weights in a file. `network` is the task's architecture with the file's number of classes."""
+
+    weights: bytes
+    network: Architecture
+    description: ModelDescription | None = None
+    is_published: bool = False
+
+
+def initial_model(settings: TaskSettings, folder: Path, model: Architecture, task: ModelInterface) -> InitialModel:
+    """The weights in `initial` fitted to the task, else zeros for Newton's method, else random ones.
+
+    Raises:
+        OrderError: the file cannot be read, or does not suit the task.
+    """
+    if not settings.initial:
+        weights = model.initial_weights(settings.seed)
+        if settings.solver == "newton" or settings.analysis:
+            weights = weights[: header_size(weights)].ljust(len(weights), b"\0")
+        return InitialModel(weights)
+    path = folder / expanded(settings.initial)
+    try:
+        stored = read_stored(path, model, task, may_adapt=not settings.analysis)
+        if stored.is_published:
+            return InitialModel(stored.weights)
+        weights, warnings = _fitted(stored, model, task, is_evaluated=bool(settings.analysis))
+    except MismatchError as error:
+        raise OrderError(f"the model in {path.name} {error}") from error
+    return InitialModel(weights, tuple(f"Warning: the model in {path.name} {text}." for text in warnings))
+
+
+def _fitted(
+    stored: StoredModel, model: Architecture, task: ModelInterface, *, is_evaluated: bool
+) -> tuple[bytes, list[str]]:
+    description, count = stored.description, stored.network.classes
+    if description is None:
+        if count == model.classes:
+            return stored.weights, [UNCHECKED]
+        if model.name == "linear" and task.class_names != numbered_classes(model.classes):
+            raise MismatchError(f"has {count} classes instead of {model.classes}, and {UNCHECKED}")
+        earlier, warnings = ModelInterface(numbered_classes(count)), [UNCHECKED]
+    else:
+        earlier = _interface(description)
+        if len(earlier.class_names) != count:
+            raise MismatchError(f"names {len(earlier.class_names)} classes, but has {count}: get the file again")
+        warnings = input_warnings(earlier, task)
+        if description.architecture != stored.network.id:
+            warnings.append(f"was trained as {printable(description.architecture)}, and this task has {model.id}")
+        if is_evaluated:
+            _require_same_meaning(earlier, task)
+            return stored.weights, warnings
+    tensors, change = with_classes(
+        parse(stored.weights, stored.network.table), earlier.class_names, task.class_names, model
+    )
+    return serialize(tensors), [*warnings, *filter(None, [change])]
+
+
+def _interface(description: ModelDescription) -> ModelInterface:
+    try:
+        return ModelInterface.described_by(description)
+    except ValueError as error:
+        raise MismatchError(f"has metadata that cannot be read ({error}): get the file again") from error
+
+
+def _require_same_meaning(earlier: ModelInterface, task: ModelInterface) -> None:
+    """An evaluation scores the model as it is, so nothing may be adapted."""
+    unnamed = numbered_classes(len(earlier.class_names))
+    if earlier.schema != task.schema or task.class_names not in (unnamed, earlier.class_names):
+        raise MismatchError("has another schema or other classes than this task: use its own")
+
+
+def _first_bytes(path: Path, max_bytes: int) -> bytes:
+    try:
+        with path.open("rb") as file:
+            return file.read(max_bytes)
+    except OSError as error:
+        remedy = "put the file there, or name another one in `initial`; only `bflnode task publish` also takes a task"
+        raise OrderError(f"cannot read the initial model {path}: {error.strerror}: {remedy}") from error
+
+
+def read_stored(
+    path: Path, model: Architecture, task: ModelInterface | None = None, *, may_adapt: bool = True
+) -> StoredModel:
+    """Read a model of this architecture.
+
+    Args:
+        path: a safetensors file.
+        model: the task's architecture.
+        task: None unless the caller goes on to fit the model to the task's classes.
+        may_adapt: whether a published ResNet-18 is converted and, with `task`, another number of classes is accepted.
+
+    Raises:
+        OrderError: the file cannot be read, or has other tensors.
+        MismatchError: its tensors differ because of its schema or encoder.
+    """
+    most = LARGEST_START * model.size_bytes + EXTRA_BYTES
+    content = _first_bytes(path, most + 1)
+    if len(content) > most:
+        size = f"more than {most} bytes, the architecture's weights have {model.size_bytes}"
+        raise OrderError(f"{path} is not a model of {model.id} ({size}): {_REMEDY}")
+    weights, description, network = content, None, model
+    with suppress(ModelFileError, UnknownArchitecture, KeyError, TypeError):  # `parse` says what is wrong
+        weights, description = read_model(content)
+        if may_adapt and task is not None:
+            classes = len(read_tensors(weights)[f"{DECISION}bias"])
+            resized = architecture(f"{model.id.rpartition('/')[0]}/{classes}")
+            network = resized if resized.code_length == model.code_length else model
+    try:
+        parse(weights, network.table)
+    except InvalidWeights as error:
+        published = adopted(content, model) if may_adapt else None
+        if published is None:
+            if description is not None and task is not None:
+                input_warnings(_interface(description), task)  # names the cause, if it is the inputs
+            detail = error if description is None else f"it is a {printable(description.architecture)}: {error}"
+            raise OrderError(f"{path} is not a model of {model.id} ({detail}): {_REMEDY}") from error
+        return StoredModel(published, model, is_published=True)
+    return StoredModel(weights, network, description)

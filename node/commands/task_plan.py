@@ -144,7 +144,11 @@ def equal_open_task(reader: Reader, body: TaskPublish) -> str:
     """The id of this account's open task with the same settings; empty if there is none."""
 
     def settings(specification: dict[str, Any], terms: dict[str, Any] | None) -> dict[str, Any]:
-        return {**specification, **(terms or {}), **dict.fromkeys(("validation_set", "seal", "has_fixed_delta"))}
+        return {
+            **specification,
+            **(terms or {}),
+            **dict.fromkeys(("validation_set", "seal", "has_fixed_delta", "input_version")),
+        }
 
     own, wanted = reader.account()["account"], settings(record_to_json(body.specification), record_to_json(body.terms))
     for line in reader.tasks():

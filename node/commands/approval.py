@@ -10,7 +10,7 @@ from .options import CommandError, examples, local_options, reading, reading_opt
 from .output import emit, facts, printable, short
 
 if TYPE_CHECKING:
-    from bflnode.node.api import chain_types
+    from bflnode.node.api import chain_types, learning_types
     from bflnode.node.config.home import Home
     from bflnode.node.privacy.context import Context, TaskView
     from bflnode.node.privacy.gate import Gate
@@ -18,6 +18,8 @@ if TYPE_CHECKING:
 
 MAX_REASON = 500
 """Characters of a rejection's reason, which stays in the privacy ledger for good."""
+
+NEXT_ROUND = "the node takes part from the next round"
 
 approval_option = click.option(
     "--approval",
@@ -78,7 +80,10 @@ def task_approve(
     consent = Consent.DIFFERENCING if allow_differencing else Consent.EXACT if exact else Consent.NONE
     with reading(home) as reader:
         gate, context = open_gate(home, reader)
-        task, is_running = _open_task(reader, context, reference), reader.is_running
+        task = _open_task(reader, context, reference)
+        when = next_step(reader.task(reference=task.key), task, has_account=reader.account()["exists"])
+        if not reader.is_running:
+            when = f"the node is stopped: {home.how_to_start}"
     if exact and not task.has_exact_sums:
         raise CommandError(f"task {printable(task.specification.name)} publishes no exact sums: omit --exact")
     with refusals(f"cannot approve task {task.specification.name}"):
@@ -93,8 +98,8 @@ def task_approve(
         require_dataset(gate, usable[0])
         answer = offer(gate, context, task, usable[0])
         approve(gate, context, task, usable[0], consent)
-    when = "the node takes part from the next round" if is_running else f"the node is stopped: {home.how_to_start}"
-    emit(answer, as_json, lambda _: facts([("approved", offer_text(home, answer)), ("next", when)]))
+    lines = [("approved", offer_text(home, answer)), ("next", when)]
+    emit({**answer, "next": when}, as_json, lambda _: facts(lines))
 
 
 @click.command("reject", epilog=examples("bflnode task reject 3", 'bflnode task reject study --reason "no consent"'))
@@ -221,6 +226,21 @@ def _open_task(reader: "Reader", context: "Context", reference: str) -> "TaskVie
     return task
 
 
+def next_step(found: "learning_types.Task", task: "TaskView", *, has_account: bool) -> str:
+    """When a running node takes part after an approval, and what may still prevent that."""
+    if not has_account:
+        return "the node cannot register until its account is open: see `bflnode health`"
+    if found["status"] == "proposed":
+        return "the node registers once the validators have accepted the task"
+    if found["status"] == "running" and not task.takes_part:
+        unless = "so the node takes part only if that round has to be repeated"
+        if found["round"] >= found["rounds"] or found["is_cancelled"]:
+            return f"the task's last round has begun without this node, {unless}"
+        if task.is_masked and not task.is_private and not found.get("cohort"):
+            return f"the first round, which pins the cohort, has begun without this node, {unless}"
+    return NEXT_ROUND
+
+
 def _require_room(context: "Context", task: "TaskView") -> None:
     """Refuse an approval after which the node would not register."""
     from bflnode.consensus.task import MISSES_BEFORE_LEAVING
@@ -228,9 +248,11 @@ def _require_room(context: "Context", task: "TaskView") -> None:
 
     if task.takes_part:
         return
+    if task.refusal:
+        raise PolicyError(task.refusal)
     if not context.is_client:
         raise PolicyError("this node does not train: set training.enabled to true and restart it")
     if task.participant is not None and task.participant.misses < MISSES_BEFORE_LEAVING:
         raise PolicyError(f"this node has left it: return with `bflnode task register {short(task.key)}`")
-    if task.clients >= task.specification.clients_max:
+    if task.clients >= task.specification.clients_max:  # a running node of 0.3.0 reports no refusal
         raise PolicyError(f"all its {task.clients} participant slots are taken: try again if a participant leaves")

@@ -119,11 +119,13 @@ def task_show(reference: str, home: "Home", as_json: bool) -> None:
 
     TASK is a task number, name or id prefix.
     """
+    from bflnode.node.config.account_names import Names
+
     from .task_report import render_task
 
     with reading(home) as reader:
         answer = reader.task(reference=reference)
-    emit(answer, as_json, render_task)
+    emit(answer, as_json, lambda found: render_task(found, Names(home.names_file).accounts()))
 
 
 @task.command(
@@ -296,15 +298,26 @@ def _registration(home: "Home", reader: "Reader", found: "learning_types.Task", 
     from bflnode.node.privacy.enrolment import register, usable_datasets
     from bflnode.node.state.privacy_ledger import Approval
 
-    from .approval import open_gate, refusals, require_dataset
+    from .approval import NEXT_ROUND, next_step, open_gate, refusals, require_dataset
 
     gate, context = open_gate(home, reader)
     view, binding = context.task(found["id"]), gate.ledger.binding(found["id"])
     assert view is not None, "the node has just shown the task"
+    # Checked first, because `register` charges the privacy budget for a registration that the chain would refuse.
+    refusal = view.refusal
+    if not refusal and found["status"] == "proposed":
+        refusal = (
+            f"validators have not accepted it yet: `bflnode task approve {found['number']}` registers once they do"
+        )
+    if refusal:
+        raise CommandError(f"cannot take part in task {found['name']}: {refusal}")
     with refusals(f"cannot take part in task {found['name']}"):
         name = name or (binding and binding.dataset) or usable_datasets(gate, context, view)[0]
         require_dataset(gate, name)
-        return register(gate, context, view, name, Approval.MANUAL)
+        body = register(gate, context, view, name, Approval.MANUAL)
+    if (when := next_step(found, view, has_account=True)) != NEXT_ROUND:
+        click.echo(f"Warning: {when}.", err=True)
+    return body
 
 
 @task.command("leave", epilog=examples("bflnode task leave", "bflnode task leave digits --json"))

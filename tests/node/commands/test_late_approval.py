@@ -1,0 +1,51 @@
+"""No command promises a part in a task that the chain will not give."""
+
+from dataclasses import replace
+
+import pytest
+
+from bflnode.node.commands.approval import NEXT_ROUND, next_step
+from bflnode.node.config.settings import change_settings
+from bflnode.node.privacy.context import ContextReader
+from bflnode.node.privacy.overview import pending_tasks
+from bflnode.node.queries.tasks import task_json
+from tests.consensus.test_sums import ALL, masked, settle
+from tests.node.command_line import complaint, run
+from tests.node.privacy.sites import Site
+from tests.node.stored_homes import home_of
+
+
+def test_a_site_outside_the_pinned_cohort_cannot_approve(tmp_path):
+    harness = masked(epsilon_milli=0)
+    settle(harness, actors=ALL[:3])
+    home = home_of(tmp_path, harness, 3)
+    change_settings(home, {"training": {"enabled": True}})
+    assert "its cohort is closed" in complaint(run("task", "approve", harness.task.number, "--home", home.root), 1)
+
+
+def test_a_task_that_would_refuse_the_registration_is_not_pending(tmp_path):
+    site = Site(tmp_path)
+    task = replace(site.context.tasks[0], id=bytes(range(32)), is_founding=False)
+    contexts = [
+        replace(site.context, is_automatic=False, tasks=(replace(task, refusal=refusal),)) for refusal in ("", "closed")
+    ]
+    assert [len(pending_tasks(site.gate, context)) for context in contexts] == [1, 0]
+
+
+@pytest.mark.parametrize(
+    ("epsilon_milli", "changes", "expected"),
+    [
+        (2_000, {}, NEXT_ROUND),
+        (2_000, {"round": 5}, "last round has begun without this node"),
+        (2_000, {"is_cancelled": True}, "last round has begun without this node"),
+        (2_000, {"status": "proposed"}, "once the validators have accepted"),
+        (0, {}, "which pins the cohort, has begun without this node"),
+        (0, {"status": "registration"}, NEXT_ROUND),
+    ],
+)
+def test_an_approval_says_when_no_further_round_is_open_to_the_node(epsilon_milli, changes, expected):
+    harness = masked(epsilon_milli=epsilon_milli)
+    view = ContextReader(harness.genesis, bytes(32)).read(harness.tree).task(harness.task_id.hex())
+    found = task_json(harness.tree, harness.task) | changes
+    assert expected in next_step(found, view, has_account=True)
+    assert "until its account is open" in next_step(found, view, has_account=False)

@@ -1,6 +1,7 @@
 """The verbs by which organisations found a network: `found` makes the genesis, `join` takes it."""
 
 import secrets
+import shlex
 from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -138,10 +139,11 @@ def _draft(data: str, model: dict[str, str], given: dict[str, Any]) -> str:
             return draft_for_model(_model_settings(data, model, given, labels), names)
         if data.endswith(".toml"):
             return draft_for_tables(Path(data), names, given.get("analysis") or "")
-        if kind_and_place(data)[0] == TABLE:
+        kind, path = kind_and_place(data)
+        if kind == TABLE:
             raise CommandError(
-                "tables need a schema first: draft one with `bflnode data schema FILE --target COLUMN -o schema.toml`, "
-                "then give --draft=schema.toml"
+                f"tables need a schema first: draft one with `bflnode data schema {shlex.quote(str(path or 'FILE'))} "
+                "--target COLUMN -o schema.toml`, then give --draft=schema.toml"
             )
         with reading_bar() as progress:
             shard = read_data(data, LoadOptions(progress=progress, is_for_new_model=True, labels=labels))
@@ -368,6 +370,7 @@ def _privacy(answer: dict[str, Any]) -> list[tuple[str, str]]:
 
 def _show_joined(answer: dict[str, Any]) -> None:
     facts(approval_facts(answer))
+    home = shlex.quote(answer["home"])
     if answer["recipe_command"]:
-        click.echo(f"to train, review the recipe and approve it: `{answer['recipe_command']} --home {answer['home']}`")
-    click.echo(f"joined: start the node with `bflnode start --home {answer['home']}`")
+        click.echo(f"to train, review the recipe and approve it: `{answer['recipe_command']} --home {home}`")
+    click.echo(f"joined: start the node with `bflnode start --home {home}`")

@@ -191,7 +191,7 @@ def test_a_founder_that_kept_its_key_and_the_genesis_gets_back_into_its_private_
 
 def test_a_draft_for_a_table_asks_for_its_schema(tmp_path: Path) -> None:
     (tmp_path / "patients.csv").write_text("age,ill\n40,no\n50,yes\n")
-    assert "draft one with `bflnode data schema FILE" in complaint(run("found", f"--draft={tmp_path}/patients.csv"), 1)
+    assert "draft one with `bflnode data schema" in complaint(run("found", f"--draft={tmp_path}/patients.csv"), 1)
 
 
 def test_nobody_joins_unasked(folder: Path) -> None:

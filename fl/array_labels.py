@@ -36,6 +36,8 @@ def read_array_labels(
                 f"{key} is {array.dtype} of shape {array.shape}: save one integer per sample, from 0, or its class name"
             )
     flat = [array.reshape(-1) for array in arrays.values()]
+    if not are_names and task and not own and any((array < 0).any() for array in flat):
+        flat, are_names = [array.astype(np.str_) for array in flat], True  # no index, but the task may have a class -1
     if are_names:
         numbers, own = _numbered(np.concatenate(flat).tolist(), own, task)
         flat = np.split(numbers, np.cumsum([len(array) for array in flat])[:-1])

@@ -87,7 +87,7 @@ def in_ascii(name: str) -> str:
 
 
 @lru_cache(maxsize=16)
-def _indices(class_names: tuple[str, ...]) -> list[tuple[Callable[[str], set[str]], dict[str, list[int]]]]:
+def _indices(class_names: tuple[str, ...]) -> Sequence[tuple[Callable[[str], set[str]], dict[str, list[int]]]]:
     """The classes by their spellings, for the strict and then the loose comparison."""
     indices = [(spellings, dict[str, list[int]]()) for spellings in (_plain, _typed)]
     for spellings, numbers in indices:

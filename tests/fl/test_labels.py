@@ -195,6 +195,7 @@ def test_an_array_of_floats_leaves_out_nan_and_refuses_minus_one(tmp_path, caplo
     assert "left out 1 samples without a label" in caplog.text
     with pytest.raises(DatasetError, match="-1"):
         load("npz", tmp_path / "b.npz", options)
+    assert counted(load("npz", tmp_path / "b.npz", LoadOptions(task_classes=("1", "-1")))) == {"-1": 2, "1": 3}
 
 
 @pytest.mark.parametrize(

@@ -144,6 +144,9 @@ def test_evaluation_takes_raw_text_and_refuses_another_encoders_embeddings(text_
 
     store(preprocessing)
     assert read("model", "eval")["samples"] == 2
+    (tmp_path / "test.csv").write_text(f"text,label\n{rows.replace(',', ' long' * 20 + ',')}", "utf-8")
+    store(preprocessing)
+    assert read("model", "eval")["text_warnings"][0].startswith("2 of 2 texts are truncated")
     store(Preprocessing(encoder=install_tiny("bert", tmp_path, monkeypatch, seed=1)))
     assert "has another encoder" in refusal("eval")
 

@@ -623,6 +623,8 @@ class Model(TypedDict):
     manifest: str
     """Content id of the task's manifest; empty if it has none."""
     manifest_path: str | None
+    input_version: NotRequired[int]
+    """The version of the image readers that the model was trained with; 1 if it is absent."""
     model_label: str
     method: str
     """As in `TaskLine`."""

@@ -81,7 +81,7 @@ def task_inputs(home: "Home", reference: str) -> "tuple[Learnt, bool]":
     """The inputs that a task takes, and whether it is private."""
     from bflnode.consensus.economy.terms import NO_BLOB
     from bflnode.consensus.types import BlobId
-    from bflnode.fl.manifest import is_recipe
+    from bflnode.fl.manifest import FIRST_VERSION, is_recipe
     from bflnode.node.data.ingest import Learnt
     from bflnode.node.queries.manifests import query_model
 
@@ -92,7 +92,8 @@ def task_inputs(home: "Home", reference: str) -> "tuple[Learnt, bool]":
         model, terms = query_model(reader, task), task["terms"] or {}
     schema, manifest = (BlobId(bytes.fromhex(terms.get(key, "")) or NO_BLOB) for key in ("schema", "manifest"))
     names = model.manifest.class_names or tuple(terms.get("class_names", ()))
-    inputs = Learnt(task["name"], model.network, names, schema, manifest, model.manifest.preprocessing)
+    preprocessing = model.manifest.preprocessing.with_version(terms.get("input_version") or FIRST_VERSION)
+    inputs = Learnt(task["name"], model.network, names, schema, manifest, preprocessing)
     return inputs, bool(terms.get("epsilon_milli"))
 
 
@@ -116,7 +117,7 @@ def read_dataset(
         shard = load(*source.data, replace(options, progress=progress))
     if task is not None and task.model is not None:
         shard = in_network_classes(shard, [(task.model, task.class_names)], [home.test_set])
-        if task.manifest != NO_BLOB or shard.preprocessing:
+        if task.manifest != NO_BLOB or shard.preprocessing or shard.preprocessing.version:
             fitting_task(shard, [task], str(source.data[1] or source.data[0]))
     return shard
 
@@ -134,8 +135,10 @@ def _load_options(
         return replace(options, class_names=task.class_names or None, table=table)
     if encoder:
         options = replace(options, preprocessing=Preprocessing(encoder=resolve_encoder(encoder)))
-    if replaced is None or not replaced.preprocessing:
+    if replaced is None:
         return options
+    if not replaced.preprocessing:
+        return replace(options, preprocessing=options.preprocessing.with_version(replaced.preprocessing.version))
     if options.preprocessing.encoder not in (None, replaced.preprocessing.encoder):
         return options
     return replace(

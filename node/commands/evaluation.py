@@ -22,7 +22,7 @@ from .comparison import print_comparison
 from .measures import area, recalls
 from .options import CommandError, examples, home_option, json_option
 from .output import emit, facts, percent, printable, reading_bar
-from .predictor import Predictor, choose_predictor, require_fit
+from .predictor import Predictor, choose_predictor, require_fit, trained_model
 from .tables import show_findings, table_of_task
 
 if TYPE_CHECKING:
@@ -148,10 +148,9 @@ def _read_labelled(home: "Home", found: "learning_types.Model", source: str, tex
     from bflnode.fl.image_labels import LabelOptions
     from bflnode.fl.samples import concatenated
     from bflnode.fl.tables.loading import TableOptions
-    from bflnode.node.data.datasets import read_data
-    from bflnode.node.data.model_files import task_model_of
+    from bflnode.node.data.datasets import read_data, summary_of
 
-    model = task_model_of(found)
+    model = trained_model(found)
     options = LoadOptions(
         class_names=description(home, found).class_names,
         input_shape=model.network.input_shape,
@@ -165,6 +164,8 @@ def _read_labelled(home: "Home", found: "learning_types.Model", source: str, tex
     schema = b"" if options.table.schema is None else options.table.schema.to_bytes()
     if dataset.schema not in (b"", schema) or dataset.preprocessing != options.preprocessing:
         raise CommandError(f"{source} was not prepared with the task's schema or encoder: give the task's kind of data")
+    if misfit := summary_of(dataset).version_misfit(options.preprocessing.version):
+        raise CommandError(f"{source} {misfit}")
     return concatenated([dataset.train, dataset.test])
 
 

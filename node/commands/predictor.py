@@ -1,6 +1,6 @@
 """The predictor that `model eval`, `model predict` and `model get --prior` share: a model and its personalisation."""
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -74,11 +74,10 @@ def choose_predictor(home: "Home", found: "learning_types.Model", prior: bool | 
     Without the prior there is no memory by default, so that `--no-prior` gives the shared model itself.
     """
     from bflnode.fl.samples import DatasetError, load_shard
-    from bflnode.node.data.model_files import task_model_of
     from bflnode.node.state.privacy_ledger import bound_dataset
     from bflnode.node.workers.job_files import combined_model
 
-    model, path = task_model_of(found), own_data(home, found)
+    model, path = trained_model(found), own_data(home, found)
     dataset, local = None, None
     try:
         dataset = load_shard(path, exact=False)
@@ -101,21 +100,35 @@ def choose_predictor(home: "Home", found: "learning_types.Model", prior: bool | 
         return Predictor(model, bytes(weights), remembered is not None, dataset, local, found["is_private"])
 
 
+def trained_model(found: "learning_types.Model") -> "TaskModel":
+    """The task's model, whose preprocessing has the input version that it was trained with."""
+    from bflnode.fl.manifest import FIRST_VERSION
+    from bflnode.fl.task_model import BuiltInModel
+    from bflnode.node.data.model_files import task_model_of
+
+    model = task_model_of(found)
+    if not isinstance(model, BuiltInModel):
+        return model
+    preprocessing = model.manifest.preprocessing.with_version(found.get("input_version", FIRST_VERSION))
+    return replace(model, manifest=replace(model.manifest, preprocessing=preprocessing))
+
+
 def require_fit(dataset: "Shard", path: Path, found: "learning_types.Model") -> "Shard":
     """Return a dataset if it was prepared for a model. Its shape alone does not show that.
 
     Raises:
-        DatasetError: it has another shape, schema, encoder or intensity range.
+        DatasetError: it has another shape, schema, encoder, intensity range or input version.
     """
     from bflnode.consensus.economy.terms import NO_BLOB
     from bflnode.consensus.types import BlobId
     from bflnode.fl.samples import DatasetError
     from bflnode.node.data.datasets import OTHER_SCHEMA, summary_of
-    from bflnode.node.data.model_files import task_model_of
 
-    model = task_model_of(found)
+    model = trained_model(found)
     known, manifest = summary_of(dataset), BlobId(bytes.fromhex(found.get("manifest", ""))) or NO_BLOB
     if misfit := known.manifest_misfit(manifest) or known.shape_misfit(model.network):
+        raise DatasetError(f"{path} {misfit}")
+    if misfit := known.version_misfit(model.manifest.preprocessing.version):
         raise DatasetError(f"{path} {misfit}")
     if len(known.class_names) != model.classes:
         raise DatasetError(f"{path} has {len(known.class_names)} classes, but the model has {model.classes}")

@@ -17,7 +17,7 @@ from typing import cast
 from zipfile import ZipFile
 
 from bflnode.consensus.blob import manifest_of
-from bflnode.consensus.economy.terms import NO_BLOB, Terms, manifest_id
+from bflnode.consensus.economy.terms import NO_BLOB, Terms, input_version, manifest_id
 from bflnode.consensus.hashing import tagged_hash
 from bflnode.consensus.keys import AccountKey
 from bflnode.consensus.task import TaskSpecification
@@ -28,7 +28,7 @@ from bflnode.fl.datasets import KINDS, LoadOptions, load
 from bflnode.fl.file_tree import is_image_file
 from bflnode.fl.folder_dataset import stored_folder
 from bflnode.fl.image_formats import refuse_unsupported
-from bflnode.fl.manifest import NO_PREPROCESSING, ManifestError, Preprocessing, TaskManifest, is_recipe
+from bflnode.fl.manifest import ANY_VERSION, NO_PREPROCESSING, ManifestError, Preprocessing, TaskManifest, is_recipe
 from bflnode.fl.samples import DatasetError, Shard, load_shard
 from bflnode.fl.splitting import unit_count
 from bflnode.fl.tables.formats import is_table
@@ -116,6 +116,15 @@ class Summary:
             "with `bflnode data add NAME SOURCE --task TASK`"
         )
 
+    def version_misfit(self, version: int) -> str:
+        """Why the pixels may differ from those of a task with this input version; empty if they do not."""
+        if self.preprocessing.version in (ANY_VERSION, version) or version == ANY_VERSION:
+            return ""
+        return (
+            f"was read with input version {self.preprocessing.version}, but the task has version {version}, which "
+            "gives other pixels for some DICOM files: add the images with `bflnode data add NAME SOURCE --task TASK`"
+        )
+
     def misfit(self, specification: TaskSpecification, terms: Terms | None, *, is_named: bool = False) -> str:
         """Why a task can't be learnt with this data; empty where it can.
 
@@ -125,8 +134,8 @@ class Summary:
         Args:
             specification: the task's model.
             terms: the task's class names, schema and manifest.
-            is_named: the owner chose this dataset, and answers for its class names and schema. The shape and the
-                manifest must still fit.
+            is_named: the owner chose this dataset, and answers for its class names and schema. The shape, the
+                manifest and the input version must still fit.
 
         Raises:
             UnknownArchitecture: this version doesn't know the task's model.
@@ -135,6 +144,7 @@ class Summary:
             return ""
         model, classes = architecture(specification.architecture), len(self.class_names)
         misfit = self.manifest_misfit(manifest_id(terms)) or self.shape_misfit(model)
+        misfit = misfit or self.version_misfit(input_version(terms))
         if misfit or ((terms is None or is_named) and classes <= specification.classes):
             return misfit
         if terms is None or classes != specification.classes:

@@ -9,7 +9,8 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 from bflnode.consensus.blob import manifest_of
-from bflnode.consensus.economy.terms import NO_BLOB, Terms, manifest_id
+from bflnode.consensus.economy.terms import NO_BLOB, Terms, input_version, manifest_id, terms_in_force
+from bflnode.consensus.edition import rules_of
 from bflnode.consensus.genesis import Genesis
 from bflnode.consensus.specification import TaskSpecification
 from bflnode.consensus.types import BlobId
@@ -18,7 +19,7 @@ from bflnode.fl.architectures import Architecture, UnknownArchitecture
 from bflnode.fl.file_tree import Progress
 from bflnode.fl.folder_dataset import FolderDataset, folder_dataset
 from bflnode.fl.image_labels import NO_LABELS, LabelOptions
-from bflnode.fl.manifest import NO_PREPROCESSING, Preprocessing, is_recipe
+from bflnode.fl.manifest import ANY_VERSION, NO_PREPROCESSING, Preprocessing, is_recipe
 from bflnode.fl.samples import EXPLICIT_SPLIT, DatasetError, Shard, is_saved_shard, numbered_classes
 from bflnode.fl.tables.loading import UNKNOWN, TableOptions
 from bflnode.fl.task_model import task_model
@@ -41,7 +42,7 @@ class Learnt:
         class_names: in the order of labels; empty where the task names none.
         schema: by which tables have to be encoded; `NO_BLOB` where samples are none.
         manifest: the id of its manifest, or `NO_BLOB`.
-        preprocessing: its encoder and intensity range; None if they are in a manifest that is not here.
+        preprocessing: its encoder, intensity range and input version; None if they are in a manifest that is not here.
     """
 
     task: str
@@ -82,14 +83,15 @@ def tasks_of(genesis: Genesis, manifests: Iterable[bytes] = ()) -> tuple[Learnt,
         HomeError: this version doesn't know a task's model.
     """
     known = {manifest_of([content]).id: content for content in manifests if content}
+    rules = rules_of(genesis.edition)
     return tuple(
-        learnt_by(entry.specification, entry.terms, known.get(manifest_id(entry.terms), b""))
+        learnt_by(entry.specification, terms_in_force(entry.terms, rules), known.get(manifest_id(entry.terms), b""))
         for entry in genesis.founding_tasks
     )
 
 
 def learnt_by(specification: TaskSpecification, terms: Terms | None, manifest: bytes = b"") -> Learnt:
-    """A task's data requirements; `manifest` is the content of its manifest, if available.
+    """The data requirements of a task whose terms are in force; `manifest` has its manifest, if available.
 
     Raises:
         HomeError: this version doesn't know its model.
@@ -100,10 +102,11 @@ def learnt_by(specification: TaskSpecification, terms: Terms | None, manifest: b
         model = task_model(specification.architecture, manifest)
     except UnknownArchitecture as error:
         raise HomeError(f"task {specification.name}: {error}; a newer version of bflnode may support it") from error
+    stated = model.manifest.preprocessing.with_version(input_version(terms))
     if terms is None:
-        return Learnt(specification.name, model.network, ())
+        return Learnt(specification.name, model.network, (), preprocessing=stated)
     names, blob = model.manifest.class_names or terms.class_names, manifest_id(terms)
-    preprocessing = model.manifest.preprocessing if manifest or blob == NO_BLOB else None
+    preprocessing = stated if manifest or blob == NO_BLOB else None
     return Learnt(specification.name, model.network, names, terms.schema, blob, preprocessing)
 
 
@@ -223,7 +226,8 @@ def fitting_task(shard: Shard, tasks: Sequence[Learnt], place: str, hint: str = 
         if task.model is None:
             return task.task
         taken.append(f"{task.task} takes {_described(task.model.input_shape, task.model.classes)}")
-        if misfit := found.manifest_misfit(task.manifest):
+        version = ANY_VERSION if task.preprocessing is None else task.preprocessing.version
+        if misfit := found.manifest_misfit(task.manifest) or found.version_misfit(version):
             reasons.append(misfit)
         elif not found.shape_misfit(task.model) and shard.classes == task.model.classes:
             if task.schema not in (NO_BLOB, found.schema):
@@ -256,7 +260,8 @@ def _task_for(tasks: Sequence[Learnt], class_names: tuple[str, ...] | None) -> L
 
 def _is_prepared(shard: Shard, options: datasets.LoadOptions) -> bool:
     has_shape = options.preprocessing.encoder is not None or shard.input_shape == options.input_shape
-    return has_shape and shard.preprocessing == options.preprocessing
+    has_version = shard.preprocessing.version in (ANY_VERSION, options.preprocessing.version)
+    return has_shape and has_version and shard.preprocessing == options.preprocessing
 
 
 def _described(shape: tuple[int, int, int], classes: int) -> str:

@@ -105,8 +105,8 @@ class Controls:
 def _fits(test_set: Path, trained: Trained) -> bool:
     """Whether the test set is of a task's data: a network may have tasks about several things."""
     try:
-        terms = None if manifest_id(trained.terms) == NO_BLOB else trained.terms
-        return not summary(test_set).misfit(trained.specification, terms)
+        is_named = manifest_id(trained.terms) == NO_BLOB
+        return not summary(test_set).misfit(trained.specification, trained.terms, is_named=is_named)
     except DatasetError as error:
         _log.warning("the global test set cannot be used: %s", error)
         return False

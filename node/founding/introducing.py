@@ -12,6 +12,8 @@ from typing import Any
 
 import tomli_w
 
+from bflnode.consensus.economy.terms import terms_in_force
+from bflnode.consensus.edition import LATEST_EDITION, rules_of
 from bflnode.consensus.types import Hash
 from bflnode.fl.file_tree import Progress, silent
 from bflnode.fl.folder_dataset import FolderDataset
@@ -152,8 +154,9 @@ def introduce(wanted: NewFounder, now_ms: int, progress: Progress = silent) -> I
 
 
 def learnt_first(task: Draft) -> Learnt:
-    """What founders' data have to fit."""
-    return learnt_by(task.body.specification, task.body.terms, task.manifest)
+    """What founders' data have to fit. The edition is not chosen yet, and is the latest by default."""
+    terms = terms_in_force(task.body.terms, rules_of(LATEST_EDITION))
+    return learnt_by(task.body.specification, terms, task.manifest)
 
 
 def founders_data(

@@ -2,7 +2,15 @@
 
 from collections.abc import Iterable
 
-from bflnode.consensus.economy.terms import INITIAL_MODEL, compresses, is_analysis, manifest_id, sums_of, task_files
+from bflnode.consensus.economy.terms import (
+    INITIAL_MODEL,
+    compresses,
+    input_version,
+    is_analysis,
+    manifest_id,
+    sums_of,
+    task_files,
+)
 from bflnode.consensus.economy.terms import NO_BLOB as NO_BLOB  # as released, importable from here
 from bflnode.consensus.keys import account_text
 from bflnode.consensus.state import StateReader
@@ -121,6 +129,7 @@ def model_json(
         "schema_path": None if schema == NO_BLOB else _stored_path(blobs, schema),
         "manifest": "" if manifest == NO_BLOB else manifest.hex(),
         "manifest_path": str(blobs.path(manifest).absolute()) if stored_manifest(blobs, task) else None,
+        "input_version": input_version(task.terms),
         "model_label": model_label(task, model),
         "method": method_name(task),
         "origin": origin,

@@ -26,7 +26,7 @@ import tomli_w
 
 from bflnode.consensus.block import Validator
 from bflnode.consensus.economy.sum_terms import MAX_COHORT
-from bflnode.consensus.economy.terms import NO_BLOB, Terms, is_analysis
+from bflnode.consensus.economy.terms import BFLN_TERMS, NO_BLOB, Terms, is_analysis
 from bflnode.consensus.edition import FIRST_EDITION, rules_of
 from bflnode.consensus.genesis import (
     MAX_SUPPLY,
@@ -47,6 +47,7 @@ from bflnode.consensus.task import (
 from bflnode.consensus.types import TOKEN, BlobId, Hash
 from bflnode.fl import datasets, partition, population, prototypes
 from bflnode.fl.file_tree import Progress, silent
+from bflnode.fl.manifest import FIRST_VERSION, LATEST_VERSION
 from bflnode.fl.recipes.validation import pack_arrays
 from bflnode.fl.samples import DatasetError, LabelledData, Shard, without_empty_numbers
 from bflnode.fl.task_model import RecipeModel, TaskModel, manifest_bytes, task_model
@@ -271,8 +272,11 @@ def _load_data(options: TestnetOptions, settings: TaskSettings, progress: Progre
 def _read_dataset(options: TestnetOptions, settings: TaskSettings, progress: Progress) -> Shard:
     """The dataset as model inputs. Only the samples that the testnet uses are encoded."""
     path = expanded(options.dataset_path) if options.dataset_path else None
+    how = load_options(settings, Path(), flag_spelling)
+    version = LATEST_VERSION if rules_of(options.edition).has_input_versions else FIRST_VERSION
     how = replace(
-        load_options(settings, Path(), flag_spelling),
+        how,
+        preprocessing=how.preprocessing.with_version(version),
         seed=options.seed,
         test_share=population.DIGITS_TEST_SHARE if options.dataset == "digits" else datasets.TEST_SHARE,
         input_shape=fixed_input_shape(settings.architecture),
@@ -359,6 +363,8 @@ def _make_genesis(
         deadlines = default_deadlines()
     inputs = TaskInputs(model.id, model.classes, model.size_bytes, *files)
     specification, terms = build_specification(settings, inputs, deadlines), _local_terms(settings, key, manifest)
+    if terms is None and data.test.preprocessing.version > FIRST_VERSION:  # only terms can state an input version
+        terms = BFLN_TERMS
     if terms is not None:
         terms = sized_terms(terms, specification, model)
         terms = with_sum_terms(settings, specification, terms, lambda _: manifest_bytes(model))

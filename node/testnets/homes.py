@@ -263,7 +263,7 @@ def _load_data(options: TestnetOptions, settings: TaskSettings, progress: Progre
         test,
         settings,
         task_model(network.id, classifier_manifest(names, whole.preprocessing) if manifest_setting(settings) else b""),
-        initial_weights(settings, Path(), network),
+        initial_weights(settings, Path(), network, whole),
         _sample_file(probe) if needed["probe"] else b"",
         _sample_file(own.validation or held.validation) if needed["validation"] else b"",
     )

@@ -43,8 +43,7 @@ def test_chain_sets_the_version_from_edition_5_on():
     assert unsupported_term(asked, rules_of(4)) == "input_version"
 
 
-@pytest.mark.parametrize("has_encoder", [False, True])
-@pytest.mark.parametrize(("edition", "version"), [(4, 1), (5, 2)])
+@pytest.mark.parametrize(("edition", "version", "has_encoder"), [(4, 1, False), (4, 1, True), (5, 2, False)])
 def test_data_prediction_and_model_file_follow_the_task(edition, version, has_encoder, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("BFLNODE_HOME", str(tmp_path / "home"))

@@ -12,10 +12,14 @@ from bflnode.consensus.tables import all_tasks
 from bflnode.consensus.task import Phase, TaskStatus
 from bflnode.consensus.types import BlobId
 from bflnode.fl.manifest import TaskManifest
+from bflnode.fl.recipes.installation import SECRET_SEEDS
 from bflnode.fl.task_model import task_model
 from bflnode.node.data.recipes import RecipeStore
 from bflnode.node.duties import runner
 from bflnode.node.duties.acceptance import check_model
+from bflnode.node.duties.client import ClientWork
+from bflnode.node.privacy.store import DatasetStore
+from bflnode.node.state.privacy_ledger import Event
 from bflnode.node.tasks.task_file import STANDARD_TASK
 from tests.fl.recipes.tiny import tiny_recipe, tiny_spec
 from tests.node.networks import eventually
@@ -80,6 +84,31 @@ async def test_a_failing_recipe_costs_only_that_clients_round(tmp_path, monkeypa
         assert losses[-1] < losses[0]
     assert "in train" in logs(homes[0])
     assert "in train" in logs(homes[2])
+
+
+async def never_reveal(*_):
+    await trio.sleep_forever()
+
+
+async def test_a_node_that_restarts_reveals_the_random_model_that_it_committed_to(tmp_path, monkeypatch):
+    homes = small_network(tmp_path, validators=3, rounds=1).homes
+    folder = tiny_recipe(tmp_path / "own", in_train="model['bias'] += np.random.normal(size=10)\nprint('trained')")
+    for home in homes:
+        RecipeStore(home).add(folder, ["shard"])
+    async with running(homes) as nodes:
+        await until_done(nodes)
+        with monkeypatch.context() as held:
+            held.setattr(ClientWork, "reveal", never_reveal)
+            await publish(nodes[0], tmp_path, "rounds = 1")
+            await until(nodes[0], lambda: getattr(learning_round(nodes[0]), "phase", None) is Phase.REVEAL)
+            await eventually(lambda: all(getattr(learning_round(one), "phase", None) is Phase.REVEAL for one in nodes))
+    async with running(homes) as nodes:
+        await until_done(nodes)
+        (settled,) = settled_rounds(nodes[0], 1)
+        assert [is_included(settled, node.key.account) for node in nodes] == [True] * 3
+    assert [logs(home).count("trained") for home in homes] == [1] * 3
+    entries = DatasetStore(homes[0]).ledger.entries(settled.slot.task.hex())
+    assert [entry.note for entry in entries if entry.event is Event.MODEL] == [SECRET_SEEDS]
 
 
 async def test_shapley_pay_waits_for_approvals_and_gives_a_harmful_client_nothing(tmp_path, monkeypatch):

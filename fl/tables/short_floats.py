@@ -10,9 +10,6 @@ from numpy.typing import NDArray
 MAX_DECIMALS = 22
 """Higher powers of ten are not exact in double precision; the few numbers that would need them stay as stored."""
 
-PORTABLE_ERROR = 2.0**-48
-"""Bounds the relative error of an SPSS portable file's base-30 digits after their conversion to binary."""
-
 
 def widened(numbers: NDArray[np.float64], precision: str, size_bytes: int) -> NDArray[np.float64]:
     """Return the shortest decimal form of each number.
@@ -20,7 +17,7 @@ def widened(numbers: NDArray[np.float64], precision: str, size_bytes: int) -> ND
     Args:
         numbers: the exact stored values.
         precision: `rounded` for IEEE floats of 2 or 4 bytes; `sas7bdat` and `xport` for IEEE and IBM doubles that SAS
-            has truncated to a LENGTH below 8; `por` for SPSS portable files.
+            has truncated to a LENGTH below 8.
         size_bytes: the stored size of a number.
     """
     result = numbers.copy()
@@ -39,8 +36,6 @@ def _interval(
     sizes: NDArray[np.float64], precision: str, size_bytes: int
 ) -> tuple[NDArray[np.float64], NDArray[np.float64]]:
     """The ends of the range of positive numbers that are stored as each of `sizes`."""
-    if precision == "por":
-        return sizes * (1 - PORTABLE_ERROR), sizes * (1 + PORTABLE_ERROR)
     if precision == "rounded":
         short = sizes.astype(f"f{size_bytes}")
         below, above = (np.nextafter(short, np.array(end, short.dtype)).astype(np.float64) for end in (0, np.inf))

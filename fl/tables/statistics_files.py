@@ -147,7 +147,7 @@ def _precision(variable: Mapping[str, Any], kind: str) -> tuple[str, int] | None
     """The arguments of `widened` for a variable with less than double precision."""
     if variable["type"] == "float":
         return "rounded", 4
-    if kind == "por" or (kind in ("sas7bdat", "xport") and variable["size_bytes"] in range(2, 8)):
+    if kind in ("sas7bdat", "xport") and variable["size_bytes"] in range(2, 8):
         return kind, variable["size_bytes"]
     return None
 

@@ -155,7 +155,7 @@ def test_another_intensity_range_or_input_version_is_named(tmp_path):
 def test_every_entry_point_reorders_the_head(folder, entry):  # noqa: F811 - the fixture
     tensors = parse(model_file(folder / "reversed", MODEL.id, CLASSES[::-1]), MODEL.table)
     expected = {name: tensor[::-1] if name.startswith("decision") else tensor for name, tensor in tensors.items()}
-    named = {} if entry.__name__ == "experiment" else {"classes": list(CLASSES)}
+    named = {} if entry.__name__ in ("partitioned", "experiment") else {"classes": list(CLASSES)}
     task = entry(folder, {"architecture": MODEL.id, "initial": "reversed", **named})
     assert task.specification.initial_model == model_id(serialize(expected))
 

@@ -74,8 +74,9 @@ def test_a_private_task_in_progress_finishes_at_the_agreed_epsilon(tabular: Path
     assert [task["reexecuted"] for task in verified["reexecution"]] == [2, 1, 4]
 
 
-def test_founders_join_a_genesis_of_the_release_and_learn(short_path: Path) -> None:
-    folder = unpack("3/founders", short_path)
+@pytest.mark.parametrize("archive", ["3/founders", "4/founders"])
+def test_founders_join_a_genesis_of_the_release_and_learn(archive: str, short_path: Path) -> None:
+    folder = unpack(archive, short_path)
 
     for site in SITES:
         before, now = recorded(folder, site), read("join", folder / "genesis.json", "--yes", "--home", folder / site)

@@ -7,16 +7,16 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 import pytest
-from click.testing import Result
 
+from bflnode.client import connect
 from bflnode.node.config.home import Home
 from bflnode.node.testnets import homes, processes
-from tests.compat.archives import awake, unpack
+from tests.compat.archives import awake, recorded, unpack, upgrade
 from tests.compat.conftest import Launch
-from tests.compat.released import FORMAT_1, FORMAT_3, REPOSITORY, Released, has
+from tests.compat.released import FORMAT_1, FORMAT_3, FORMAT_4, REPOSITORY, Released, has
 from tests.e2e.network import DEADLINE_S, eventually
 from tests.fork_server import fork_launcher
-from tests.node.command_line import complaint, read, run
+from tests.node.command_line import complaint, read
 from tests.ready_python import ready_python, ready_python_of
 
 ROUNDS = 2
@@ -125,6 +125,41 @@ def test_a_node_of_format_3_and_an_updated_one_finish_a_private_task_and_run_a_n
     assert [one["included"] for one in read("task", "show", "next", "--home", updated.root)["participants"]] == [1, 1]
 
 
+def test_a_node_of_format_4_and_updated_ones_finish_masked_tasks_and_run_a_new_analysis(
+    tmp_path: Path, short_path: Path, launch: Launch
+) -> None:
+    release = Released(FORMAT_4, tmp_path)
+    theirs, ours = awake(unpack("4/studies", short_path / "old")).directory, short_path / "new"
+    starting = launch(theirs, release)
+    fork_launcher(ours / "run")
+    networks = split(theirs, ours, stay=1)
+    [east], [north, south] = (network.homes for network in networks)
+    order = theirs / "sites" / "curves.toml"
+    order.write_text(order.read_text().replace('"curves"', '"next"'))
+    starting.wait()
+
+    def has_finished(home: Home) -> bool:
+        with connect(home.root) as node:
+            return [task["status"] for task in node.tasks()][-3:] == ["done"] * 3 and node.tasks()[-1]["name"] == "next"
+
+    try:
+        release.cli("testnet", "up", theirs)
+        processes.up(networks[1])
+        read("task", "publish", order, "--yes", "--home", south.root)
+        eventually("east knows the task", lambda: read("task", "list", "--home", east.root)[-1]["name"] == "next")
+        release.cli("task", "approve", "next", "--exact", "--home", east.root)
+        eventually("all tasks are done", lambda: all(map(has_finished, (east, north, south))))
+    finally:
+        for network in networks:
+            processes.down(network)
+
+    for task, same in {"again": "hazards", "next": "curves"}.items():
+        before = recorded(theirs, "rpc")[f"analysis {same}"]
+        result = ("task", "result", task, "-o", tmp_path / f"{task}.proof", "--home", south.root, "--json")
+        now = json.loads(release.cli(*result))
+        assert (now["status"], now["curves"], now["variables"]) == ("finished", before["curves"], before["variables"])
+
+
 def update(home: Home, old: Released, folder: Path) -> None:
     """Update a running node by the commands of the page, of which `pip install` brings the present version."""
     page = (REPOSITORY / "docs" / "how-to/upgrading.md").read_text(encoding="utf-8")
@@ -150,14 +185,6 @@ def update(home: Home, old: Released, folder: Path) -> None:
         check=False,
     )
     assert done.returncode == 0, done.stdout + done.stderr
-
-
-def upgrade(network: homes.Testnet, directory: Path) -> Result:
-    """Have all nodes of a network approve an upgrade of their chain, and apply it."""
-    files = [directory / f"{home.root.name}.json" for home in network.homes]
-    for home, file in zip(network.homes, files, strict=True):
-        read("chain", "upgrade", "approve", "--last-block", 100_000, "-o", file, "--home", home.root)
-    return run("chain", "upgrade", "apply", *files, "--home", network.homes[0].root, "--json")
 
 
 def split(theirs: Path, ours: Path, stay: int = 2) -> list[homes.Testnet]:

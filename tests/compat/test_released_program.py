@@ -4,7 +4,11 @@ import json
 import subprocess
 from pathlib import Path
 
+import pytest
+
 from tests.ready_python import ready_python
+
+from .archives import recorded, unpack
 
 PROGRAM = Path(__file__).with_name("released_program.py")
 
@@ -16,3 +20,19 @@ def test_a_program_of_the_released_version_runs_unchanged(short_path: Path) -> N
     found = json.loads(finished.stdout)
     assert found["experiment"] == "done"
     assert found["accuracy"] > 0.5, "chance is 0.1"
+
+
+def test_a_program_of_version_0_3_runs_unchanged_on_the_files_of_that_version(tmp_path: Path) -> None:
+    folder = unpack("4/studies", tmp_path)
+    command = [ready_python(), PROGRAM.with_name("released_program_4.py"), folder]
+
+    finished = subprocess.run(command, capture_output=True, text=True, check=False)
+
+    assert finished.returncode == 0, finished.stderr
+    found = json.loads(finished.stdout)
+    predictions = recorded(folder, "north")["model predict FOLDER/sites/north.csv --task newton --no-prior"]
+    terms = recorded(folder, "rpc")["analysis hazards"]["coefficients"]
+    assert found["patients"] == [one["name"] for one in predictions["predictions"]]
+    assert found["ratios"] == pytest.approx({term["term"]: term["ratio"] for term in terms})
+    assert (found["members"], found["paid_rounds"], len(found["error_rates"])) == (4, [1, 2], 2)
+    assert found["accuracy"] > 0.7, "chance is 0.5"

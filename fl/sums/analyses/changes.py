@@ -61,7 +61,7 @@ class ChangeCounts:
         listed = np.zeros(len(self.names))
         for index, code in self._other_codes.items():
             values = np.concatenate([exact[:, self._positions[index]] for _, exact in records])
-            listed[index] = min(MIN_CELL, np.count_nonzero(values[is_used] == code) - int(merged[index]))
+            listed[index] = min(MIN_CELL, int((values[is_used] == code).sum() - merged[index]))
         return {
             "merged": merged,
             "listed_as_other": listed,

@@ -80,7 +80,7 @@ class SurvivalCurves:
 
     def counts(self, rows: Rows) -> Parts:
         """A site's rows in each group, capped: the sum only has to show which groups are small."""
-        return {"group_rows": [min(MIN_CELL, np.count_nonzero(_members(rows, group))) for group in self.groups]}
+        return {"group_rows": [min(MIN_CELL, int(_members(rows, group).sum())) for group in self.groups]}
 
     def statistic(self, state: State, rows: Rows, may_group: Sequence[bool]) -> Parts:
         """A site's sums. `may_group` says for each column whether its counts allow a split by it."""

@@ -125,8 +125,8 @@ def _column(name: str, variable: Mapping[str, Any], kind: str, reading: Reading,
         else:
             column = numeric_column(name, numbers, reading, remarks)
         if column.stored is not None:
-            values, codes = column.cells()
-            cells = [values[code] for code in codes.tolist()]
+            values, places = column.cells()
+            cells = [values[place] for place in places.tolist()]
             stored = [cell if cell in missing else read for cell, read in zip(stored, cells, strict=True)]
     else:
         column = inferred_column(name, index_cells(cells), reading, remarks)

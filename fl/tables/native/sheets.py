@@ -31,7 +31,7 @@ def parse(path: str, wanted: str | None) -> Iterator[Any]:
         hidden = {one.name for one in book.sheets_metadata if one.visible != SheetVisibleEnum.Visible}
         if wanted is not None or hidden.issuperset(book.sheet_names):
             hidden.clear()
-        sizes, hidden_sizes, best = [], [], None
+        sizes, hidden_sizes, best = list[tuple[str, int]](), list[tuple[str, int]](), None
         for name in book.sheet_names if wanted is None else [wanted]:
             scan = scanner.scan(name) if scanner else SheetScan()
             sheet = None if _is_sparse(scan) else book.get_sheet_by_name(name)

@@ -7,17 +7,18 @@ from typing import TYPE_CHECKING
 import click
 
 if TYPE_CHECKING:
+    from bflnode.fl.people import People
     from bflnode.node.data.ingest import Source
     from bflnode.node.privacy.context import Context
     from bflnode.node.privacy.gate import Gate
     from bflnode.node.privacy.inheritance import Relatives
-    from bflnode.node.privacy.people import People
 
 
 def source_people(relatives: "Relatives", name: str, source: "Source") -> "People":
     """The evidence in a source before it is encoded: its place, and all columns of its table or labels table."""
+    from bflnode.fl.people import People
     from bflnode.node.data.datasets import TABLE
-    from bflnode.node.privacy.people import People, source_table
+    from bflnode.node.privacy.people import source_table
 
     kind, path = source.data or ("", None)
     if not relatives.others(name):

@@ -98,8 +98,8 @@ def inherited_policy(
     gate: "Gate", context: "Context", shard: "Shard", policy: "Policy", *, has_requesters: bool
 ) -> "Policy":
     """The policy of a new dataset, with the restrictions of stored datasets that have some of the same records."""
+    from bflnode.fl.people import People
     from bflnode.node.privacy.inheritance import Relatives
-    from bflnode.node.privacy.people import People
     from bflnode.node.privacy.policy import PolicyError
 
     chosen = chosen_fields({"privacy": policy.privacy, "requesters": has_requesters or None})

@@ -7,13 +7,12 @@ records, because it also goes into the debug dump.
 from collections.abc import Collection, Iterator
 from dataclasses import dataclass
 
+from bflnode.fl.recipes.installation import SECRET_SEEDS
 from bflnode.node.state.privacy_ledger import RELEASES, Event
 
 from .context import Context
 from .gate import Gate
 from .inheritance import Gap, Relatives
-
-SECRET_SEEDS = "secret seeds"
 
 
 @dataclass(frozen=True, slots=True)

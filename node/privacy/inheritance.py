@@ -11,13 +11,14 @@ from functools import cached_property
 from itertools import permutations
 from typing import Any
 
+from bflnode.fl.people import People
 from bflnode.fl.samples import DatasetError
 from bflnode.fl.tables.table import name_key
 from bflnode.node.state.privacy_ledger import RELEASES
 
 from .context import Context
 from .gate import Gate
-from .people import Holder, Match, People
+from .people import Holder, Match
 from .policy import Policy, PolicyError, load_policies
 from .store import budget_name
 
@@ -248,7 +249,7 @@ class Relatives:
         if fields := self._lacking(new, policy, other):
             text = f"dataset {name} holds people of dataset {other}, but lacks {self._describe(other, fields)}"
             yield f"{text}. Unless you intend that, {self._advice(name, other, fields, policy)}"
-        is_renamed = len(set(new.units.tolist()).intersection(self.holders[other].people.units.tolist())) > 0
+        is_renamed = self.holders[other].people.has_any(new.units)
         if own.unit and theirs.unit and name_key(own.unit) != name_key(theirs.unit) and not is_renamed:
             yield (
                 f"dataset {other} identifies these people by {theirs.unit}, and dataset {name} by {own.unit}. Unless "

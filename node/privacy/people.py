@@ -5,28 +5,24 @@ Stored datasets are compared by their own content, so it does not matter which r
 """
 
 from collections.abc import Iterator
-from contextlib import suppress
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from enum import Enum, auto
 from functools import cached_property
 from pathlib import Path
 
-import numpy as np
-from numpy.typing import NDArray
-
-from bflnode.fl.linkage import Trace, linked_rows, trace_shard, trace_table
-from bflnode.fl.overlap import fingerprints, shared_records
+from bflnode.fl.former_people import Former
+from bflnode.fl.linkage import linked_rows
+from bflnode.fl.overlap import shared_records
+from bflnode.fl.people import People
 from bflnode.fl.samples import DatasetError, Shard, load_shard
 from bflnode.fl.splitting import all_records
 from bflnode.fl.tables.answers import answers_beside, parse_answers
 from bflnode.fl.tables.loading import read_mapping_file
-from bflnode.fl.tables.persons import BLANK, hash_identifiers
 from bflnode.fl.tables.reading import read_table
 from bflnode.fl.tables.table import Table, name_key
 from bflnode.fl.tables.translation import without_left_out
 from bflnode.node.data.datasets import summary
 
-from .former import Former
 from .store import DatasetStore
 
 
@@ -40,45 +36,6 @@ class Match(Enum):
     DIFFERENT = auto()
     """Both have the same kind of identifier, and share neither identifiers nor records."""
     UNKNOWN = auto()
-
-
-@dataclass(frozen=True, eq=False)
-class People:
-    """The evidence about who is in a dataset.
-
-    Attributes:
-        shard: the dataset; None for a folder dataset, and for one that is removed or damaged.
-        table: the file that it is being read from, with all columns; None for stored datasets and other data.
-        path: the source that it is being read from, or the folder of a folder dataset.
-    """
-
-    shard: Shard | None = None
-    table: Table | None = None
-    path: Path | None = None
-
-    @cached_property
-    def traces(self) -> tuple[Trace, ...]:
-        """The dataset's columns, and those of its file."""
-        found = (self.shard and trace_shard(self.shard), self.table and trace_table(self.table))
-        return tuple(filter(None, found))
-
-    @cached_property
-    def records(self) -> bytes:
-        """Fingerprints for comparisons in memory, which need no secret key."""
-        return b"" if self.shard is None else fingerprints(self.shard, b"")
-
-    @cached_property
-    def units(self) -> NDArray[np.uint64]:
-        """The hashes of the declared identifiers."""
-        units = None if self.shard is None else all_records(self.shard).units
-        return np.empty(0, np.uint64) if units is None else np.unique(units)
-
-    def column_identifiers(self, unit: str) -> NDArray[np.uint64]:
-        """The hashes of a column of the file, declared or not; none if there is no such column."""
-        if unit and self.table is not None:
-            with suppress(DatasetError):
-                return np.setdiff1d(hash_identifiers(self.table.column(unit)), np.array([BLANK], np.uint64))
-        return np.empty(0, np.uint64)
 
 
 class Holder:
@@ -115,7 +72,7 @@ class Holder:
     def has_identifiers_of(self, new: People) -> bool:
         """Whether a file has this dataset's identifier column, with some of the same identifiers."""
         found = new.column_identifiers(self.unit)
-        return bool(np.isin(found, self.people.units).any()) or any(one.has_people(found) for one in self.former)
+        return self.people.has_any(found) or any(one.has_people(found) for one in self.former)
 
     def match(self, new: People) -> Match:
         """Compare another dataset with this one."""
@@ -136,7 +93,8 @@ class Holder:
         if own.shard is None or new.shard is None:
             return False
         return (
-            bool(np.isin(np.concatenate([new.units, new.column_identifiers(self.unit)]), own.units).any())
+            own.has_any(new.units)
+            or own.has_any(new.column_identifiers(self.unit))
             or any(linked_rows(trace, known) for known in own.traces for trace in new.traces)
             or (_are_comparable(own.shard, new.shard) and shared_records(new.records, own.records) > 0)
         )

@@ -11,6 +11,7 @@ from typing import Self
 from bflnode.consensus.hashing import tagged_hash
 from bflnode.consensus.types import Hash
 from bflnode.fl.folder_dataset import FolderDataset, save_folder_dataset, stored_folder
+from bflnode.fl.former_people import Former, former_file, load_former
 from bflnode.fl.overlap import fingerprints, merged, shared_records
 from bflnode.fl.samples import DatasetError, Shard, load_shard, save_shard
 from bflnode.fl.splitting import is_split_by, split_by_key
@@ -23,7 +24,6 @@ from bflnode.node.state.privacy_ledger import RELEASES, Entry, Event, Ledger
 from bflnode.storage.durable import atomic_file, write_durably
 from bflnode.storage.errors import disk_errors
 
-from .former import Former, keep_former, load_former
 from .policy import Policy, PolicyError, load_policies, save_policy
 
 TAG_BYTES = 16
@@ -275,7 +275,11 @@ class DatasetStore:
         except DatasetError:
             return  # a damaged file must stay replaceable
         with suppress(DatasetError):
-            keep_former(self._former / name, shard, key)
+            file, content = former_file(self._former / name, shard, key)
+            with disk_errors(file, "writing fingerprints of a dataset"):
+                make_private_folder(self._former)
+                make_private_folder(file.parent)
+                write_durably(file, content, mode=KEY_MODE)
         if not self._is_used(name):
             return
         own = fingerprints(shard, key)

@@ -9,6 +9,7 @@ import pytest
 from bflnode.consensus.economy.terms import NO_BLOB
 from bflnode.consensus.transaction import Slot
 from bflnode.fl.manifest import TaskManifest
+from bflnode.fl.recipes.installation import SECRET_SEEDS
 from bflnode.fl.samples import DatasetError
 from bflnode.fl.weights import serialize
 from bflnode.node.config.home import Home
@@ -16,7 +17,7 @@ from bflnode.node.data.datasets import recipe_input
 from bflnode.node.data.recipes import RecipeStore
 from bflnode.node.diagnosis.data_faults import data_faults
 from bflnode.node.diagnosis.debug_dump import write_dump
-from bflnode.node.privacy.findings import SECRET_SEEDS, findings
+from bflnode.node.privacy.findings import findings
 from bflnode.node.privacy.overview import pending_tasks
 from bflnode.node.privacy.policy import PolicyError
 from bflnode.node.state.journal import Journal

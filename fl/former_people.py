@@ -6,6 +6,7 @@ per whole row, and no hash of a single cell, which could be inverted. They never
     data/privacy/former/NAME/HASH.npz    one file for each list of columns that the dataset has had
 """
 
+import io
 import json
 from dataclasses import dataclass
 from hashlib import sha256
@@ -14,14 +15,10 @@ from pathlib import Path
 import numpy as np
 from numpy.typing import NDArray
 
-from bflnode.fl.linkage import Trace, row_values, trace_shard
-from bflnode.fl.overlap import fingerprints, merged, shared_records, value_fingerprints
-from bflnode.fl.samples import DatasetError, Shard, read_npz
-from bflnode.fl.splitting import all_records, subkey, unit_hashes
-from bflnode.node.config.home import KEY_MODE
-from bflnode.node.keys.private_files import make_private_folder
-from bflnode.storage.durable import atomic_file
-from bflnode.storage.errors import disk_errors
+from .linkage import Trace, row_values, trace_shard
+from .overlap import fingerprints, merged, shared_records, value_fingerprints
+from .samples import DatasetError, Shard, read_npz
+from .splitting import all_records, subkey, unit_hashes
 
 _ARRAYS = ("about", "people", "records", "rows")
 
@@ -60,8 +57,8 @@ class Former:
         return values is not None and shared_records(value_fingerprints(values, self.key), self.rows) > 0
 
 
-def keep_former(folder: Path, shard: Shard, key: bytes) -> None:
-    """Add a dataset to the folder of its name. Raises `DatasetError` or `StorageError`."""
+def former_file(folder: Path, shard: Shard, key: bytes) -> tuple[Path, bytes]:
+    """The file that adds a dataset to the folder of its name, and its new content. Raises `DatasetError`."""
     trace, units = trace_shard(shard) if shard.schema else (), all_records(shard).units
     columns = [column.names for column in trace]
     about = json.dumps({"unit": shard.unit, "columns": list(map(sorted, columns))}).encode()
@@ -72,11 +69,9 @@ def keep_former(folder: Path, shard: Shard, key: bytes) -> None:
         old = _load(path, key)
         people, records, rows = np.union1d(old.people, people), merged(old.records, records), merged(old.rows, rows)
     about_array, records_array, rows_array = (np.frombuffer(one, np.uint8) for one in (about, records, rows))
-    with disk_errors(path, "writing fingerprints of a dataset"):
-        make_private_folder(folder.parent)
-        make_private_folder(folder)
-        with atomic_file(path, mode=KEY_MODE) as file:
-            np.savez(file, about=about_array, people=people, records=records_array, rows=rows_array)
+    content = io.BytesIO()
+    np.savez(content, about=about_array, people=people, records=records_array, rows=rows_array)
+    return path, content.getvalue()
 
 
 def load_former(folder: Path, key: bytes) -> tuple[Former, ...]:

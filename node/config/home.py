@@ -37,6 +37,7 @@ import errno
 import json
 import os
 import secrets
+import shlex
 from dataclasses import dataclass
 from functools import cache
 from pathlib import Path
@@ -249,7 +250,7 @@ class Home:
     @property
     def how_to_start(self) -> str:
         """What to do where no node runs."""
-        return f"start it with `bflnode start --home {self.root}`"
+        return f"start it with `bflnode start --home {shlex.quote(str(self.root))}`"
 
     def require(self) -> Self:
         """Check that this is an initialised home.
@@ -261,7 +262,7 @@ class Home:
             if self.network_file.is_file():
                 raise HomeError(
                     f"{self.root} is waiting for its network's genesis: run `bflnode join genesis.json --home "
-                    f"{self.root}` once one of the founders has made it with `bflnode found`"
+                    f"{shlex.quote(str(self.root))}` once one of the founders has made it with `bflnode found`"
                 )
             raise HomeError(
                 f"{self.root} is not the home of a node ({self.genesis_file} is missing): "

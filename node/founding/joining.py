@@ -6,6 +6,7 @@ copy of the network's file and from what all founders have signed.
 What belongs here: `join`.
 """
 
+import shlex
 from dataclasses import dataclass, fields
 from pathlib import Path
 from typing import Any
@@ -60,7 +61,7 @@ def check_genesis(home: Home, path: Path) -> Joining:
     if not home.network_file.is_file():
         raise HomeError(
             f"{home.root} is not a founder's home: make one with `bflnode init --network`, or join a network that "
-            f"exists already with `bflnode init --genesis {path}`"
+            f"exists already with `bflnode init --genesis {shlex.quote(str(path))}`"
         )
     file = read_founding_file(path)
     if file is None:

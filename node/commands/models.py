@@ -89,7 +89,7 @@ def _show_models(rows: "list[learning_types.ModelLine]") -> None:
     epilog=examples(
         "bflnode model get -o mine.safetensors",
         "bflnode model get --client 3fa9 --round 3 -o theirs.safetensors",
-        "bflnode model get --cluster 0 --rpc http://127.0.0.1:26657 -o model.safetensors",
+        "bflnode model get --cluster 0 --rpc http://127.0.0.1:26657 --described -o model.safetensors",
         "bflnode model get --format onnx --prior -o model.onnx",
     ),
 )
@@ -97,11 +97,8 @@ def _show_models(rows: "list[learning_types.ModelLine]") -> None:
 @click.option("-o", "--output", required=True, type=OwnPath(), help="Model file to write.")
 @click.option("--force", is_flag=True, help="Overwrite an existing file.")
 @click.option(
-    "--described",
-    is_flag=True,
-    help="Fail if the input shape, class names and preprocessing cannot be embedded. Default: embed them, or warn.",
+    "--described", is_flag=True, help="Embed the input shape, class names and preprocessing, for `bflnode.load_model`."
 )
-@click.option("--plain", is_flag=True, help="Write no metadata: the file is byte for byte as the network stores it.")
 @click.option(
     "--compressed", is_flag=True, help="Write a client's compressed update as it was sent, for `bflnode proof check`."
 )
@@ -137,12 +134,9 @@ def model_get(
     home: "Home",
     as_json: bool,
     compressed: bool = False,
-    plain: bool = False,
     **choice: Any,
 ) -> None:
     """Export a model, checked against its content id.
-
-    The file's metadata holds the architecture, class names, schema and encoder.
 
     The weights of a recipe task have the recipe's own tensor names, for `load_state_dict` or peft.
     """
@@ -153,8 +147,6 @@ def model_get(
         raise click.UsageError("--memory and --no-memory need --prior.")
     if compressed and (described or form != "safetensors" or url is not None):
         raise click.UsageError("--compressed cannot be used with --described, --format or --rpc.")
-    if plain and (described or form != "safetensors"):
-        raise click.UsageError("--plain cannot be used with --described or --format.")
     if url is None:
         found = find_model(home, decodes=not compressed, **choice)
         if compressed and "base_path" not in found:
@@ -165,12 +157,11 @@ def model_get(
     if form != "safetensors":
         refuse_recipe(found, f"--format {form}")
     require_free(output, force)
-    if url is not None:
-        content = _fetched(url, found, not plain)
-    elif plain or compressed:
-        content = _stored(found, None)
+    is_described = described or form != "safetensors"
+    if url is None:
+        content = _stored(found, _complete_description(home, found) if is_described else None)
     else:
-        content = _described(home, found, is_required=described or form != "safetensors")
+        content = _fetched(url, found, is_described)
     try:
         predictor = choose_predictor(home, found, prior, memory) if prior else None
         _write(output, content if form == "safetensors" else _program(content, form, predictor))
@@ -199,26 +190,15 @@ def copy_model(found: "learning_types.Model", output: Path) -> None:
 
 def export_model(home: "Home", found: "learning_types.Model", output: Path) -> None:
     """Like `copy_model`, with the classes, schema and preprocessing in the file's metadata."""
-    _write(output, _described(home, found, is_required=False))
+    _write(output, _stored(found, _complete_description(home, found)))
 
 
-def _described(home: "Home", found: "learning_types.Model", *, is_required: bool) -> bytes:
-    """A model's file with metadata. Missing metadata does not withhold the weights, unless it is required."""
-    from bflnode.node.api.errors import InspectionError
-    from bflnode.node.data.model_files import complete_description, task_model_of
+def _complete_description(home: "Home", found: "learning_types.Model") -> "ModelDescription":
+    from bflnode.node.data.model_files import complete_description
 
     from .data import data_sets
 
-    try:
-        if found["size_bytes"] != task_model_of(found).size_bytes:
-            raise InspectionError(f"the {found['origin']} is not a model")
-        description = complete_description(found, (*data_sets(home).files(), home.test_set))
-    except InspectionError as error:
-        if is_required:
-            raise
-        click.echo(f"? the file gets no metadata: {printable(str(error))}", err=True)
-        description = None
-    return _stored(found, description)
+    return complete_description(found, (*data_sets(home).files(), home.test_set))
 
 
 def _stored(found: "learning_types.Model", described: "ModelDescription | None") -> bytes:

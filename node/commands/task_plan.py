@@ -130,7 +130,7 @@ def _export_result(home: Home, reference: str, folder: Path, key: str) -> Path:
             raise CommandError(f"task {task['name']} is an analysis, which has no model: name a training task")
         if task["terms"] is None:
             raise CommandError(
-                f"task {task['name']} has only cluster models: write one with `bflnode model get --task "
+                f"task {task['name']} has only cluster models: write one with `bflnode model get --described --task "
                 f"{task['number']} -o FILE`, and name that file in {key}"
             )
         found = wait_for_result(reader, task["id"])

@@ -38,7 +38,7 @@ POLL_S = 0.5
     "result",
     epilog=examples(
         "bflnode task result digits",
-        "bflnode task result digits --wait -o model.safetensors --json",
+        "bflnode task result digits --wait --described -o model.safetensors --json",
         "bflnode task result aspirin --wait -o aspirin.proof",
         "bflnode proof check digits.safetensors.proof --genesis genesis.json --model digits.safetensors",
     ),
@@ -52,11 +52,23 @@ POLL_S = 0.5
 )
 @click.option("--force", is_flag=True, help="Overwrite existing files.")
 @click.option("--wait", is_flag=True, help="Wait until the task's last learning round is over.")
+@click.option(
+    "--described",
+    is_flag=True,
+    help="Embed the model's classes, schema and preprocessing, for `bflnode.load_model` and `initial`.",
+)
 @start_option
 @home_option
 @json_option
 def task_result(
-    reference: str, output: Path | None, force: bool, wait: bool, home: "Home", as_json: bool, start: int = 0
+    reference: str,
+    output: Path | None,
+    force: bool,
+    wait: bool,
+    home: "Home",
+    as_json: bool,
+    start: int = 0,
+    described: bool = False,
 ) -> None:
     """Fetch a task's global model, or an analysis' table, with a proof.
 
@@ -66,10 +78,12 @@ def task_result(
     An analysis has no model: its result is printed, and the proof reproduces that table. If the analysis failed, the
     command says why and exits with code 1.
     """
-    from .models import export_model
+    from .models import copy_model, export_model
 
     with reading(home) as reader:
         reference = reader.task(reference=reference)["id"] if reference else _latest_own(reader)
+        if described and reader.task(reference=reference).get("is_analysis"):
+            raise CommandError("an analysis has no model to describe: leave out --described")
         if wait:
             _wait_for_end(reader, reference)
         if reader.task(reference=reference).get("is_analysis"):
@@ -82,7 +96,10 @@ def task_result(
             require_free(path, force)
         asked = {"reference": found["id"], "number": str(found["round"]), "task": found["task"]}
         proven = write_proof(reader, proof, kind="result", start=start, **asked)
-        export_model(home, found, target)
+        if described:
+            export_model(home, found, target)
+        else:
+            copy_model(found, target)
     answer = {**found, "output": str(target), "proof": str(proof), "proven": proven["proven"]}
     emit(answer | {key: proven[key] for key in ANCHOR_KEYS}, as_json, _render_result)
 

@@ -98,7 +98,7 @@ def as_program(
 
     weights, description = checked_model(content)
     if description is None:
-        raise ModelFileError("the model has no metadata: get it again with `bflnode model get`")
+        raise ModelFileError("the model has no metadata: get it with `bflnode model get --described`")
     model = task_model(description.architecture, description.manifest.encode())
     chosen, preprocessing = model.network, model.manifest.preprocessing
     encoder = None if preprocessing.encoder is None else load_encoder(preprocessing.encoder)

@@ -58,7 +58,6 @@ def test_importing_bflnode_loads_nothing_heavy() -> None:
 def test_a_described_file_has_all_that_its_user_needs(home: Home, file: Path) -> None:
     exported = home.root / "exported.safetensors"
     identifier = read("model", "get", "--cluster", "0", "-o", exported, "--home", home.root)["id"]
-    assert exported.read_bytes() == file.read_bytes(), "metadata is the default"
     model = bflnode.load_model(file)
     images = torch.arange(3 * np.prod(model.input_shape)).reshape(3, *model.input_shape) % 256
 
@@ -86,7 +85,7 @@ def test_the_example_in_the_docs_runs(file: Path, tmp_path: Path) -> None:
 
 def test_a_file_without_description_needs_its_architecture(home: Home) -> None:
     exported = home.root / "plain.safetensors"
-    identifier = read("model", "get", "--cluster", "0", "--plain", "-o", exported, "--home", home.root)["id"]
+    identifier = read("model", "get", "--cluster", "0", "-o", exported, "--home", home.root)["id"]
 
     with pytest.raises(ValueError, match="--described"):
         bflnode.load_model(exported)
@@ -126,12 +125,12 @@ async def test_a_node_gives_its_models_to_who_reaches_only_its_port(home: Home, 
         assert foreign.status_code == 403
 
         get = ("model", "get", "--rpc", asked.url, "--cluster", "0", "-o")
-        await trio.to_thread.run_sync(lambda: read(*get, tmp_path / "described"))
-        await trio.to_thread.run_sync(lambda: read(*get, tmp_path / "plain", "--plain"))
+        await trio.to_thread.run_sync(lambda: read(*get, tmp_path / "described", "--described"))
+        await trio.to_thread.run_sync(lambda: read(*get, tmp_path / "plain"))
         missing = await trio.to_thread.run_sync(lambda: run(*get, tmp_path / "missing", "--round", "99"))
         assert "99" in complaint(missing, 1)
     assert (tmp_path / "described").read_bytes() == file.read_bytes()
-    read("model", "get", "--cluster", "0", "--plain", "-o", tmp_path / "here", "--home", home.root)
+    read("model", "get", "--cluster", "0", "-o", tmp_path / "here", "--home", home.root)
     assert (tmp_path / "plain").read_bytes() == (tmp_path / "here").read_bytes()
 
 

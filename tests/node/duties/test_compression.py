@@ -7,7 +7,6 @@ import pytest
 from bflnode.consensus.task import Exclusion
 from bflnode.consensus.transaction import Fault
 from bflnode.fl.compression import DecodedModel, compress
-from bflnode.fl.model_file import read_model
 from bflnode.fl.task_model import compressed_format, task_model
 from bflnode.fl.weights import parse, serialize
 from bflnode.node.privacy.gate import Gate
@@ -61,7 +60,7 @@ async def test_updates_carry_the_last_rounding_error_and_every_command_decodes_t
     assert verified(homes[0]) == (True, [3])
     place, account = ("--home", homes[0].root), node.key.account.hex()
     read("model", "get", "--client", account, "--round", 3, "-o", tmp_path / "own", *place)
-    assert read_model((tmp_path / "own").read_bytes())[0] == serialize(DecodedModel(LAYOUT, update, base))
+    assert (tmp_path / "own").read_bytes() == serialize(DecodedModel(LAYOUT, update, base))
     assert read("model", "eval", *place)["has_memory"]
     sent = read("model", "get", "--client", account, "--round", 3, "--compressed", "-o", tmp_path / "sent", *place)
     assert (sent["id"], (tmp_path / "sent").read_bytes()) == (own.revealed.model.hex(), update)

@@ -176,8 +176,8 @@ def test_publishing_takes_a_task_and_recognises_its_plain_file(tmp_path, monkeyp
     chain = ordered(replace(TERMS, class_names=CLASSES), architecture=MODEL.id, classes=2, rounds=1)
     chain.play_round((0, 1, 2))
     home = requester_home(tmp_path / "home", chain, weights)
-    read("task", "result", "-o", tmp_path / "result", "--home", home.root)
-    description = ModelDescription(content_id(weights), MODEL.id, CLASSES)
+    read("task", "result", "--described", "-o", tmp_path / "result", "--home", home.root)
+    description = ModelDescription(content_id(weights), MODEL.id, CLASSES, input_version=2)
     assert read_model((tmp_path / "result").read_bytes()) == (weights, description)
     check = ("proof", "check", tmp_path / "result.proof", "--genesis", home.genesis_file, "--trusting-period", "any")
     assert read(*check, "--model", tmp_path / "result")["model_file"] == "common model"

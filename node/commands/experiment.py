@@ -1,5 +1,6 @@
 """The verbs of experiments, `bflnode experiment …`: options, progress, and how answers look."""
 
+import shlex
 import signal
 import sys
 from collections.abc import Callable
@@ -175,13 +176,14 @@ def _play(
                 note(run)
     except KeyboardInterrupt as error:
         raise CommandError(
-            f"stopped: continue with `bflnode experiment resume {folder.path}`", exit_code=INTERRUPTED
+            f"stopped: continue with `bflnode experiment resume {shlex.quote(str(folder.path))}`", exit_code=INTERRUPTED
         ) from error
     finally:
         signal.signal(signal.SIGTERM, before)
     emit(describe(folder), as_json, _show_runs)
     if not as_json:
-        click.echo(f"tables are in {folder.path}; `bflnode experiment report {folder.path}` writes a report")
+        quoted = shlex.quote(str(folder.path))
+        click.echo(f"tables are in {folder.path}; `bflnode experiment report {quoted}` writes a report")
 
 
 def _show_progress(progress: "Progress") -> None:

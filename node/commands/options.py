@@ -19,6 +19,7 @@ from click.core import ParameterSource
 
 from bflnode.node.formatting import without_password
 
+from .advice import HomeAdvice, remember_home
 from .terminal import filtered_output
 
 if TYPE_CHECKING:
@@ -134,9 +135,10 @@ class OwnPath(click.Path):
         return super().convert(value, param, ctx)
 
 
-def _as_home(_context: click.Context, _parameter: click.Parameter, value: Path) -> "Home":
+def _as_home(context: click.Context, parameter: click.Parameter, value: Path) -> "Home":
     from bflnode.node.config.home import Home
 
+    remember_home(context, parameter, value)
     return Home(value)
 
 
@@ -267,10 +269,11 @@ class Root(click.Group):
         with filtered_output():
             if not options.pop("standalone_mode", True):
                 return run(*arguments, standalone_mode=False, **options)
-            sys.exit(_outcome(lambda: run(*arguments, standalone_mode=False, **options)))
+            advice = HomeAdvice(self)
+            sys.exit(_outcome(lambda: run(*arguments, standalone_mode=False, **{"obj": advice, **options}), advice))
 
 
-def _outcome(run: Callable[[], Any]) -> int:
+def _outcome(run: Callable[[], Any], advice: HomeAdvice) -> int:
     """Run the command line and give its exit code; what went wrong is said on standard error."""
     try:
         code = run()
@@ -283,7 +286,7 @@ def _outcome(run: Callable[[], Any]) -> int:
         _complain(f"{message}{'' if message.endswith(('.', '?', '!')) else '.'} See `{path} --help`.")
         return error.exit_code
     except CommandError as error:
-        _complain(error.message)
+        _complain(advice.completed(error.message))
         return error.code
     except click.ClickException as error:
         _complain(error.format_message())
@@ -312,7 +315,7 @@ def _outcome(run: Callable[[], Any]) -> int:
                 f"unexpected {type(error).__name__}: {error} ({DEBUG_VARIABLE}=1 shows the traceback; please report it)"
             )
             return FAILURE
-        _complain(str(error))
+        _complain(advice.completed(str(error)))
         return known
     return code if isinstance(code, int) else 0
 

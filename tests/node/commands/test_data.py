@@ -90,5 +90,5 @@ def test_what_cannot_be_a_data_set_is_said_with_what_to_do(home: Home, tmp_path:
     assert "give --classes or --task" in refusal("add", "a", "digits", "--task", "pets", "--classes", "b", exit_code=2)
     read("data", "add", "mine", "digits", "--home", home.root)
     assert "give --force" in refusal("add", "mine", "digits")
-    assert "`bflnode data list`" in refusal("remove", "yours")
+    assert f"`bflnode data list --home {home.root}`" in refusal("remove", "yours")
     assert not list(home.data_sets.glob("*.partial"))

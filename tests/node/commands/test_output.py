@@ -8,7 +8,8 @@ from pathlib import Path
 import pytest
 
 from bflnode.node.commands import output
-from bflnode.node.commands.options import FAILURE, _outcome
+from bflnode.node.commands.advice import HomeAdvice
+from bflnode.node.commands.options import FAILURE, Root, _outcome
 from bflnode.node.commands.output import table
 
 HEADINGS = ("account id", "balance", "as seen")
@@ -57,7 +58,7 @@ def test_output_that_a_full_disk_refuses_is_no_unexpected_error(capsys: pytest.C
     def write() -> None:
         raise OSError(errno.ENOSPC, "No space left on device")
 
-    assert _outcome(write) == FAILURE
+    assert _outcome(write, HomeAdvice(Root())) == FAILURE
     assert capsys.readouterr().err == (
         "bflnode: cannot write the output: No space left on device: free some space, or send it elsewhere\n"
     )
@@ -67,7 +68,7 @@ def test_a_file_that_cant_be_written_keeps_its_own_message(capsys: pytest.Captur
     def write() -> None:
         raise OSError(errno.ENOSPC, "No space left on device", str(tmp_path))
 
-    assert _outcome(write) == FAILURE
+    assert _outcome(write, HomeAdvice(Root())) == FAILURE
     assert "unexpected OSError" in capsys.readouterr().err
 
 

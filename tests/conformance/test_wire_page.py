@@ -10,7 +10,7 @@ from typing import Annotated, Any, Union, get_args, get_origin, get_type_hints
 
 import pytest
 
-from bflnode.consensus import block, genesis, light, snapshot, specification, state_proof, tables, task
+from bflnode.consensus import block, genesis, light, membership, snapshot, specification, state_proof, tables, task
 from bflnode.consensus import transaction as transactions
 from bflnode.consensus.blob import CHUNK_BYTES, manifest_of
 from bflnode.consensus.economy import tables as economy_tables
@@ -20,7 +20,7 @@ from bflnode.consensus.keys import SecretKey
 from bflnode.consensus.records import Record
 from bflnode.consensus.state import Cell, Table
 from bflnode.consensus.transaction import BODIES, Kind, Transfer, sign_transaction
-from bflnode.consensus.types import TOKEN, AccountId, ChainId
+from bflnode.consensus.types import MAX_INTEGER, TOKEN, AccountId, AtMost, Between, ChainId
 from bflnode.node.p2p import messages, streams
 from bflnode.node.p2p.notices import NOTICE
 from bflnode.node.p2p.peer_identity import peer_id_text
@@ -36,7 +36,10 @@ CHAIN = ChainId(bytes(range(32)))
 
 
 LAYOUT = [
-    entry for module in (tables, economy_tables) for entry in vars(module).values() if isinstance(entry, Table | Cell)
+    entry
+    for module in (tables, economy_tables, membership)
+    for entry in vars(module).values()
+    if isinstance(entry, Table | Cell)
 ]
 
 
@@ -94,8 +97,8 @@ def _shape(kind: type[Record]) -> str:
     """A record as the page writes it: names in order, which of them are records or arrays, defaults at the end."""
     hints = get_type_hints(kind, include_extras=True)
     shown = [(field.default is MISSING, _field(field.name, hints[field.name])) for field in fields(kind)]
-    parts = (", ".join(text for is_always, text in shown if is_always is wanted) for wanted in (True, False))
-    return f"[{'; '.join(part for part in parts if part)}]"
+    always, optional = (", ".join(text for is_always, text in shown if is_always is wanted) for wanted in (True, False))
+    return f"[{always}; {optional}]" if optional else f"[{always}]"
 
 
 def _field(name: str, kind: Any) -> str:
@@ -115,7 +118,11 @@ def _record_name(kind: Any) -> str:
 def _records() -> Iterator[type[Record]]:
     """Those that the page writes out: of genesis, blocks and state with all that is in them, and of files."""
     waiting: list[Any] = [genesis.Genesis, block.Header, snapshot.Snapshot, light.LightChain, transactions.Slot]
-    waiting += [state_proof.StateProof, *(entry.record_type for entry in LAYOUT)]
+    return _reachable([*waiting, state_proof.StateProof, *(entry.record_type for entry in LAYOUT)])
+
+
+def _reachable(waiting: list[Any]) -> Iterator[type[Record]]:
+    """These records, and all records nested in them."""
     seen = {block.CommitSignature, block.BlockCommit}  # written with the signatures in it
     while waiting:
         kind = waiting.pop()
@@ -132,6 +139,38 @@ def test_the_page_writes_every_record_as_it_is() -> None:
     records = {kind.__name__: _shape(kind) for kind in _records()}
 
     assert {name: shown.get(name) for name in records} == records
+
+
+def _number(value: int) -> str:
+    for offset in (0, 1):
+        if value > 2**24 and (value + offset).bit_count() == 1:
+            return f"2^{(value + offset).bit_length() - 1}" + " - 1" * offset
+    return f"{value:,}"
+
+
+def _limits(kind: type[Record]) -> str:
+    """A record's cell in the table of field limits. Fields with equal limits stand together."""
+    names: dict[str, list[str]] = {}
+    for name, hint in get_type_hints(kind, include_extras=True).items():
+        match get_args(hint)[1] if get_origin(hint) is Annotated else None:
+            case AtMost(size):
+                names.setdefault(f"up to {_number(size)}", []).append(f"`{name}`")
+            case Between(low, high) if (low, high) != (0, MAX_INTEGER):
+                names.setdefault(f"{_number(low)} to {_number(high)}", []).append(f"`{name}`")
+    return "; ".join(f"{', '.join(group)} {limit}" for limit, group in names.items())
+
+
+def _limit_rows() -> dict[str, str]:
+    """The limits of all records in a genesis, a header or a transaction."""
+    bodies = {body: kind.name for kind, body in BODIES.items()}
+    records = _reachable([*reversed(bodies), transactions.Transaction, block.Header, genesis.Genesis])
+    return {bodies.get(kind, kind.__name__): _limits(kind) for kind in records if _limits(kind)}
+
+
+def test_field_limits_are_the_codes() -> None:
+    section = PAGE.split("### Field limits")[1].split("\n#")[0]
+
+    assert dict(re.findall(r"^\| (\w+) \| (.+) \|$", section, flags=re.MULTILINE)) == _limit_rows()
 
 
 def test_the_page_has_every_key_of_the_state_with_its_record() -> None:
@@ -184,6 +223,7 @@ def test_the_examples_are_right() -> None:
         *(KEY.account.hex(), peer, signed.hex(), KEY.sign("hello", CHAIN, signed).hex()),
         *(transfer.payload.hex(), transfer.id.hex(), transfer.signature.hex()),
         framed(messages.BlocksRequest(1, 32).to_bytes()).hex(),
+        messages.MembershipRequest(None).to_bytes().hex(),
         *(manifest.to_bytes().hex(), manifest.id.hex()),
     ]
     examples = PAGE.split("## Test vectors")[1]

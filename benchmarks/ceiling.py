@@ -1,11 +1,13 @@
-"""What could be had if all data were in one place: how far the methods of docs/results.md are from that.
+"""Measure a centralised baseline for the image experiments in docs/results.md.
 
     python benchmarks/ceiling.py examples/experiments/results/label-skew-fashion-rate-3.toml
 
-One model is trained on the data of all clients together, as long as all of them train, at the learning rate and on the
-seeds of an experiment. A client predicts with it and its own label prior, beside RECEIVED under `prior-rows`, and, half
-way to what a round on its own data makes of it, beside POST. Of each the best of all rounds is shown, chosen on the
-test data themselves: so rather more than could be had. Ten minutes on a core for fifteen runs.
+One model trains on the pooled data for as long as all clients together, with the experiment's learning rate and seeds.
+For RECEIVED, a client predicts with this model and its label prior. For POST, it interpolates halfway to the result of
+one round of local training. The best round is chosen on the test data, so the figures are optimistic. Fifteen runs take
+ten minutes on one core.
+
+Recorded POST at alpha 0.3: .922 ± .006 on Fashion-MNIST, and .693 ± .028 on CIFAR-10.
 """
 
 import argparse

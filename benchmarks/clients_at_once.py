@@ -1,10 +1,14 @@
-"""Training the clients of an experiment's round, against the same in plain PyTorch: processor time of both.
+"""Compare the CPU time of training an experiment's clients with a plain PyTorch loop.
 
     python -m benchmarks.clients_at_once
 
-Twenty clients with random samples, equally many each, for five epochs of Adam. The plain side is a loop over clients,
-epochs and batches with torch's own layers and optimiser. Both take turns on one thread, so other work on the machine
-slows both down. Of a GPU the time by the clock counts.
+Twenty clients with equally many random samples train for five epochs with Adam. The plain side loops over clients,
+epochs and batches with torch's layers and optimiser. Both take turns on one thread, so other load slows both. On a GPU,
+wall-clock time is measured.
+
+Recorded speed-ups (medians of five runs): 64 for an MLP on 13 columns at batch size 4, 11 on digits and 3.4 on 28x28
+images; 1.6 for a CNN on 28x28 images and 1.2 on 32x32 colour images. MLPs are vectorised across clients, so their
+speed-up shrinks as dataset sizes become unequal. CNNs train sequentially.
 """
 
 import argparse

@@ -7,6 +7,11 @@ Fetch the three built-in encoders first. `data add` and `model predict` are the 
 read and encode their input; the former starts with an empty embedding cache, and fills it. Imports and the loading of
 weights are not timed. All contenders run on the CPU in float32, with the same weights, threads, token limit and image
 size. Each alternative gets the fastest of three batch sizes, and then the contenders take turns.
+
+Short texts are from Banking77, and mixed ones join up to 31 of them. Small images are from CIFAR-10, and large ones are
+JPEG mosaics. The recorded runs have 500 short texts, 192 small and 12 large images for ResNet-18, and 16 and 8 for
+DINOv2. On 80 mixed texts, `data add` encoded 39 per second (37 to 42) and sentence-transformers 32 (29 to 34). The
+libraries' embeddings agree with bflnode's to 4e-6; torchvision's faster resizing would move them by up to 1e-3.
 """
 
 import argparse

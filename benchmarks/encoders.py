@@ -7,6 +7,26 @@ Fetch the three built-in encoders first. The command resumes: embeddings are cac
 Each cell is an experiment with 20 clients, ten rounds of five epochs and three seeds. Unlike `bflnode experiment run`,
 this holds out no probe or validation set, which no method here uses: all test samples are partitioned over the clients
 for personalised accuracy, and all of them give the global accuracy.
+
+The batch size is 64 and the learning rate .01 (centralised: .001; local-only: the better of both). The test sets have
+750 (DINOv2), 2,000 (ResNet-18), 3,080 (Banking77) and 629 samples (digits). The column for epsilon 2 simulates a task
+with default settings: delta 1e-5, noisy counts, and ten full-batch steps at rate 1 (text: 4). Its POST includes the
+client's own noisy step. RECEIVED, before that step, is better: .800 ± .010 (DINOv2), .783 ± .014 (ResNet-18), .642 ±
+.025 (Banking77) and .788 ± .013 (digits) at alpha 0.3.
+
+Recorded results beyond those in docs/results.md:
+
+                                    prior-rows    FedAvg        local-only    centralised   epsilon 2
+    DINOv2, alpha 0.1      POST     .946 ± .019   .947 ± .011   .926 ± .017   .889 ± .004   .729 ± .026
+                           GLOBAL   .848 ± .012   .762 ± .031   .262 ± .003   .892 ± .001   .617 ± .015
+    DINOv2, alpha 0.5      POST     .929 ± .009   .915 ± .007   .866 ± .007   .891 ± .002   .613 ± .046
+                           GLOBAL   .881 ± .009   .876 ± .022   .460 ± .020   .893 ± .001   .595 ± .035
+    digits, ResNet-18      POST     .949 ± .012   .868 ± .007   .875 ± .024   .933 ± .005   .678 ± .059
+                           GLOBAL   .901 ± .009   .723 ± .012   .358 ± .027   .931 ± .001   .342 ± .066
+
+The default rate was not tuned on digits. There, the rates .001 and .03 give a GLOBAL of .851 ± .013 and .906 ± .003
+(`--rows prior-rows@0.03`). The results on CIFAR-10 exceed BFLN's, but do not reproduce them: the encoders are
+pretrained.
 """
 
 import argparse

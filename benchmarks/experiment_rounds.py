@@ -1,10 +1,13 @@
-"""What `bflnode experiment` takes beside training: the time of a round over the time its clients train, and start-up.
+"""Measure the overhead of `bflnode experiment`: round time over training time, and start-up.
 
     python benchmarks/experiment_rounds.py
 
-A round is everything from the end of the one before to its own: training, measuring each client twice, aggregation,
-the ledger where there is one, tables and checkpoint. One worker, so that training times add up. Start-up is from
-starting the command to the end of its first round, less that round.
+A round includes training, two evaluations per client, aggregation, the ledger if the method has one, tables and the
+checkpoint. There is one worker, so training times add up. Start-up is the time to the end of the first round, minus
+that round.
+
+Recorded with `--samples 4000 --test-samples 4000 --rounds 3 --methods fedavg,local,paa,prior-rows`: factors of 1.09,
+1.10, 1.13 and 1.15 (20 clients, Fashion-MNIST, small CNN, medians of three rounds).
 """
 
 import argparse

@@ -1,8 +1,11 @@
-"""What a flood costs: seconds from a transfer to its block, in a network of four real nodes, with and without a flood.
+"""Measure the latency of token transfers in a network of four real nodes, with and without a flood.
 
-Run with `python benchmarks/flood.py`. One hostile process attacks all nodes at once, as fast as it can, and comes back
-with a new identity whenever it is banned. It runs on the same machine: what it burns itself is part of what is
-measured. Training is off; a block is made for each transfer.
+Run with `python benchmarks/flood.py`. One malicious process attacks all nodes as fast as it can, and returns with a new
+identity after each ban. It sends forged transactions, transactions from unknown accounts, handshakes, status messages,
+replayed votes, requests, or incomplete frames. It runs on the same machine, so its own CPU use affects the result.
+Training is off, and each transfer gets a block.
+
+In the recorded run, the four nodes together used 49 % of a core without an attack, and up to 134 % under attack.
 """
 
 import json

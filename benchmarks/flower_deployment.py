@@ -14,6 +14,10 @@ trains for one epoch and evaluates both the global model and its trained model:
                       estimate of the time without polling.
 
 Durations are medians over all rounds but the first; `deployment/timeline.py` defines them.
+
+Each site has 64 digits. Flower runs on loopback without TLS, Ray, telemetry or update checks. In the recorded runs,
+process start-up took 53 to 65 % of its round, and polling 13 to 22 %. Flower averages in float32, and ResNet-18
+amplifies such rounding: with four sites its accuracy was 0.63 on Flower and 0.66 on tuned Flower.
 """
 
 import json

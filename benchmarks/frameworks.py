@@ -1,15 +1,23 @@
-"""FedAvg with `bflnode experiment`, plain PyTorch, pfl-research and Flower, side by side on the same work.
+"""Compare FedAvg in `bflnode experiment`, plain PyTorch, pfl-research and Flower's simulation engine.
 
     python -m venv /tmp/pfl && /tmp/pfl/bin/pip install pfl==0.6.0 torch==2.14.1 torchvision==0.29.1
     python -m venv /tmp/flower && /tmp/flower/bin/pip install 'flwr[simulation]' torch==2.14.1 torchvision==0.29.1
     python -m benchmarks.frameworks --pfl /tmp/pfl/bin/python --flower /tmp/flower/bin/python
 
-All train the same 20 clients from the same initial model on the same batches with Adam, and measure each client before
-and after it: so they learn the same, which the accuracies show. A client of the others is in plain PyTorch, as their
-users write it (`plain`); Flower also runs with ours. Ours alone writes tables and a checkpoint each round. Sides take
-turns, each turn with a seed of its own.
+All train the same 20 clients from the same initial model on the same batches with Adam, and evaluate each client before
+and after training. The other frameworks have a client in plain PyTorch (`plain`); Flower also runs with bflnode's
+training code. Only bflnode writes tables and a checkpoint in each round. The frameworks take turns, with a new seed per
+turn. Flower's engine is Ray, with usage reports and cloud detection turned off.
 
-Flower's engine is Ray: its reports are off here, and it asks no cloud whose machine this is.
+Recorded seconds per round with the small CNN (Flower 1.41.0, Ray 2.55.1, one worker, one run):
+
+                      bflnode   Flower with bflnode's training   Flower with plain PyTorch
+    10,000 samples    6.4       6.3                              12.8
+    2,000 samples     1.5       2.4                              2.9
+
+Peak memory was 628 to 645 MiB, against 1,423 to 1,581 MiB. On a CPU, `--cases digits --bfloat16` reached the same
+accuracy and took 1.1 (MLP) and 2.1 (CNN) times as long. Its benefit on a GPU is unmeasured, so bflnode has no mixed
+precision.
 """
 
 import argparse

@@ -1,11 +1,10 @@
-"""All that a GPU changes in docs/explanation/performance.md, measured by one command: time, memory, mixed precision.
+"""Measure training time, memory and mixed precision on a GPU. No results have been recorded.
 
     python -m benchmarks.gpu --pfl /tmp/pfl/bin/python --flower /tmp/flower/bin/python
     python -m benchmarks.gpu --device cpu --cases digits --seeds 1    # tries the command without a GPU
 
-First clients that train at once against the same one after the other (`clients_at_once`), then whole rounds beside
-other frameworks and beside mixed precision (`frameworks`, which says how to install them). That harms if it is less
-accurate with most seeds.
+It runs `clients_at_once`, then `frameworks`, which says how to install the other frameworks. Mixed precision counts as
+harmful if it is less accurate with most seeds.
 """
 
 from collections.abc import Sequence

@@ -2,6 +2,10 @@
 
 Run with `python -m benchmarks.large_models`. Each node is a process of `bflnode start`. With --mbit each has a network
 namespace of its own, whose link is limited in both directions; the benchmark itself then runs in a new namespace too.
+
+Private memory is the peak of resident anonymous memory, without the cached pages of model files. In the recorded runs,
+a round of the 500 MB recipe took 52 s, of which 14 s were training; with compression and Shapley pay, 51 and 26 s. With
+ResNet-18 and `--rounds 8 --keep-rounds 2`, each node's files peaked at 941 MB, as `task publish --dry-run` predicts.
 """
 
 import json

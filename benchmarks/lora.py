@@ -4,6 +4,9 @@
 
 Both tables need a column `text`, and the base model must be in Hugging Face's cache (docs/how-to/recipes.md). The
 loss is measured here, after peft has loaded the file from `bflnode model get`. Memory is peak resident size (VmHWM).
+
+Recorded for two rounds on 32 short texts per node (seed 1, one run, one AMD EPYC thread per node): the loss per token
+on 64 held-out texts fell from 4.39 to 3.54, and the largest bflnode process peaked at 606 MiB.
 """
 
 import argparse

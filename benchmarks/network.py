@@ -1,9 +1,15 @@
-"""What a network costs: start-up, seconds a learning round and where they go, latency, bytes, memory.
+"""Measure a network's start-up, round time by phase, transfer latency, traffic and memory.
 
-Run with `python benchmarks/network.py --nodes 8 --dataset digits`. Real processes on this machine, one testnet after
-the other. Phases are read from the chain: the header times of the blocks in which they change. COMMIT holds the
-training, AVAILABLE the transfer of models, AGGREGATE and ATTEST comparing, clustering and averaging, each with the
-agreement on its blocks.
+Run with `python benchmarks/network.py --nodes 8 --dataset digits`. Testnets of real processes run on this machine, one
+after the other, without a local-only baseline. Phase times come from the header times of the blocks in which phases
+change. COMMIT contains the training, AVAILABLE the transfer of models, and AGGREGATE and ATTEST the comparison,
+clustering and averaging. Each includes consensus on its blocks.
+
+Start-up ends when all nodes are connected and registered. Transfer latency is the time until a token transfer is final
+on an otherwise idle network. Memory covers one node and its worker. CPU time excludes the worker, and varies less with
+the load than wall-clock time does. The digits suffice for 64 clients only with `--alpha 0`.
+
+In the runs of docs/explanation/performance.md, start-up took 0.8, 2.1, 14.0 and 86.7 s with 4, 8, 20 and 64 nodes.
 """
 
 import json

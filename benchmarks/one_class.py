@@ -1,9 +1,12 @@
-"""What clients with a single class do to the others under `prior-rows`: taking part, and left out.
+"""Measure how single-class clients affect the other clients under `prior-rows`.
 
     python benchmarks/one_class.py
 
-Digits, spread so unevenly that some clients have one class, eight times for each setting. Of the others: accuracy after
-training on their own test data, and of what they received on everybody's. Five minutes.
+Digits are partitioned so unevenly that some clients have one class, eight times per setting. Each partition trains for
+ten rounds with and without those clients. The benchmark prints the other clients' POST, and the accuracy of their
+received models on all test data. It takes five minutes.
+
+Recorded change in the accuracy of the received models: +.016 to -.014.
 """
 
 from collections.abc import Iterator

@@ -1,14 +1,15 @@
-"""What a network learns from pictures as people have them, and from the same pictures cleaned by hand.
+"""Compare learning from uncurated image folders with learning from cleaned copies.
 
     python benchmarks/own_pictures.py                       # scikit-learn's handwritten digits
     python benchmarks/own_pictures.py --pictures FOLDER     # small, square pictures in a folder for each class
 
-Three sites have a third of the pictures each: photographs of phones, scans, and plates of several sizes. Each spells
-the classes in its own way, and copies, broken files and others lie among the pictures. The sites learn by `bflnode
-testnet run --sites`. Then they do so with plain .png files, upright, in folders of one spelling, and at last with these
-cut to what matters.
-POST is the accuracy of the last learning round on the sites' own pictures; GLOBAL that of the models which they have in
-the end, on plain pictures that nobody trained on.
+Three sites have a third of the images each, in the form of phone photographs, scans, and plates of several sizes. Each
+spells the classes in its own way, and has duplicates, corrupt files and unrelated files. They train with `bflnode
+testnet run --sites`, then again with upright .png files in consistently named folders, and finally with those files
+cropped.
+
+POST is the last round's accuracy on the sites' own images. GLOBAL is that of their final models on clean images that
+nobody trained on. The runs in docs/results.md have 1,275 images and ten rounds.
 """
 
 import json

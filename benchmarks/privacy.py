@@ -1,17 +1,17 @@
-"""What the models of a network tell about its members' patients, and what it costs to prevent that.
+"""Measure membership inference against DP-SGD models of four hospitals, and the accuracy that privacy costs.
 
     python -m benchmarks.privacy DATA
 
-DATA is a folder with the four files `processed.*.data` of the UCI repository's heart disease data. Of each hospital's
-patients a third is kept for testing, drawn anew for each repetition; the others are trained on. An attacker has the
-data of all of them and every model that was revealed. Of a patient who was trained on and one who wasn't, which is
-which?
+DATA is a folder with the four files `processed.*.data` of the UCI repository's heart disease data. Each repetition
+holds out a new third of each hospital's patients. The attacker has the data of all patients and every revealed model.
+Given one patient from the training set and one from outside it, the attacker must pick the first. Each epsilon is that
+of full-batch DP-SGD for adding or removing one row. Newton's method is not attacked.
 
-It says so by likelihood ratios, with shadow models (Carlini et al. 2022, "Membership inference attacks from first
-principles"). Deviation: what it looks at is not how sure models are of a patient, but all parameters of the models of
-all rounds, in the direction in which this patient moves them. For small models thousands of shadows are trained in
-seconds, each from what the hospital received in the real rounds. Some of them are those attacked, which is hundreds of
-hospitals for the price of one. Of private models that direction is known without shadows.
+The attack uses likelihood ratios with shadow models (Carlini et al. 2022, "Membership inference attacks from first
+principles"). Unlike the paper, it observes all parameters of all rounds, projected on the direction in which the
+patient moves them, instead of the model's confidence. Thousands of small shadow models train in seconds, each from the
+models that the hospital received in the real rounds. Some of them serve as targets, which simulates hundreds of
+hospitals. For private models the direction is known without shadow models.
 """
 
 from collections.abc import Sequence

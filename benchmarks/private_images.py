@@ -1,10 +1,18 @@
-"""What differential privacy costs on photographs, and what models tell about those that they were trained on.
+"""Measure membership inference against image models, and the accuracy that differential privacy costs.
 
     python -m benchmarks.private_images IMAGES MODEL
 
 IMAGES has a folder of images for each class; MODEL is a published ResNet-18 as a safetensors file. Five clients have
-400 images each to train on and 200 to test on, drawn anew for each repetition. The attacks are those of
-`benchmarks.privacy`.
+400 training and 200 test images each, drawn anew for each repetition, and train for 15 rounds. One client is attacked
+as in `benchmarks.privacy`.
+
+The recorded runs use CIFAR-10 as JPEG, timm's `resnet18.a1_in1k` and `--edition 3` (delta 0.0014). Beyond the figures
+in docs/results.md: epsilon 8 gives an accuracy of .599 ± .014 and an attack success rate of 76 %. A `cnn` from scratch
+without noise reaches .400 ± .016.
+
+Small greyscale images need no pretrained weights. In examples/experiments/private-images.toml (digits, three seeds,
+edition 3), logistic regression at epsilon 2 has a RECEIVED of .929 ± .008 and a GLOBAL of .864 ± .026. The local-only
+baseline has .945 ± .001 and .634 ± .086.
 """
 
 from dataclasses import replace

@@ -10,7 +10,17 @@ A table in docs/results.md stands between `<!-- KIND ARGUMENTS -->` and `<!-- en
                                       and the best published baseline, on the seeds that all of them share
     differences METRIC,... NAME...    the first method minus itself without each of PARTS, on the same alpha and seed
 
-Plots need matplotlib (`pip install 'bflnode[experiments]'`).
+Plots need matplotlib (`pip install 'bflnode[experiments]'`), and average all stored seeds of each method.
+
+To repeat an experiment, run its file in examples/experiments/results with `bflnode experiment run`. The files expect
+the JPEG copy of CIFAR-10 beside them as `cifar10-jpeg/`, with one folder per class in `train/` and `test/`.
+
+Training and test data both have Dirichlet label skew. The CNN has 29,000 parameters (CIFAR-10: 37,000). Learning rates
+were chosen by POST at alpha 0.3, on two seeds that no table reports: 0.01 on Fashion-MNIST (local-only: 0.003), and
+0.003 on CIFAR-10. The baselines' other hyperparameters come from their papers. PAA was run with 2 to 7 clusters.
+
+`bfln-resnet` has 2,500 training and 2,000 test images, and ten rounds of two epochs at learning rate 0.001. It took 85
+CPU minutes on an AMD EPYC. With one seed, differences of about .02 mean little.
 """
 
 import argparse
@@ -255,11 +265,17 @@ def summary(metrics: str, *names: str) -> str:
                 row.title,
                 *(row.accuracy(method) for method in methods),
                 row.best(PAPERS),
-                " ".join(map(str, row.shared_seeds)),
+                seed_list(row.shared_seeds),
             )
             for row in shown
         ],
     )
+
+
+def seed_list(seeds: Sequence[int]) -> str:
+    """Sorted seeds, as a range if three or more are consecutive."""
+    is_range = len(seeds) > 2 and seeds[-1] - seeds[0] == len(seeds) - 1
+    return f"{seeds[0]}-{seeds[-1]}" if is_range else " ".join(map(str, seeds))
 
 
 def differences(metrics: str, *names: str, methods: Mapping[str, str] | None = None) -> str:

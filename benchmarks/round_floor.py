@@ -2,6 +2,9 @@
 
 Run with `python -m benchmarks.round_floor`. One process per node passes each other node's model through the steps of a
 download, in a plain loop. Then it aggregates, and stores the outputs. Files stay until the end, as in a testnet.
+
+Recorded for ResNet-18 on two cores: 2.3 s (2.3 to 2.7) with 4 nodes, and 9.1 s (8.1 to 9.3) with 8 (medians of three
+rounds). A real round also has five blocks, builds the models that training starts from, and requests each chunk singly.
 """
 
 import multiprocessing

@@ -1,12 +1,32 @@
-"""Is joining worth it? What sites with tables of their own learn together, alone, and with all rows in one place.
+"""Compare the gradient solver for tables with local-only and centralised training.
 
     python benchmarks/sites.py hospitals FOLDER    the heart disease data of UCI: https://doi.org/10.24432/C52P4X
     python benchmarks/sites.py few FOLDER          the same, one hospital at a time with few patients, or only ill ones
     python benchmarks/sites.py flamby FOLDER       the same, with the columns, patients and split of FLamby
     python benchmarks/sites.py penguins FILE       penguins.csv of the R package palmerpenguins
 
-Prints each site by itself; docs/results.md has the means over sites. Mean ± standard deviation over random splits, a
-third of each class for testing. "The network" has the noise of edition 4: epsilon 2 at delta 1e-5.
+This measures `solver = "gradient"`, which is not the default; `tabular_defaults` measures the default. "The network" is
+logistic regression with 15 rounds of DP-SGD at epsilon 2 and delta 1e-5, then local fine-tuning. The local-only
+baseline has neither other sites nor noise. Unlike a node, the benchmark uses exact counts and stratified splits (seeds
+from 0), with a third of each class for testing. It prints the mean ± standard deviation over splits.
+
+The heart data (Janosi, Steinbrunn, Pfisterer and Detrano 1988; CC BY 4.0) has 303, 294, 123 and 200 patients from
+Cleveland, Budapest, Zurich and Long Beach. Zurich's test set has only three healthy patients, so its AUC is unreliable.
+Recorded results, as federated minus local-only, averaged over the hospitals:
+
+                                    accuracy       AUC
+    all patients, 20 splits         +.004 ± .011   -.008 ± .027
+    40 patients, 10 splits          +.016 ± .013   +.011 ± .035
+    10 patients, 10 splits          +.033 ± .025   +.081 ± .073
+    only ill patients, 10 splits    +.000 ± .000   +.066 ± .037
+
+With all patients, the centralised baseline does not beat local-only training either. A hospital with only ill patients
+learns to rank patients, but still predicts "ill" for everybody, because its label prior has no other class.
+
+With `--edition 3`, which adds less noise: on FLamby's single split, its best methods reach an accuracy of .822 ± .017,
+bflnode .814 ± .004 and local-only training .780; on 20 other splits bflnode ties with local-only training. On the
+penguins of all three islands (Gorman, Williams and Fraser 2014, CC0), local-only models reach .60 to .81, the global
+model .958 ± .019 and the centralised baseline .977 ± .013 (20 splits).
 """
 
 from collections.abc import Callable, Iterable, Mapping, Sequence

@@ -9,6 +9,10 @@ Peers are real processes on this machine, over loopback. Chains are made here by
 builders of the tests: four validators, transfers in every block. "Verification alone" reads, checks, executes and
 stores the same blocks without a network. CPU times are those of the one process; they swing less than wall times on a
 machine that does other things too.
+
+Recorded beyond docs/explanation/performance.md: block sync from three peers reaches 93 blocks per second. Verifying a
+state of 200,000 entries (25 MB) takes 0.85 s. A 45 MB model arrives at 101 MB/s from four freshly started peers on the
+same two cores, and one peer serves it to 20 others in 6.7 s.
 """
 
 import os

@@ -4,6 +4,19 @@
     python benchmarks/table_limits.py --statistics    # SPSS, Stata and SAS; needs pandas to write the files
 
 Each reading runs in a new process under a memory cap. Times exclude its imports, and include the parser's process.
+
+Recorded CPU seconds and peak MiB (seed 1, medians of three runs, two busy AMD EPYC cores):
+
+               rows x columns    cost         four times the   cost
+    .csv.gz    25,000 x 20       0.62, 58     rows             2.20, 90
+    .csv.gz    100 x 4,000       1.12, 83     columns          3.85, 198
+    Parquet    250,000 x 20      0.14, 178    rows             0.49, 486
+    Parquet    100 x 4,000       1.02, 109    columns          4.28, 258
+    .xlsx      4,000 x 20        0.93, 50     rows             3.33, 66
+    .xlsx      20 x 4,000        2.14, 56     columns          7.82, 87
+
+With `--statistics --runs 1`, 40,000 x 20 took 1.6 to 2.3 s. 100 x 4,000 took 3.3 s as .sav or .dta, and 10.4 s and 355
+MiB as .xpt. `.sas7bdat` is not measured, because pyreadstat cannot write it.
 """
 
 import bz2

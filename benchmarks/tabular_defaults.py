@@ -1,8 +1,26 @@
-"""How good are the default models for tables, at epsilon 2 and delta 1e-5?
+"""Measure the default models for tables, at epsilon 2 and delta 1e-5.
 
     OMP_NUM_THREADS=1 python -m benchmarks.tabular_defaults FOLDER
 
-`tabular_data` lists the files in FOLDER, and docs/explanation/tabular-models.md has the results.
+`tabular_data` lists the files in FOLDER, and docs/results.md has the results. All tables take about 30 CPU minutes;
+`--table` selects some. The benchmark runs the node's drafting, encoding, accounting, noise, solver and fine-tuning in
+one process. The privacy budget includes the published count. Shared noise tolerates one colluder, and needs three
+sites.
+
+The largest site drafts the schema from its whole table. Tables without natural sites, and the penguins, are dealt at
+random to four. Diabetes-130 has the first visits of 40,000 patients. Breast and lung predict death without its time.
+The defaults were chosen on synthetic tables, and on splits of the `TUNED` tables with seeds from 100.
+
+    alone         scikit-learn's logistic or ridge regression at each site, with a cross-validated penalty;
+                  C = 0.1 where a class has one row
+    alone, global, fine-tuned
+                  AUC, or R² for a numeric target; mean over sites
+    gain          fine-tuned minus alone
+    risk ratio    the global model's mean risk of the rarest class, or mean value, over the observed one
+    loss ratio    the global model's log loss, or squared error, over a constant predictor's
+
+The last lines time one site's sums. Recorded for rows as privacy units: 50 MB besides the data; for persons, 61 MB and
+5.8 to 7.6 CPU seconds (three runs, two AMD EPYC cores at a load of 10, numpy 2.4, scikit-learn 1.9).
 """
 
 import tracemalloc

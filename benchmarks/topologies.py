@@ -2,6 +2,9 @@
 
 Run with `python -m benchmarks.topologies`. Each topology is a testnet of real processes on this machine. An unreachable
 node advertises a loopback address on which it does not listen.
+
+Recorded with `--rounds 8` on two idle AMD EPYC cores: a median round of 0.87 s (0.82 to 1.01) with one reachable node
+of four, against 0.80 s (0.76 to 0.91) in a full mesh.
 """
 
 import statistics

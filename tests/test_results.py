@@ -119,6 +119,11 @@ def test_a_baseline_does_not_lead_by_lacking_the_hardest_seed(
     ]
 
 
+@pytest.mark.parametrize(("seeds", "shown"), [([1], "1"), ([1, 2], "1 2"), ([1, 2, 3], "1-3"), ([1, 2, 4], "1 2 4")])
+def test_only_consecutive_seeds_are_shown_as_a_range(results: ModuleType, seeds: list[int], shown: str) -> None:
+    assert results.seed_list(seeds) == shown
+
+
 def test_comparisons_stand_side_by_side(results: ModuleType, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     for name, rows in {
         "slow": ["ours,0.1,1,1,0,0.5,,1", "ours,0.3,1,1,0,0.25,,1"],

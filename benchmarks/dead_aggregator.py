@@ -1,7 +1,7 @@
-"""How much longer a learning round takes when its first aggregator is killed before it aggregates.
+"""Measure how much longer a learning round takes when its first aggregator is killed before it aggregates.
 
-Run with `python benchmarks/dead_aggregator.py`. A testnet of real processes; phases are read from the chain, as in
-`network`. Who was killed is started again for the next round.
+Run with `python benchmarks/dead_aggregator.py`. The testnet has real processes, and phase times are read from the chain
+as in `network`. The killed node is restarted for the next round.
 """
 
 import os

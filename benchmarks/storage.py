@@ -1,8 +1,7 @@
-"""What a chain costs on disk and in time: growth in a learning round, opening, checking, exporting, importing, repair.
+"""Measure a chain's growth per learning round, and the time to open, check, export, import and repair it.
 
-Run with `python benchmarks/storage.py`. The chain is made by the tests' harness: all clients are
-validators, models are only named, so what is measured is the chain itself. Times are of one process on this machine,
-with the disk's syncs.
+Run with `python benchmarks/storage.py`. The tests' harness builds the chain. All clients are validators, and models are
+only referenced, so their files are not counted. Times are those of one process, including disk syncs.
 """
 
 import json

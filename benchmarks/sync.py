@@ -1,14 +1,13 @@
-"""What joining costs: blocks a second against verification alone, starting from a snapshot, models from several peers.
+"""Measure block sync, state sync and the transfer of models.
 
     python benchmarks/sync.py blocks --blocks 1000 --peers 3
     python benchmarks/sync.py state
     python benchmarks/sync.py blobs --megabytes 45
     python benchmarks/sync.py spread --receivers 20
 
-Peers are real processes on this machine, over loopback. Chains are made here by the rules of the ledger, with the
-builders of the tests: four validators, transfers in every block. "Verification alone" reads, checks, executes and
-stores the same blocks without a network. CPU times are those of the one process; they swing less than wall times on a
-machine that does other things too.
+Peers are real processes on this machine, connected over loopback. The tests' builders make the chains, with four
+validators and transfers in every block. "Verification alone" reads, checks, executes and stores the same blocks without
+a network. CPU times are those of the receiving process; they vary less with other load than wall-clock times do.
 
 Recorded beyond docs/explanation/performance.md: block sync from three peers reaches 93 blocks per second. Verifying a
 state of 200,000 entries (25 MB) takes 0.85 s. A 45 MB model arrives at 101 MB/s from four freshly started peers on the

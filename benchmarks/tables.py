@@ -1,8 +1,8 @@
-"""How long a large table takes to read, and how much memory.
+"""Measure the time and memory for reading a large CSV table.
 
     python benchmarks/tables.py --rows 1000000 --columns 100
 
-Its columns are an identifier, a category, a date and numbers, some of them with gaps.
+The columns are an identifier, a category, a date and numbers, some with missing values.
 """
 
 import random

@@ -20,6 +20,7 @@ from bflnode.consensus.edition import rules_of
 from bflnode.consensus.genesis import Genesis
 from bflnode.consensus.keys import AccountKey, account_text
 from bflnode.consensus.ledger import genesis_state
+from bflnode.consensus.quorum import is_quorum
 from bflnode.consensus.types import AccountId
 from bflnode.fl.file_tree import Progress, silent
 from bflnode.fl.image_labels import NO_LABELS, LabelOptions
@@ -172,7 +173,7 @@ def initialise(wanted: NewHome, progress: Progress = silent) -> Initialised:
     )
     own = home.load_account_key()
     try:
-        if key is not None:  # it may have signed in the home that it comes from
+        if key is not None and _may_fork(wanted, genesis, founding, own.account):
             home.first_start_file.unlink(missing_ok=True)
             home.signer_wal.touch(mode=KEY_MODE)
         _write(wanted, home, own, genesis, blobs, manifests)
@@ -205,6 +206,17 @@ def initialise(wanted: NewHome, progress: Progress = silent) -> Initialised:
         own_names=names,
         admits="" if founding is None else founding.admitting,
     )
+
+
+def _may_fork(wanted: NewHome, genesis: Genesis, founding: FoundingFile | None, account: AccountId) -> bool:
+    """Whether an imported key must wait for the network, because it could otherwise finalise a second block 1.
+
+    The homes of a new network with a hand-made genesis are made in the same way, and must start by themselves. There,
+    a key that is a quorum alone has no peers to name, and founders have their homes before the genesis exists.
+    """
+    stakes = {validator.account: validator.stake for validator in genesis.validators}
+    has_peers = bool(wanted.peers or wanted.bootstrap)
+    return founding is not None or (has_peers and is_quorum(stakes.get(account, 0), sum(stakes.values())))
 
 
 def _check_network(wanted: NewHome) -> None:

@@ -2,6 +2,7 @@
 
 import os
 import shutil
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -70,7 +71,9 @@ async def test_a_home_made_again_from_its_key_is_not_new(tmp_path: Path) -> None
     harness = founded_alone(0)
     lost = home_with(tmp_path / "lost", harness.genesis, harness.keys[0])
     wanted = NewHome(root=tmp_path / "new", genesis=lost.genesis_file, account_key=lost.account_key_file, port=0)
-    assert LOST in await silence(initialise(wanted).home)
+    assert LOST not in await silence(initialise(wanted).home), "without peers it starts a hand-made network"
+    peer = "/ip4/127.0.0.1/tcp/1/p2p/12D3KooWDpJ7As7BWAwRMfu1VU2WCqNjvq387JEYKDBj4kx6nXTN"
+    assert LOST in await silence(initialise(replace(wanted, root=tmp_path / "again", peers=(peer,))).home)
 
 
 def test_the_wait_ends_with_the_first_new_block_that_the_key_has_not_signed(tmp_path: Path) -> None:

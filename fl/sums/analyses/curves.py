@@ -18,6 +18,7 @@ from numpy.typing import NDArray
 from bflnode.fl.sums.engine import UnsupportedTaskError
 from bflnode.fl.sums.ring import SpoiltSumError, Vector
 from bflnode.fl.sums.task import SumTask
+from bflnode.fl.sums.time_grid import even_edges, follow_up_end, refined_edges, thinned
 from bflnode.fl.tables.columns import CategoryColumn, NumberColumn, SchemaColumn
 from bflnode.fl.tables.schema import Schema
 
@@ -27,7 +28,6 @@ from .limits import MIN_CELL, ROWS_PER_BIN
 from .rows import Rows
 from .state import State
 from .survival import MAX_GROUPINGS, MAX_INTERVALS, KaplanMeier
-from .time_grid import even_edges, follow_up_end, refined_edges, thinned
 
 MAX_LEVELS = 6
 """Columns with more levels get no curves: a plot could not tell them apart."""

@@ -11,15 +11,13 @@ import sys
 import tarfile
 from pathlib import Path
 
-import numpy as np
 import pytest
 
-from bflnode.methods import AggregationInput, ClientUpdate
 from tests.installation import ROOT
 
 PAGE = (ROOT / "docs/reference/python-api.md").read_text(encoding="utf-8")
 MODULES = sorted(f"bflnode.{path.stem}".removesuffix(".__init__") for path in (ROOT / "package").glob("*.py"))
-_, NODE, EXPERIMENT, METHOD, DATASET, WEIGHTS = re.findall(r"```python\n(.*?)```", PAGE, re.DOTALL)
+_, NODE, EXPERIMENT, DATASET, WEIGHTS = re.findall(r"```python\n(.*?)```", PAGE, re.DOTALL)
 
 
 @pytest.mark.parametrize("name", MODULES)
@@ -51,19 +49,6 @@ def test_example_prints_its_documented_output(example: str, folder: Path, monkey
     exec(example, {})  # noqa: S102 - the manual's own code
 
     assert capsys.readouterr().out == example.partition("# prints: ")[2]
-
-
-def test_example_method_weights_clients_by_their_samples() -> None:
-    names = {}
-    exec(METHOD, names)  # noqa: S102 - the manual's own code
-    sent = tuple(
-        ClientUpdate(client=client, samples=samples, histogram=(), received={}, tensors={"w": np.float32([value])})
-        for client, (samples, value) in enumerate([(1, 8), (3, 4)])
-    )
-    unused = dict.fromkeys(["architecture", "probe", "cluster", "combine"])
-    result = names["WeightedAverage"]().aggregate(AggregationInput(round=1, seed=0, clients=2, sent=sent, **unused))
-
-    assert [tensors["w"].tolist() for tensors in result.received] == [[5], [5]]
 
 
 def test_client_and_datasets_import_without_torch() -> None:

@@ -8,14 +8,14 @@ import time
 
 import numpy as np
 
-from bflnode.fl.samples import EXACT_TARGET, EXACT_TIME, LabelledData, Shard
+from bflnode.fl.data.samples import EXACT_TARGET, EXACT_TIME, LabelledData, Shard
 from bflnode.fl.sums.analyses import analysis_engine
 from bflnode.fl.sums.analyses.limits import MIN_ROUNDS, ROUNDS
 from bflnode.fl.sums.engine import RoundStart
 from bflnode.fl.sums.ring import encode, total
 from bflnode.fl.sums.task import SumTask
-from bflnode.fl.tables.columns import NumberColumn, TargetClass
-from bflnode.fl.tables.schema import Schema
+from bflnode.fl.tables.schemas.columns import NumberColumn, TargetClass
+from bflnode.fl.tables.schemas.schema import Schema
 
 METHODS = ("describe", "linear", "logistic", "cox")
 

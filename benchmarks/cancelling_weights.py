@@ -13,9 +13,9 @@ first, their sum is infinite, and the similarity 0.
 
 import numpy as np
 
-from bflnode.fl.architectures import architecture
-from bflnode.fl.prototypes import correlation_matrix, prototypes
-from bflnode.fl.weights import parse, serialize
+from bflnode.fl.aggregate.prototypes import correlation_matrix, prototypes
+from bflnode.fl.models.architectures import architecture
+from bflnode.fl.tensors.weights import parse, serialize
 
 ARCHITECTURE = architecture("cnn/1x28x28/10")
 HONEST = 5

@@ -17,16 +17,17 @@ from statistics import fmean, stdev
 
 import numpy as np
 
-from bflnode.fl.architectures import Architecture
-from bflnode.fl.inference import repeatable_torch
-from bflnode.fl.interpolation import between
+from bflnode.fl.data.samples import Shard
 from bflnode.fl.methods.method import load
-from bflnode.fl.networks import get_tensors
-from bflnode.fl.population import Population, load_data, make_population
-from bflnode.fl.prior import WithPrior, with_prior
-from bflnode.fl.samples import Shard
-from bflnode.fl.training import TrainingConfig, fit, measure
-from bflnode.fl.weights import Tensors, parse
+from bflnode.fl.models.architectures import Architecture
+from bflnode.fl.models.inference import repeatable_torch
+from bflnode.fl.models.networks import get_tensors
+from bflnode.fl.simulation.population import Population, load_data, make_population
+from bflnode.fl.tensors.weights import Tensors, parse
+from bflnode.fl.train.fitting import TrainingConfig, fit
+from bflnode.fl.train.interpolation import between
+from bflnode.fl.train.local import measure
+from bflnode.fl.train.prior import WithPrior, with_prior
 from bflnode.node.experiments.file import Experiment, read_experiment
 from bflnode.node.experiments.round import architecture_of, training_config
 from bflnode.node.experiments.run import population_options

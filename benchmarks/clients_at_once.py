@@ -19,10 +19,10 @@ from statistics import median
 import numpy as np
 import torch
 
-from bflnode.fl.architectures import Architecture, architecture
-from bflnode.fl.fitting import Fit, TrainingConfig, fit_all
-from bflnode.fl.inference import repeatable_torch
-from bflnode.fl.samples import LabelledData, numbered_classes
+from bflnode.fl.data.samples import LabelledData, numbered_classes
+from bflnode.fl.models.architectures import Architecture, architecture
+from bflnode.fl.models.inference import repeatable_torch
+from bflnode.fl.train.fitting import Fit, TrainingConfig, fit_all
 
 from . import plain
 from .round_times import machine

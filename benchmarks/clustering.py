@@ -18,16 +18,16 @@ from rich.table import Table
 from sklearn.cluster import SpectralClustering
 from sklearn.metrics import adjusted_rand_score
 
-from bflnode.consensus.clustering import SIMILARITY_ONE, cluster
-from bflnode.fl.architectures import architecture
-from bflnode.fl.inference import repeatable_torch
+from bflnode.consensus.rounds.clustering import SIMILARITY_ONE, cluster
+from bflnode.fl.aggregate.prototypes import choose_probe
+from bflnode.fl.aggregate.robust import RobustRule
 from bflnode.fl.methods.method import Gathered, Local, Sent
 from bflnode.fl.methods.paa import Paa
-from bflnode.fl.population import PopulationOptions, load_data, make_population
-from bflnode.fl.prototypes import choose_probe
-from bflnode.fl.robust import RobustRule
-from bflnode.fl.training import TrainingConfig
-from bflnode.fl.weights import parse
+from bflnode.fl.models.architectures import architecture
+from bflnode.fl.models.inference import repeatable_torch
+from bflnode.fl.simulation.population import PopulationOptions, load_data, make_population
+from bflnode.fl.tensors.weights import parse
+from bflnode.fl.train.fitting import TrainingConfig
 
 PROTOTYPE_SIZE = 32
 SIZES = ((10, 3), (20, 5), (64, 5), (128, 7), (256, 7), (1000, 10))

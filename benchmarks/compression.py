@@ -28,7 +28,7 @@ import click
 import tomli_w
 from scipy.stats import t as student
 
-from bflnode.node.commands.experiment import run
+from bflnode.node.commands.training.experiment import run
 
 FASHION = {"kind": "fashion-mnist", "samples": 4000, "test_samples": 4000}
 FASHION_ALL_TESTS = FASHION | {"test_samples": 10_000}
@@ -66,7 +66,7 @@ def same_noise() -> AbstractContextManager[object]:
     The product also derives it from the weights, so that no two gradients ever get the same noise. A change in one bit
     then redraws all later noise, which hides the effect of that change.
     """
-    return patch("bflnode.fl.private_training._secret_of", lambda _model, _data, _config, privacy: privacy.secret)
+    return patch("bflnode.fl.dp.dp_sgd._secret_of", lambda _model, _data, _config, privacy: privacy.secret)
 
 
 def accuracies(case: dict[str, Any], task: dict[str, Any], seeds: list[int], last: int) -> dict[str, list[float]]:

@@ -17,9 +17,10 @@ import click
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
 from benchmarks.network import read_rounds
-from bflnode.consensus.keys import account_text
+from bflnode.consensus.codec.keys import account_text
 from bflnode.node.testnets import processes
-from bflnode.node.testnets.homes import Testnet, TestnetOptions, make_testnet
+from bflnode.node.testnets.folder import Testnet, TestnetOptions
+from bflnode.node.testnets.homes import make_testnet
 
 LOOK_S = 0.02
 CATCH_UP_S = 3.0

@@ -25,26 +25,27 @@ import numpy as np
 from rich.console import Console
 from rich.table import Table
 
+from bflnode._compat.names.shapley import Game, exact
+from bflnode.consensus.chain.terms import LOSS_BYTES
+from bflnode.consensus.codec.types import AccountId
 from bflnode.consensus.economy.contribution import Coalition, coalitions, packed, worth
 from bflnode.consensus.economy.payment import in_proportion
-from bflnode.consensus.economy.terms import LOSS_BYTES
-from bflnode.consensus.types import AccountId
-from bflnode.fl.architectures import Architecture, architecture
-from bflnode.fl.attacks import Attack
-from bflnode.fl.coalitions import Coalitions, coalition_loss
-from bflnode.fl.datasets import load_digits
-from bflnode.fl.inference import repeatable_torch
+from bflnode.fl.aggregate.coalitions import Coalitions, coalition_loss
+from bflnode.fl.aggregate.robust import RobustRule
+from bflnode.fl.data.partition import Spread, dirichlet, hold_out, shards_of
+from bflnode.fl.data.samples import LabelledData, Shard, numbered_classes, split_by_class
+from bflnode.fl.loaders.datasets import load_digits
 from bflnode.fl.methods.method import Gathered, Local, Method, Sent, load
 from bflnode.fl.methods.paa import Paa
 from bflnode.fl.methods.prior_rows import PriorRows
-from bflnode.fl.momentum import looked_ahead, share_of_last_round
-from bflnode.fl.partition import Spread, dirichlet, hold_out, shards_of
-from bflnode.fl.population import Shift
-from bflnode.fl.robust import RobustRule
-from bflnode.fl.samples import LabelledData, Shard, numbered_classes, split_by_class
-from bflnode.fl.shapley import Game, exact
-from bflnode.fl.training import TrainingConfig, measure
-from bflnode.fl.weights import Tensors, parse
+from bflnode.fl.models.architectures import Architecture, architecture
+from bflnode.fl.models.inference import repeatable_torch
+from bflnode.fl.simulation.attacks import Attack
+from bflnode.fl.simulation.population import Shift
+from bflnode.fl.tensors.weights import Tensors, parse
+from bflnode.fl.train.fitting import TrainingConfig
+from bflnode.fl.train.local import measure
+from bflnode.fl.train.momentum import looked_ahead, share_of_last_round
 from bflnode.node.experiments.round import cluster_exactly
 
 CLIENTS = 10

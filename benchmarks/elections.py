@@ -24,15 +24,16 @@ import click
 from rich.console import Console
 from rich.table import Table
 
+from bflnode.consensus.chain.task import SettledRound
+from bflnode.consensus.codec.types import AccountId
 from bflnode.consensus.ledger import execute, genesis_state
-from bflnode.consensus.tables import SETTLED
-from bflnode.consensus.task import SettledRound
-from bflnode.consensus.types import AccountId
-from bflnode.consensus.workspace import BlockContext, EventKind
+from bflnode.consensus.store.tables import SETTLED
+from bflnode.consensus.store.workspace import BlockContext, EventKind
 from bflnode.node.config.home import Home
 from bflnode.node.state.journal import Journal
 from bflnode.node.testnets import processes
-from bflnode.node.testnets.homes import Testnet, TestnetOptions, make_testnet
+from bflnode.node.testnets.folder import Testnet, TestnetOptions
+from bflnode.node.testnets.homes import make_testnet
 from bflnode.storage.chain_store import ChainStore
 
 ELECTIONS = {

@@ -36,15 +36,16 @@ import torch
 from numpy.typing import NDArray
 from PIL import Image
 
-from bflnode.fl.datasets import LoadOptions, load
+from bflnode.fl.data.manifest import Preprocessing
+from bflnode.fl.data.samples import content_digest
+from bflnode.fl.data.splitting import all_records
 from bflnode.fl.encoders import Encoder, load_encoder, resolve_encoder
 from bflnode.fl.encoders.cache import CACHE_VARIABLE, clear_cache
-from bflnode.fl.encoders.modules import IMAGENET_MEAN, IMAGENET_STD
-from bflnode.fl.manifest import Preprocessing
-from bflnode.fl.samples import content_digest
-from bflnode.fl.splitting import all_records
+from bflnode.fl.encoders.side_files import IMAGENET_MEAN, IMAGENET_STD
+from bflnode.fl.loaders.datasets import load
+from bflnode.fl.loaders.options import LoadOptions
+from bflnode.fl.serving.unlabelled import read_unlabelled
 from bflnode.fl.tables.loading import TableOptions
-from bflnode.fl.unlabelled import read_unlabelled
 
 Vectors = NDArray[np.float32]
 """(records, dimension), in the order of the input and of any length."""
@@ -208,7 +209,7 @@ def own_paths(encoder: Encoder, path: Path) -> dict[str, Callable[[], Vectors]]:
 
     def add() -> Vectors:
         clear_cache()
-        with patch("bflnode.fl.encoders.datasets.load_encoder", lambda _: encoder):
+        with patch("bflnode.fl.loaders.encoded.load_encoder", lambda _: encoder):
             shard = load(
                 "table" if is_text else "imagefolder", path, LoadOptions(preprocessing=preprocessing, **columns)
             )

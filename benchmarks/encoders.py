@@ -40,15 +40,15 @@ import numpy as np
 import tomli_w
 
 from bflnode.fl import runtime
-from bflnode.fl.datasets import LoadOptions
+from bflnode.fl.data.manifest import Preprocessing
+from bflnode.fl.data.partition import HeldOut, Spread, dirichlet, subset
+from bflnode.fl.data.samples import Shard
+from bflnode.fl.data.splitting import all_records
 from bflnode.fl.encoders import load_encoder, resolve_encoder
-from bflnode.fl.encoders.datasets import read_records
-from bflnode.fl.encoders.texts import read_texts
-from bflnode.fl.manifest import Preprocessing
-from bflnode.fl.partition import HeldOut, Spread, dirichlet, subset
-from bflnode.fl.population import Population, load_embeddings
-from bflnode.fl.samples import Shard
-from bflnode.fl.splitting import all_records
+from bflnode.fl.loaders.datasets import read_records
+from bflnode.fl.loaders.options import LoadOptions
+from bflnode.fl.loaders.texts import read_texts
+from bflnode.fl.simulation.population import Population, load_embeddings
 from bflnode.fl.tables.loading import TableOptions
 from bflnode.node.experiments.file import parse_experiment
 from bflnode.node.experiments.pool import SamePool

@@ -11,8 +11,8 @@ from typing import Self
 
 import torch
 
-from bflnode.fl.architectures import Architecture, architecture
-from bflnode.fl.population import Population, PopulationOptions, load_data, make_population
+from bflnode.fl.models.architectures import Architecture, architecture
+from bflnode.fl.simulation.population import Population, PopulationOptions, load_data, make_population
 
 
 @dataclass(frozen=True, kw_only=True)

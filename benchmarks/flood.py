@@ -31,11 +31,11 @@ from libp2p.peer.id import ID
 from rich.console import Console
 from rich.table import Table
 
-from bflnode.consensus.agreement import AgreementStatus, Step
-from bflnode.consensus.keys import SecretKey
-from bflnode.consensus.rejection import Rejection
-from bflnode.consensus.transaction import Transaction, Transfer, sign_transaction
-from bflnode.consensus.types import BlobId, ChainId
+from bflnode.consensus.chain.transaction import Transaction, Transfer, sign_transaction
+from bflnode.consensus.codec.keys import SecretKey
+from bflnode.consensus.codec.rejection import Rejection
+from bflnode.consensus.codec.types import BlobId, ChainId
+from bflnode.consensus.tendermint.messages import AgreementStatus, Step
 from bflnode.node.api.client import RpcClient
 from bflnode.node.clock import now_ms
 from bflnode.node.config.home import read_genesis
@@ -56,9 +56,10 @@ from bflnode.node.p2p.messages import (
     transactions_topic,
 )
 from bflnode.node.p2p.network import Network, NetworkConfig, PeerId, TransportError, open_network
-from bflnode.node.p2p.streams import framed
+from bflnode.node.p2p.transport.streams import framed
 from bflnode.node.testnets import processes
-from bflnode.node.testnets.homes import Testnet, TestnetOptions, make_testnet, peer_address
+from bflnode.node.testnets.folder import Testnet, TestnetOptions
+from bflnode.node.testnets.homes import make_testnet, peer_address
 
 NICENESS = 10
 """An attacker sits on a machine of its own; here it has to share two cores with its victims."""

@@ -20,10 +20,11 @@ from flwr.simulation import run_simulation
 from torch import nn
 from torch.utils.data import DataLoader, TensorDataset
 
-from bflnode.fl.inference import repeatable_torch
-from bflnode.fl.population import Population
-from bflnode.fl.samples import LabelledData, Shard
-from bflnode.fl.training import TrainingConfig, fit, measure
+from bflnode.fl.data.samples import LabelledData, Shard
+from bflnode.fl.models.inference import repeatable_torch
+from bflnode.fl.simulation.population import Population
+from bflnode.fl.train.fitting import TrainingConfig, fit
+from bflnode.fl.train.local import measure
 
 from . import plain
 from .exercise import Exercise

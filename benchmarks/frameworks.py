@@ -36,9 +36,10 @@ from statistics import fmean, median
 
 import numpy as np
 
-from bflnode.fl.architectures import architecture
-from bflnode.fl.datasets import FASHION_MNIST_FOLDER
-from bflnode.fl.training import TrainingError, choose_device
+from bflnode.fl.loaders.datasets import FASHION_MNIST_FOLDER
+from bflnode.fl.models.architectures import architecture
+from bflnode.fl.train.fitting import TrainingError
+from bflnode.fl.train.local import choose_device
 from bflnode.node.experiments.round import drawn_seed
 
 from .exercise import Exercise

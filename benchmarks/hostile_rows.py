@@ -13,15 +13,16 @@ from typing import Any
 
 import numpy as np
 
-from bflnode.fl.architectures import architecture
-from bflnode.fl.datasets import load_digits
-from bflnode.fl.inference import repeatable_torch
+from bflnode.fl.aggregate.robust import RobustRule
+from bflnode.fl.data.samples import LabelledData, Shard
+from bflnode.fl.loaders.datasets import load_digits
 from bflnode.fl.methods.method import Gathered, Local, Sent, load
 from bflnode.fl.methods.prior_rows import PriorRows
-from bflnode.fl.robust import RobustRule
-from bflnode.fl.samples import LabelledData, Shard
-from bflnode.fl.training import TrainingConfig, measure
-from bflnode.fl.weights import Tensor, Tensors, parse
+from bflnode.fl.models.architectures import architecture
+from bflnode.fl.models.inference import repeatable_torch
+from bflnode.fl.tensors.weights import Tensor, Tensors, parse
+from bflnode.fl.train.fitting import TrainingConfig
+from bflnode.fl.train.local import measure
 from bflnode.node.experiments.round import cluster_exactly
 
 CLIENTS = CLASSES = 10

@@ -25,15 +25,16 @@ import click
 
 from benchmarks.network import PHASES, RUN_DEADLINE_S, _slowest_training_s, _status, read_rounds
 from bflnode.consensus.economy.contribution import unpacked
-from bflnode.consensus.economy.tables import VALUATIONS
+from bflnode.consensus.store.task_tables import VALUATIONS
 from bflnode.node.config.home import Home
 from bflnode.node.config.settings import change_settings, load_configuration
-from bflnode.node.p2p.peer_identity import peer_id_text
+from bflnode.node.p2p.transport.peer_identity import peer_id_text
 from bflnode.node.queries.reader import open_reader
 from bflnode.node.runtime.disk_use import files_below
 from bflnode.node.tasks.sizing import footprint
 from bflnode.node.testnets import processes
-from bflnode.node.testnets.homes import Testnet, TestnetOptions, make_testnet
+from bflnode.node.testnets.folder import Testnet, TestnetOptions
+from bflnode.node.testnets.homes import make_testnet
 from bflnode.storage.chain_store import ChainStore
 from tests.partitions import namespaces
 

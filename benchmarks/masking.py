@@ -21,10 +21,10 @@ import numpy as np
 
 def bflnode_seconds(clients: int, numbers: int) -> float:
     """Draw a key, encode, mask, and hash the result."""
-    from bflnode.consensus.blob import manifest_of
-    from bflnode.consensus.duties import CohortMember
-    from bflnode.consensus.transaction import Slot
-    from bflnode.consensus.types import AccountId, BlobId, ChainId, Hash
+    from bflnode.consensus.chain.transaction import Slot
+    from bflnode.consensus.codec.blob import manifest_of
+    from bflnode.consensus.codec.types import AccountId, BlobId, ChainId, Hash
+    from bflnode.consensus.rounds.duties import CohortMember
     from bflnode.fl.sums.ring import encode
     from bflnode.node.privacy.masks import masked, public_key, view_of
 

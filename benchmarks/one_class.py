@@ -14,15 +14,15 @@ from itertools import count, islice
 
 import numpy as np
 
-from bflnode.consensus.clustering import cluster
-from bflnode.fl.architectures import architecture
-from bflnode.fl.client_round import NO_TENSORS, ClientJob, Player, read_tensors, write_tensors
+from bflnode.consensus.rounds.clustering import cluster
+from bflnode.fl.aggregate.robust import RobustRule
+from bflnode.fl.data.samples import DatasetError
 from bflnode.fl.methods.method import Gathered, Sent
 from bflnode.fl.methods.registry import make_method
-from bflnode.fl.population import Population, PopulationOptions, load_data, make_population
-from bflnode.fl.robust import RobustRule
-from bflnode.fl.samples import DatasetError
-from bflnode.fl.training import TrainingConfig
+from bflnode.fl.models.architectures import architecture
+from bflnode.fl.simulation.client_round import NO_TENSORS, ClientJob, Player, read_tensors, write_tensors
+from bflnode.fl.simulation.population import Population, PopulationOptions, load_data, make_population
+from bflnode.fl.train.fitting import TrainingConfig
 
 SETTINGS = ((10, 0.1, 0.01), (8, 0.02, 0.01), (6, 0.05, 0.001))
 """Clients, alpha, learning rate."""

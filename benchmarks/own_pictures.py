@@ -29,8 +29,8 @@ from PIL import Image
 from pillow_heif import register_heif_opener
 
 import bflnode
-from bflnode.fl.class_names import number_of
-from bflnode.fl.image_folder import load_image_folder
+from bflnode.fl.data.class_names import number_of
+from bflnode.fl.images.folder import load_image_folder
 
 register_heif_opener()
 

@@ -24,10 +24,10 @@ from starlette.applications import Starlette
 from starlette.routing import Route
 from starlette.testclient import TestClient
 
-from bflnode.consensus.state import StateView
-from bflnode.consensus.tables import SETTLED, TASKS, settled_key
-from bflnode.consensus.transaction import Slot
-from bflnode.fl.evaluation import Evaluation
+from bflnode.consensus.chain.transaction import Slot
+from bflnode.consensus.store.tables import SETTLED, TASKS, settled_key
+from bflnode.consensus.store.tree import StateView
+from bflnode.fl.scoring.evaluation import Evaluation
 from bflnode.node.pages.site import Pages
 from bflnode.node.queries.dispatch import INSPECTIONS, bind
 from bflnode.node.queries.inspector import Inspector, Sources

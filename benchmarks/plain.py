@@ -9,8 +9,8 @@ from collections.abc import Iterator
 import torch
 from torch import nn
 
-from bflnode.fl.architectures import Architecture
-from bflnode.fl.samples import LabelledData, as_float
+from bflnode.fl.data.samples import LabelledData, as_float
+from bflnode.fl.models.architectures import Architecture
 
 Batch = tuple[torch.Tensor, torch.Tensor]
 """Inputs and labels."""

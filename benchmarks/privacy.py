@@ -27,21 +27,22 @@ import torch
 from numpy.typing import NDArray
 from torch.nn.functional import cross_entropy
 
-from bflnode.fl import aggregation
-from bflnode.fl.architectures import Architecture, architecture
-from bflnode.fl.inference import repeatable_torch
+from bflnode.fl.data.partition import subset
+from bflnode.fl.data.samples import LabelledData, Shard, split_by_class
+from bflnode.fl.dp.accounting import CLIP, cost_at, delta_for, right_picks
+from bflnode.fl.dp.dp_sgd import Privacy, train_privately
 from bflnode.fl.methods.private import FIXED_DELTA_EDITION, noise_multiplier
-from bflnode.fl.optimisers import EPSILON, FIRST_DECAY, SECOND_DECAY
-from bflnode.fl.partition import subset
-from bflnode.fl.privacy import CLIP, cost_at, delta_for, right_picks
-from bflnode.fl.private_training import Privacy, train_privately
-from bflnode.fl.samples import LabelledData, Shard, split_by_class
+from bflnode.fl.models.architectures import Architecture, architecture
+from bflnode.fl.models.inference import repeatable_torch
 from bflnode.fl.tables.encoding import encoded
-from bflnode.fl.tables.reading import read_table
-from bflnode.fl.tables.schema import Schema
-from bflnode.fl.tables.table import Reading
-from bflnode.fl.training import TrainingConfig, evaluate, train
-from bflnode.fl.weights import parse, serialize
+from bflnode.fl.tables.readers.reading import read_table
+from bflnode.fl.tables.schemas.schema import Schema
+from bflnode.fl.tables.values.table import Reading
+from bflnode.fl.tensors import arithmetic as aggregation
+from bflnode.fl.tensors.weights import parse, serialize
+from bflnode.fl.train.fitting import TrainingConfig
+from bflnode.fl.train.local import evaluate, train
+from bflnode.fl.train.optimisers import EPSILON, FIRST_DECAY, SECOND_DECAY
 
 HOSPITALS = {"cleveland": 303, "hungarian": 294, "switzerland": 45, "va": 200}
 """Patients of each. Of Switzerland's 123 some are drawn, to have a small hospital."""
@@ -244,7 +245,7 @@ class Shadows:
         return torch.linalg.solve(expected, along - along.mean(dim=0), left=False).numpy()
 
     def _ordinary_steps(self, base: torch.Tensor) -> torch.Tensor:
-        """How far each goes from a base in a learning round, as `fl.training` trains, (shadows, parameters)."""
+        """How far each goes from a base in a learning round, as `fl.train.local` trains, (shadows, parameters)."""
         models = base.repeat(len(self._members), 1)
         counts = [(self._labels[self._members] == label).sum(1) for label in range(self._chosen.classes)]
         priors = (torch.stack(counts, 1) / self._members.shape[1]).log()

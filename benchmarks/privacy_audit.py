@@ -44,15 +44,17 @@ import numpy as np
 from numpy.typing import NDArray
 from scipy.special import betaincinv, ndtri
 
-from bflnode.fl.architectures import architecture
-from bflnode.fl.clipping import clipped_sum
-from bflnode.fl.datasets import LoadOptions, load
-from bflnode.fl.privacy import DELTA, cost_at, delta_of, epsilon_at
-from bflnode.fl.samples import EXPLICIT_SPLIT, LabelledData, Shard
-from bflnode.fl.splitting import unit_count
+from bflnode.fl.data.samples import EXPLICIT_SPLIT, LabelledData, Shard
+from bflnode.fl.data.splitting import unit_count
+from bflnode.fl.dp.accounting import DELTA, cost_at, delta_of, epsilon_at
+from bflnode.fl.dp.clipping import clipped_sum
+from bflnode.fl.loaders.datasets import load
+from bflnode.fl.loaders.options import LoadOptions
+from bflnode.fl.models.architectures import architecture
 from bflnode.fl.tables.loading import TableOptions
-from bflnode.fl.tables.schema import Schema
-from bflnode.fl.weights import parse, serialize
+from bflnode.fl.tables.schemas.schema import Schema
+from bflnode.fl.tensors.weights import parse, serialize
+from bflnode.node.config.dataset_names import FIRST
 from bflnode.node.config.home import Home, write_seed
 from bflnode.node.data.datasets import registration
 from bflnode.node.duties.client import private_noise
@@ -60,7 +62,7 @@ from bflnode.node.founding.network_file import NetworkFile, first_task
 from bflnode.node.privacy.context import NO_TASK, Context, TaskView
 from bflnode.node.privacy.enrolment import register
 from bflnode.node.privacy.gate import Gate
-from bflnode.node.privacy.store import FIRST, DatasetStore
+from bflnode.node.privacy.store import DatasetStore
 from bflnode.node.state.privacy_ledger import Approval
 from bflnode.node.workers.worker_jobs import run_job
 from bflnode.node.workers.worker_protocol import Noise, TrainJob
@@ -190,7 +192,7 @@ def trial(home: Path, task: TaskView, fault: Fault, epsilon: float) -> Observati
             models = [train(path, number, noise) for number, noise in zip(ROUNDS, noises, strict=True)]
         else:
             count = register(gate, context, task, FIRST, Approval.MANUAL).samples
-            reused = patch("bflnode.fl.private_training._secret_of", return_value=secrets.token_bytes(32))
+            reused = patch("bflnode.fl.dp.dp_sgd._secret_of", return_value=secrets.token_bytes(32))
             with reused if fault is Fault.REUSED_NOISE else nullcontext():
                 models = [release_model(gate, context, task, number, fault) for number in ROUNDS]
     steps = [vector(global_model(number)) - vector(model) for number, model in zip(ROUNDS, models, strict=True)]

@@ -23,10 +23,10 @@ import click
 import numpy as np
 from PIL import Image
 
-from bflnode.fl.architectures import architecture
-from bflnode.fl.inference import repeatable_torch, representations
-from bflnode.fl.pretrained import adopted
-from bflnode.fl.samples import LabelledData, Shard
+from bflnode.fl.data.samples import LabelledData, Shard
+from bflnode.fl.models.architectures import architecture
+from bflnode.fl.models.inference import repeatable_torch, representations
+from bflnode.fl.models.pretrained import adopted
 
 from .privacy import PRIVATE, PRIVATE_SHADOWS, Way, learnt, most_right, show
 

@@ -160,7 +160,7 @@ PARTS: Mapping[str, str] = {
 METRICS = ("post", "received", "global")
 
 SHIFTED_GROUPS = 4
-"""Of clients whose features differ: client i is in group i modulo this (`bflnode.fl.population.Shift`)."""
+"""Of clients whose features differ: client i is in group i modulo this (`bflnode.fl.simulation.population.Shift`)."""
 
 TOKEN = 10**6
 """Micro-tokens."""

@@ -24,8 +24,8 @@ import click
 from cryptography.hazmat.primitives.ciphers.aead import ChaCha20Poly1305
 
 from benchmarks.validator_memory import jobs, write_models
-from bflnode.consensus.blob import CHUNK_BYTES
-from bflnode.node.p2p.secure_channel import MAX_PLAIN_BYTES
+from bflnode.consensus.codec.blob import CHUNK_BYTES
+from bflnode.node.p2p.transport.secure_channel import MAX_PLAIN_BYTES
 from bflnode.node.workers.worker_jobs import run_job
 from bflnode.node.workers.worker_protocol import AggregateJob
 from bflnode.storage.blob_files import stage

@@ -18,14 +18,15 @@ from numpy.typing import NDArray
 from rich.console import Console
 from rich.table import Table
 
-from bflnode.fl.aggregation import mean
-from bflnode.fl.architectures import architecture
-from bflnode.fl.datasets import load
-from bflnode.fl.partition import Spread, dirichlet, hold_out, shards_of, subset
-from bflnode.fl.samples import Shard
-from bflnode.fl.shapley import Game, Sampling, exact, model_game, sampled
-from bflnode.fl.training import TrainingConfig, train
-from bflnode.fl.weights import parse, serialize
+from bflnode._compat.names.shapley import Game, Sampling, exact, model_game, sampled
+from bflnode.fl.data.partition import Spread, dirichlet, hold_out, shards_of, subset
+from bflnode.fl.data.samples import Shard
+from bflnode.fl.loaders.datasets import load
+from bflnode.fl.models.architectures import architecture
+from bflnode.fl.tensors.arithmetic import mean
+from bflnode.fl.tensors.weights import parse, serialize
+from bflnode.fl.train.fitting import TrainingConfig
+from bflnode.fl.train.local import train
 
 PLAYERS = 10
 ROUNDS = 3

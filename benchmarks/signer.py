@@ -12,13 +12,14 @@ import time
 from pathlib import Path
 from statistics import median, quantiles
 
-from bflnode.consensus.agreement import SignVote
-from bflnode.consensus.block import NIL, VoteKind
-from bflnode.consensus.keys import AccountKey
+from bflnode.consensus.chain.block import NIL, VoteKind
+from bflnode.consensus.codec.keys import AccountKey
+from bflnode.consensus.tendermint.messages import SignVote
 from bflnode.node.config.home import Home
 from bflnode.node.signing.moving import move_key
 from bflnode.node.signing.service import socket_path
-from bflnode.node.testnets.homes import TestnetOptions, make_testnet
+from bflnode.node.testnets.folder import TestnetOptions
+from bflnode.node.testnets.homes import make_testnet
 from bflnode.storage.signer_wal import SignerWal
 
 VOTES = 1000

@@ -42,21 +42,22 @@ import numpy as np
 from sklearn.model_selection import train_test_split
 from torch import nn
 
-from bflnode.consensus.clustering import cluster
-from bflnode.fl.architectures import Architecture, architecture
-from bflnode.fl.inference import repeatable_torch
+from bflnode.consensus.rounds.clustering import cluster
+from bflnode.fl.aggregate.robust import RobustRule
+from bflnode.fl.data.samples import LabelledData, Shard, split_by_class
 from bflnode.fl.methods.method import Gathered, Local, Sent
 from bflnode.fl.methods.registry import make_method
-from bflnode.fl.robust import RobustRule
-from bflnode.fl.samples import LabelledData, Shard, split_by_class
+from bflnode.fl.models.architectures import Architecture, architecture
+from bflnode.fl.models.inference import repeatable_torch
 from bflnode.fl.tables.encoding import encoded
-from bflnode.fl.tables.reading import read_table
-from bflnode.fl.tables.schema import Schema
-from bflnode.fl.tables.schema_text import read_schema
+from bflnode.fl.tables.readers.reading import read_table
+from bflnode.fl.tables.schemas.schema import Schema
+from bflnode.fl.tables.schemas.schema_text import read_schema
 from bflnode.fl.tables.sites import common_schema, parted
-from bflnode.fl.tables.table import Reading, Table
-from bflnode.fl.training import TrainingConfig, measure
-from bflnode.fl.weights import Tensors, parse
+from bflnode.fl.tables.values.table import Reading, Table
+from bflnode.fl.tensors.weights import Tensors, parse
+from bflnode.fl.train.fitting import TrainingConfig
+from bflnode.fl.train.local import measure
 
 HOSPITALS = {"Cleveland": "cleveland", "Budapest": "hungarian", "Zurich": "switzerland", "Long Beach": "va"}
 

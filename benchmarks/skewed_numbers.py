@@ -25,12 +25,12 @@ from sites import NETWORK, WAYS, measured, models, split, spread
 from sklearn.linear_model import LogisticRegression
 from sklearn.metrics import roc_auc_score
 
-from bflnode.fl.inference import repeatable_torch
-from bflnode.fl.tables.columns import NumberColumn, SchemaColumn
-from bflnode.fl.tables.drafting import LIMIT_SCALES
+from bflnode.fl.models.inference import repeatable_torch
+from bflnode.fl.tables.draft.drafting import LIMIT_SCALES
 from bflnode.fl.tables.encoding import encoded
 from bflnode.fl.tables.loading import TableOptions, draft_site
-from bflnode.fl.tables.table import Table
+from bflnode.fl.tables.schemas.columns import NumberColumn, SchemaColumn
+from bflnode.fl.tables.values.table import Table
 
 SITES = 4
 

@@ -18,7 +18,7 @@ import click
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
-from bflnode.consensus.keys import _judge_and_remember
+from bflnode.consensus.codec.keys import _judge_and_remember
 from bflnode.node.audit.verify import verify_chain
 from bflnode.node.state.journal import Journal
 from bflnode.node.state.pruning import Retention

@@ -30,13 +30,14 @@ import trio
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 
-from bflnode.consensus.block import Block, BlockCommit
-from bflnode.consensus.keys import _judge_and_remember
-from bflnode.consensus.ledger import validate_block, verify_commit
-from bflnode.consensus.snapshot import Snapshot, read_state
-from bflnode.consensus.state import StateTree
-from bflnode.consensus.tables import current_validators
-from bflnode.consensus.types import BlobId
+from bflnode.consensus.chain.block import Block, BlockCommit
+from bflnode.consensus.chain.finality import verify_commit
+from bflnode.consensus.codec.keys import _judge_and_remember
+from bflnode.consensus.codec.types import BlobId
+from bflnode.consensus.ledger import validate_block
+from bflnode.consensus.store.snapshot import Snapshot, read_state
+from bflnode.consensus.store.tables import current_validators
+from bflnode.consensus.store.tree import StateTree
 from bflnode.node.config.home import Home
 from bflnode.node.config.settings import load_configuration
 from bflnode.node.p2p.messages import MAX_FINAL_BLOCK_BYTES, FinalBlock

@@ -38,10 +38,10 @@ import numpy as np
 import pyarrow as pa
 from pyarrow import csv, parquet
 
-from bflnode.fl.samples import DatasetError
-from bflnode.fl.tables.limits import MAX_DRAFT_COLUMNS, MAX_ROWS
-from bflnode.fl.tables.reading import read_table
-from bflnode.fl.tables.table import Reading
+from bflnode.fl.data.samples import DatasetError
+from bflnode.fl.tables.readers.limits import MAX_DRAFT_COLUMNS, MAX_ROWS
+from bflnode.fl.tables.readers.reading import read_table
+from bflnode.fl.tables.values.table import Reading
 
 MEMORY_CAP_BYTES = 2**30
 
@@ -126,7 +126,7 @@ def measure(path: Path) -> tuple[float, int, str]:
 def main(runs: int, is_statistics: bool) -> None:
     """Print the median and range of the CPU time, and the peak memory, for each file."""
     context = multiprocessing.get_context("forkserver")
-    context.set_forkserver_preload(["bflnode.fl.tables.reading", "pyarrow.compute", "pyarrow.parquet"])
+    context.set_forkserver_preload(["bflnode.fl.tables.readers.reading", "pyarrow.compute", "pyarrow.parquet"])
     with tempfile.TemporaryDirectory() as folder, ProcessPoolExecutor(1, context, max_tasks_per_child=1) as pool:
         for files in (statistics_files,) if is_statistics else (excessive, growing):
             for path in files(Path(folder)):

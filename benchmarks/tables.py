@@ -14,7 +14,7 @@ from pathlib import Path
 
 import click
 
-from bflnode.fl.tables.reading import read_table
+from bflnode.fl.tables.readers.reading import read_table
 
 BLOCK = 5000
 """Rows that repeat, but for their identifiers: writing would else take longer than reading."""

@@ -6,15 +6,15 @@ from pathlib import Path
 
 import numpy as np
 
-from bflnode.fl.samples import LabelledData, Shard, split_by_class
-from bflnode.fl.tables.columns import TargetClass
-from bflnode.fl.tables.draft_options import DraftOptions
-from bflnode.fl.tables.drafting import drafted
+from bflnode.fl.data.samples import LabelledData, Shard, split_by_class
+from bflnode.fl.tables.draft.draft_options import DraftOptions
+from bflnode.fl.tables.draft.drafting import drafted
 from bflnode.fl.tables.encoding import encoded
-from bflnode.fl.tables.reading import read_table
-from bflnode.fl.tables.schema import Schema
+from bflnode.fl.tables.readers.reading import read_table
+from bflnode.fl.tables.schemas.columns import TargetClass
+from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tables.sites import parted
-from bflnode.fl.tables.table import Reading, Table
+from bflnode.fl.tables.values.table import Reading, Table
 
 TEST_SHARE, RANDOM_SITES, FIRST_VISITS = 1 / 3, 4, 40_000
 

@@ -36,15 +36,15 @@ from sklearn.linear_model import LogisticRegression, LogisticRegressionCV, Ridge
 
 from benchmarks.tabular_data import SOURCES, TUNED, UNTUNED, load, split
 from benchmarks.tabular_network import COLLUDERS, Noise, engine_of, run_task
-from bflnode.fl.samples import LabelledData, Shard
+from bflnode.fl.data.samples import LabelledData, Shard
 from bflnode.fl.sums.engine import RoundStart
 from bflnode.fl.sums.local import fine_tuned
 from bflnode.fl.sums.newton import DEFAULT_ROUNDS
 from bflnode.fl.sums.newton_design import linear_model
 from bflnode.fl.sums.scoring import evaluate_linear, linear_outputs
-from bflnode.fl.tables.columns import NumberColumn, TargetClass
-from bflnode.fl.tables.schema import Schema
-from bflnode.fl.weights import Tensors
+from bflnode.fl.tables.schemas.columns import NumberColumn, TargetClass
+from bflnode.fl.tables.schemas.schema import Schema
+from bflnode.fl.tensors.weights import Tensors
 
 MIN_GLOBAL_AUC = {"adult": 0.90, "diabetes-130": 0.60, "lending-club": 0.70}
 MIN_GAIN = {("stroke-hospitals", "local"): 0.02, ("stroke-hospitals", "shared"): 0.03}

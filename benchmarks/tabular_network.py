@@ -3,15 +3,15 @@
 from collections.abc import Iterator, Sequence
 from typing import Literal
 
-from bflnode.fl.privacy import MIN_COUNT, noisy_count, task_cost
-from bflnode.fl.samples import Shard
-from bflnode.fl.splitting import unit_count
+from bflnode.fl.data.samples import Shard
+from bflnode.fl.data.splitting import unit_count
+from bflnode.fl.dp.accounting import MIN_COUNT, noisy_count, task_cost
 from bflnode.fl.sums import ring
 from bflnode.fl.sums.engine import RoundResult, RoundStart
 from bflnode.fl.sums.newton import DEFAULT_ROUNDS, NewtonEngine, newton_engine
 from bflnode.fl.sums.noise import noisy_words, variance_share
 from bflnode.fl.sums.task import NEWTON, SumTask
-from bflnode.fl.tables.schema import Schema
+from bflnode.fl.tables.schemas.schema import Schema
 
 Noise = Literal["local", "shared", "none"]
 

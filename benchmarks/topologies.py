@@ -16,9 +16,10 @@ import click
 from benchmarks.network import _status, _wait_until_settled, read_rounds
 from bflnode.node.config.settings import change_settings, load_configuration
 from bflnode.node.p2p.messages import LOCATE, RELAY
-from bflnode.node.p2p.peer_identity import peer_id_text
+from bflnode.node.p2p.transport.peer_identity import peer_id_text
 from bflnode.node.testnets import processes
-from bflnode.node.testnets.homes import Testnet, TestnetOptions, make_testnet
+from bflnode.node.testnets.folder import Testnet, TestnetOptions
+from bflnode.node.testnets.homes import make_testnet
 
 
 def hide_nodes(testnet: Testnet, reachable: int) -> None:

@@ -13,8 +13,8 @@ from pathlib import Path
 
 import numpy as np
 
-from bflnode.fl.architectures import architecture
-from bflnode.fl.samples import LabelledData, Shard, save_shard
+from bflnode.fl.data.samples import LabelledData, Shard, save_shard
+from bflnode.fl.models.architectures import architecture
 from bflnode.node.workers.worker_jobs import run_job
 from bflnode.node.workers.worker_protocol import Noise, TrainJob
 

@@ -10,15 +10,16 @@ Recorded: .96 in both round 5 and round 20 (one seed).
 
 import numpy as np
 
-from bflnode.fl.architectures import architecture
-from bflnode.fl.inference import repeatable_torch
+from bflnode.fl.aggregate.robust import RobustRule
+from bflnode.fl.data.samples import Shard
 from bflnode.fl.methods.method import Gathered, Local, Sent, load
 from bflnode.fl.methods.registry import make_method
-from bflnode.fl.population import load_data
-from bflnode.fl.robust import RobustRule
-from bflnode.fl.samples import Shard
-from bflnode.fl.training import TrainingConfig, measure
-from bflnode.fl.weights import Tensors, parse
+from bflnode.fl.models.architectures import architecture
+from bflnode.fl.models.inference import repeatable_torch
+from bflnode.fl.simulation.population import load_data
+from bflnode.fl.tensors.weights import Tensors, parse
+from bflnode.fl.train.fitting import TrainingConfig
+from bflnode.fl.train.local import measure
 
 UNHELD, CLIENTS, ROUNDS, EPOCHS, SEED = 3, 4, 30, 40, 1
 

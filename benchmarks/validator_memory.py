@@ -18,10 +18,10 @@ import click
 import numpy as np
 
 from benchmarks.large_models import MB, _private_bytes
-from bflnode.fl.compression import compress
-from bflnode.fl.prototypes import serialize_samples
-from bflnode.fl.task_model import compressed_format, task_model
-from bflnode.fl.weights import parse
+from bflnode.fl.aggregate.prototypes import serialize_samples
+from bflnode.fl.models.task_model import compressed_format, task_model
+from bflnode.fl.tensors.compression import compress
+from bflnode.fl.tensors.weights import parse
 from bflnode.node.workers.worker_jobs import run_job
 from bflnode.node.workers.worker_protocol import (
     AggregateJob,

@@ -10,8 +10,7 @@ chosen again after each of the first two steps if a stake has changed, so that w
 from collections.abc import Iterable
 from dataclasses import dataclass
 
-from . import registration
-from .block import (
+from .chain.block import (
     BLOCK_VERSION,
     MAX_BLOCK_BYTES,
     MAX_BLOCK_TRANSACTIONS,
@@ -23,27 +22,23 @@ from .block import (
     transactions_root,
     verify_body,
 )
+from .chain.edition import FIRST_EDITION, rules_of
+from .chain.finality import verify_commit
+from .chain.genesis import Genesis, task_id, validate_genesis
+from .chain.quorum import ValidatorSet
+from .chain.task import Task, TaskStatus
+from .chain.terms import approval_time_ms, terms_in_force
+from .chain.transaction import Transaction
+from .codec.rejection import Reason, Rejection
+from .codec.types import MAX_VALIDATORS, BlockId, Hash
 from .economy import valuation
-from .economy.aggregators import next_end_ms
-from .economy.terms import approval_time_ms, terms_in_force
+from .economy.scheduling import index_tasks
 from .economy.treasury import sweep_treasury
-from .economy.turns import index_tasks
-from .edition import FIRST_EDITION, rules_of
-from .finality import verify_commit as verify_commit  # as released, importable from here
-from .genesis import Genesis, task_id, validate_genesis
-from .leaders import current_leader
-from .learning_round import advance, close_early
-from .quorum import ValidatorSet
-from .rejection import Reason, Rejection
-from .staking import (
-    begin_block,
-    genesis_stakes,
-    refresh_validators,
-)
-from .state import Changes, StateReader, StateTree, StateView
-from .supply import assert_supply, money_under
-from .supply import money as money  # as released, importable from here
-from .tables import (
+from .rounds import registration
+from .rounds.aggregators import next_end_ms
+from .rounds.phases import advance, close_early
+from .store.supply import assert_supply, money_under
+from .store.tables import (
     ACCOUNTS,
     ADMISSION_POOL,
     BEACON,
@@ -65,13 +60,11 @@ from .tables import (
     previous_validators,
     running_rounds,
 )
-from .task import Task, TaskStatus
-from .transaction import (
-    Transaction,
-)
+from .store.tree import Changes, StateReader, StateTree, StateView
+from .store.workspace import BlockContext, Event, Workspace
 from .transaction_effects import apply_transaction
-from .types import MAX_VALIDATORS, BlockId, Hash
-from .workspace import BlockContext, Event, Workspace
+from .validators.leaders import current_leader
+from .validators.staking import begin_block, genesis_stakes, refresh_validators
 
 BLOCK_OVERHEAD_BYTES = 1024 + MAX_VALIDATORS * 72
 """Room that a proposer leaves in a block for the header and a commit of all validators."""

@@ -6,19 +6,8 @@ Stake is in `staking`, learning in `registration` and `learning_round`, publishe
 from dataclasses import replace
 from typing import assert_never
 
-from . import registration
-from .decisions import decide
-from .economy import valuation
-from .economy.contracts import accept, cancel, check_publish, cost, publish
-from .evidence import verify_evidence
-from .keys import admission_payload, verify
-from .learning_round import apply
-from .membership import add_to_pool, admission_obstacle, is_removed
-from .rejection import Premature, Reason, Rejection
-from .replacement import dismiss
-from .staking import bond, check_bond, check_tombstone, check_unbond, check_unjail, tombstone, unbond, unjail
-from .tables import ACCOUNTS, Account, current_edition
-from .transaction import (
+from .chain.evidence import verify_evidence
+from .chain.transaction import (
     MAX_AGGREGATE_BYTES,
     MAX_TRANSACTION_BYTES,
     AdmitBody,
@@ -42,9 +31,20 @@ from .transaction import (
     Unjail,
     Upgrade,
 )
-from .types import AccountId, Signature
-from .upgrade import upgrade
-from .workspace import Workspace
+from .codec.keys import admission_payload, verify
+from .codec.rejection import Premature, Reason, Rejection
+from .codec.types import AccountId, Signature
+from .economy import valuation
+from .governance.decisions import decide
+from .governance.upgrade import upgrade
+from .rounds import registration
+from .rounds.phases import apply
+from .rounds.publication import accept, cancel, check_publish, cost, publish
+from .rounds.replacement import dismiss
+from .store.membership import add_to_pool, admission_obstacle, is_removed
+from .store.tables import ACCOUNTS, Account, current_edition
+from .store.workspace import Workspace
+from .validators.staking import bond, check_bond, check_tombstone, check_unbond, check_unjail, tombstone, unbond, unjail
 
 
 def apply_transaction(work: Workspace, transaction: Transaction) -> None:

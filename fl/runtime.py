@@ -9,16 +9,16 @@ import importlib
 import os
 import sys
 
-from .dependencies import is_installed
+from .support.dependencies import is_installed
 
 PRELOADED_MODULES = (
     "torch",
-    "bflnode.fl.architectures",
-    "bflnode.fl.networks",
-    "bflnode.fl.datasets",
-    "bflnode.fl.training",
-    "bflnode.fl.prototypes",
-    "bflnode.fl.aggregation",
+    "bflnode.fl.models.architectures",
+    "bflnode.fl.models.networks",
+    "bflnode.fl.loaders.datasets",
+    "bflnode.fl.train.local",
+    "bflnode.fl.aggregate.prototypes",
+    "bflnode.fl.tensors.arithmetic",
 )
 """Everything a training process ends up importing; but for ResNet-18 torchvision, which takes 2 s once."""
 

@@ -1,5 +1,1 @@
 """All input and output: command line, configuration, network, RPC, trainer process, clock and wiring."""
-
-from . import _moved
-
-_moved.install()

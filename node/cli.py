@@ -5,42 +5,42 @@ Importing this must stay quick: what a verb needs beyond click is imported when 
 
 import click
 
-from bflnode.node.commands.accounts import account, keys, queue, transfer
-from bflnode.node.commands.approval import task_approve, task_pending, task_reject
-from bflnode.node.commands.blobs import model_pin, model_unpin
-from bflnode.node.commands.chain import block, chain, clusters, learning_round, learning_rounds, tx
-from bflnode.node.commands.command_list import SectionedRoot, keep_summaries_whole
-from bflnode.node.commands.completion import completion
-from bflnode.node.commands.data import data
-from bflnode.node.commands.data_policy import data_policy
-from bflnode.node.commands.data_report import data_report
-from bflnode.node.commands.debug import debug
-from bflnode.node.commands.decision import decision
-from bflnode.node.commands.doctor import doctor
-from bflnode.node.commands.encoder import encoder
-from bflnode.node.commands.experiment import experiment
-from bflnode.node.commands.forgery import evidence_extract
-from bflnode.node.commands.founding import found, join
-from bflnode.node.commands.init import init
-from bflnode.node.commands.keys import keys_new, keys_protect, keys_switch, keys_unprotect
-from bflnode.node.commands.models import model
-from bflnode.node.commands.node import health, journal, start, status, stop
-from bflnode.node.commands.options import examples
-from bflnode.node.commands.page import page
-from bflnode.node.commands.peers import peers
-from bflnode.node.commands.predictions import model_predict
-from bflnode.node.commands.proof import proof
-from bflnode.node.commands.recipe import recipe
-from bflnode.node.commands.reputation import reputation
-from bflnode.node.commands.rewards import reward
-from bflnode.node.commands.signer import signer
-from bflnode.node.commands.snapshot import snapshot
-from bflnode.node.commands.storage import chain_check, chain_export, chain_import, chain_prune, chain_rollback
-from bflnode.node.commands.tables import data_check, data_schema
-from bflnode.node.commands.tasks import task
-from bflnode.node.commands.testnet import testnet
-from bflnode.node.commands.upgrade import chain_upgrade
-from bflnode.node.commands.validators import evidence, validator
+from .commands.console.command_list import SectionedRoot, keep_summaries_whole
+from .commands.console.completion import completion
+from .commands.console.options import examples
+from .commands.datasets.approval import task_approve, task_pending, task_reject
+from .commands.datasets.data import data
+from .commands.datasets.data_policy import data_policy
+from .commands.datasets.data_report import data_report
+from .commands.datasets.encoder import encoder
+from .commands.datasets.recipe import recipe
+from .commands.datasets.tables import data_check, data_schema
+from .commands.ledger.accounts import account, keys, queue, transfer
+from .commands.ledger.chain import block, chain, clusters, learning_round, learning_rounds, tx
+from .commands.ledger.decision import decision
+from .commands.ledger.reputation import reputation
+from .commands.ledger.rewards import reward
+from .commands.ledger.upgrade import chain_upgrade
+from .commands.ledger.validators import evidence, validator
+from .commands.operations.debug import debug
+from .commands.operations.doctor import doctor
+from .commands.operations.founding import found, join
+from .commands.operations.init import init
+from .commands.operations.keys import keys_new, keys_protect, keys_switch, keys_unprotect
+from .commands.operations.node import health, journal, start, status, stop
+from .commands.operations.page import page
+from .commands.operations.peers import peers
+from .commands.operations.signer import signer
+from .commands.operations.snapshot import snapshot
+from .commands.operations.storage import chain_check, chain_export, chain_import, chain_prune, chain_rollback
+from .commands.operations.testnet import testnet
+from .commands.proofs.forgery import evidence_extract
+from .commands.proofs.proof import proof
+from .commands.training.blobs import model_pin, model_unpin
+from .commands.training.experiment import experiment
+from .commands.training.models import model
+from .commands.training.predictions import model_predict
+from .commands.training.tasks import task
 
 
 @click.group(

@@ -13,7 +13,7 @@ from typing import Any
 import click
 import trio
 
-from bflnode.consensus.keys import account_text
+from bflnode.consensus.codec.keys import account_text
 from bflnode.node.config.home import Home, HomeError
 from bflnode.node.config.settings import Configuration, load_configuration
 from bflnode.node.keys.private_files import make_private_folder
@@ -26,7 +26,7 @@ from bflnode.storage import failpoints
 from bflnode.storage.durable import write_for_now
 from bflnode.storage.errors import StorageError, disk_errors
 
-from .exception_groups import first_leaf as first_leaf  # as released, importable from here
+from .exception_groups import first_leaf
 from .logs import set_up_logging
 from .stop_signals import stop_signals
 

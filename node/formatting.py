@@ -4,7 +4,7 @@ import re
 from collections.abc import Sequence
 from datetime import UTC, datetime
 
-from bflnode.consensus.types import MAX_SUPPLY, TOKEN, Amount
+from bflnode.consensus.codec.types import MAX_SUPPLY, TOKEN, Amount
 
 DECIMALS = 6
 """Decimals of a token: one micro-token is the least amount."""

@@ -15,8 +15,8 @@ from io import TextIOWrapper
 from logging.handlers import RotatingFileHandler
 from pathlib import Path
 
-from bflnode.node.p2p.peer_text import printable
-from bflnode.node.p2p.rate_limits import Rate, TokenBucket
+from .p2p.transport.peer_text import printable
+from .p2p.transport.rate_limits import Rate, TokenBucket
 
 LOG_FORMAT = "%(asctime)s %(levelname)-7s %(name)s: %(message)s"
 

@@ -6,14 +6,18 @@ This folder cannot be named `bflnode`: from the checkout's root, Python would lo
 from importlib.metadata import version
 from typing import TYPE_CHECKING
 
+from . import _compat
+
 if TYPE_CHECKING:
     from pathlib import Path
 
-    from bflnode.fl.loaded_model import LoadedModel
+    from bflnode.fl.serving.loaded_model import LoadedModel
 
 __all__ = ["__version__", "load_model"]
 
 __version__ = version("bflnode")
+
+_compat.install()
 
 
 def load_model(source: "str | Path | bytes", *, architecture: str = "") -> "LoadedModel":

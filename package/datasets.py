@@ -3,8 +3,9 @@
 A loader takes a path and `LoadOptions` and returns a `Shard`. Register it in the entry point group `bflnode.datasets`.
 """
 
-from bflnode.fl.datasets import LoadOptions, load, split_off_tests
-from bflnode.fl.samples import DatasetError, LabelledData, Shard, load_shard, save_shard
+from bflnode.fl.data.samples import DatasetError, LabelledData, Shard, load_shard, save_shard
+from bflnode.fl.loaders.datasets import load
+from bflnode.fl.loaders.options import LoadOptions, split_off_tests
 
 __all__ = [
     "DatasetError",

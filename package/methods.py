@@ -6,11 +6,11 @@ torch.
 
 from typing import TypeAlias
 
-from bflnode.fl.fitting import TrainingConfig, TrainingError, Work
 from bflnode.fl.methods import method as _method
 from bflnode.fl.methods.method import FedAvg, Method, MethodError, Update, by_cluster, merged, same_for_all
-from bflnode.fl.training import learn, learning
-from bflnode.fl.weights import Tensors
+from bflnode.fl.tensors.weights import Tensors
+from bflnode.fl.train.fitting import TrainingConfig, TrainingError, Work
+from bflnode.fl.train.local import learn, learning
 
 __all__ = [
     "AggregationInput",

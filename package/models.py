@@ -4,10 +4,10 @@ Importing this module imports torch.
 """
 
 from bflnode import load_model
-from bflnode.fl.architectures import Architecture, UnknownArchitecture, architecture
-from bflnode.fl.loaded_model import LoadedModel
-from bflnode.fl.networks import Classifier, get_tensors, set_tensors
-from bflnode.fl.weights import InvalidWeights
+from bflnode.fl.models.architectures import Architecture, UnknownArchitecture, architecture
+from bflnode.fl.models.networks import Classifier, get_tensors, set_tensors
+from bflnode.fl.serving.loaded_model import LoadedModel
+from bflnode.fl.tensors.weights import InvalidWeights
 
 __all__ = [
     "Architecture",

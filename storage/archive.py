@@ -14,10 +14,10 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import BinaryIO, TypeVar
 
-from bflnode.consensus.block import MAX_BLOCK_BYTES, Block, BlockCommit
-from bflnode.consensus.records import Record
-from bflnode.consensus.rejection import Rejection
-from bflnode.consensus.types import ChainId
+from bflnode.consensus.chain.block import MAX_BLOCK_BYTES, Block, BlockCommit
+from bflnode.consensus.codec.records import Record
+from bflnode.consensus.codec.rejection import Rejection
+from bflnode.consensus.codec.types import ChainId
 
 from .chain_store import MAX_COMMIT_BYTES, ChainStore
 from .errors import StorageError, from_os_error

@@ -9,9 +9,9 @@ from pathlib import Path
 from threading import Lock
 from typing import TypeAlias
 
-from bflnode.consensus.blob import CHUNK_BYTES, BlobManifest, manifest_of
-from bflnode.consensus.rejection import Rejection
-from bflnode.consensus.types import BlobId
+from bflnode.consensus.codec.blob import CHUNK_BYTES, BlobManifest, manifest_of
+from bflnode.consensus.codec.rejection import Rejection
+from bflnode.consensus.codec.types import BlobId
 
 from .durable import sync_files, sync_folder
 from .errors import disk_errors

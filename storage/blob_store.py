@@ -10,8 +10,8 @@
 A file appears under its name only when all its bytes are checked and on disk: temporary file, fsync, rename, fsync of
 the folder. For what a peer keeps as well nobody needs to wait for the disk. One process at a time opens a store (the
 holder of the home's lock), its threads may share it; pins alone may be changed by others meanwhile. Ids and manifests
-are `bflnode.consensus.blob`'s, fetching is `node`'s, and so is which blobs are needed: a store with a quota asks for
-room and refuses what doesn't fit.
+are `bflnode.consensus.codec.blob`'s, fetching is `node`'s, and so is which blobs are needed: a store with a quota asks
+for room and refuses what doesn't fit.
 """
 
 import math
@@ -27,13 +27,13 @@ from pathlib import Path
 from threading import Lock
 from weakref import WeakValueDictionary
 
-from bflnode.consensus.blob import CHUNK_BYTES, BlobHasher, BlobManifest, manifest_of
-from bflnode.consensus.rejection import Rejection
-from bflnode.consensus.types import BlobId
+from bflnode.consensus.codec.blob import CHUNK_BYTES, BlobHasher, BlobManifest, manifest_of
+from bflnode.consensus.codec.rejection import Rejection
+from bflnode.consensus.codec.types import BlobId
 
-from .blob_files import COPY_BYTES as COPY_BYTES  # as released, importable from here
-from .blob_files import Download as Download
 from .blob_files import (
+    COPY_BYTES,
+    Download,
     FileBytes,
     PartialFile,
     StagedBlob,

@@ -26,16 +26,16 @@ from typing import Self, TypeVar
 
 import plyvel
 
-from bflnode.consensus.block import MAX_BLOCK_BYTES, Block, BlockCommit, Header, genesis_commit
-from bflnode.consensus.genesis import MAX_GENESIS_BYTES, Genesis
+from bflnode.consensus.chain.block import MAX_BLOCK_BYTES, Block, BlockCommit, Header, genesis_commit
+from bflnode.consensus.chain.genesis import MAX_GENESIS_BYTES, Genesis
+from bflnode.consensus.chain.quorum import ValidatorSet
+from bflnode.consensus.chain.transaction import Transaction
+from bflnode.consensus.codec.records import Record
+from bflnode.consensus.codec.rejection import Rejection
+from bflnode.consensus.codec.types import AccountId, Amount, BlockId, Hash, Milliseconds, TransactionId
 from bflnode.consensus.ledger import genesis_state
-from bflnode.consensus.quorum import ValidatorSet
-from bflnode.consensus.records import Record
-from bflnode.consensus.rejection import Rejection
-from bflnode.consensus.state import Changes, StateTree
-from bflnode.consensus.tables import ACCOUNTS, PREVIOUS_VALIDATORS, VALIDATORS, Account, Validators
-from bflnode.consensus.transaction import Transaction
-from bflnode.consensus.types import AccountId, Amount, BlockId, Hash, Milliseconds, TransactionId
+from bflnode.consensus.store.tables import ACCOUNTS, PREVIOUS_VALIDATORS, VALIDATORS, Account, Validators
+from bflnode.consensus.store.tree import Changes, StateTree
 
 from .errors import CorruptStore, MissingError, StorageError
 from .failpoints import Operation, after, before

@@ -1,6 +1,6 @@
 """The disk's faults, in words for a person: which path, what happened, what to do next.
 
-Only errors live here. A peer's fault is `bflnode.consensus.rejection.Rejection`, our own an assertion.
+Only errors live here. A peer's fault is `bflnode.consensus.codec.rejection.Rejection`, our own an assertion.
 """
 
 import errno

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any, Self
 
-from bflnode.consensus.block import BlockCommit, Header
+from bflnode.consensus.chain.block import BlockCommit, Header
 
 from .leveldb import leveldb_errors
 

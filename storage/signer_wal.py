@@ -2,7 +2,7 @@
 
 Its own file, outside the database, so that wiping the database can't cause a double signature. All signing of votes and
 proposals goes through it: sign, append, fsync, and only then is the message returned for sending. What to sign is
-decided in `bflnode.consensus.machine`.
+decided in `bflnode.consensus.tendermint.machine`.
 
     file   = frame*
     frame  = [u32 length][u32 crc32c of record][record]       big-endian
@@ -24,8 +24,7 @@ from typing import Annotated, Self, TypeAlias
 
 from crc32c import crc32c
 
-from bflnode.consensus.agreement import MAX_HEIGHT, SignerRecord, SignProposal, SignVote, Step, ValidValue
-from bflnode.consensus.block import (
+from bflnode.consensus.chain.block import (
     MAX_BLOCK_BYTES,
     MAX_ROUND,
     Proposal,
@@ -34,10 +33,11 @@ from bflnode.consensus.block import (
     sign_proposal,
     sign_vote,
 )
-from bflnode.consensus.keys import AccountKey
-from bflnode.consensus.records import Record
-from bflnode.consensus.rejection import Rejection
-from bflnode.consensus.types import Between, BlockId, ChainId
+from bflnode.consensus.codec.keys import AccountKey
+from bflnode.consensus.codec.records import Record
+from bflnode.consensus.codec.rejection import Rejection
+from bflnode.consensus.codec.types import Between, BlockId, ChainId
+from bflnode.consensus.tendermint.messages import MAX_HEIGHT, SignerRecord, SignProposal, SignVote, Step, ValidValue
 
 from .durable import sync_folder
 from .errors import CorruptStore, InUseError, StorageError, from_os_error

@@ -6,7 +6,7 @@
 
 A record appears when its file is there, and goes before it does. Snapshots can be made again, so nothing here is
 precious: what can't be read counts as not there, and goes when something is deleted. One process at a time opens a
-store (the holder of the home's lock), its threads may share it. Formats are `bflnode.consensus.snapshot`'s.
+store (the holder of the home's lock), its threads may share it. Formats are `bflnode.consensus.store.snapshot`'s.
 """
 
 import os
@@ -16,15 +16,9 @@ from contextlib import contextmanager
 from pathlib import Path
 from threading import Lock
 
-from bflnode.consensus.block import BlockCommit, Header
-from bflnode.consensus.rejection import Rejection
-from bflnode.consensus.snapshot import (
-    MAX_SNAPSHOT_BYTES,
-    PIECE_BYTES,
-    SNAPSHOT_VERSION,
-    Snapshot,
-    write_entries,
-)
+from bflnode.consensus.chain.block import BlockCommit, Header
+from bflnode.consensus.codec.rejection import Rejection
+from bflnode.consensus.store.snapshot import MAX_SNAPSHOT_BYTES, PIECE_BYTES, SNAPSHOT_VERSION, Snapshot, write_entries
 
 from .blob_store import BlobStore
 from .errors import disk_errors

@@ -8,7 +8,7 @@ import pytest
 from benchmarks import clients_at_once, frameworks, gpu, plain_app
 from benchmarks.exercise import Exercise
 from benchmarks.round_times import Taken, run
-from bflnode.fl import training
+from bflnode.fl.train import local as training
 from tests.ready_python import ready_python
 
 

@@ -10,11 +10,11 @@ from pathlib import Path
 import click
 import pytest
 
-from bflnode.consensus.genesis import default_parameters
-from bflnode.consensus.rewards import bfln_payout
-from bflnode.consensus.types import TOKEN
-from bflnode.fl.architectures import architecture
-from bflnode.fl.datasets import KINDS
+from bflnode.consensus.chain.genesis import default_parameters
+from bflnode.consensus.codec.types import TOKEN
+from bflnode.consensus.economy.rewards import bfln_payout
+from bflnode.fl.loaders.datasets import KINDS
+from bflnode.fl.models.architectures import architecture
 from bflnode.node.cli import bflnode
 
 ROOT = Path(__file__).parent.parent

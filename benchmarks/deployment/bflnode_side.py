@@ -12,7 +12,8 @@ import click
 from benchmarks.network import read_rounds
 from bflnode.node.tasks.task_file import nest
 from bflnode.node.testnets import processes
-from bflnode.node.testnets.homes import SPARE_SHARDS, Testnet, TestnetOptions, make_testnet
+from bflnode.node.testnets.folder import Testnet, TestnetOptions
+from bflnode.node.testnets.homes import SPARE_SHARDS, make_testnet
 from bflnode.node.testnets.recipe_failures import RecipeFailures
 
 SAMPLES_PER_SITE = 64

@@ -1,1 +1,1 @@
-"""Tasks as contracts: who orders, who is paid what, and what a requester's tasks have shown of an account."""
+"""Payouts, contribution evaluation, reputation and the scheduling of tasks. Start at `payment`."""

@@ -10,17 +10,17 @@ What belongs here: numbers out of one state. Whoever has the blocks finds more (
 from collections.abc import Mapping
 from typing import NamedTuple, TypeAlias
 
-from bflnode.consensus.keys import account_text
-from bflnode.consensus.specification import TaskSpecification
-from bflnode.consensus.state import StateReader
-from bflnode.consensus.tables import SETTLED
-from bflnode.consensus.task import SettledRound, Task
-from bflnode.consensus.types import AccountId, Amount
+from bflnode.consensus.chain.specification import TaskSpecification
+from bflnode.consensus.chain.task import SettledRound, Task
+from bflnode.consensus.chain.terms import LOSS_BYTES, Terms
+from bflnode.consensus.codec.keys import account_text
+from bflnode.consensus.codec.types import AccountId, Amount
+from bflnode.consensus.store.tables import SETTLED
+from bflnode.consensus.store.task_tables import VALUATIONS, WORTH, Valuation
+from bflnode.consensus.store.tree import StateReader
 
 from .contribution import expected_losses, is_complete, unpacked, worth
 from .division import Share, expected_division
-from .tables import VALUATIONS, WORTH, Valuation
-from .terms import LOSS_BYTES, Terms
 from .valuation import due_payment, players, valued_rounds
 
 Numbers: TypeAlias = Mapping[str, int]

@@ -5,7 +5,7 @@ from. A client's value in a learning round is the mean of what it gains alone an
 Shapley value wherever clients interact in pairs (Wang et al., eq. 2), for two losses a client.
 
 Computing centre, committee and ledger ask here, so that only losses stand on chain. What belongs here: integers from
-integers. What doesn't: computing a loss, which `fl.coalitions` does, and paying, which `payment` does.
+integers. What doesn't: computing a loss, which `fl.aggregate.coalitions` does, and paying, which `payment` does.
 """
 
 import struct
@@ -13,9 +13,8 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from typing import NamedTuple, TypeAlias
 
-from bflnode.consensus.types import AccountId
-
-from .terms import LOSS_BYTES
+from bflnode.consensus.chain.terms import LOSS_BYTES
+from bflnode.consensus.codec.types import AccountId
 
 RoundPlayers: TypeAlias = tuple[AccountId, ...]
 """The clients included in a valued learning round, each once, in their order there; none where nobody aggregated it."""

@@ -8,13 +8,13 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import NamedTuple
 
-from bflnode.consensus.rewards import bfln_payout
-from bflnode.consensus.specification import TaskSpecification
-from bflnode.consensus.task import SettledRound
-from bflnode.consensus.types import Amount
+from bflnode.consensus.chain.specification import TaskSpecification
+from bflnode.consensus.chain.task import SettledRound
+from bflnode.consensus.chain.terms import Pay, Terms
+from bflnode.consensus.codec.types import Amount
 
 from .payment import comfort, round_payment
-from .terms import Pay, Terms
+from .rewards import bfln_payout
 
 
 class Share(NamedTuple):

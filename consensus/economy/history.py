@@ -6,15 +6,15 @@ A book keeps sums. Here their parts are found again in what is kept of every tas
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
-from bflnode.consensus.membership import current_key, lineage
-from bflnode.consensus.state import StateReader
-from bflnode.consensus.tables import all_tasks
-from bflnode.consensus.task import Task
-from bflnode.consensus.types import AccountId, Hash
+from bflnode.consensus.chain.task import Task
+from bflnode.consensus.codec.types import AccountId, Hash
+from bflnode.consensus.store.membership import current_key, lineage
+from bflnode.consensus.store.tables import all_tasks
+from bflnode.consensus.store.task_tables import OPEN_TASKS, VALUATIONS, WORTH, BookEntry
+from bflnode.consensus.store.tree import StateReader
 
-from .book import NEW, Shown, advanced, earned, entry_after, entry_at, shown_by
-from .tables import OPEN_TASKS, VALUATIONS, WORTH, BookEntry
-from .turns import ENDED
+from .reputation import NEW, Shown, advanced, earned, entry_after, entry_at, shown_by
+from .scheduling import ENDED
 
 
 class NotedTask(NamedTuple):

@@ -10,11 +10,11 @@ BFLN's formula is in `rewards`.
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from bflnode.consensus.rewards import bfln_payout
-from bflnode.consensus.specification import TaskSpecification
-from bflnode.consensus.types import Amount
+from bflnode.consensus.chain.specification import TaskSpecification
+from bflnode.consensus.chain.terms import WHOLE, Pay, Terms
+from bflnode.consensus.codec.types import Amount
 
-from .terms import WHOLE, Pay, Terms
+from .rewards import bfln_payout
 
 
 @dataclass(frozen=True, slots=True)

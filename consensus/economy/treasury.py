@@ -2,11 +2,11 @@
 
 from dataclasses import replace
 
-from bflnode.consensus.hashing import tagged_hash
-from bflnode.consensus.membership import add_to_pool
-from bflnode.consensus.tables import ACCOUNTS, current_rules
-from bflnode.consensus.types import AccountId, Hash
-from bflnode.consensus.workspace import Workspace
+from bflnode.consensus.codec.hashing import tagged_hash
+from bflnode.consensus.codec.types import AccountId, Hash
+from bflnode.consensus.store.membership import add_to_pool
+from bflnode.consensus.store.tables import ACCOUNTS, current_rules
+from bflnode.consensus.store.workspace import Workspace
 
 
 def treasury_account(genesis_beacon: Hash) -> AccountId:

@@ -15,12 +15,14 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from typing import TypeAlias, assert_never
 
-from bflnode.consensus.leaders import aggregator_line
-from bflnode.consensus.quorum import ValidatorSet
-from bflnode.consensus.rejection import Premature, Reason, Rejection
-from bflnode.consensus.state import StateReader
-from bflnode.consensus.stragglers import passed_ms
-from bflnode.consensus.tables import (
+from bflnode.consensus.chain.quorum import ValidatorSet
+from bflnode.consensus.chain.task import SettledRound, Task, TaskStatus
+from bflnode.consensus.chain.terms import Pay, Terms, is_valued_by_recipe, seal_of
+from bflnode.consensus.chain.transaction import TaskJudge, TaskUnseal, TaskValue, Transaction
+from bflnode.consensus.codec.rejection import Premature, Reason, Rejection
+from bflnode.consensus.codec.types import AccountId, Amount, Hash
+from bflnode.consensus.store.clock import passed_ms
+from bflnode.consensus.store.tables import (
     ACCOUNTS,
     ADMISSION_POOL,
     PARTICIPANTS,
@@ -31,17 +33,25 @@ from bflnode.consensus.tables import (
     settled_key,
     task_beacon,
 )
-from bflnode.consensus.task import SettledRound, Task, TaskStatus
-from bflnode.consensus.transaction import TaskJudge, TaskUnseal, TaskValue, Transaction
-from bflnode.consensus.types import AccountId, Amount, Hash
-from bflnode.consensus.workspace import EventKind, Workspace
+from bflnode.consensus.store.task_tables import (
+    VALUATIONS,
+    VALUING,
+    WORTH,
+    Deadline,
+    Judgement,
+    Stage,
+    Valuation,
+    Valuing,
+    Worth,
+)
+from bflnode.consensus.store.tree import StateReader
+from bflnode.consensus.store.workspace import EventKind, Workspace
+from bflnode.consensus.validators.leaders import aggregator_line
 
-from .book import note_task, settled_rounds
 from .contribution import RoundPlayers, is_complete, worth
 from .payment import FinalPayment, final_payment
-from .tables import VALUATIONS, VALUING, WORTH, Deadline, Judgement, Stage, Valuation, Valuing, Worth
-from .terms import Pay, Terms, is_valued_by_recipe, seal_of
-from .turns import leave_task
+from .reputation import note_task, settled_rounds
+from .scheduling import leave_task
 
 ValuationBody: TypeAlias = TaskUnseal | TaskValue | TaskJudge
 

@@ -15,7 +15,7 @@ from pathlib import Path
 import numpy as np
 from numpy.typing import NDArray
 
-from bflnode.fl.manifest import EncoderSpec
+from bflnode.fl.data.manifest import EncoderSpec
 
 CACHE_VARIABLE = "BFLNODE_EMBEDDINGS"
 

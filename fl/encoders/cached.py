@@ -8,7 +8,7 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
-from bflnode.fl.file_tree import Progress, silent
+from bflnode.fl.support.progress import Progress, silent
 
 from .cache import EmbeddingCache
 from .encoder import Embeddings, Encoder, Record, rgb_pixels

@@ -3,7 +3,7 @@
 from collections.abc import Mapping
 from dataclasses import dataclass
 
-from bflnode.fl.manifest import EncoderSpec
+from bflnode.fl.data.manifest import EncoderSpec
 
 
 @dataclass(frozen=True, slots=True)

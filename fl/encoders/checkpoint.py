@@ -8,8 +8,8 @@ from importlib.util import find_spec
 from pathlib import Path
 from typing import Any, Literal
 
-from bflnode.fl.manifest import EncoderSpec
-from bflnode.fl.samples import DatasetError, printable
+from bflnode.fl.data.manifest import EncoderSpec
+from bflnode.fl.data.samples import DatasetError, printable
 
 CONFIG = "config.json"
 WEIGHTS = "model.safetensors"

@@ -10,10 +10,10 @@ from typing import TYPE_CHECKING, Any, TypeVar
 import numpy as np
 from numpy.typing import NDArray
 
-from bflnode.fl.file_tree import Progress, silent
-from bflnode.fl.manifest import EncoderSpec
-from bflnode.fl.samples import as_float, printable
-from bflnode.fl.text_flags import MAX_UNKNOWN_SHARE, TRUNCATED, UNREADABLE, TextFlags
+from bflnode.fl.data.manifest import EncoderSpec
+from bflnode.fl.data.samples import as_float, printable
+from bflnode.fl.data.text_flags import MAX_UNKNOWN_SHARE, TRUNCATED, UNREADABLE, TextFlags
+from bflnode.fl.support.progress import Progress, silent
 
 from .checkpoint import TOKENIZER, Checkpoint, EncoderError, require_packages
 from .parallel import MAX_WORKERS, run_batches
@@ -206,7 +206,7 @@ class Encoder:
 
     @cached_property
     def _device_module(self) -> "nn.Module":
-        from bflnode.fl.training import choose_device
+        from bflnode.fl.train.local import choose_device
 
         from .modules import build_fast_module
 

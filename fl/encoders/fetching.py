@@ -4,8 +4,8 @@ import logging
 from contextlib import suppress
 from pathlib import Path
 
-from bflnode.fl.manifest import EncoderSpec
-from bflnode.fl.samples import printable
+from bflnode.fl.data.manifest import EncoderSpec
+from bflnode.fl.data.samples import printable
 
 from .catalogue import built_in
 from .checkpoint import CONFIG, Checkpoint, EncoderError, read_checkpoint, require_packages

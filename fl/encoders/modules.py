@@ -13,12 +13,11 @@ import torch
 from safetensors.torch import load_file
 from torch import Tensor, nn
 
-from bflnode.fl.manifest import EncoderSpec
-from bflnode.fl.samples import printable
+from bflnode.fl.data.manifest import EncoderSpec
+from bflnode.fl.data.samples import printable
 
 from .checkpoint import WEIGHTS, Checkpoint, EncoderError
-from .side_files import IMAGENET_MEAN as IMAGENET_MEAN
-from .side_files import IMAGENET_STD as IMAGENET_STD
+from .side_files import IMAGENET_MEAN, IMAGENET_STD
 
 _SETTINGS = (
     *("hidden_size", "num_hidden_layers", "num_attention_heads", "hidden_act", "layer_norm_eps"),

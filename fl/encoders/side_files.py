@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-from bflnode.fl.samples import printable
+from bflnode.fl.data.samples import printable
 
 from .checkpoint import CONFIG, Checkpoint, EncoderError
 

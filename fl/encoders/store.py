@@ -10,8 +10,8 @@ from pathlib import Path
 
 from safetensors import SafetensorError, safe_open
 
-from bflnode.fl.manifest import EncoderSpec, ManifestError
-from bflnode.fl.samples import printable
+from bflnode.fl.data.manifest import EncoderSpec, ManifestError
+from bflnode.fl.data.samples import printable
 
 from .catalogue import BUILT_IN, built_in
 from .checkpoint import WEIGHTS, Checkpoint, EncoderError, read_checkpoint

@@ -4,9 +4,9 @@ from dataclasses import dataclass
 
 from torch import nn
 
-from bflnode.fl.fitting import Fit, Work
-from bflnode.fl.networks import get_tensors
-from bflnode.fl.weights import Tensors
+from bflnode.fl.models.networks import get_tensors
+from bflnode.fl.tensors.weights import Tensors
+from bflnode.fl.train.fitting import Fit, Work
 
 from .method import NOTHING, Gathered, Given, Local, Method, Update, same_for_all
 

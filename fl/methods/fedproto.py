@@ -8,11 +8,11 @@ import torch
 from numpy.typing import NDArray
 from torch import nn
 
-from bflnode.fl.inference import representations
-from bflnode.fl.networks import Classifier, get_tensors
-from bflnode.fl.samples import LabelledData
-from bflnode.fl.training import fit
-from bflnode.fl.weights import Tensor, Tensors
+from bflnode.fl.data.samples import LabelledData
+from bflnode.fl.models.inference import representations
+from bflnode.fl.models.networks import Classifier, get_tensors
+from bflnode.fl.tensors.weights import Tensor, Tensors
+from bflnode.fl.train.fitting import fit
 
 from .method import (
     Gathered,

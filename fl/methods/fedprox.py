@@ -2,8 +2,8 @@
 
 from dataclasses import dataclass
 
-from bflnode.fl.fitting import Fit, Near, Work
-from bflnode.fl.networks import get_tensors
+from bflnode.fl.models.networks import get_tensors
+from bflnode.fl.train.fitting import Fit, Near, Work
 
 from .method import NOTHING, Local, Method, MethodError, Update
 

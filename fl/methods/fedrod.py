@@ -6,9 +6,9 @@ import numpy as np
 import torch
 from torch import nn
 
-from bflnode.fl.aggregation import stepped
-from bflnode.fl.networks import Classifier, get_tensors
-from bflnode.fl.training import fit
+from bflnode.fl.models.networks import Classifier, get_tensors
+from bflnode.fl.tensors.arithmetic import stepped
+from bflnode.fl.train.fitting import fit
 
 from .method import (
     Gathered,

@@ -5,11 +5,11 @@ from dataclasses import dataclass
 import numpy as np
 from torch import nn
 
-from bflnode.fl.architectures import Architecture
-from bflnode.fl.fitting import Fit, Work
-from bflnode.fl.networks import get_tensors
-from bflnode.fl.training import measure
-from bflnode.fl.weights import Tensor, Tensors
+from bflnode.fl.models.architectures import Architecture
+from bflnode.fl.models.networks import get_tensors
+from bflnode.fl.tensors.weights import Tensor, Tensors
+from bflnode.fl.train.fitting import Fit, Work
+from bflnode.fl.train.local import measure
 
 from .method import NOTHING, Gathered, Given, Local, Method, MethodError, Update, merged, prefixed, stripped
 

@@ -1,9 +1,9 @@
-"""Look-ahead momentum (`fl.momentum`) for the clients of a method, and the state that it needs between rounds."""
+"""Look-ahead momentum (`fl.train.momentum`) for the clients of a method, and the state that it needs between rounds."""
 
 import numpy as np
 
-from bflnode.fl.momentum import looked_ahead, share_of_last_round
-from bflnode.fl.weights import Tensors
+from bflnode.fl.tensors.weights import Tensors
+from bflnode.fl.train.momentum import looked_ahead, share_of_last_round
 
 from .method import NOTHING, Local, merged
 

@@ -20,16 +20,15 @@ import numpy as np
 import torch
 from torch import nn
 
-from bflnode.fl.architectures import Architecture
-from bflnode.fl.fitting import Work, together
-from bflnode.fl.fitting import squared_distance as squared_distance  # as released, importable from here
-from bflnode.fl.networks import Classifier, get_tensors, load_classifier
-from bflnode.fl.prototypes import CorrelationMatrix
-from bflnode.fl.robust import RobustRule
-from bflnode.fl.rules import AggregationRule, Contribution, outputs
-from bflnode.fl.samples import LabelledData, Shard
-from bflnode.fl.training import TrainingConfig, choose_device, learning
-from bflnode.fl.weights import Tensor, Tensors
+from bflnode.fl.aggregate.prototypes import CorrelationMatrix
+from bflnode.fl.aggregate.robust import RobustRule
+from bflnode.fl.aggregate.strategies import AggregationRule, Contribution, outputs
+from bflnode.fl.data.samples import LabelledData, Shard
+from bflnode.fl.models.architectures import Architecture
+from bflnode.fl.models.networks import Classifier, get_tensors, load_classifier
+from bflnode.fl.tensors.weights import Tensor, Tensors
+from bflnode.fl.train.fitting import TrainingConfig, Work, together
+from bflnode.fl.train.local import choose_device, learning
 
 NOTHING: Tensors = {}
 
@@ -183,7 +182,7 @@ class Method:
         name: what it is called in configurations and results.
         source: the paper it comes from.
         interpolation: where between what it trained from and what it trained a client predicts after training, 0 to 1;
-            see `fl.interpolation`. 1 is what it trained, as in all the papers.
+            see `fl.train.interpolation`. 1 is what it trained, as in all the papers.
     """
 
     name: ClassVar[str]

@@ -6,9 +6,8 @@ import torch
 from torch import nn
 from torch.func import functional_call
 
-from bflnode.fl.fitting import Fit, Near, Work
-from bflnode.fl.networks import Classifier, get_tensors
-from bflnode.fl.training import fit
+from bflnode.fl.models.networks import Classifier, get_tensors
+from bflnode.fl.train.fitting import Fit, Near, Work, fit
 
 from .method import Local, Method, MethodError, Update, prefixed, stripped
 

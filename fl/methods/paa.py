@@ -6,10 +6,10 @@ from functools import lru_cache
 
 import numpy as np
 
-from bflnode.fl.fitting import Work
-from bflnode.fl.prototypes import CorrelationMatrix, correlation_matrix, prototypes
-from bflnode.fl.updates import update_correlations
-from bflnode.fl.weights import serialize
+from bflnode.fl.aggregate.prototypes import CorrelationMatrix, correlation_matrix, prototypes
+from bflnode.fl.aggregate.updates import update_correlations
+from bflnode.fl.tensors.weights import serialize
+from bflnode.fl.train.fitting import Work
 
 from .look_ahead import client_state, starting_weights
 from .method import Gathered, Given, Local, Method, MethodError, Update, by_cluster

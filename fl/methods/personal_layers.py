@@ -5,11 +5,10 @@ from dataclasses import dataclass, replace
 
 from torch import nn
 
-from bflnode.fl.architectures import DECISION
-from bflnode.fl.fitting import Fit, Work
-from bflnode.fl.networks import Classifier, get_tensors
-from bflnode.fl.training import TrainingConfig
-from bflnode.fl.weights import Tensors
+from bflnode.fl.models.architectures import DECISION
+from bflnode.fl.models.networks import Classifier, get_tensors
+from bflnode.fl.tensors.weights import Tensors
+from bflnode.fl.train.fitting import Fit, TrainingConfig, Work
 
 from .method import Gathered, Given, Local, Method, MethodError, Update, merged, same_for_all
 

@@ -12,16 +12,15 @@ from dataclasses import dataclass, replace
 import numpy as np
 from torch import nn
 
-from bflnode.fl.fitting import Work
-from bflnode.fl.interpolation import INTERPOLATION, MEMORY, between
-from bflnode.fl.networks import get_tensors
-from bflnode.fl.prior import WithPrior, with_prior
-from bflnode.fl.rules import PRIOR_ROWS, AggregationRule
-from bflnode.fl.training import learning
-from bflnode.fl.updates import sharing_by_evidence
-from bflnode.fl.weights import Tensors
+from bflnode.fl.aggregate.strategies import PRIOR_ROWS, AggregationRule
+from bflnode.fl.aggregate.updates import sharing_by_evidence
+from bflnode.fl.models.networks import get_tensors
+from bflnode.fl.tensors.weights import Tensors
+from bflnode.fl.train.fitting import Work
+from bflnode.fl.train.interpolation import INTERPOLATION, MEMORY, between
+from bflnode.fl.train.local import learning
+from bflnode.fl.train.prior import WithPrior, with_prior
 
-from .look_ahead import ROUND as ROUND  # as released, importable from here
 from .look_ahead import client_state, starting_weights, was_in_previous_round
 from .method import (
     NOTHING,
@@ -37,11 +36,7 @@ from .method import (
     same_for_all,
     stripped,
 )
-from .paa import PROTOTYPES as PROTOTYPES
-from .paa import SIMILARITIES as SIMILARITIES
-from .paa import UPDATES as UPDATES
-from .paa import check_similarity
-from .paa import correlations as correlations
+from .paa import UPDATES, check_similarity, correlations
 
 SENT = "sent."
 """The prefix of the tensors that a client sent, in its state."""
@@ -60,7 +55,7 @@ class PriorRows(Method):
 
     Attributes:
         server_step: eta.
-        momentum: of which `share` is made, 0 to 1; see `fl.momentum`.
+        momentum: of which `share` is made, 0 to 1; see `fl.train.momentum`.
         memory: see above, 0 to 1; 0 is none.
         rows: average decision rows over the holders of their class; False for all clients (ablation).
         prior: add the label prior (ablation).
@@ -68,9 +63,9 @@ class PriorRows(Method):
         expects: one of `EXPECTED`; with "uniform" a client predicts without its prior, and before training with what
             it received.
         clusters: that the chain looks for, to pay clients, and to mix their models where `shared` is below 1.
-        similarity: by which it does: "prototypes" (PAA's) or "updates" (`fl.updates`).
+        similarity: by which it does: "prototypes" (PAA's) or "updates" (`fl.aggregate.updates`).
         shared: part of everybody's representation in what a cluster receives; 1 is one model for all. With "updates"
-            the least part: it grows up to 1 as clusters' steps differ less, see `fl.updates.common_part`.
+            the least part: it grows up to 1 as clusters' steps differ less, see `fl.aggregate.updates.common_part`.
         interpolation: as for all methods.
     """
 

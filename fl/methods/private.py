@@ -5,14 +5,14 @@ from math import sqrt
 
 from torch import nn
 
-from bflnode.fl.aggregation import mean
-from bflnode.fl.networks import get_tensors
-from bflnode.fl.own_model import own_model
-from bflnode.fl.privacy import noisy_count, task_cost
-from bflnode.fl.private_training import Privacy, learn_privately
-from bflnode.fl.samples import LabelledData
-from bflnode.fl.splitting import unit_count
-from bflnode.fl.training import TrainingConfig
+from bflnode.fl.data.samples import LabelledData
+from bflnode.fl.data.splitting import unit_count
+from bflnode.fl.dp.accounting import noisy_count, task_cost
+from bflnode.fl.dp.dp_sgd import Privacy, learn_privately
+from bflnode.fl.models.networks import get_tensors
+from bflnode.fl.tensors.arithmetic import mean
+from bflnode.fl.train.fine_tuning import own_model
+from bflnode.fl.train.fitting import TrainingConfig
 
 from .look_ahead import client_state, starting_weights
 from .method import NOTHING, Gathered, Given, Local, Method, MethodError, Update, same_for_all
@@ -28,7 +28,7 @@ def noise_multiplier(epsilon: float, units: int, steps: int, edition: int) -> fl
 
 @dataclass(frozen=True, kw_only=True)
 class Private(Method):
-    """Federated averaging by samples, with differential privacy; see `fl.private_training`.
+    """Federated averaging by samples, with differential privacy; see `fl.dp.dp_sgd`.
 
     This simulates the effect of the noise on learning and protects nothing: noise and split follow from public seeds,
     and counts are exact.

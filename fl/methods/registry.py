@@ -11,8 +11,8 @@ from collections.abc import Mapping
 from dataclasses import fields
 from typing import Any, get_type_hints
 
-from bflnode.fl.extensions import entry_points
-from bflnode.fl.samples import printable
+from bflnode.fl.data.samples import printable
+from bflnode.fl.support.extensions import entry_points
 
 from .controls import Centralised, LocalOnly
 from .fedproto import FedHkd, FedProto

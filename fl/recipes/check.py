@@ -7,8 +7,8 @@ from pathlib import Path
 
 import numpy as np
 
-from bflnode.fl.metrics import Metrics
-from bflnode.fl.weights import expected_size
+from bflnode.fl.scoring.metrics import Metrics
+from bflnode.fl.tensors.weights import expected_size
 
 from .installation import Installation, RecipeConfig
 from .learner import count_samples, describe, recipe_learner

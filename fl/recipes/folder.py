@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from itertools import islice
 from pathlib import Path
 
-from bflnode.fl.text_file import TextFileError, parse_toml_text
+from bflnode.fl.support.text_file import TextFileError, parse_toml_text
 
 from .installation import RecipeError
 

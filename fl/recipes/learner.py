@@ -11,9 +11,9 @@ from typing import Any
 
 import numpy as np
 
-from bflnode.fl.manifest import ManifestError, RecipeSpec
-from bflnode.fl.metrics import Metrics
-from bflnode.fl.weights import Tensors, serialize, table_of
+from bflnode.fl.data.manifest import ManifestError, RecipeSpec
+from bflnode.fl.scoring.metrics import Metrics
+from bflnode.fl.tensors.weights import Tensors, serialize, table_of
 
 from .calls import Request, call, stop_processes
 from .folder import recipe_digest, recipe_name

@@ -14,7 +14,7 @@ from numpy.typing import NDArray
 from safetensors import SafetensorError
 from safetensors.numpy import load, save
 
-from bflnode.fl.samples import DatasetError, read_npz
+from bflnode.fl.data.samples import DatasetError, read_npz
 
 from .installation import RecipeError
 

@@ -4,10 +4,10 @@ from collections.abc import Sequence
 
 import numpy as np
 
-from bflnode.fl.coalitions import Coalitions
-from bflnode.fl.evaluation import MICRONATS
-from bflnode.fl.samples import LabelledData
-from bflnode.fl.weights import Tensors
+from bflnode.fl.aggregate.coalitions import Coalitions
+from bflnode.fl.data.samples import LabelledData
+from bflnode.fl.scoring.evaluation import MICRONATS
+from bflnode.fl.tensors.weights import Tensors
 
 from .engine import RoundStart
 from .newton import newton_engine
@@ -16,8 +16,8 @@ from .scoring import linear_outputs
 from .task import SumTask
 
 WORST_LOSS = 8.0
-"""Bound on one row's loss. The bound of `fl.coalitions` would cut every case of a rare outcome, and reward sites for
-predicting that there are none."""
+"""Bound on one row's loss. The bound of `fl.aggregate.coalitions` would cut every case of a rare outcome, and reward
+sites for predicting that there are none."""
 
 
 def newton_coalitions(task: SumTask, start: RoundStart, vectors: Sequence[bytes]) -> Coalitions:

@@ -7,8 +7,8 @@ elementwise + - * / and square roots in a fixed order: no BLAS, no reductions of
 from dataclasses import dataclass
 from typing import Protocol
 
-from bflnode.fl.samples import Shard
-from bflnode.fl.weights import Tensors
+from bflnode.fl.data.samples import Shard
+from bflnode.fl.tensors.weights import Tensors
 
 from .ring import Total, Vector
 

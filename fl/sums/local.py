@@ -9,8 +9,8 @@ from dataclasses import dataclass
 
 import numpy as np
 
-from bflnode.fl.samples import LabelledData, as_float
-from bflnode.fl.weights import Tensors
+from bflnode.fl.data.samples import LabelledData, as_float
+from bflnode.fl.tensors.weights import Tensors
 
 from .linalg import Array
 from .local_fit import Fit, Problem, fit

@@ -7,10 +7,10 @@ from itertools import accumulate
 
 import numpy as np
 
-from bflnode.fl.aggregation import rounded
-from bflnode.fl.parts import Part, elements, part_of, spans
-from bflnode.fl.task_model import TaskModel
-from bflnode.fl.weights import Tensor, Tensors
+from bflnode.fl.models.task_model import TaskModel
+from bflnode.fl.tensors.arithmetic import rounded
+from bflnode.fl.tensors.parts import Part, elements, part_of, spans
+from bflnode.fl.tensors.weights import Tensor, Tensors
 
 from .engine import RoundResult, RoundStart
 from .ring import Total, Vector

@@ -2,7 +2,7 @@
 
 from functools import lru_cache
 
-from bflnode.fl.task_model import task_model
+from bflnode.fl.models.task_model import task_model
 
 from .engine import Engine, Reducer
 from .mean import MeanOfUpdates

@@ -11,9 +11,9 @@ from math import sqrt
 
 import numpy as np
 
-from bflnode.fl.samples import DatasetError, Shard
-from bflnode.fl.tables.schema import Schema
-from bflnode.fl.weights import Tensors
+from bflnode.fl.data.samples import DatasetError, Shard
+from bflnode.fl.tables.schemas.schema import Schema
+from bflnode.fl.tensors.weights import Tensors
 
 from .engine import RoundResult, RoundStart, Statistic, UnsupportedTaskError
 from .linalg import Array, ordered_sum, product

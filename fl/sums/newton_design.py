@@ -4,11 +4,11 @@ from dataclasses import dataclass
 
 import numpy as np
 
-from bflnode.fl.aggregation import rounded
-from bflnode.fl.tables.columns import NumberColumn, SchemaColumn
 from bflnode.fl.tables.encoding import PRESENT
-from bflnode.fl.tables.schema import Schema
-from bflnode.fl.weights import Tensors
+from bflnode.fl.tables.schemas.columns import NumberColumn, SchemaColumn
+from bflnode.fl.tables.schemas.schema import Schema
+from bflnode.fl.tensors.arithmetic import rounded
+from bflnode.fl.tensors.weights import Tensors
 
 from .linalg import Array, upper_length
 

@@ -16,7 +16,7 @@ from math import sqrt
 import numpy as np
 from numpy.typing import NDArray
 
-from bflnode.fl.samples import LabelledData, as_float
+from bflnode.fl.data.samples import LabelledData, as_float
 
 from .linalg import Array, upper
 from .newton_design import EXTRA_SUMS, Design, predictions

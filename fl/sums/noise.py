@@ -7,7 +7,7 @@ from math import sqrt
 
 import numpy as np
 
-from bflnode.fl.privacy import noise_from
+from bflnode.fl.dp.accounting import noise_from
 
 from .engine import Statistic
 from .ring import GRID, OutOfRangeError, Words, encode

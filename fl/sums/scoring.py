@@ -3,9 +3,9 @@
 import numpy as np
 from numpy.typing import NDArray
 
-from bflnode.fl.evaluation import Evaluation, evaluate_outputs
-from bflnode.fl.samples import Inputs, LabelledData, as_float
-from bflnode.fl.weights import Tensors
+from bflnode.fl.data.samples import Inputs, LabelledData, as_float
+from bflnode.fl.scoring.evaluation import Evaluation, evaluate_outputs
+from bflnode.fl.tensors.weights import Tensors
 
 BLOCK_ROWS = 16_384
 """Rows that are converted to float64 at once."""

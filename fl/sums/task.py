@@ -13,7 +13,7 @@ class SumTask:
 
     Attributes:
         method: `MEAN`, `NEWTON`, or one of `ANALYSES`.
-        architecture_id: with `manifest`, the task's model; see `fl.task_model`.
+        architecture_id: with `manifest`, the task's model; see `fl.models.task_model`.
         schema: canonical bytes; empty if the data is not a table.
         rounds: how many the task has at most.
         is_private: whether the task has an epsilon.

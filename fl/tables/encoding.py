@@ -3,15 +3,15 @@
 import numpy as np
 from numpy.typing import NDArray
 
-from bflnode.fl.samples import EXACT_TARGET, EXACT_TIME, LabelledData
+from bflnode.fl.data.samples import EXACT_TARGET, EXACT_TIME, LabelledData
 
-from .answers import NOTHING_ANSWERED, Answers
-from .changes import REPEATED, is_repeated, value_changes
-from .columns import CategoryColumn, NumberColumn, SchemaColumn
-from .parsing import ensure_parsed
-from .schema import Schema
-from .table import Table
-from .translation import NOTHING, translated, translated_labels
+from .checks.changes import REPEATED, is_repeated, value_changes
+from .checks.parsing import ensure_parsed
+from .schemas.columns import CategoryColumn, NumberColumn, SchemaColumn
+from .schemas.mapping import NOTHING_ANSWERED, Answers
+from .schemas.schema import Schema
+from .schemas.translation import NOTHING, translated, translated_labels
+from .values.table import Table
 
 PRESENT = 2.0
 """Of a level or an indicator; absent is 0. With 1, short training learns less from categories than from numbers: on the

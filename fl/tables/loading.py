@@ -9,29 +9,29 @@ from pathlib import Path
 import numpy as np
 from numpy.typing import NDArray
 
-from bflnode.fl.file_tree import Progress, silent
-from bflnode.fl.samples import DatasetError, LabelledData
-from bflnode.fl.text_file import TextFileError, read_text
+from bflnode.fl.data.samples import DatasetError, LabelledData
+from bflnode.fl.support.progress import Progress, silent
+from bflnode.fl.support.text_file import TextFileError, read_text
 
-from .answers import MAX_BYTES, Answers, answers_beside, parse_answers
-from .checking import Checked, Finding, checked
-from .derived import can_derive
-from .draft_options import AUTOMATIC, DraftOptions
-from .drafting import DRAFT_WARNING, Draft, drafted
+from .checks.checking import Checked, Finding, checked
+from .checks.guessing import FEW
+from .checks.losses import row_notes
+from .checks.number_checks import UNIT_QUESTION
+from .checks.parsing import parse_table
+from .checks.questions import log_questions, open_questions
+from .checks.rules import check_column_rules, check_row_rules
+from .draft.draft_options import AUTOMATIC, DraftOptions
+from .draft.drafting import DRAFT_WARNING, Draft, drafted
 from .encoding import encoded, encoded_inputs
-from .guessing import FEW
-from .limits import MAX_DRAFT_COLUMNS
-from .losses import row_notes
-from .number_checks import UNIT_QUESTION
-from .parsing import parse_table
-from .persons import BLANK, hash_identifiers, repetition_warning
-from .questions import log_questions, open_questions
-from .reading import read_table
-from .rules import check_column_rules, check_row_rules
-from .schema import Schema
-from .schema_text import toml_key
-from .table import Table
-from .translation import NOTHING, Translated, translated, translated_labels, without_left_out
+from .readers.limits import MAX_DRAFT_COLUMNS
+from .readers.reading import read_table
+from .schemas.derived import can_derive
+from .schemas.mapping import MAX_BYTES, Answers, answers_beside, parse_answers
+from .schemas.persons import BLANK, hash_identifiers, repetition_warning
+from .schemas.schema import Schema
+from .schemas.schema_text import toml_key
+from .schemas.translation import NOTHING, Translated, translated, translated_labels, without_left_out
+from .values.table import Table
 
 _log = logging.getLogger(__name__)
 

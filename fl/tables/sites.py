@@ -10,23 +10,23 @@ from dataclasses import replace
 
 import numpy as np
 
-from bflnode.fl.samples import DatasetError
+from bflnode.fl.data.samples import DatasetError
 
-from . import guessing
-from .answers import NOTHING_ANSWERED, Answers
-from .cells import is_number
-from .code_hints import check_hints, with_hints
-from .coding import shifted_codes
-from .columns import NumberColumn, SchemaColumn, comparable
-from .draft_options import AUTOMATIC, DraftOptions
-from .drafting import MAX_CODES, drafted, drafted_column, drafted_outcome, suspect_remark
-from .parsing import ensure_parsed
-from .persons import likely_persons
-from .schema import Schema
-from .semantics import is_record_identifier, with_limits
-from .spread import STRAY_SPREADS
-from .table import Column, Kind, Table
-from .translation import distinct
+from .checks import guessing
+from .checks.code_hints import check_hints, with_hints
+from .checks.coding import shifted_codes
+from .checks.parsing import ensure_parsed
+from .draft.draft_options import AUTOMATIC, DraftOptions
+from .draft.drafting import MAX_CODES, drafted, drafted_column, drafted_outcome, suspect_remark
+from .draft.semantics import is_record_identifier, with_limits
+from .schemas.columns import NumberColumn, SchemaColumn, comparable
+from .schemas.mapping import NOTHING_ANSWERED, Answers
+from .schemas.persons import likely_persons
+from .schemas.schema import Schema
+from .schemas.translation import distinct
+from .values.cells import is_number
+from .values.spread import STRAY_SPREADS
+from .values.table import Column, Kind, Table
 
 _log = logging.getLogger(__name__)
 

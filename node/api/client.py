@@ -5,7 +5,7 @@ from typing import Any, Self
 
 import httpx
 
-from bflnode.fl.weights import MAX_FILE_SIZE
+from bflnode.fl.tensors.weights import MAX_FILE_SIZE
 from bflnode.node.formatting import without_password
 
 from .chain_types import Snapshot

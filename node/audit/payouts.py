@@ -11,6 +11,10 @@ from collections.abc import Iterable, Iterator
 from dataclasses import asdict, dataclass
 from typing import Any, cast
 
+from bflnode.consensus.chain.genesis import Genesis
+from bflnode.consensus.chain.task import Task
+from bflnode.consensus.codec.rejection import Rejection
+from bflnode.consensus.codec.types import Amount, Hash
 from bflnode.consensus.economy.audit import (
     Numbers,
     due_round,
@@ -20,14 +24,10 @@ from bflnode.consensus.economy.audit import (
     stated_round,
     stated_values,
 )
-from bflnode.consensus.economy.tables import VALUATIONS, WORTH, Stage
-from bflnode.consensus.economy.turns import ENDED
-from bflnode.consensus.genesis import Genesis
-from bflnode.consensus.rejection import Rejection
-from bflnode.consensus.state import StateReader, StateTree, Table
-from bflnode.consensus.tables import SETTLED, TASKS, all_tasks
-from bflnode.consensus.task import Task
-from bflnode.consensus.types import Amount, Hash
+from bflnode.consensus.economy.scheduling import ENDED
+from bflnode.consensus.store.tables import SETTLED, TASKS, all_tasks
+from bflnode.consensus.store.task_tables import VALUATIONS, WORTH, Stage
+from bflnode.consensus.store.tree import StateReader, StateTree, Table
 from bflnode.node.api import chain_types
 from bflnode.storage.chain_store import ChainStore
 

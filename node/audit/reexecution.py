@@ -12,16 +12,17 @@ from enum import StrEnum
 from math import inf
 from pathlib import Path
 
-from bflnode.consensus.blob import manifest_of
+from bflnode.consensus.chain.specification import ProbeMode, TaskSpecification
+from bflnode.consensus.chain.task import Aggregation, SettledClient, SettledRound
+from bflnode.consensus.chain.terms import NO_BLOB, Terms
+from bflnode.consensus.codec.blob import manifest_of
+from bflnode.consensus.codec.keys import account_text
+from bflnode.consensus.codec.types import BlobId
 from bflnode.consensus.economy.contribution import TOLERANCE, Coalition, agree, coalitions, packed, unpacked
-from bflnode.consensus.economy.tables import Valuation
-from bflnode.consensus.economy.terms import NO_BLOB, Terms
 from bflnode.consensus.economy.valuation import players
-from bflnode.consensus.keys import account_text
-from bflnode.consensus.task import Aggregation, ProbeMode, SettledClient, SettledRound, TaskSpecification
-from bflnode.consensus.types import BlobId
-from bflnode.fl.manifest import is_recipe
-from bflnode.fl.task_model import task_model
+from bflnode.consensus.store.task_tables import Valuation
+from bflnode.fl.data.manifest import is_recipe
+from bflnode.fl.models.task_model import task_model
 from bflnode.node.workers.aggregation_jobs import (
     AggregationFiles,
     aggregate_job,
@@ -241,7 +242,7 @@ class RoundAudit(_Audit):
 
     def _check_published(self, path: Path) -> None:
         """An aggregator's own probe must be samples of one category, and no more than the task says."""
-        from bflnode.fl.prototypes import SampleLimits, parse_samples
+        from bflnode.fl.aggregate.prototypes import SampleLimits, parse_samples
 
         chosen = task_model(self.specification.architecture).network
         limits = SampleLimits(chosen.input_shape, chosen.classes, self.specification.psi)

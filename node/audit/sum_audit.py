@@ -4,10 +4,10 @@ import tempfile
 from dataclasses import dataclass
 from pathlib import Path
 
-from bflnode.consensus.economy.terms import NO_BLOB, Terms
-from bflnode.consensus.sums import sum_outputs
-from bflnode.consensus.transaction import SumOutcome
-from bflnode.consensus.types import BlobId
+from bflnode.consensus.chain.terms import NO_BLOB, Terms
+from bflnode.consensus.chain.transaction import SumOutcome
+from bflnode.consensus.codec.types import BlobId
+from bflnode.consensus.rounds.sums import sum_outputs
 from bflnode.node.workers.sum_jobs import sum_files, sum_task
 from bflnode.node.workers.worker_protocol import SumJob, SumResult, SumRound
 

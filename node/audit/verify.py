@@ -12,29 +12,24 @@ from collections.abc import Callable, Iterable, Iterator
 from dataclasses import asdict, dataclass, field
 from typing import cast
 
-from bflnode.consensus.block import Block, BlockCommit, Header
-from bflnode.consensus.economy.tables import VALUATIONS, Stage
-from bflnode.consensus.economy.terms import LOSS_BYTES, compresses, manifest_id
+from bflnode.consensus.chain.block import Block, BlockCommit, Header
+from bflnode.consensus.chain.finality import verify_final
+from bflnode.consensus.chain.task import Task
+from bflnode.consensus.chain.terms import LOSS_BYTES, compresses, manifest_id
+from bflnode.consensus.codec.keys import account_text
+from bflnode.consensus.codec.rejection import Rejection
+from bflnode.consensus.codec.types import AccountId, BlobId, Hash
 from bflnode.consensus.economy.valuation import valued_rounds
-from bflnode.consensus.finality import verify_final
-from bflnode.consensus.keys import account_text
 from bflnode.consensus.ledger import Execution, genesis_state, validate_block
-from bflnode.consensus.rejection import Rejection
-from bflnode.consensus.state import Changes, StateReader, StateTree
-from bflnode.consensus.tables import ACCOUNTS, SETTLED, TASKS, current_validators
-from bflnode.consensus.task import (
-    Task,
-)
-from bflnode.consensus.types import AccountId, BlobId, Hash
+from bflnode.consensus.store.tables import ACCOUNTS, SETTLED, TASKS, current_validators
+from bflnode.consensus.store.task_tables import VALUATIONS, Stage
+from bflnode.consensus.store.tree import Changes, StateReader, StateTree
 from bflnode.node.api import chain_types
 from bflnode.storage.blob_store import BlobStore
 from bflnode.storage.chain_store import ChainStore
 from bflnode.storage.errors import CorruptStore, MissingError
 
-from .reexecution import COPY_BYTES as COPY_BYTES  # as released, importable from here
-from .reexecution import ChainFault as ChainFault
-from .reexecution import Check as Check
-from .reexecution import FaultError, RoundAudit, ValueAudit, fault_at
+from .reexecution import ChainFault, Check, FaultError, RoundAudit, ValueAudit, fault_at
 from .sum_audit import SumAudit
 
 Progress = Callable[[int, int], None]

@@ -3,9 +3,9 @@
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 
-from bflnode.consensus.block import Block, BlockCommit, ProposalMessage, Vote
-from bflnode.consensus.transaction import Evidence
-from bflnode.consensus.types import AccountId
+from bflnode.consensus.chain.block import Block, BlockCommit, ProposalMessage, Vote
+from bflnode.consensus.chain.transaction import Evidence
+from bflnode.consensus.codec.types import AccountId
 from bflnode.node.p2p.network import PeerId
 
 

@@ -16,7 +16,23 @@ from typing import TypeAlias, assert_never
 
 import trio
 
-from bflnode.consensus.agreement import (
+from bflnode.consensus.chain.block import Block, BlockCommit, ProposalMessage, Vote
+from bflnode.consensus.chain.evidence import make_evidence
+from bflnode.consensus.chain.finality import verify_final
+from bflnode.consensus.codec.rejection import Rejection
+from bflnode.consensus.codec.types import AccountId
+from bflnode.consensus.store.tables import (
+    current_attendance,
+    current_edition,
+    current_rules,
+    current_validators,
+    is_away,
+    previous_validators,
+)
+from bflnode.consensus.tendermint.block_time import Moment
+from bflnode.consensus.tendermint.collection import first_receivers, is_collected
+from bflnode.consensus.tendermint.machine import Machine
+from bflnode.consensus.tendermint.messages import (
     ROUNDS_AHEAD,
     AgreementStatus,
     BlockBuilt,
@@ -38,23 +54,7 @@ from bflnode.consensus.agreement import (
     VoteReceived,
     WorkAvailable,
 )
-from bflnode.consensus.block import Block, BlockCommit, ProposalMessage, Vote
-from bflnode.consensus.block_time import Moment
-from bflnode.consensus.collection import first_receivers, is_collected
-from bflnode.consensus.evidence import make_evidence
-from bflnode.consensus.finality import verify_final
-from bflnode.consensus.leaders import current_leader
-from bflnode.consensus.machine import Machine
-from bflnode.consensus.rejection import Rejection
-from bflnode.consensus.tables import (
-    current_attendance,
-    current_edition,
-    current_rules,
-    current_validators,
-    is_away,
-    previous_validators,
-)
-from bflnode.consensus.types import AccountId
+from bflnode.consensus.validators.leaders import current_leader
 from bflnode.node.keys.signer_messages import SignerAwayError, SignerError
 from bflnode.node.p2p.about import oldest_protocol
 from bflnode.node.p2p.messages import (
@@ -71,11 +71,9 @@ from bflnode.node.state.recovery import WATCHED_PART, LostHistory, why_silent
 from bflnode.storage.failpoints import Operation, after, before
 from bflnode.storage.signer_wal import SignerWal
 
-from .callbacks import Outlets as Outlets  # as released, importable from here
+from .callbacks import Outlets
 from .late_precommits import PATIENCE_MS, DecidedVotes
 from .mempool import Mempool
-from .message_filter import MAX_EARLY_PROPOSALS as MAX_EARLY_PROPOSALS  # released under this module
-from .message_filter import MAX_EARLY_VOTES as MAX_EARLY_VOTES
 from .message_filter import Judge, LatePrecommit, Reception
 from .quorum_wait import SHARE_FOR_GONE, Gathering, is_in_vain
 from .status_exchange import (  # noqa: F401 - the constants are as released, importable from here

@@ -10,10 +10,10 @@ from pathlib import Path
 
 import trio
 
-from bflnode.consensus.keys import AccountKey, account_text
-from bflnode.consensus.rejection import Premature, Rejection
-from bflnode.consensus.transaction import MAX_TRANSACTION_BYTES, Evidence, Transaction, sign_transaction
-from bflnode.consensus.types import AccountId
+from bflnode.consensus.chain.transaction import MAX_TRANSACTION_BYTES, Evidence, Transaction, sign_transaction
+from bflnode.consensus.codec.keys import AccountKey, account_text
+from bflnode.consensus.codec.rejection import Premature, Rejection
+from bflnode.consensus.codec.types import AccountId
 from bflnode.node.clock import now_ms
 from bflnode.node.keys.async_signing import asked
 from bflnode.node.keys.signer_messages import SignerError

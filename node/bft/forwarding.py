@@ -6,8 +6,8 @@ Only messages that this node has verified and found new are forwarded, so none c
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
-from bflnode.consensus.block import Proposal, ProposalMessage, Vote, VoteKind
-from bflnode.consensus.types import AccountId, Signature
+from bflnode.consensus.chain.block import Proposal, ProposalMessage, Vote, VoteKind
+from bflnode.consensus.codec.types import AccountId, Signature
 from bflnode.node.p2p.messages import MAX_PUSH_BYTES, PROPOSALS, TRANSACTIONS, VOTES, Batch
 from bflnode.node.p2p.network import Network, PeerId
 from bflnode.node.p2p.relays import Relays

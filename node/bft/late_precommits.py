@@ -7,12 +7,12 @@ absent; and who signed something else than others have seen is found out.
 
 from collections.abc import Iterable
 
-from bflnode.consensus.block import BlockCommit, Vote, VoteKind
-from bflnode.consensus.genesis import Parameters
-from bflnode.consensus.quorum import ValidatorSet
-from bflnode.consensus.tables import Attendance
-from bflnode.consensus.types import AccountId
-from bflnode.consensus.votes import VoteBook, votes_in
+from bflnode.consensus.chain.block import BlockCommit, Vote, VoteKind
+from bflnode.consensus.chain.genesis import Parameters
+from bflnode.consensus.chain.quorum import ValidatorSet
+from bflnode.consensus.codec.types import AccountId
+from bflnode.consensus.store.tables import Attendance
+from bflnode.consensus.tendermint.votes import VoteBook, votes_in
 
 CHANCES = 10
 """How often, before it is jailed, a validator that is in no commit is waited for: hostile proposers don't wait."""

@@ -9,9 +9,9 @@ from collections import Counter
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 
-from bflnode.consensus.rejection import Reason, Rejection
-from bflnode.consensus.transaction import FREE_KINDS, OFFERED_KINDS, AggregateBody, Evidence, Slot, Transaction
-from bflnode.consensus.types import AccountId, TransactionId
+from bflnode.consensus.chain.transaction import FREE_KINDS, OFFERED_KINDS, AggregateBody, Evidence, Slot, Transaction
+from bflnode.consensus.codec.rejection import Reason, Rejection
+from bflnode.consensus.codec.types import AccountId, TransactionId
 
 MAX_WAITING = 5_000
 """Transactions that wait at most: two and a half full blocks."""

@@ -13,12 +13,12 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Generic, TypeAlias, TypeVar
 
-from bflnode.consensus.agreement import Contradiction, ProposalReceived, VoteReceived
-from bflnode.consensus.block import Block, BlockCommit, Proposal, ProposalMessage, Vote, verify_body
-from bflnode.consensus.machine import Machine
-from bflnode.consensus.quorum import ValidatorSet
-from bflnode.consensus.rejection import Reason, Rejection
-from bflnode.consensus.types import ChainId
+from bflnode.consensus.chain.block import Block, BlockCommit, Proposal, ProposalMessage, Vote, verify_body
+from bflnode.consensus.chain.quorum import ValidatorSet
+from bflnode.consensus.codec.rejection import Reason, Rejection
+from bflnode.consensus.codec.types import ChainId
+from bflnode.consensus.tendermint.machine import Machine
+from bflnode.consensus.tendermint.messages import Contradiction, ProposalReceived, VoteReceived
 
 from .late_precommits import DecidedVotes
 

@@ -8,9 +8,9 @@ from collections.abc import Callable, Collection, Mapping
 
 import trio
 
-from bflnode.consensus.agreement import CertificateDue, Step, TimeoutElapsed
-from bflnode.consensus.quorum import ValidatorSet
-from bflnode.consensus.types import AccountId
+from bflnode.consensus.chain.quorum import ValidatorSet
+from bflnode.consensus.codec.types import AccountId
+from bflnode.consensus.tendermint.messages import CertificateDue, Step, TimeoutElapsed
 from bflnode.node.p2p.network import PeerId
 
 PATIENCE_S = 5.0

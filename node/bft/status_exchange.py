@@ -8,12 +8,12 @@ from collections.abc import Callable
 
 import trio
 
-from bflnode.consensus.agreement import MAX_MISSING_VOTES, AgreementStatus
-from bflnode.consensus.machine import Machine
-from bflnode.consensus.types import MAX_VALIDATORS
+from bflnode.consensus.codec.types import MAX_VALIDATORS
+from bflnode.consensus.tendermint.machine import Machine
+from bflnode.consensus.tendermint.messages import MAX_MISSING_VOTES, AgreementStatus
 from bflnode.node.p2p.messages import CERTIFICATES, PROPOSALS, STATUS, VOTES, Certificate
 from bflnode.node.p2p.network import PeerId
-from bflnode.node.p2p.rate_limits import Rate, RateLimits
+from bflnode.node.p2p.transport.rate_limits import Rate, RateLimits
 
 from .callbacks import Outlets
 

@@ -11,9 +11,9 @@ from collections.abc import Iterable
 
 import trio
 
-from bflnode.consensus.rejection import Reason, Rejection
-from bflnode.consensus.transaction import MAX_TRANSACTION_BYTES, OFFERED_KINDS, Transaction
-from bflnode.consensus.types import AccountId, ChainId
+from bflnode.consensus.chain.transaction import MAX_TRANSACTION_BYTES, OFFERED_KINDS, Transaction
+from bflnode.consensus.codec.rejection import Reason, Rejection
+from bflnode.consensus.codec.types import AccountId, ChainId
 from bflnode.node.p2p.messages import (
     MAX_BATCH,
     MAX_GOSSIP_BYTES,
@@ -25,8 +25,8 @@ from bflnode.node.p2p.messages import (
 )
 from bflnode.node.p2p.network import Network, PeerId, TransportError
 from bflnode.node.p2p.peers import Peers
-from bflnode.node.p2p.rate_limits import Rate, RateLimits
 from bflnode.node.p2p.relays import Relays
+from bflnode.node.p2p.transport.rate_limits import Rate, RateLimits
 from bflnode.storage.failpoints import Operation, after, before
 
 from .driver import AgreementDriver

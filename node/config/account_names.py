@@ -14,7 +14,7 @@ from pathlib import Path
 import tomli_w
 from pydantic import TypeAdapter, ValidationError
 
-from bflnode.consensus.keys import account_text, parse_account
+from bflnode.consensus.codec.keys import account_text, parse_account
 from bflnode.node.formatting import SHORT_ID
 from bflnode.storage.durable import write_durably
 

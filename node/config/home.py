@@ -43,10 +43,10 @@ from functools import cache
 from pathlib import Path
 from typing import Self
 
-from bflnode.consensus.genesis import MAX_GENESIS_TEXT, Genesis, GenesisError, parse_genesis
-from bflnode.consensus.keys import AccountKey, SecretKey, parse_account
-from bflnode.consensus.types import AccountId, Signature
-from bflnode.fl.text_file import TextFileError, read_text
+from bflnode.consensus.chain.genesis import MAX_GENESIS_TEXT, Genesis, GenesisError, parse_genesis
+from bflnode.consensus.codec.keys import AccountKey, SecretKey, parse_account
+from bflnode.consensus.codec.types import AccountId, Signature
+from bflnode.fl.support.text_file import TextFileError, read_text
 from bflnode.node.keys.keystore import ProtectedKey, ProtectedKeyError, is_protected, opened
 from bflnode.node.keys.private_files import make_private_folder, rights_of_others
 from bflnode.node.keys.remote_signer import RemoteKey, is_elsewhere

@@ -1,4 +1,4 @@
-"""Chooses the HTTP proxy for connections to peers, from the settings or the environment. `p2p.tunnel` connects."""
+"""Chooses the HTTP proxy for connections to peers, from the settings or the environment."""
 
 import ipaddress
 import os

@@ -19,7 +19,7 @@ from pydantic_settings import (
     TomlConfigSettingsSource,
 )
 
-from bflnode.consensus.keys import account_text, parse_account
+from bflnode.consensus.codec.keys import account_text, parse_account
 from bflnode.storage.durable import write_durably
 
 from .home import Home, HomeError, expanded

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, Literal, TypeVar, get_origin
 
 from pydantic import BaseModel, ConfigDict, ValidationError, model_validator
 
-from bflnode.fl.text_file import TextFileError, decode, parse_toml_text
+from bflnode.fl.support.text_file import TextFileError, decode, parse_toml_text
 
 from .home import HomeError
 

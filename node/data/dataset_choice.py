@@ -4,7 +4,7 @@ from collections.abc import Mapping
 from contextlib import suppress
 from pathlib import Path
 
-from bflnode.fl.samples import DatasetError
+from bflnode.fl.data.samples import DatasetError
 
 from .datasets import summary
 

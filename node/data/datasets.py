@@ -4,7 +4,7 @@
     data/sets/NAME.npz                   further ones, in order of name
 
 What belongs here: finding and choosing, and what a node says of its data when it registers. How files are read and what
-is in them is `fl.samples`'s.
+is in them is `fl.data.samples`'s.
 """
 
 import mmap
@@ -14,24 +14,30 @@ from dataclasses import dataclass, field
 from functools import lru_cache
 from pathlib import Path
 from typing import cast
-from zipfile import ZipFile
 
-from bflnode.consensus.blob import manifest_of
-from bflnode.consensus.economy.terms import NO_BLOB, Terms, input_version, manifest_id
-from bflnode.consensus.hashing import tagged_hash
-from bflnode.consensus.keys import AccountKey
-from bflnode.consensus.task import TaskSpecification
-from bflnode.consensus.transaction import TaskRegister
-from bflnode.consensus.types import BlobId, ChainId, Hash
-from bflnode.fl.architectures import Architecture, architecture
-from bflnode.fl.datasets import KINDS, LoadOptions, load
-from bflnode.fl.file_tree import is_image_file
-from bflnode.fl.folder_dataset import stored_folder
-from bflnode.fl.image_formats import refuse_unsupported
-from bflnode.fl.manifest import ANY_VERSION, NO_PREPROCESSING, ManifestError, Preprocessing, TaskManifest, is_recipe
-from bflnode.fl.samples import DatasetError, Shard, load_shard
-from bflnode.fl.splitting import unit_count
-from bflnode.fl.tables.formats import is_table
+from bflnode.consensus.chain.specification import TaskSpecification
+from bflnode.consensus.chain.terms import NO_BLOB, Terms, input_version, manifest_id
+from bflnode.consensus.codec.blob import manifest_of
+from bflnode.consensus.codec.hashing import tagged_hash
+from bflnode.consensus.codec.keys import AccountKey
+from bflnode.consensus.codec.types import BlobId, ChainId, Hash
+from bflnode.fl.data.folder_dataset import stored_folder
+from bflnode.fl.data.manifest import (
+    ANY_VERSION,
+    NO_PREPROCESSING,
+    ManifestError,
+    Preprocessing,
+    TaskManifest,
+    is_recipe,
+)
+from bflnode.fl.data.samples import DatasetError, Shard, load_shard
+from bflnode.fl.data.splitting import unit_count
+from bflnode.fl.images.file_tree import is_image_file
+from bflnode.fl.images.formats import refuse_unsupported
+from bflnode.fl.loaders.datasets import KINDS, load
+from bflnode.fl.loaders.options import LoadOptions
+from bflnode.fl.models.architectures import Architecture, architecture
+from bflnode.fl.tables.readers.formats import is_table
 from bflnode.node.config.home import expanded
 
 SUFFIX = ".npz"
@@ -73,7 +79,7 @@ class Summary:
         histogram: training samples of each class.
         tests: test samples.
         schema: by which a table was encoded; `NO_BLOB` for other data.
-        split: identifies the key of the train/test split; see `fl.splitting`.
+        split: identifies the key of the train/test split; see `fl.data.splitting`.
         unit: column that identifies a person; empty if the privacy unit is the row.
         units: number of privacy units in the training data.
         preprocessing: the encoder and the intensity range that produced the inputs.
@@ -275,12 +281,6 @@ def _summary(path: Path, _written_ns: int, _size_bytes: int) -> Summary:
     return summary_of(load_shard(path, exact=False)) if folder is None else Summary((0, 0, 0), (), (), 0, folder=folder)
 
 
-def has_exact_values(path: Path) -> bool:
-    """Whether a readable dataset has the unclipped values that an analysis needs; does not load them."""
-    with ZipFile(path) as archive:
-        return {"exact_train.npy", "exact_test.npy"} <= set(archive.namelist())
-
-
 def summary_of(shard: Shard) -> Summary:
     """The summary of a dataset in memory."""
     schema = schema_blob(shard.schema)
@@ -339,23 +339,6 @@ def _commitment(path: Path, _written_ns: int, size_bytes: int, salt: Hash) -> Ha
         return tagged_hash("data", salt)
     with path.open("rb") as file, mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ) as content:
         return tagged_hash("data", salt, cast(bytes, content))
-
-
-def registration(path: Path, task: Hash, classes: int, salt: Hash, *, is_private: bool = False) -> TaskRegister:
-    """Summarise a data set for a task with so many classes: samples, labels, and a commitment to the file.
-
-    With `is_private` the samples are spread evenly over the classes, but their number is exact. The node does not use
-    this function: its registrations pass the privacy gate (`privacy.enrolment.register`).
-
-    Raises:
-        DatasetError: it can't be read.
-    """
-    histogram = summary(path).histogram
-    samples = sum(histogram)
-    if is_private:
-        histogram = uniform_histogram(samples, classes)
-    padded = (*histogram, *(0 for _ in range(classes - len(histogram))))
-    return TaskRegister(task, samples, padded, data_commitment(path, salt))
 
 
 def uniform_histogram(count: int, classes: int) -> tuple[int, ...]:

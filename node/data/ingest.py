@@ -8,21 +8,21 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
 
-from bflnode.consensus.blob import manifest_of
-from bflnode.consensus.economy.terms import NO_BLOB, Terms, input_version, manifest_id, terms_in_force
-from bflnode.consensus.edition import rules_of
-from bflnode.consensus.genesis import Genesis
-from bflnode.consensus.specification import TaskSpecification
-from bflnode.consensus.types import BlobId
-from bflnode.fl import datasets
-from bflnode.fl.architectures import Architecture, UnknownArchitecture
-from bflnode.fl.file_tree import Progress
-from bflnode.fl.folder_dataset import FolderDataset, folder_dataset
-from bflnode.fl.image_labels import NO_LABELS, LabelOptions
-from bflnode.fl.manifest import ANY_VERSION, NO_PREPROCESSING, Preprocessing, is_recipe
-from bflnode.fl.samples import EXPLICIT_SPLIT, DatasetError, Shard, is_saved_shard, numbered_classes
+from bflnode.consensus.chain.edition import rules_of
+from bflnode.consensus.chain.genesis import Genesis
+from bflnode.consensus.chain.specification import TaskSpecification
+from bflnode.consensus.chain.terms import NO_BLOB, Terms, input_version, manifest_id, terms_in_force
+from bflnode.consensus.codec.blob import manifest_of
+from bflnode.consensus.codec.types import BlobId
+from bflnode.fl.data.folder_dataset import FolderDataset, folder_dataset
+from bflnode.fl.data.manifest import ANY_VERSION, NO_PREPROCESSING, Preprocessing, is_recipe
+from bflnode.fl.data.samples import EXPLICIT_SPLIT, DatasetError, Shard, is_saved_shard, numbered_classes
+from bflnode.fl.images.labels import NO_LABELS, LabelOptions
+from bflnode.fl.loaders import datasets
+from bflnode.fl.models.architectures import Architecture, UnknownArchitecture
+from bflnode.fl.models.task_model import task_model
+from bflnode.fl.support.progress import Progress
 from bflnode.fl.tables.loading import UNKNOWN, TableOptions
-from bflnode.fl.task_model import task_model
 from bflnode.node.config.home import HomeError
 
 from .datasets import FOLDER, IMAGES, OTHER_SCHEMA, TABLE, summary_of

@@ -8,10 +8,10 @@ from collections.abc import Callable, Iterable, Sequence
 from functools import cache, partial
 from pathlib import Path
 
-from bflnode.fl.architectures import Architecture
-from bflnode.fl.class_names import deciding_label, number_of
-from bflnode.fl.samples import DatasetError, Shard, numbered_classes, printable, relabelled
-from bflnode.fl.splitting import units_per_label
+from bflnode.fl.data.class_names import deciding_label, number_of
+from bflnode.fl.data.samples import DatasetError, Shard, numbered_classes, printable, relabelled
+from bflnode.fl.data.splitting import units_per_label
+from bflnode.fl.models.architectures import Architecture
 
 from .datasets import Summary, shown, summary
 

@@ -1,6 +1,6 @@
 """Model files for people and programs: what they are called, what their classes mean, and getting them from a node.
 
-The format of a file that says how to use it is `fl.model_file`'s.
+The format of a file that says how to use it is `fl.models.model_file`'s.
 """
 
 from collections.abc import Iterable, Mapping
@@ -8,11 +8,12 @@ from dataclasses import asdict
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from bflnode.consensus.blob import manifest_of
-from bflnode.consensus.rejection import Rejection
-from bflnode.fl.architectures import UnknownArchitecture
-from bflnode.fl.manifest import FIRST_VERSION, ManifestError, is_recipe
-from bflnode.fl.model_file import (
+from bflnode.consensus.codec.blob import manifest_of
+from bflnode.consensus.codec.rejection import Rejection
+from bflnode.fl.data.manifest import FIRST_VERSION, ManifestError, is_recipe
+from bflnode.fl.data.samples import DatasetError, numbered_classes
+from bflnode.fl.models.architectures import UnknownArchitecture
+from bflnode.fl.models.model_file import (
     VALUES,
     ModelDescription,
     ModelFileError,
@@ -20,19 +21,18 @@ from bflnode.fl.model_file import (
     header_size,
     read_model,
 )
-from bflnode.fl.samples import DatasetError, numbered_classes
-from bflnode.fl.tables.columns import SchemaError
-from bflnode.fl.tables.schema import Schema
-from bflnode.fl.task_model import TaskModel, manifest_bytes, task_model
-from bflnode.fl.weights import InvalidWeights, parse, serialize
+from bflnode.fl.models.task_model import TaskModel, manifest_bytes, task_model
+from bflnode.fl.tables.schemas.columns import SchemaError
+from bflnode.fl.tables.schemas.schema import Schema
+from bflnode.fl.tensors.weights import InvalidWeights, parse, serialize
 from bflnode.node.api.errors import InspectionError, missing_manifest
 from bflnode.node.formatting import without_password
 
 from .datasets import summary
 
 if TYPE_CHECKING:
-    from bflnode.fl.loaded_model import LoadedModel
-    from bflnode.fl.samples import LabelledData
+    from bflnode.fl.data.samples import LabelledData
+    from bflnode.fl.serving.loaded_model import LoadedModel
 
 RECIPE_USE = (
     "read the tensors with `safetensors.torch.load_file`, and give them to the recipe's model by `load_state_dict` or "
@@ -58,7 +58,7 @@ def load_model(source: str | Path | bytes, architecture_id: str) -> "LoadedModel
         names = description.class_names if description else numbered_classes(found.classes)
         if len(names) != found.classes:
             raise ModelFileError(f"names {len(names)} classes, and {chosen} has {found.classes}")
-        from bflnode.fl.loaded_model import LoadedModel
+        from bflnode.fl.serving.loaded_model import LoadedModel
 
         schema = Schema.from_bytes(description.schema.encode()) if description and description.schema else None
         version = description.input_version if description else FIRST_VERSION
@@ -78,13 +78,13 @@ def as_program(
     personalised: bytes | None = None,
     is_newton: bool = False,
 ) -> bytes:
-    """The file of a program that runs without bflnode; see `fl.standalone`.
+    """The file of a program that runs without bflnode; see `fl.serving.export`.
 
     Args:
         content: of a model's described file.
         form: `torch` or `onnx`.
         prior: data whose label prior predicts with the model.
-        is_fitted: see `fl.training.evaluate`.
+        is_fitted: see `fl.train.local.evaluate`.
         personalised: weights to use instead of those in the file.
         is_newton: the task uses Newton's method, so `prior` fine-tunes the weights.
 
@@ -92,9 +92,9 @@ def as_program(
         ValueError: the file is no such model, or a package is missing.
     """
     from bflnode.fl.encoders import load_encoder
-    from bflnode.fl.standalone import FromImages, FromRows, FromTokens, program_file
+    from bflnode.fl.serving.export import FromImages, FromRows, FromTokens, program_file
     from bflnode.fl.sums.local import fine_tuned
-    from bflnode.fl.training import predicting
+    from bflnode.fl.train.local import predicting
 
     weights, description = checked_model(content)
     if description is None:

@@ -4,7 +4,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Any
 
-from bflnode.fl.predictions import Predictions
+from bflnode.fl.serving.predictions import Predictions
 from bflnode.node.api.learning_types import Model
 
 from .model_identity import identity_json, identity_text

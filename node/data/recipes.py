@@ -16,14 +16,14 @@ from pathlib import Path
 
 from pydantic import BaseModel, ConfigDict, Field, ValidationError
 
-from bflnode.consensus.keys import account_text
-from bflnode.consensus.types import AccountId
-from bflnode.fl.manifest import ID_DIGITS, RECIPE_PREFIX, recipe_architecture
+from bflnode.consensus.codec.keys import account_text
+from bflnode.consensus.codec.types import AccountId
+from bflnode.fl.data.manifest import ID_DIGITS, RECIPE_PREFIX, recipe_architecture
+from bflnode.fl.data.samples import DatasetError
 from bflnode.fl.recipes.folder import is_flower, recipe_digest, recipe_name
 from bflnode.fl.recipes.installation import Installation, RecipeConfig, RecipeError
 from bflnode.fl.recipes.learner import count_samples, trial
 from bflnode.fl.recipes.process import interpreter
-from bflnode.fl.samples import DatasetError
 from bflnode.node.config.dataset_names import FIRST
 from bflnode.node.config.home import Home
 from bflnode.node.config.settings import load_configuration, shard_path

@@ -1,9 +1,9 @@
 """Which duties of a task need torch, for an installation without it. A recipe's own interpreter is not considered."""
 
-from bflnode.consensus.economy.terms import Pay, Terms, sends_statistics, sums_of
-from bflnode.consensus.specification import Similarity, TaskSpecification
-from bflnode.fl.dependencies import is_installed, missing_package
-from bflnode.fl.manifest import is_recipe
+from bflnode.consensus.chain.specification import Similarity, TaskSpecification
+from bflnode.consensus.chain.terms import Pay, Terms, sends_statistics, sums_of
+from bflnode.fl.data.manifest import is_recipe
+from bflnode.fl.support.dependencies import is_installed, missing_package
 
 
 def training_obstacle(specification: TaskSpecification, terms: Terms | None) -> str:

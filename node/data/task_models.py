@@ -2,10 +2,10 @@
 
 from collections.abc import Callable
 
-from bflnode.consensus.economy.terms import NO_BLOB, Terms, manifest_id
-from bflnode.consensus.specification import TaskSpecification
-from bflnode.consensus.types import BlobId
-from bflnode.fl.task_model import TaskModel, task_model
+from bflnode.consensus.chain.specification import TaskSpecification
+from bflnode.consensus.chain.terms import NO_BLOB, Terms, manifest_id
+from bflnode.consensus.codec.types import BlobId
+from bflnode.fl.models.task_model import TaskModel, task_model
 
 
 def model_of(specification: TaskSpecification, terms: Terms | None, read: Callable[[BlobId], bytes]) -> TaskModel:

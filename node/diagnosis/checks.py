@@ -5,8 +5,8 @@ from contextlib import suppress
 from dataclasses import dataclass
 from enum import StrEnum
 
-from bflnode.consensus.genesis import Genesis
-from bflnode.consensus.types import AccountId
+from bflnode.consensus.chain.genesis import Genesis
+from bflnode.consensus.codec.types import AccountId
 from bflnode.node.api import chain_types
 from bflnode.node.config.home import Home
 from bflnode.node.config.proxy import Proxy, choose_proxy

@@ -4,14 +4,14 @@ import shutil
 from collections.abc import Iterator
 from dataclasses import dataclass
 
-from bflnode.consensus.economy.terms import NO_BLOB
+from bflnode.consensus.chain.terms import NO_BLOB
+from bflnode.fl.data.folder_dataset import folder_fault
+from bflnode.fl.data.manifest import FIRST_VERSION
+from bflnode.fl.data.samples import DatasetError
 from bflnode.fl.encoders import load_encoder
-from bflnode.fl.folder_dataset import folder_fault
-from bflnode.fl.labels import doubtful_classes
-from bflnode.fl.manifest import FIRST_VERSION
 from bflnode.fl.recipes.folder import recipe_digest
 from bflnode.fl.recipes.installation import RecipeError
-from bflnode.fl.samples import DatasetError
+from bflnode.fl.tables.schemas.labels import doubtful_classes
 from bflnode.node.config.home import Home, HomeError
 from bflnode.node.data.datasets import summary
 from bflnode.node.data.recipes import RecipeStore

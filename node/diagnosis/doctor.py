@@ -2,7 +2,7 @@
 
 What belongs here: the checks, of this node and of others by dialling them. They change nothing, and work whether the
 node runs or not: a running one is asked over RPC and dialled by a throw-away identity, a stopped one is stood in for by
-its own. What a person sees of it is `commands.doctor`'s business.
+its own. What a person sees of it is `commands.operations.doctor`'s business.
 """
 
 import errno
@@ -14,17 +14,14 @@ from importlib.metadata import version
 
 import trio
 
-from bflnode.consensus.rejection import Rejection
+from bflnode.consensus.codec.rejection import Rejection
 from bflnode.node.api import chain_types
 from bflnode.node.clock import now_ms
 from bflnode.node.config.home import Home
 from bflnode.node.config.settings import load_configuration
 from bflnode.node.p2p.about import chain_fault, genesis_digests, oldest_protocol, version_fault
-from bflnode.node.p2p.addresses import host_and_port, is_loopback, is_wildcard, parse_address
-from bflnode.node.p2p.hosts import source_of
-from bflnode.node.p2p.libp2p_greetings import Greeting, hear_greeting
-from bflnode.node.p2p.libp2p_tcp import FAMILIES
-from bflnode.node.p2p.listening import check_port_is_free
+from bflnode.node.p2p.adapters.libp2p_greetings import Greeting, hear_greeting
+from bflnode.node.p2p.adapters.libp2p_tcp import FAMILIES
 from bflnode.node.p2p.messages import (
     ABOUT,
     MAX_ABOUT_BYTES,
@@ -42,24 +39,17 @@ from bflnode.node.p2p.network import (
     UnsupportedProtocolError,
     open_network,
 )
-from bflnode.node.p2p.network_key import load_network_key
-from bflnode.node.p2p.peer_identity import peer_id_text
-from bflnode.node.p2p.tunnel import ProxyError, open_tunnel
+from bflnode.node.p2p.transport.addresses import host_and_port, parse_address
+from bflnode.node.p2p.transport.hosts import is_loopback, is_wildcard, source_of
+from bflnode.node.p2p.transport.listening import check_port_is_free
+from bflnode.node.p2p.transport.network_key import load_network_key
+from bflnode.node.p2p.transport.peer_identity import peer_id_text
+from bflnode.node.p2p.transport.tunnel import ProxyError, open_tunnel
 from bflnode.node.runtime.health import Cause
 from bflnode.node.sync.peer_access import NOT_A_MEMBER
 
-from .checks import THIS_NODE as THIS_NODE
-from .checks import Check as Check
-from .checks import CheckResult as CheckResult
-from .checks import Patient as Patient
-from .checks import failed, ok, warning
-from .machine import FILES_BESIDE_CONNECTIONS as FILES_BESIDE_CONNECTIONS
-from .machine import FREE_DISK_FAILED_BYTES as FREE_DISK_FAILED_BYTES
-from .machine import FREE_DISK_WARNING_BYTES as FREE_DISK_WARNING_BYTES
+from .checks import THIS_NODE, Check, CheckResult, Patient, failed, ok, warning
 from .machine import machine_checks
-from .machine import private_data_check as private_data_check
-
-Verdict = CheckResult  # as released, importable from here
 
 CONNECT_TIMEOUT_S = 5.0
 """For TCP: a host that is there answers in a fraction of a second; a firewall that drops packets never does."""

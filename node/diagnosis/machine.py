@@ -11,7 +11,7 @@ from bflnode.node.config.proxy import choose_proxy, split_credentials
 from bflnode.node.config.settings import Configuration, shard_path
 from bflnode.node.keys.private_files import is_open_to_all
 from bflnode.node.keys.signer_messages import SignerError
-from bflnode.node.p2p.tunnel import describe_proxy
+from bflnode.node.p2p.transport.tunnel import describe_proxy
 from bflnode.node.runtime.health import NEARLY_FULL_BYTES
 from bflnode.storage.errors import StorageError
 from bflnode.storage.home_lock import find_holder, running_pid

@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator
 
-from bflnode.fl.dependencies import REINSTALL_PAIR, installed_version, is_installed, version_conflict
+from bflnode.fl.support.dependencies import REINSTALL_PAIR, installed_version, is_installed, version_conflict
 from bflnode.node.data.task_dependencies import validation_obstacle
 
 from .checks import THIS_NODE, Check, Patient, failed, ok, warning

@@ -15,8 +15,8 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import unquote_to_bytes
 
-from bflnode.consensus.keys import account_text
-from bflnode.fl.text_file import TextFileError, decode, parse_toml_text, read_text
+from bflnode.consensus.codec.keys import account_text
+from bflnode.fl.support.text_file import TextFileError, decode, parse_toml_text, read_text
 from bflnode.node.config.home import Home, HomeError, expanded
 from bflnode.node.config.proxy import VARIABLES, split_credentials
 from bflnode.node.config.toml_file import MAX_FILE_BYTES

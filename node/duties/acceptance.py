@@ -5,8 +5,8 @@ Not to accept is to refuse. What a person chooses to judge is said in `tasks.pol
 
 import trio
 
-from bflnode.consensus.duties import AcceptTask
-from bflnode.consensus.economy.terms import (
+from bflnode.consensus.chain.specification import Rule, Similarity, TaskSpecification
+from bflnode.consensus.chain.terms import (
     INITIAL_MODEL,
     NO_BLOB,
     Terms,
@@ -15,14 +15,14 @@ from bflnode.consensus.economy.terms import (
     manifest_id,
     task_files,
 )
-from bflnode.consensus.rejection import Rejection
-from bflnode.consensus.specification import Rule, Similarity, TaskSpecification
-from bflnode.consensus.transaction import TaskAccept
-from bflnode.consensus.types import BlobId
-from bflnode.fl.architectures import Architecture
-from bflnode.fl.prototypes import SampleLimits, parse_samples
-from bflnode.fl.task_model import TaskModel, compressed_format, task_model
-from bflnode.fl.weights import check_weights
+from bflnode.consensus.chain.transaction import TaskAccept
+from bflnode.consensus.codec.rejection import Rejection
+from bflnode.consensus.codec.types import BlobId
+from bflnode.consensus.rounds.duties import AcceptTask
+from bflnode.fl.aggregate.prototypes import SampleLimits, parse_samples
+from bflnode.fl.models.architectures import Architecture
+from bflnode.fl.models.task_model import TaskModel, compressed_format
+from bflnode.fl.tensors.weights import check_weights
 from bflnode.node.data.datasets import MAX_SAMPLE_FILES_BYTES
 from bflnode.node.data.task_dependencies import validation_obstacle
 from bflnode.storage.blob_store import BlobStore
@@ -73,18 +73,6 @@ class Acceptance:
             left_bytes -= self._tools.blobs.size(blob)
             if left_bytes < 0:
                 raise ValueError(f"its {' and '.join(files)} have more than {MAX_SAMPLE_FILES_BYTES} bytes")
-
-
-def known_architecture(specification: TaskSpecification) -> Architecture:
-    """The architecture of a task's models, whose size and classes are what the specification says.
-
-    Raises:
-        UnknownArchitecture: this version doesn't know it.
-        ValueError: the specification says something else.
-    """
-    model = task_model(specification.architecture)
-    check_model(specification, None, model)
-    return model.network
 
 
 def check_model(specification: TaskSpecification, terms: Terms | None, model: TaskModel) -> None:

@@ -10,19 +10,19 @@ from pathlib import Path
 
 import trio
 
-from bflnode.consensus.duties import Register, RevealModel, Train
-from bflnode.consensus.economy.terms import compresses
-from bflnode.consensus.hashing import tagged_hash
-from bflnode.consensus.rejection import Rejection
-from bflnode.consensus.task import MAX_ATTEMPTS, PERMILLE, SettledClient, TaskSpecification
-from bflnode.consensus.transaction import Commit, Reveal, Slot, TaskRegister, model_commitment
-from bflnode.consensus.types import BlobId, Hash
-from bflnode.fl.architectures import UnknownArchitecture
-from bflnode.fl.interpolation import INTERPOLATION, share_of_training
-from bflnode.fl.momentum import share_of_last_round
-from bflnode.fl.privacy import noise_of
+from bflnode.consensus.chain.specification import PERMILLE, TaskSpecification
+from bflnode.consensus.chain.task import MAX_ATTEMPTS, SettledClient
+from bflnode.consensus.chain.terms import compresses
+from bflnode.consensus.chain.transaction import Commit, Reveal, Slot, TaskRegister, model_commitment
+from bflnode.consensus.codec.hashing import tagged_hash
+from bflnode.consensus.codec.rejection import Rejection
+from bflnode.consensus.codec.types import BlobId
+from bflnode.consensus.rounds.duties import Register, RevealModel, Train
+from bflnode.fl.models.architectures import UnknownArchitecture
+from bflnode.fl.models.task_model import manifest_bytes
 from bflnode.fl.recipes.installation import SECRET_SEEDS
-from bflnode.fl.task_model import manifest_bytes
+from bflnode.fl.train.interpolation import INTERPOLATION, share_of_training
+from bflnode.fl.train.momentum import share_of_last_round
 from bflnode.node.data.datasets import recipe_input
 from bflnode.node.data.task_dependencies import training_obstacle
 from bflnode.node.privacy.context import TaskView
@@ -34,7 +34,7 @@ from bflnode.node.state.journal import RoundEntry
 from bflnode.node.state.privacy_ledger import Event
 from bflnode.node.workers.aggregation_jobs import has_prior, stored_memory
 from bflnode.node.workers.job_files import remove_results
-from bflnode.node.workers.worker_protocol import CompressJob, LookAhead, Memory, Noise, TrainJob
+from bflnode.node.workers.worker_protocol import CompressJob, LookAhead, Memory, TrainJob
 from bflnode.storage.errors import MissingError, QuotaError
 
 from .context import Tools, Work
@@ -301,8 +301,3 @@ def training_job(
         seed=seed,
         device=tools.device,
     )
-
-
-def private_noise(specification: TaskSpecification, epsilon: float, samples: int, secret: Hash) -> Noise:
-    """What hides so many samples in a learning round, so that all rounds together have this epsilon."""
-    return Noise(noise_of(epsilon, samples, specification.epochs * specification.rounds), secret)

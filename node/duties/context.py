@@ -12,13 +12,13 @@ from typing import TypeVar
 
 import trio
 
-from bflnode.consensus.economy.terms import Terms
-from bflnode.consensus.keys import AccountKey
-from bflnode.consensus.task import TaskSpecification
-from bflnode.consensus.transaction import Slot
-from bflnode.consensus.types import BlobId, ChainId, Hash
-from bflnode.fl.architectures import UnknownArchitecture
-from bflnode.fl.samples import DatasetError
+from bflnode.consensus.chain.specification import TaskSpecification
+from bflnode.consensus.chain.terms import Terms
+from bflnode.consensus.chain.transaction import Slot
+from bflnode.consensus.codec.keys import AccountKey
+from bflnode.consensus.codec.types import BlobId, ChainId, Hash
+from bflnode.fl.data.samples import DatasetError
+from bflnode.fl.models.architectures import UnknownArchitecture
 from bflnode.node.clock import now_ms
 from bflnode.node.config.home import Home, HomeError
 from bflnode.node.data.datasets import DataSets, data_salt

@@ -2,7 +2,9 @@
 
 from dataclasses import dataclass, replace
 
-from bflnode.consensus.duties import (
+from bflnode.consensus.chain.task import MISSES_BEFORE_LEAVING, Task, TaskStatus
+from bflnode.consensus.codec.types import AccountId, Hash
+from bflnode.consensus.rounds.duties import (
     AcceptTask,
     Admit,
     Aggregate,
@@ -17,10 +19,8 @@ from bflnode.consensus.duties import (
     UnsealData,
     ValueModels,
 )
-from bflnode.consensus.state import StateReader
-from bflnode.consensus.tables import PARTICIPANTS, TASKS, participant_key
-from bflnode.consensus.task import MISSES_BEFORE_LEAVING, Task, TaskStatus
-from bflnode.consensus.types import AccountId, Hash
+from bflnode.consensus.store.tables import PARTICIPANTS, TASKS, participant_key
+from bflnode.consensus.store.tree import StateReader
 from bflnode.node.workers.trainer import JobError, TrainerError
 from bflnode.node.workers.worker_protocol import RefusalReason
 from bflnode.storage.errors import MissingError, QuotaError, StorageError

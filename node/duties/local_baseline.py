@@ -11,12 +11,12 @@ from pathlib import Path
 
 import trio
 
-from bflnode.consensus.economy.sum_terms import Method
-from bflnode.consensus.economy.terms import NO_BLOB, Terms, manifest_id, sums_of
-from bflnode.consensus.task import TaskSpecification
-from bflnode.consensus.transaction import Slot
-from bflnode.consensus.types import BlobId
-from bflnode.fl.samples import DatasetError
+from bflnode.consensus.chain.specification import TaskSpecification
+from bflnode.consensus.chain.sum_terms import Method
+from bflnode.consensus.chain.terms import NO_BLOB, Terms, manifest_id, sums_of
+from bflnode.consensus.chain.transaction import Slot
+from bflnode.consensus.codec.types import BlobId
+from bflnode.fl.data.samples import DatasetError
 from bflnode.node.data.datasets import summary
 from bflnode.node.workers.trainer import Trainer
 from bflnode.node.workers.worker_protocol import EvaluateJob, Noise

@@ -4,17 +4,17 @@ from functools import partial
 
 import trio
 
-from bflnode.consensus.duties import Aggregate, AttestTo, MaskUpdate, Train
-from bflnode.consensus.economy.terms import NO_BLOB, Terms, manifest_id, sums_of, update_bytes
-from bflnode.consensus.rejection import Rejection
-from bflnode.consensus.specification import TaskSpecification
-from bflnode.consensus.types import BlobId, Hash
-from bflnode.fl.architectures import UnknownArchitecture
-from bflnode.fl.manifest import MAX_MANIFEST_BYTES
-from bflnode.fl.samples import DatasetError
+from bflnode.consensus.chain.specification import TaskSpecification
+from bflnode.consensus.chain.terms import NO_BLOB, Terms, manifest_id, sums_of, update_bytes
+from bflnode.consensus.codec.rejection import Rejection
+from bflnode.consensus.codec.types import BlobId, Hash
+from bflnode.consensus.rounds.duties import Aggregate, AttestTo, MaskUpdate, Train
+from bflnode.fl.data.manifest import MAX_MANIFEST_BYTES
+from bflnode.fl.data.samples import DatasetError
+from bflnode.fl.models.architectures import UnknownArchitecture
+from bflnode.fl.models.task_model import TaskModel, task_model
 from bflnode.fl.sums import methods
 from bflnode.fl.sums.task import SumTask
-from bflnode.fl.task_model import TaskModel, task_model
 from bflnode.node.config.home import HomeError
 from bflnode.node.data.recipes import RecipeStore
 from bflnode.node.data.task_models import model_of

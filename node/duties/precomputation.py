@@ -12,12 +12,12 @@ from functools import partial
 
 import trio
 
-from bflnode.consensus.duties import Aggregate, AttestTo, expected_aggregations
-from bflnode.consensus.state import StateReader
-from bflnode.consensus.tables import SETTLED, round_of, settled_key
-from bflnode.consensus.task import Phase
-from bflnode.consensus.transaction import AggregateBody, Slot
-from bflnode.consensus.types import AccountId, BlobId, Hash
+from bflnode.consensus.chain.task import Phase
+from bflnode.consensus.chain.transaction import AggregateBody, Slot
+from bflnode.consensus.codec.types import AccountId, BlobId, Hash
+from bflnode.consensus.rounds.duties import Aggregate, AttestTo, expected_aggregations
+from bflnode.consensus.store.tables import SETTLED, round_of, settled_key
+from bflnode.consensus.store.tree import StateReader
 from bflnode.storage.blob_files import StagedBlob
 from bflnode.storage.blob_store import BlobStore
 from bflnode.storage.errors import StorageError

@@ -7,10 +7,10 @@ What belongs here: these keys. How a task is ordered is in `orders`.
 
 from pathlib import Path
 
-from bflnode.consensus.duties import UnsealData
-from bflnode.consensus.economy.terms import seal_of
-from bflnode.consensus.transaction import TaskUnseal
-from bflnode.consensus.types import Hash
+from bflnode.consensus.chain.terms import seal_of
+from bflnode.consensus.chain.transaction import TaskUnseal
+from bflnode.consensus.codec.types import Hash
+from bflnode.consensus.rounds.duties import UnsealData
 from bflnode.node.config.home import HomeError, read_seed, write_seed
 from bflnode.node.keys.private_files import make_private_folder
 

@@ -15,8 +15,16 @@ from typing import assert_never
 
 import trio
 
-from bflnode.consensus import transaction as bodies
-from bflnode.consensus.duties import (
+from bflnode.consensus.chain import transaction as bodies
+from bflnode.consensus.chain.specification import TaskSpecification
+from bflnode.consensus.chain.task import Phase, SettledRound, Task
+from bflnode.consensus.chain.terms import Terms, is_masked, sends_statistics
+from bflnode.consensus.chain.transaction import FREE_KINDS, Body, Transaction, sign_transaction
+from bflnode.consensus.codec.rejection import Rejection
+from bflnode.consensus.codec.types import Hash, Signature
+from bflnode.consensus.economy.scheduling import open_tasks
+from bflnode.consensus.economy.valuation import valued_rounds
+from bflnode.consensus.rounds.duties import (
     AcceptTask,
     Admit,
     Aggregate,
@@ -35,12 +43,7 @@ from bflnode.consensus.duties import (
     duties,
     last_part,
 )
-from bflnode.consensus.economy.tables import VALUATIONS
-from bflnode.consensus.economy.terms import Terms, is_masked, sends_statistics
-from bflnode.consensus.economy.turns import open_tasks
-from bflnode.consensus.economy.valuation import valued_rounds
-from bflnode.consensus.rejection import Rejection
-from bflnode.consensus.tables import (
+from bflnode.consensus.store.tables import (
     ACCOUNTS,
     PARTICIPANTS,
     TASKS,
@@ -49,10 +52,8 @@ from bflnode.consensus.tables import (
     participant_key,
     round_of,
 )
-from bflnode.consensus.task import Phase, SettledRound, Task, TaskSpecification
-from bflnode.consensus.transaction import FREE_KINDS, Body, Transaction, sign_transaction
-from bflnode.consensus.types import Hash, Signature
-from bflnode.fl.manifest import is_recipe
+from bflnode.consensus.store.task_tables import VALUATIONS
+from bflnode.fl.data.manifest import is_recipe
 from bflnode.node.bft.transaction_relay import TransactionRelay
 from bflnode.node.config.home import HomeError
 from bflnode.node.config.settings import Tasks
@@ -540,6 +541,3 @@ class DutyRunner:
                 await trio.sleep(RESUBMIT_S)
         await trio.sleep(RETRY_S)
         self.failures.record(duty, refusal)  # not before the pause, in which a duty that has just ended is cancelled
-
-
-Participant = DutyRunner  # as released, importable from here

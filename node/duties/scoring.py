@@ -10,18 +10,18 @@ from pathlib import Path
 
 import trio
 
-from bflnode.consensus.duties import last_part
-from bflnode.consensus.economy.book import settled_rounds
-from bflnode.consensus.economy.sum_terms import Method
-from bflnode.consensus.economy.terms import NO_BLOB, is_analysis, sums_of
-from bflnode.consensus.economy.turns import task_index
-from bflnode.consensus.tables import PARTICIPANTS, SETTLED, all_tasks, participant_key, settled_key
-from bflnode.consensus.task import SettledClient, SettledRound, Task, TaskStatus
-from bflnode.consensus.types import BlobId, Hash
-from bflnode.fl.comparison import Score
-from bflnode.fl.metrics import Metrics
-from bflnode.fl.samples import DatasetError
-from bflnode.fl.tables.schema import MAX_BYTES as MAX_SCHEMA_BYTES
+from bflnode.consensus.chain.sum_terms import Method
+from bflnode.consensus.chain.task import SettledClient, SettledRound, Task, TaskStatus
+from bflnode.consensus.chain.terms import NO_BLOB, is_analysis, sums_of
+from bflnode.consensus.codec.types import BlobId, Hash
+from bflnode.consensus.economy.reputation import settled_rounds
+from bflnode.consensus.economy.scheduling import task_index
+from bflnode.consensus.rounds.duties import last_part
+from bflnode.consensus.store.tables import PARTICIPANTS, SETTLED, all_tasks, participant_key, settled_key
+from bflnode.fl.data.samples import DatasetError
+from bflnode.fl.scoring.comparison import Score
+from bflnode.fl.scoring.metrics import Metrics
+from bflnode.fl.tables.schemas.schema import MAX_BYTES as MAX_SCHEMA_BYTES
 from bflnode.node.data.datasets import summary
 from bflnode.node.privacy.guarantee import epsilon_asked
 from bflnode.node.state.chain import Chain

@@ -11,12 +11,12 @@ from typing import TypeVar
 
 import trio
 
-from bflnode.consensus.duties import MaskUpdate, ReleaseUpdate, Train
-from bflnode.consensus.economy.sum_terms import Method
-from bflnode.consensus.economy.terms import is_masked, sums_of, update_bytes
-from bflnode.consensus.task import SettledClient
-from bflnode.consensus.transaction import Commit, MaskedCommit, Reveal, Slot, model_commitment
-from bflnode.consensus.types import BlobId
+from bflnode.consensus.chain.sum_terms import Method
+from bflnode.consensus.chain.task import SettledClient
+from bflnode.consensus.chain.terms import is_masked, sums_of, update_bytes
+from bflnode.consensus.chain.transaction import Commit, MaskedCommit, Reveal, Slot, model_commitment
+from bflnode.consensus.codec.types import BlobId
+from bflnode.consensus.rounds.duties import MaskUpdate, ReleaseUpdate, Train
 from bflnode.fl.sums.noise import noisy_words
 from bflnode.fl.sums.ring import OutOfRangeError
 from bflnode.fl.sums.site_vector import parse_statistic

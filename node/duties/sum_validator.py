@@ -2,12 +2,12 @@
 
 import trio
 
-from bflnode.consensus.duties import Aggregate, AttestTo
-from bflnode.consensus.economy.sum_terms import SumTerms
-from bflnode.consensus.economy.terms import NO_BLOB
-from bflnode.consensus.sums import sum_outputs
-from bflnode.consensus.transaction import SumAggregate, SumOutcome
-from bflnode.consensus.types import BlobId
+from bflnode.consensus.chain.sum_terms import SumTerms
+from bflnode.consensus.chain.terms import NO_BLOB
+from bflnode.consensus.chain.transaction import SumAggregate, SumOutcome
+from bflnode.consensus.codec.types import BlobId
+from bflnode.consensus.rounds.duties import Aggregate, AttestTo
+from bflnode.consensus.rounds.sums import sum_outputs
 from bflnode.fl.sums.ring import TRAILER_WORDS, SpoiltSumError, total
 from bflnode.node.workers.worker_protocol import SumJob
 from bflnode.storage.blob_files import stage

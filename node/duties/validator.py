@@ -7,15 +7,11 @@ from typing import TypeAlias
 
 import trio
 
-from bflnode.consensus.aggregation import clustered
-from bflnode.consensus.bitmaps import bitmap
-from bflnode.consensus.clustering import matrix_from_triangle
-from bflnode.consensus.duties import Aggregate, AttestTo, FetchAndVote, OfferedModel, PostProbe
-from bflnode.consensus.economy.sum_terms import SumTerms
-from bflnode.consensus.economy.terms import compresses, is_masked, sums_of, update_bytes
-from bflnode.consensus.rejection import Rejection
-from bflnode.consensus.task import Aggregation, ProbeMode, TaskSpecification
-from bflnode.consensus.transaction import (
+from bflnode.consensus.chain.specification import ProbeMode, TaskSpecification
+from bflnode.consensus.chain.sum_terms import SumTerms
+from bflnode.consensus.chain.task import Aggregation
+from bflnode.consensus.chain.terms import compresses, is_masked, sums_of, update_bytes
+from bflnode.consensus.chain.transaction import (
     AggregateBody,
     Attest,
     Available,
@@ -26,12 +22,17 @@ from bflnode.consensus.transaction import (
     SumAggregate,
     probe_commitment,
 )
-from bflnode.consensus.types import BlobId
-from bflnode.fl.architectures import UnknownArchitecture
-from bflnode.fl.compression import UpdateFormat
+from bflnode.consensus.codec.bitmaps import bitmap
+from bflnode.consensus.codec.rejection import Rejection
+from bflnode.consensus.codec.types import BlobId
+from bflnode.consensus.rounds.aggregation import clustered
+from bflnode.consensus.rounds.clustering import matrix_from_triangle
+from bflnode.consensus.rounds.duties import Aggregate, AttestTo, FetchAndVote, OfferedModel, PostProbe
+from bflnode.fl.models.architectures import UnknownArchitecture
+from bflnode.fl.models.task_model import TaskModel, compressed_format, manifest_bytes
 from bflnode.fl.sums.ring import SpoiltSumError
-from bflnode.fl.task_model import TaskModel, compressed_format, manifest_bytes
-from bflnode.fl.weights import InvalidWeights, Sliceable, TensorTable, WeightsFault, check_weights
+from bflnode.fl.tensors.compression import UpdateFormat
+from bflnode.fl.tensors.weights import InvalidWeights, Sliceable, TensorTable, WeightsFault, check_weights
 from bflnode.node.p2p.messages import MAX_BUNDLED_BYTES
 from bflnode.node.privacy.enrolment import registered_dataset, usable_datasets
 from bflnode.node.privacy.gate import Plan

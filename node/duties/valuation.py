@@ -15,15 +15,15 @@ from random import Random
 
 import trio
 
-from bflnode.consensus.duties import JudgeLosses, ValueModels
+from bflnode.consensus.chain.task import SettledRound
+from bflnode.consensus.chain.terms import sums_of
+from bflnode.consensus.chain.transaction import TaskJudge, TaskValue
+from bflnode.consensus.codec.rejection import Rejection
+from bflnode.consensus.codec.types import Hash
 from bflnode.consensus.economy.contribution import Coalition, agree, coalitions, is_complete, packed, unpacked
-from bflnode.consensus.economy.terms import sums_of
 from bflnode.consensus.economy.valuation import players
-from bflnode.consensus.rejection import Rejection
-from bflnode.consensus.task import SettledRound
-from bflnode.consensus.transaction import TaskJudge, TaskValue
-from bflnode.consensus.types import Hash
-from bflnode.fl.task_model import manifest_bytes
+from bflnode.consensus.rounds.duties import JudgeLosses, ValueModels
+from bflnode.fl.models.task_model import manifest_bytes
 from bflnode.node.data.datasets import MAX_SAMPLE_FILES_BYTES
 from bflnode.node.keys.async_signing import asked
 from bflnode.node.tasks.sizing import AGGREGATED_BYTES_PER_MS

@@ -2,8 +2,8 @@
 
 Everything that a network would put on its chain is put on this one: clients register, commit, reveal; the committee
 votes; the aggregator in line publishes similarities and outputs; the committee attests; the ledger clusters, pays and
-moves the queue. Who owes what is `consensus.duties`, what a block does is `consensus.ledger`. Agreement is left out:
-each block is signed by all validators at once. So are the models: here they are ids.
+moves the queue. Who owes what is `consensus.rounds.duties`, what a block does is `consensus.ledger`. Agreement is left
+out: each block is signed by all validators at once. So are the models: here they are ids.
 
     play_round:  COMMIT -> REVEAL -> AVAILABLE -> [aggregate, called once] -> AGGREGATE -> ATTEST -> settled
     pay_contributions:  UNSEAL -> [coalition losses, computed once] -> VALUE -> JUDGE -> paid
@@ -13,8 +13,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any
 
-from bflnode.consensus import duties as owed
-from bflnode.consensus.block import (
+from bflnode.consensus.chain.block import (
     MAX_BLOCK_BYTES,
     Block,
     BlockCommit,
@@ -25,11 +24,8 @@ from bflnode.consensus.block import (
     genesis_commit,
     sign_vote,
 )
-from bflnode.consensus.duties import Duty, OfferedModel, duties
-from bflnode.consensus.economy.tables import VALUATIONS, WORTH, Stage
-from bflnode.consensus.economy.valuation import valued_rounds
-from bflnode.consensus.edition import FIRST_EDITION
-from bflnode.consensus.genesis import (
+from bflnode.consensus.chain.edition import FIRST_EDITION
+from bflnode.consensus.chain.genesis import (
     DEFAULT_HOSTILE_PERMILLE,
     Genesis,
     GenesisAccount,
@@ -39,33 +35,9 @@ from bflnode.consensus.genesis import (
     default_parameters,
     task_id,
 )
-from bflnode.consensus.hashing import tagged_hash
-from bflnode.consensus.keys import SecretKey
-from bflnode.consensus.leaders import current_leader
-from bflnode.consensus.ledger import Execution, build_block, genesis_state, validate_block
-from bflnode.consensus.registration import has_broken_too_often
-from bflnode.consensus.rejection import Rejection
-from bflnode.consensus.tables import (
-    ACCOUNTS,
-    PARTICIPANTS,
-    SETTLED,
-    TASKS,
-    current_round,
-    current_rules,
-    current_validators,
-    participant_key,
-    settled_key,
-)
-from bflnode.consensus.task import (
-    PERMILLE,
-    Combination,
-    LearningRound,
-    Phase,
-    Rule,
-    SettledRound,
-    Similarity,
-)
-from bflnode.consensus.transaction import (
+from bflnode.consensus.chain.specification import PERMILLE, Combination, Rule, Similarity
+from bflnode.consensus.chain.task import LearningRound, Phase, SettledRound
+from bflnode.consensus.chain.transaction import (
     AggregateBody,
     Attest,
     Available,
@@ -82,13 +54,34 @@ from bflnode.consensus.transaction import (
     TaskUnseal,
     TaskValue,
     Transaction,
-    bitmap,
     model_commitment,
     probe_commitment,
     sign_transaction,
 )
-from bflnode.consensus.types import MAX_CLIENTS, MAX_VALIDATORS, TOKEN, AccountId, BlobId, Hash
-from bflnode.consensus.workspace import BlockContext, EventKind
+from bflnode.consensus.codec.bitmaps import bitmap
+from bflnode.consensus.codec.hashing import tagged_hash
+from bflnode.consensus.codec.keys import SecretKey
+from bflnode.consensus.codec.rejection import Rejection
+from bflnode.consensus.codec.types import MAX_CLIENTS, MAX_VALIDATORS, TOKEN, AccountId, BlobId, Hash
+from bflnode.consensus.economy.valuation import valued_rounds
+from bflnode.consensus.ledger import Execution, build_block, genesis_state, validate_block
+from bflnode.consensus.rounds import duties as owed
+from bflnode.consensus.rounds.duties import Duty, OfferedModel, duties
+from bflnode.consensus.rounds.registration import has_broken_too_often
+from bflnode.consensus.store.tables import (
+    ACCOUNTS,
+    PARTICIPANTS,
+    SETTLED,
+    TASKS,
+    current_round,
+    current_rules,
+    current_validators,
+    participant_key,
+    settled_key,
+)
+from bflnode.consensus.store.task_tables import VALUATIONS, WORTH, Stage
+from bflnode.consensus.store.workspace import BlockContext, EventKind
+from bflnode.consensus.validators.leaders import current_leader
 from bflnode.node.tasks.builder import TaskInputs, build_specification, optional_terms, task_deadlines
 from bflnode.node.tasks.task_file import MICRO, TaskSettings, Training
 from bflnode.node.workers.aggregation_jobs import choice_name

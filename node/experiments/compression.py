@@ -4,8 +4,8 @@ from collections.abc import Mapping
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING
 
-from bflnode.fl.compression import DecodedModel, UpdateFormat, compress, residual_table
-from bflnode.fl.weights import parse, serialize
+from bflnode.fl.tensors.compression import DecodedModel, UpdateFormat, compress, residual_table
+from bflnode.fl.tensors.weights import parse, serialize
 
 from .store import RunFolder
 

@@ -3,9 +3,10 @@
 from collections.abc import Sequence
 from math import inf
 
+from bflnode.consensus.chain.specification import TaskSpecification
+from bflnode.consensus.chain.task import SettledRound
 from bflnode.consensus.economy.contribution import Coalition, coalitions, is_complete, packed
 from bflnode.consensus.economy.valuation import players
-from bflnode.consensus.task import SettledRound, TaskSpecification
 from bflnode.node.workers.coalition_jobs import all_files, coalitions_job
 from bflnode.node.workers.worker_jobs import run_job
 from bflnode.node.workers.worker_protocol import CoalitionsResult

@@ -16,15 +16,10 @@ from typing import Annotated, Any, Literal, Self
 import tomli_w
 from pydantic import AfterValidator, BaseModel, ConfigDict, Field, model_validator
 
-from bflnode.consensus.genesis import MAX_GENESIS_ACCOUNTS, MAX_SUPPLY
-from bflnode.consensus.task import (
-    PERMILLE,
-)
-from bflnode.consensus.types import MAX_CLIENTS, TOKEN
+from bflnode.consensus.chain.genesis import MAX_GENESIS_ACCOUNTS
+from bflnode.consensus.chain.specification import PERMILLE
+from bflnode.consensus.codec.types import MAX_CLIENTS, MAX_SUPPLY, TOKEN
 from bflnode.node.config.home import HomeError
-from bflnode.node.config.toml_file import MAX_FILE_BYTES as MAX_FILE_BYTES  # as released, importable from here
-from bflnode.node.config.toml_file import MAX_SHOWN as MAX_SHOWN
-from bflnode.node.config.toml_file import REMEDIES as REMEDIES
 from bflnode.node.config.toml_file import Section, TomlFileError, parse_table, parse_toml, read_bytes, shown
 from bflnode.node.tasks import task_file
 from bflnode.node.tasks.task_file import (
@@ -149,7 +144,7 @@ class MethodEntry(BaseModel):
 
 
 class Robust(Section):
-    """What makes one model out of several; see `fl.robust`."""
+    """What makes one model out of several; see `fl.aggregate.robust`."""
 
     name: CombinationName = DEFAULTS.combination
     hostile: Annotated[float, Field(ge=0, lt=0.5)] = DEFAULTS.hostile
@@ -157,7 +152,7 @@ class Robust(Section):
 
 
 class HostileClients(Section):
-    """What hostile clients do; see `fl.attacks`."""
+    """What hostile clients do; see `fl.simulation.attacks`."""
 
     name: Literal["label-flip", "sign-flip", "noise", "model-replacement", "copy", "lazy"]
     share: Annotated[float, Field(ge=0, le=1)] = 0.2
@@ -165,7 +160,7 @@ class HostileClients(Section):
 
 
 class ShiftedData(Section):
-    """How clients' data differs besides its labels; see `fl.population`."""
+    """How clients' data differs besides its labels; see `fl.simulation.population`."""
 
     name: Literal["none", "rotation", "style"] = "none"
     groups: Annotated[int, Field(ge=1, le=4)] = 4
@@ -176,9 +171,6 @@ class ProbeOptions(Section):
     """Samples on which models are compared."""
 
     psi: Psi = DEFAULTS.psi
-
-
-Probe = ProbeOptions  # as released, importable from here
 
 
 class Chain(Section):

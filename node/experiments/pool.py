@@ -26,9 +26,9 @@ from bflnode.fl import runtime
 from .file import ExperimentError
 
 if TYPE_CHECKING:
-    from bflnode.fl.client_round import ClientJob, ClientResult, Player
-    from bflnode.fl.population import Cohort
-    from bflnode.fl.recipe_round import RecipePlayer
+    from bflnode.fl.simulation.client_round import ClientJob, ClientResult, Player
+    from bflnode.fl.simulation.population import Cohort
+    from bflnode.fl.simulation.recipe_round import RecipePlayer
 
 _log = logging.getLogger(__name__)
 
@@ -77,7 +77,7 @@ class SamePool(_Closing):
 
     def play(self, jobs: "Iterable[ClientJob]") -> "Iterator[ClientResult]":
         """Play one group after the other."""
-        from bflnode.fl.client_round import in_groups
+        from bflnode.fl.simulation.client_round import in_groups
 
         return chain.from_iterable(map(self._player.play_all, in_groups(jobs)))
 
@@ -96,7 +96,7 @@ class ProcessPool(_Closing):
 
     def play(self, jobs: "Iterable[ClientJob]") -> "Iterator[ClientResult]":
         """Play jobs on all processes."""
-        from bflnode.fl.client_round import in_groups
+        from bflnode.fl.simulation.client_round import in_groups
 
         waiting: deque[Future[list[ClientResult]]] = deque()
         try:
@@ -147,7 +147,7 @@ class RayPool(_Closing):
         Raises:
             ExperimentError: all of them are lost.
         """
-        from bflnode.fl.client_round import in_groups
+        from bflnode.fl.simulation.client_round import in_groups
 
         groups, next_place = enumerate(in_groups(jobs)), 0
         idle, lost = deque(self._actors), deque[tuple[int, Any]]()
@@ -231,9 +231,9 @@ def _actor_resources(workers: int, gpus: int) -> dict[str, float]:
 
 
 def _player_for(cohort: "Cohort") -> "Player | RecipePlayer":
-    from bflnode.fl.client_round import Player
-    from bflnode.fl.population import Population
-    from bflnode.fl.recipe_round import RecipeCohort, RecipePlayer
+    from bflnode.fl.simulation.client_round import Player
+    from bflnode.fl.simulation.population import Population
+    from bflnode.fl.simulation.recipe_round import RecipeCohort, RecipePlayer
 
     if isinstance(cohort, RecipeCohort):
         return RecipePlayer(cohort)

@@ -5,20 +5,20 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 
-from bflnode.consensus.task import PERMILLE
+from bflnode.consensus.chain.specification import PERMILLE
+from bflnode.fl.aggregate.prototypes import CorrelationMatrix
+from bflnode.fl.aggregate.strategies import AggregationRule, outputs
+from bflnode.fl.aggregate.updates import update_correlations
+from bflnode.fl.data.samples import Shard, save_shard
 from bflnode.fl.methods.controls import LocalOnly
 from bflnode.fl.methods.method import Given, Method, Sent, by_cluster
 from bflnode.fl.methods.paa import Paa
-from bflnode.fl.population import Population, PopulationOptions, require_one_client_per_site
-from bflnode.fl.prototypes import CorrelationMatrix
-from bflnode.fl.recipe_round import RecipeCohort, client_installations
+from bflnode.fl.models.task_model import RecipeModel
 from bflnode.fl.recipes.installation import Installation, RecipeConfig
 from bflnode.fl.recipes.learner import count_samples, describe, stop_processes
-from bflnode.fl.rules import AggregationRule, outputs
-from bflnode.fl.samples import Shard, save_shard
-from bflnode.fl.task_model import RecipeModel
-from bflnode.fl.updates import update_correlations
-from bflnode.fl.weights import Tensors, parse, serialize
+from bflnode.fl.simulation.population import Population, PopulationOptions, require_one_client_per_site
+from bflnode.fl.simulation.recipe_round import RecipeCohort, client_installations
+from bflnode.fl.tensors.weights import Tensors, parse, serialize
 from bflnode.node.config.home import expanded
 
 from .chain import Offer, Registration, VirtualChain

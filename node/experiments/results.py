@@ -11,10 +11,10 @@ from math import isnan
 from statistics import fmean, stdev
 from typing import TypeVar
 
-from bflnode.consensus.task import SettledRound
-from bflnode.consensus.types import AccountId
-from bflnode.fl.evaluation import Evaluation
-from bflnode.fl.metrics import Metrics
+from bflnode.consensus.chain.task import SettledRound
+from bflnode.consensus.codec.types import AccountId
+from bflnode.fl.scoring.evaluation import Evaluation
+from bflnode.fl.scoring.metrics import Metrics
 from bflnode.node.api.learning_types import NO_CLIENT
 from bflnode.storage.durable import write_durably
 from bflnode.storage.errors import from_os_error

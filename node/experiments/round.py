@@ -13,22 +13,22 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
-from bflnode.consensus.blob import BlobHasher
-from bflnode.consensus.clustering import cluster, triangle_from_matrix
-from bflnode.consensus.hashing import tagged_hash
-from bflnode.consensus.registration import largest_cluster
-from bflnode.consensus.task import PERMILLE, Combination, Rule, Similarity
-from bflnode.consensus.types import MAX_CLIENTS, TOKEN, BlobId, Hash
-from bflnode.fl.architectures import Architecture
-from bflnode.fl.manifest import TaskManifest
-from bflnode.fl.partition import subset
-from bflnode.fl.population import Cohort, Population, default_architecture, fitting_architecture
-from bflnode.fl.prototypes import CorrelationMatrix, choose_probe, own_probe, serialize_samples
-from bflnode.fl.robust import RobustRule
-from bflnode.fl.rules import AggregationRule
-from bflnode.fl.samples import LabelledData
-from bflnode.fl.task_model import TaskModel, compressed_format, task_model
-from bflnode.fl.weights import Tensors, parse
+from bflnode.consensus.chain.specification import PERMILLE, Combination, Rule, Similarity
+from bflnode.consensus.codec.blob import BlobHasher
+from bflnode.consensus.codec.hashing import tagged_hash
+from bflnode.consensus.codec.types import MAX_CLIENTS, TOKEN, BlobId, Hash
+from bflnode.consensus.rounds.clustering import cluster, triangle_from_matrix
+from bflnode.consensus.rounds.registration import largest_cluster
+from bflnode.fl.aggregate.prototypes import CorrelationMatrix, choose_probe, own_probe, serialize_samples
+from bflnode.fl.aggregate.robust import RobustRule
+from bflnode.fl.aggregate.strategies import AggregationRule
+from bflnode.fl.data.manifest import TaskManifest
+from bflnode.fl.data.partition import subset
+from bflnode.fl.data.samples import LabelledData
+from bflnode.fl.models.architectures import Architecture
+from bflnode.fl.models.task_model import TaskModel, compressed_format, task_model
+from bflnode.fl.simulation.population import Cohort, Population, default_architecture, fitting_architecture
+from bflnode.fl.tensors.weights import Tensors, parse
 from bflnode.node.data.datasets import uniform_histogram
 from bflnode.node.tasks.builder import OrderError, check_settings, uses_prototypes
 from bflnode.node.tasks.publish import MOST_VALIDATION_SAMPLES, complete_architecture, initial_weights, samples_for
@@ -54,10 +54,10 @@ from .store import ExperimentFolder, RunFolder, RunState
 from .task import TASK_EDITION, TASK_LABEL
 
 if TYPE_CHECKING:
-    from bflnode.fl.client_round import ClientJob, ClientResult
     from bflnode.fl.methods.method import Gathered, Given, Method, Sent
     from bflnode.fl.methods.private import PrivateClient
-    from bflnode.fl.training import TrainingConfig
+    from bflnode.fl.simulation.client_round import ClientJob, ClientResult
+    from bflnode.fl.train.fitting import TrainingConfig
 
 _log = logging.getLogger(__name__)
 
@@ -261,7 +261,7 @@ class Simulation(ABC):
         return self._cohort.sampled(number, sample)
 
     def _jobs(self, number: int, owners: Sequence[tuple[int, ...]]) -> "Iterator[ClientJob]":
-        from bflnode.fl.client_round import NO_TENSORS, ClientJob
+        from bflnode.fl.simulation.client_round import NO_TENSORS, ClientJob
 
         config = training_config(self._experiment.training)
         is_last = number == self._experiment.rounds
@@ -282,8 +282,8 @@ class Simulation(ABC):
 
     def _gather(self, number: int, results: "Mapping[int, ClientResult]") -> "dict[int, Sent]":
         """What the aggregator has: of hostile clients what they say they have trained."""
-        from bflnode.fl.client_round import read_tensors
         from bflnode.fl.methods.method import Sent
+        from bflnode.fl.simulation.client_round import read_tensors
 
         hostile, attack = self._cohort.hostile, self._cohort.options.attack
         tensors = {client: read_tensors(result.sent) for client, result in results.items()}
@@ -325,7 +325,7 @@ class Simulation(ABC):
     def _aggregate_on_chain(
         self, chain: VirtualChain, number: int, sent: "dict[int, Sent]"
     ) -> "tuple[_Given, Hash, list[Sequence[object]]]":
-        from bflnode.fl.client_round import write_tensors
+        from bflnode.fl.simulation.client_round import write_tensors
 
         models = {client: write_tensors(entry.tensors) for client, entry in sent.items()}
         ids = {client: (model_id(model), self._sent_bytes(model)) for client, model in models.items()}
@@ -356,7 +356,7 @@ class Simulation(ABC):
     def _measures(
         self, owners: Sequence[tuple[int, ...]], results: "Mapping[int, ClientResult]", given: "_Given"
     ) -> list[ClientMeasures]:
-        from bflnode.fl.client_round import tensor_bytes
+        from bflnode.fl.simulation.client_round import tensor_bytes
 
         measures = []
         for own in owners:
@@ -440,7 +440,7 @@ class Simulation(ABC):
 
     def _tensors(self, identifier: str) -> Tensors:
         """What has this id, parsed once a round: equal models are one object."""
-        from bflnode.fl.client_round import read_tensors
+        from bflnode.fl.simulation.client_round import read_tensors
 
         if identifier not in self._parsed:
             live = {self._state.newcomers, *self._state.received.values()}
@@ -456,7 +456,7 @@ class Simulation(ABC):
         return [ids[id(tensors)] for tensors in given]
 
     def _put(self, tensors: Tensors) -> str:
-        from bflnode.fl.client_round import write_tensors
+        from bflnode.fl.simulation.client_round import write_tensors
 
         content = write_tensors(tensors)
         identifier = model_id(content).hex()
@@ -464,12 +464,12 @@ class Simulation(ABC):
         return identifier
 
     def _sent_bytes(self, sent: bytes) -> int:
-        from bflnode.fl.client_round import tensor_bytes
+        from bflnode.fl.simulation.client_round import tensor_bytes
 
         return tensor_bytes(sent) if self._format is None else self._format.size_bytes
 
     def _has_something(self, kept: bytes) -> bool:
-        from bflnode.fl.client_round import tensor_bytes
+        from bflnode.fl.simulation.client_round import tensor_bytes
 
         return tensor_bytes(kept) > 0
 
@@ -513,7 +513,7 @@ class Run(Simulation):
         return self._method.aggregate(self._gathered(number, sent, seed))
 
     def _combine_offer(self, chain: VirtualChain, number: int, sent: "tuple[Sent, ...]", offer: Offer, /) -> Aggregate:
-        from bflnode.fl.methods.prior_rows import correlations
+        from bflnode.fl.methods.paa import correlations
 
         gathered = self._gathered(number, sent, offer.probe_seed, offer.probe_owner)
         matrix = correlations(gathered, self._similarity)
@@ -588,7 +588,7 @@ class _Given:
 
 def training_config(training: Training) -> "TrainingConfig":
     """How clients train, but for the seed, which is another one for each client and round."""
-    from bflnode.fl.training import TrainingConfig
+    from bflnode.fl.train.fitting import TrainingConfig
 
     return TrainingConfig(
         learning_rate=training.learning_rate,
@@ -626,5 +626,5 @@ def model_id(content: bytes) -> BlobId:
 
 
 def cluster_exactly(matrix: Any, clusters: int) -> tuple[int, ...]:
-    """The chain's clustering of correlations as `fl.prototypes` has them."""
+    """The chain's clustering of correlations as `fl.aggregate.prototypes` has them."""
     return cluster(matrix.astype("int64"), clusters)

@@ -14,13 +14,17 @@ from itertools import groupby, product
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from bflnode.fl import file_tree, runtime
-from bflnode.fl.architectures import UnknownArchitecture
-from bflnode.fl.attacks import Attack, AttackError
-from bflnode.fl.datasets import LoadOptions
+from bflnode.fl import runtime
+from bflnode.fl.aggregate.robust import RobustRuleError
+from bflnode.fl.data.manifest import ManifestError, Preprocessing
+from bflnode.fl.data.samples import DatasetError, Shard
 from bflnode.fl.encoders import resolve_encoder
-from bflnode.fl.manifest import ManifestError, Preprocessing
-from bflnode.fl.population import (
+from bflnode.fl.loaders.options import LoadOptions
+from bflnode.fl.models.architectures import UnknownArchitecture
+from bflnode.fl.recipes.folder import recipe_digest
+from bflnode.fl.recipes.installation import RecipeError
+from bflnode.fl.simulation.attacks import Attack, AttackError
+from bflnode.fl.simulation.population import (
     Population,
     PopulationOptions,
     Shift,
@@ -29,14 +33,13 @@ from bflnode.fl.population import (
     make_population,
     population_of_sites,
 )
-from bflnode.fl.recipes.folder import recipe_digest
-from bflnode.fl.recipes.installation import RecipeError
-from bflnode.fl.robust import RobustRuleError
-from bflnode.fl.samples import DatasetError, Shard
+from bflnode.fl.support.progress import Progress as ReadingProgress
+from bflnode.fl.support.progress import silent
 from bflnode.fl.tables.loading import TableOptions
-from bflnode.fl.weights import InvalidWeights
+from bflnode.fl.tensors.weights import InvalidWeights
 from bflnode.node.config.home import expanded
-from bflnode.node.tasks.publish import OrderError, fixed_input_shape
+from bflnode.node.tasks.builder import OrderError
+from bflnode.node.tasks.publish import fixed_input_shape
 from bflnode.storage.errors import InUseError, StorageError
 from bflnode.storage.home_lock import HomeLock
 
@@ -49,7 +52,7 @@ from .task import NUMERIC_TARGET, warn_of_other_solver
 
 if TYPE_CHECKING:
     from bflnode.fl.methods.method import Method
-    from bflnode.fl.recipe_round import RecipeCohort
+    from bflnode.fl.simulation.recipe_round import RecipeCohort
 
 PACKAGES = ("bflnode", "torch", "torchvision", "numpy", "ray")
 """Whose versions are noted beside results."""
@@ -92,7 +95,7 @@ def run_experiment(
     folder: ExperimentFolder,
     workers: Workers,
     on_progress: Callable[[Progress], None],
-    on_reading: file_tree.Progress = file_tree.silent,
+    on_reading: ReadingProgress = silent,
 ) -> None:
     """Run all that isn't done yet; what ends this costs the learning round that is played, a kill also a second's.
 
@@ -111,7 +114,7 @@ def _run_all(
     folder: ExperimentFolder,
     workers: Workers,
     on_progress: Callable[[Progress], None],
-    on_reading: file_tree.Progress,
+    on_reading: ReadingProgress,
 ) -> None:
     experiment = folder.experiment
     todo = [plan for plan in folder.plans if _round_of(folder, plan) < experiment.rounds]
@@ -144,7 +147,7 @@ def _run_all(
 
 
 def _read_cohorts(
-    folder: ExperimentFolder, progress: file_tree.Progress
+    folder: ExperimentFolder, progress: ReadingProgress
 ) -> "Callable[[PopulationOptions], AbstractContextManager[Population | RecipeCohort]]":
     """Read the data once, and return a function that makes the clients for an alpha and a seed."""
     from .recipe_run import recipe_cohort
@@ -214,7 +217,7 @@ def make_configured_method(entry: MethodEntry) -> "Method":
         raise ExperimentError(f"{entry.title}: {error}") from error
 
 
-def read_data(folder: ExperimentFolder, progress: file_tree.Progress = file_tree.silent) -> Shard:
+def read_data(folder: ExperimentFolder, progress: ReadingProgress = silent) -> Shard:
     """The data set of an experiment.
 
     Raises:
@@ -238,7 +241,7 @@ def read_data(folder: ExperimentFolder, progress: file_tree.Progress = file_tree
     return load_data(data.kind, path, download=data.download, input_shape=shape, progress=progress, intensity=intensity)
 
 
-def read_sites(folder: ExperimentFolder, progress: file_tree.Progress) -> tuple[Shard, ...]:
+def read_sites(folder: ExperimentFolder, progress: ReadingProgress) -> tuple[Shard, ...]:
     """The data of each site.
 
     Raises:
@@ -318,7 +321,7 @@ def _refusals(name: str, method: "Method | None" = None) -> Iterator[None]:
     """Name the run in what its data, method or training refuses, and in whatever a method of another package raises."""
     from bflnode.fl.methods.method import MethodError
     from bflnode.fl.methods.registry import BUILT_IN, failure
-    from bflnode.fl.training import TrainingError
+    from bflnode.fl.train.fitting import TrainingError
 
     refusals = (
         DatasetError,

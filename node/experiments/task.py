@@ -4,8 +4,8 @@ import logging
 from collections.abc import Iterator, Mapping
 from typing import Any
 
-from bflnode.consensus.specification import PERMILLE
-from bflnode.consensus.types import MAX_CLIENTS
+from bflnode.consensus.chain.specification import PERMILLE
+from bflnode.consensus.codec.types import MAX_CLIENTS
 from bflnode.node.tasks.builder import (
     OrderError,
     aggregation_fields,

@@ -4,10 +4,11 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from statistics import median_low
 
-from bflnode.consensus.task import MOST_MEDIAN_SAMPLES, PERMILLE, TaskSpecification, Weighting
+from bflnode.consensus.chain.specification import PERMILLE, TaskSpecification, Weighting
+from bflnode.consensus.chain.task import MOST_MEDIAN_SAMPLES
+from bflnode.fl.aggregate.strategies import AggregationRule, Contribution, outputs
 from bflnode.fl.methods.method import Gathered, Sent
-from bflnode.fl.rules import AggregationRule, Contribution, outputs
-from bflnode.fl.weights import Tensor
+from bflnode.fl.tensors.weights import Tensor
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

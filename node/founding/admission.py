@@ -3,10 +3,10 @@
 import json
 from pathlib import Path
 
-from bflnode.consensus.genesis import Genesis
-from bflnode.consensus.keys import account_text, admission_payload, verify
-from bflnode.consensus.rejection import Rejection
-from bflnode.consensus.types import AccountId, Signature
+from bflnode.consensus.chain.genesis import Genesis
+from bflnode.consensus.codec.keys import account_text, admission_payload, verify
+from bflnode.consensus.codec.rejection import Rejection
+from bflnode.consensus.codec.types import AccountId, Signature
 from bflnode.node.config.home import (
     KEY_MODE,
     Home,
@@ -16,7 +16,7 @@ from bflnode.node.config.home import (
     read_sealed_network_key,
     replace_key_file,
 )
-from bflnode.node.p2p.network_key import opened_network_key, sealed_network_key
+from bflnode.node.p2p.transport.network_key import opened_network_key, sealed_network_key
 from bflnode.storage.durable import write_durably
 
 NO_CREDENTIAL = Signature(bytes(64))

@@ -16,14 +16,14 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
-from bflnode.consensus.agreement import MAX_HEIGHT, ValidValue
-from bflnode.consensus.encoding import encode
-from bflnode.consensus.genesis import Genesis, Origin
-from bflnode.consensus.keys import account_text, parse_account, verify
-from bflnode.consensus.membership import DECISIONS, current_key
-from bflnode.consensus.record_json import record_to_json
-from bflnode.consensus.rejection import Rejection
-from bflnode.consensus.types import AccountId, Signature
+from bflnode.consensus.chain.genesis import Genesis, Origin
+from bflnode.consensus.codec.encoding import encode
+from bflnode.consensus.codec.keys import account_text, parse_account, verify
+from bflnode.consensus.codec.record_json import record_to_json
+from bflnode.consensus.codec.rejection import Rejection
+from bflnode.consensus.codec.types import AccountId, Signature
+from bflnode.consensus.store.membership import DECISIONS, current_key
+from bflnode.consensus.tendermint.messages import MAX_HEIGHT, ValidValue
 from bflnode.node.config.account_names import Names, add_names
 from bflnode.node.config.home import FOUNDING, Home, read_founded_genesis
 from bflnode.node.config.settings import change_settings, load_configuration

@@ -3,21 +3,21 @@
 from collections.abc import Collection, Sequence
 from dataclasses import replace
 
-from bflnode.consensus.bitmaps import bitmap
-from bflnode.consensus.block import Validator
-from bflnode.consensus.decisions import electorate
+from bflnode.consensus.chain.block import Validator
+from bflnode.consensus.chain.edition import LATEST_EDITION
+from bflnode.consensus.chain.genesis import MAX_GENESIS_BYTES, Genesis, GenesisAccount, Origin, PastClient, PastTask
+from bflnode.consensus.chain.quorum import is_quorum
+from bflnode.consensus.codec.bitmaps import bitmap
+from bflnode.consensus.codec.encoding import MAX_ITEMS
+from bflnode.consensus.codec.types import AccountId, Hash
+from bflnode.consensus.economy.scheduling import open_tasks
 from bflnode.consensus.economy.treasury import treasury_account
-from bflnode.consensus.economy.turns import open_tasks
 from bflnode.consensus.economy.valuation import due_payment
-from bflnode.consensus.edition import LATEST_EDITION
-from bflnode.consensus.encoding import MAX_ITEMS
-from bflnode.consensus.genesis import MAX_GENESIS_BYTES, Genesis, GenesisAccount, Origin, PastClient, PastTask
-from bflnode.consensus.quorum import is_quorum
-from bflnode.consensus.state import StateReader
-from bflnode.consensus.supply import money
-from bflnode.consensus.tables import ACCOUNTS, STAKES, current_validators
-from bflnode.consensus.types import AccountId, Hash
-from bflnode.consensus.workspace import BlockContext, Workspace
+from bflnode.consensus.governance.decisions import electorate
+from bflnode.consensus.store.supply import money
+from bflnode.consensus.store.tables import ACCOUNTS, STAKES, current_validators
+from bflnode.consensus.store.tree import StateReader
+from bflnode.consensus.store.workspace import BlockContext, Workspace
 from bflnode.node.formatting import percent, short
 from bflnode.node.privacy.context import ContextReader
 from bflnode.storage.chain_store import Tip

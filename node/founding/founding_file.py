@@ -15,16 +15,16 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from bflnode.consensus.blob import manifest_of
-from bflnode.consensus.economy.terms import Terms, manifest_id
-from bflnode.consensus.genesis import Genesis
-from bflnode.consensus.hashing import tagged_hash
-from bflnode.consensus.keys import AccountKey
-from bflnode.consensus.record_json import record_to_json
-from bflnode.consensus.types import AccountId
-from bflnode.fl.tables.schema import Schema
+from bflnode.consensus.chain.genesis import Genesis
+from bflnode.consensus.chain.terms import Terms, manifest_id
+from bflnode.consensus.codec.blob import manifest_of
+from bflnode.consensus.codec.hashing import tagged_hash
+from bflnode.consensus.codec.keys import AccountKey
+from bflnode.consensus.codec.record_json import record_to_json
+from bflnode.consensus.codec.types import AccountId
+from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.node.config.home import FOUNDING, HomeError, read_founded_genesis
-from bflnode.node.p2p.network_key import opened_network_key, sealed_network_key
+from bflnode.node.p2p.transport.network_key import opened_network_key, sealed_network_key
 
 from .genesis import Founded, beacon_of
 from .member import SignedMember

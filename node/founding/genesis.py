@@ -10,23 +10,16 @@ What belongs here: which members make a network, and what it begins with. How a 
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace
 
-from bflnode.consensus.block import Validator
+from bflnode.consensus.chain.block import Validator
+from bflnode.consensus.chain.edition import LATEST_EDITION, rules_of
+from bflnode.consensus.chain.genesis import Genesis, GenesisAccount, GenesisTask, Mode, default_parameters
+from bflnode.consensus.codec.hashing import tagged_hash
+from bflnode.consensus.codec.keys import account_text
+from bflnode.consensus.codec.types import MAX_SUPPLY, TOKEN, AccountId, Hash
 from bflnode.consensus.economy.treasury import treasury_account
-from bflnode.consensus.edition import LATEST_EDITION, rules_of
-from bflnode.consensus.genesis import (
-    MAX_SUPPLY,
-    Genesis,
-    GenesisAccount,
-    GenesisTask,
-    Mode,
-    default_parameters,
-)
-from bflnode.consensus.hashing import tagged_hash
-from bflnode.consensus.keys import account_text
-from bflnode.consensus.types import TOKEN, AccountId, Hash
 from bflnode.node.config.home import HomeError
 from bflnode.node.formatting import duration, listed
-from bflnode.node.p2p.hosts import is_loopback
+from bflnode.node.p2p.transport.hosts import is_loopback
 from bflnode.node.tasks.analysis_version import with_analysis_version
 from bflnode.node.tasks.builder import manifest_setting, task_deadlines, unsupported_setting
 

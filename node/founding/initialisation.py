@@ -13,20 +13,20 @@ from typing import Any
 
 import tomli_w
 
-from bflnode.consensus.blob import manifest_of
-from bflnode.consensus.economy.terms import NO_BLOB as NO_BLOB  # as released, importable from here
-from bflnode.consensus.economy.terms import manifest_id, task_files
-from bflnode.consensus.edition import rules_of
-from bflnode.consensus.genesis import Genesis
-from bflnode.consensus.keys import AccountKey, account_text
+from bflnode.consensus.chain.edition import rules_of
+from bflnode.consensus.chain.genesis import Genesis
+from bflnode.consensus.chain.quorum import is_quorum
+from bflnode.consensus.chain.terms import manifest_id, task_files
+from bflnode.consensus.codec.blob import manifest_of
+from bflnode.consensus.codec.keys import AccountKey, account_text
+from bflnode.consensus.codec.types import AccountId
 from bflnode.consensus.ledger import genesis_state
-from bflnode.consensus.quorum import is_quorum
-from bflnode.consensus.types import AccountId
-from bflnode.fl.file_tree import Progress, silent
-from bflnode.fl.image_labels import NO_LABELS, LabelOptions
-from bflnode.fl.manifest import MAX_MANIFEST_BYTES
-from bflnode.fl.samples import Shard
+from bflnode.fl.data.manifest import MAX_MANIFEST_BYTES
+from bflnode.fl.data.samples import Shard
+from bflnode.fl.images.labels import NO_LABELS, LabelOptions
+from bflnode.fl.support.progress import Progress, silent
 from bflnode.fl.tables.loading import UNKNOWN, TableOptions
+from bflnode.node.config.dataset_names import FIRST
 from bflnode.node.config.home import KEY_MODE, Home, HomeError, make_home, read_account_key, read_genesis, write_seed
 from bflnode.node.data.ingest import (
     FOR_LATER_TASKS,
@@ -39,11 +39,11 @@ from bflnode.node.data.ingest import (
     tasks_of,
 )
 from bflnode.node.keys.remote_signer import RemoteKey
-from bflnode.node.p2p.hosts import NOBODY, host_to_listen_on
-from bflnode.node.p2p.network_key import read_network_key
+from bflnode.node.p2p.transport.hosts import NOBODY, host_to_listen_on
+from bflnode.node.p2p.transport.network_key import read_network_key
 from bflnode.node.privacy.guarantee import epsilon_asked
 from bflnode.node.privacy.setup import approve_founding_tasks, set_approval
-from bflnode.node.privacy.store import FIRST, DatasetStore
+from bflnode.node.privacy.store import DatasetStore
 from bflnode.node.state.privacy_ledger import Approval
 from bflnode.storage.blob_store import BlobStore
 from bflnode.storage.durable import sync_tree, write_durably

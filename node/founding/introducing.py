@@ -12,22 +12,23 @@ from typing import Any
 
 import tomli_w
 
-from bflnode.consensus.economy.terms import terms_in_force
-from bflnode.consensus.edition import LATEST_EDITION, rules_of
-from bflnode.consensus.types import Hash
-from bflnode.fl.file_tree import Progress, silent
-from bflnode.fl.folder_dataset import FolderDataset
-from bflnode.fl.samples import Shard, numbered_classes
+from bflnode.consensus.chain.edition import LATEST_EDITION, rules_of
+from bflnode.consensus.chain.terms import terms_in_force
+from bflnode.consensus.codec.types import Hash
+from bflnode.fl.data.folder_dataset import FolderDataset
+from bflnode.fl.data.samples import Shard, numbered_classes
+from bflnode.fl.support.progress import Progress, silent
+from bflnode.node.config.dataset_names import FIRST
 from bflnode.node.config.home import Home, HomeError, make_home, read_secret_key
 from bflnode.node.config.settings import PeerToPeer
 from bflnode.node.data.datasets import TABLE, shown
 from bflnode.node.data.ingest import Learnt, Source, fitting_task, learnt_by, own_folder, read_own_data, read_shard
 from bflnode.node.data.label_mapping import own_names
 from bflnode.node.formatting import listed
-from bflnode.node.p2p.hosts import NOBODY, host_to_listen_on, is_wildcard
-from bflnode.node.p2p.peer_identity import public_key
+from bflnode.node.p2p.transport.hosts import NOBODY, host_to_listen_on, is_wildcard
+from bflnode.node.p2p.transport.peer_identity import public_key
 from bflnode.node.privacy.setup import member_rows, set_approval
-from bflnode.node.privacy.store import FIRST, DatasetStore
+from bflnode.node.privacy.store import DatasetStore
 from bflnode.node.state.privacy_ledger import Approval
 from bflnode.node.tasks.publish import Draft
 from bflnode.storage.durable import sync_tree, write_durably

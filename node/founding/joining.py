@@ -11,9 +11,9 @@ from dataclasses import dataclass, fields
 from pathlib import Path
 from typing import Any
 
-from bflnode.consensus.economy.terms import sums_of
-from bflnode.consensus.genesis import Genesis
-from bflnode.consensus.keys import account_text
+from bflnode.consensus.chain.genesis import Genesis
+from bflnode.consensus.chain.terms import sums_of
+from bflnode.consensus.codec.keys import account_text
 from bflnode.node.config.account_names import add_names
 from bflnode.node.config.home import Home, HomeError, write_seed
 from bflnode.node.config.settings import change_settings

@@ -17,14 +17,14 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Annotated, Self
 
-from bflnode.consensus.keys import AccountKey, account_text, is_signed, signed_message
-from bflnode.consensus.records import Record
-from bflnode.consensus.rejection import Rejection
-from bflnode.consensus.types import AccountId, AtMost, Between, ChainId, Hash, HeaderTime, Signature, Unsigned
-from bflnode.fl.text_file import TextFileError, read_text
+from bflnode.consensus.codec.keys import AccountKey, account_text, is_signed, signed_message
+from bflnode.consensus.codec.records import Record
+from bflnode.consensus.codec.rejection import Rejection
+from bflnode.consensus.codec.types import AccountId, AtMost, Between, ChainId, Hash, HeaderTime, Signature, Unsigned
+from bflnode.fl.support.text_file import TextFileError, read_text
 from bflnode.node.config.home import HomeError
-from bflnode.node.p2p.hosts import host_part
-from bflnode.node.p2p.peer_identity import peer_id_of
+from bflnode.node.p2p.transport.hosts import host_part
+from bflnode.node.p2p.transport.peer_identity import peer_id_of
 
 from .network_file import MAX_NAME
 

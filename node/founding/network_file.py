@@ -20,18 +20,18 @@ from typing import Annotated, Any, Self
 import tomli_w
 from pydantic import AfterValidator, Field, model_validator
 
-from bflnode.consensus.hashing import tagged_hash
-from bflnode.consensus.types import MAX_CLIENTS, TOKEN, Hash
-from bflnode.fl import architectures
-from bflnode.fl.architectures import UnknownArchitecture
-from bflnode.fl.class_names import in_ascii, unknown
-from bflnode.fl.prototypes import SampleLimits, parse_samples
-from bflnode.fl.samples import LabelledData, Shard, numbered_classes
+from bflnode.consensus.codec.hashing import tagged_hash
+from bflnode.consensus.codec.types import MAX_CLIENTS, TOKEN, Hash
+from bflnode.fl.aggregate.prototypes import SampleLimits, parse_samples
+from bflnode.fl.data.class_names import in_ascii, unknown
+from bflnode.fl.data.samples import LabelledData, Shard, numbered_classes
+from bflnode.fl.models import architectures
+from bflnode.fl.models.architectures import UnknownArchitecture
 from bflnode.fl.sums.newton import DEFAULT_ROUNDS
-from bflnode.fl.tables.schema import MAX_BYTES
-from bflnode.fl.tables.schema_text import read_schema
-from bflnode.fl.text_file import read_text
-from bflnode.fl.weights import InvalidWeights
+from bflnode.fl.support.text_file import read_text
+from bflnode.fl.tables.schemas.schema import MAX_BYTES
+from bflnode.fl.tables.schemas.schema_text import read_schema
+from bflnode.fl.tensors.weights import InvalidWeights
 from bflnode.node.config.home import Home, expanded
 from bflnode.node.config.toml_file import parse_table, parse_toml, read_bytes, shown
 from bflnode.node.data.datasets import MAX_SAMPLE_FILES_BYTES

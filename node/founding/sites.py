@@ -1,7 +1,7 @@
 """Sites whose data are all in one place, for trials and experiments: which there are, and what they would agree on.
 
     SITES/cleveland.csv, SITES/budapest.csv …    a file or folder for each site, which gives it its name
-    SITES/cleveland.toml …                       answers about a table (see `fl.tables.answers`)
+    SITES/cleveland.toml …                       answers about a table (see `fl.tables.schemas.mapping`)
     SITES/network.toml, SITES/schema.toml        what they agree on, where somebody has written it
 
 Or one table with a column that names the site.
@@ -21,22 +21,23 @@ from unicodedata import normalize
 
 import tomli_w
 
-from bflnode.fl.class_names import number_of
-from bflnode.fl.datasets import LoadOptions, load, split_off_tests
-from bflnode.fl.file_tree import Progress
-from bflnode.fl.image_labels import LabelOptions
-from bflnode.fl.samples import DatasetError, Shard, printable
-from bflnode.fl.tables.checking import checked
-from bflnode.fl.tables.columns import text_of
-from bflnode.fl.tables.draft_options import DraftOptions
+from bflnode.fl.data.class_names import number_of
+from bflnode.fl.data.samples import DatasetError, Shard, printable
+from bflnode.fl.images.labels import LabelOptions
+from bflnode.fl.loaders.datasets import load
+from bflnode.fl.loaders.options import LoadOptions, split_off_tests
+from bflnode.fl.support.progress import Progress
+from bflnode.fl.tables.checks.checking import checked
+from bflnode.fl.tables.checks.questions import log_questions
+from bflnode.fl.tables.draft.draft_options import DraftOptions
 from bflnode.fl.tables.encoding import encoded
-from bflnode.fl.tables.formats import table_name
 from bflnode.fl.tables.loading import SiteTable, TableOptions, read_site
-from bflnode.fl.tables.questions import log_questions
-from bflnode.fl.tables.schema import Schema
-from bflnode.fl.tables.schema_text import PLACES, schema_beside
+from bflnode.fl.tables.readers.formats import table_name
+from bflnode.fl.tables.schemas.columns import text_of
+from bflnode.fl.tables.schemas.schema import Schema
+from bflnode.fl.tables.schemas.schema_text import PLACES, schema_beside
 from bflnode.fl.tables.sites import common_schema, parted
-from bflnode.fl.tables.table import name_key
+from bflnode.fl.tables.values.table import name_key
 from bflnode.node.config.toml_file import parse_table, parse_toml, read_bytes
 from bflnode.node.data.datasets import FOLDER, IMAGES, TABLE, kind_of, shown
 from bflnode.node.data.ingest import Source

@@ -6,7 +6,7 @@ from typing import TypeVar
 
 import trio
 
-from bflnode.consensus.keys import AccountKey
+from bflnode.consensus.codec.keys import AccountKey
 
 from .remote_signer import RemoteKey
 from .signer_messages import SignerError

@@ -21,9 +21,9 @@ from nacl.exceptions import RuntimeError as NaclRuntimeError
 from nacl.pwhash import argon2id
 from nacl.secret import SecretBox
 
-from bflnode.consensus.keys import SecretKey, account_text, parse_account
-from bflnode.consensus.types import AccountId
-from bflnode.fl.text_file import TextFileError, decode
+from bflnode.consensus.codec.keys import SecretKey, account_text, parse_account
+from bflnode.consensus.codec.types import AccountId
+from bflnode.fl.support.text_file import TextFileError, decode
 
 from .private_files import rights_of_others
 from .remote_signer import is_elsewhere

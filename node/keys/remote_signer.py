@@ -12,9 +12,9 @@ import threading
 from pathlib import Path
 from typing import Any, Self
 
-from bflnode.consensus.keys import account_text, is_signed, parse_account, signed_message
-from bflnode.consensus.rejection import Rejection
-from bflnode.consensus.types import AccountId, ChainId, Hash, Signature
+from bflnode.consensus.codec.keys import account_text, is_signed, parse_account, signed_message
+from bflnode.consensus.codec.rejection import Rejection
+from bflnode.consensus.codec.types import AccountId, ChainId, Hash, Signature
 
 from .signer_messages import (
     LENGTH,

@@ -9,10 +9,7 @@ What belongs here: the format of a sealed file. Who makes and keeps the key is t
 from nacl.exceptions import CryptoError
 from nacl.secret import SecretBox
 
-from bflnode.consensus.types import Hash
-
-OVERHEAD_BYTES = SecretBox.NONCE_SIZE + SecretBox.MACBYTES
-"""How much longer a sealed file is than its content."""
+from bflnode.consensus.codec.types import Hash
 
 
 class SealError(ValueError):

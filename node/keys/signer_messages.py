@@ -18,9 +18,9 @@ from dataclasses import dataclass
 from enum import IntEnum
 from typing import Annotated
 
-from bflnode.consensus.records import Record
-from bflnode.consensus.transaction import MAX_AGGREGATE_BYTES
-from bflnode.consensus.types import AtMost, Between, ChainId
+from bflnode.consensus.chain.transaction import MAX_AGGREGATE_BYTES
+from bflnode.consensus.codec.records import Record
+from bflnode.consensus.codec.types import AtMost, Between, ChainId
 
 VERSION = 1
 

@@ -6,13 +6,13 @@ both sides find out why it isn't.
 
 from dataclasses import fields
 
-from bflnode.consensus.edition import FIRST_EDITION
-from bflnode.consensus.encoding import encode
-from bflnode.consensus.genesis import Genesis
-from bflnode.consensus.hashing import tagged_hash
+from bflnode.consensus.chain.edition import FIRST_EDITION
+from bflnode.consensus.chain.genesis import Genesis
+from bflnode.consensus.codec.encoding import encode
+from bflnode.consensus.codec.hashing import tagged_hash
 
 from .messages import MAX_GENESIS_PARTS, OLDEST_PROTOCOL_VERSION, About
-from .peer_text import printable
+from .transport.peer_text import printable
 
 DIGEST_BYTES = 8
 """Of a part of the genesis: enough to see a difference; what is agreed on is the chain id."""

@@ -12,9 +12,9 @@ from collections.abc import Callable, Iterator
 from dataclasses import asdict, dataclass, replace
 from pathlib import Path
 
-from .addresses import host_and_port, parse_address
-from .bans import read_json, set_aside, write_json
-from .streams import PeerId, TransportError
+from .protection.bans import read_json, set_aside, write_json
+from .transport.addresses import host_and_port, parse_address
+from .transport.streams import PeerId, TransportError
 
 _log = logging.getLogger(__name__)
 

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 
 import trio
 
-from bflnode.consensus.rejection import Rejection
+from bflnode.consensus.codec.rejection import Rejection
 
 from .address_book import AddressBook
 from .messages import MAX_ADDRESSES, PEERS, PeerAddresses

@@ -14,12 +14,11 @@ from libp2p.exceptions import ValidationError
 from libp2p.peer.id import ID
 from libp2p.pubsub.pb import rpc_pb2
 
-from bflnode.consensus.rejection import Reason, Rejection
+from bflnode.consensus.codec.rejection import Reason, Rejection
 
-from .penalties import BYTES_COST, REFUSAL_COST, VIOLATION_COST
-from .rate_limits import RateLimits
-from .streams import (
-    GOSSIP,
+from .protection.penalties import BYTES_COST, REFUSAL_COST, VIOLATION_COST
+from .transport.rate_limits import GOSSIP, RateLimits
+from .transport.streams import (
     MAX_ANSWER_BYTES,
     MAX_PUSH_BYTES,
     MAX_REASON_BYTES,

@@ -14,12 +14,13 @@ from collections.abc import Callable, Sequence
 import trio
 import zeroconf
 
-from bflnode.consensus.types import ChainId
+from bflnode.consensus.codec.types import ChainId
 
-from .addresses import host_and_port, is_loopback
-from .failures import shielded
 from .network import Network, TransportError, parse_address
-from .rate_limits import Rate, TokenBucket
+from .transport.addresses import host_and_port
+from .transport.failures import shielded
+from .transport.hosts import is_loopback
+from .transport.rate_limits import Rate, TokenBucket
 
 _log = logging.getLogger(__name__)
 

@@ -8,12 +8,11 @@ who speaks what.
 from dataclasses import dataclass
 from typing import Annotated
 
-from bflnode.consensus.block import MAX_BLOCK_BYTES, Block, BlockCommit, Vote
-from bflnode.consensus.encoding import encode
-from bflnode.consensus.records import Record
-from bflnode.consensus.snapshot import MAX_SNAPSHOT_BYTES
-from bflnode.consensus.transaction import Transaction
-from bflnode.consensus.types import (
+from bflnode.consensus.chain.block import MAX_BLOCK_BYTES, Block, BlockCommit, Vote
+from bflnode.consensus.chain.transaction import Transaction
+from bflnode.consensus.codec.encoding import encode
+from bflnode.consensus.codec.records import Record
+from bflnode.consensus.codec.types import (
     MAX_VALIDATORS,
     AccountId,
     AtMost,
@@ -24,8 +23,9 @@ from bflnode.consensus.types import (
     Signature,
     Unsigned,
 )
+from bflnode.consensus.store.snapshot import MAX_SNAPSHOT_BYTES
 
-from .rate_limits import GOSSIP, Rate
+from .transport.rate_limits import GOSSIP, Rate
 
 PROPOSALS = "/bflnode/proposals/1"
 VOTES = "/bflnode/votes/1"

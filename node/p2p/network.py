@@ -22,19 +22,13 @@ from libp2p.network.exceptions import SwarmException
 from libp2p.peer.id import ID
 from multiaddr import Multiaddr
 
-from bflnode.consensus.rejection import Rejection
+from bflnode.consensus.codec.rejection import Rejection
 from bflnode.node.clock import now_ms
 from bflnode.node.config.proxy import Proxy
+from bflnode.node.exception_groups import unwrapped_errors
 
-from .addresses import host_and_port, parse_address
-from .bans import Ban, Bans
-from .failures import root_cause, shielded, unwrapped_errors
-from .gate import Gate
-from .hosts import source_of
-from .inbound import MAX_GOSSIP_BYTES, Inbound, MessageHandlers
-from .late_nursery import LateNursery
-from .libp2p_gossip import RepairedGossipSub, RepairedPubsub
-from .libp2p_repairs import (
+from .adapters.libp2p_gossip import RepairedGossipSub, RepairedPubsub
+from .adapters.libp2p_repairs import (
     MAX_HANDSHAKES,
     ConnectionWatcher,
     GuardedHost,
@@ -42,16 +36,23 @@ from .libp2p_repairs import (
     ServiceManager,
     build_host,
 )
-from .listening import listen, reachable_addresses
-from .memory import ConnectionMemory
+from .inbound import MAX_GOSSIP_BYTES, Inbound, MessageHandlers
 from .notices import MAX_NOTICES, Notices
-from .peer_slots import Places, Worth
-from .penalties import Misdeeds
-from .rate_limits import Rate, RateLimits
+from .protection.bans import Ban, Bans
+from .protection.peer_slots import Places, Worth
+from .protection.penalties import Misdeeds
+from .protection.scores import Scores
 from .redialling import Redialler
-from .scores import Scores
 from .sessions import SessionHandlers, Sessions
-from .streams import (
+from .transport.addresses import host_and_port, parse_address
+from .transport.failures import root_cause, shielded
+from .transport.gate import Gate
+from .transport.hosts import source_of
+from .transport.late_nursery import LateNursery
+from .transport.listening import listen, reachable_addresses
+from .transport.memory import ConnectionMemory
+from .transport.rate_limits import Rate, RateLimits
+from .transport.streams import (
     MAX_ANSWER_BYTES,
     MAX_PUSH_BYTES,
     MAX_REQUEST_BYTES,
@@ -62,7 +63,7 @@ from .streams import (
     TransportError,
     UnsupportedProtocolError,
 )
-from .yamux import YamuxConnection
+from .transport.yamux import YamuxConnection
 
 __all__ = [
     "MAX_ANSWER_BYTES",

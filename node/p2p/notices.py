@@ -16,11 +16,11 @@ from libp2p.host.exceptions import StreamFailure
 from libp2p.network.connection.swarm_connection import SwarmConn
 from libp2p.network.exceptions import SwarmException
 
-from bflnode.consensus.rejection import Rejection
+from bflnode.consensus.codec.rejection import Rejection
 
-from .libp2p_repairs import GuardedHost
-from .peer_text import printable
-from .streams import MAX_REASON_BYTES, FrameStream, PeerId, TransportError
+from .adapters.libp2p_repairs import GuardedHost
+from .transport.peer_text import printable
+from .transport.streams import MAX_REASON_BYTES, FrameStream, PeerId, TransportError
 
 logger = logging.getLogger(__name__)
 

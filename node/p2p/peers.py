@@ -12,11 +12,11 @@ from dataclasses import dataclass, replace
 
 import trio
 
-from bflnode.consensus.edition import FIRST_EDITION
-from bflnode.consensus.genesis import Genesis
-from bflnode.consensus.keys import AccountKey, verify
-from bflnode.consensus.rejection import Reason, Rejection
-from bflnode.consensus.types import AccountId
+from bflnode.consensus.chain.edition import FIRST_EDITION
+from bflnode.consensus.chain.genesis import Genesis
+from bflnode.consensus.codec.keys import AccountKey, verify
+from bflnode.consensus.codec.rejection import Reason, Rejection
+from bflnode.consensus.codec.types import AccountId
 from bflnode.node.clock import now_ms
 from bflnode.node.config.home import Home, HomeError
 from bflnode.node.config.settings import Configuration
@@ -24,7 +24,6 @@ from bflnode.node.config.settings import Configuration
 from .about import chain_fault, genesis_digests, oldest_protocol, version_fault
 from .address_book import AddressBook
 from .discovery import Discovery, DiscoverySettings
-from .hosts import host_part
 from .messages import (
     ABOUT,
     HELLO,
@@ -39,9 +38,9 @@ from .messages import (
     hello_payload,
 )
 from .network import Network, PeerId, RemoteRefusal, TransportError, UnsupportedProtocolError, parse_address
-from .peer_slots import Worth
-from .refusals import MAX_REFUSALS as MAX_REFUSALS  # as released, importable from here
+from .protection.peer_slots import Worth
 from .refusals import Refusal, Refusals, advice_on
+from .transport.hosts import host_part
 
 _log = logging.getLogger(__name__)
 

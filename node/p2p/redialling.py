@@ -10,8 +10,8 @@ from collections.abc import Awaitable, Callable, Iterator
 
 import trio
 
-from .late_nursery import LateNursery
-from .streams import PeerId, PeerSession, TransportError
+from .transport.late_nursery import LateNursery
+from .transport.streams import PeerId, PeerSession, TransportError
 
 logger = logging.getLogger(__name__)
 

@@ -5,7 +5,7 @@ from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from bflnode.consensus.rejection import Reason
+from bflnode.consensus.codec.rejection import Reason
 
 from .network import PeerId
 

@@ -14,8 +14,8 @@ from dataclasses import dataclass
 
 import trio
 
-from bflnode.consensus.rejection import Reason, Rejection
-from bflnode.consensus.types import AccountId
+from bflnode.consensus.codec.rejection import Reason, Rejection
+from bflnode.consensus.codec.types import AccountId
 
 from .messages import MAX_ACCOUNT_LIST_BYTES, RELAY, AccountList
 from .network import Network, PeerId, TransportError, UnsupportedProtocolError

@@ -9,10 +9,10 @@ from typing import Protocol
 
 import trio
 
-from bflnode.consensus.rejection import Rejection
+from bflnode.consensus.codec.rejection import Rejection
 
-from .late_nursery import LateNursery
-from .streams import OpenStream, PeerId, PeerSession, Traffic, TransportError
+from .transport.late_nursery import LateNursery
+from .transport.streams import OpenStream, PeerId, PeerSession, Traffic, TransportError
 
 logger = logging.getLogger(__name__)
 

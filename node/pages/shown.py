@@ -6,7 +6,7 @@ from typing import Any
 
 from markupsafe import Markup, escape
 
-from bflnode.fl.evaluation import Evaluation, margin
+from bflnode.fl.scoring.evaluation import Evaluation, margin
 from bflnode.node.api.comparison_text import verdict
 from bflnode.node.api.learning_types import OPEN, Clusters, JournalEntry, TaskLine
 from bflnode.node.api.named_metrics import has_custom_metrics, metric_names, stage_values

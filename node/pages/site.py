@@ -21,7 +21,7 @@ from jinja2 import DictLoader, Environment, StrictUndefined
 from starlette.requests import Request
 from starlette.responses import RedirectResponse, Response
 
-from bflnode.fl.manifest import is_recipe
+from bflnode.fl.data.manifest import is_recipe
 from bflnode.node.api import analysis_tables, comparison_text
 from bflnode.node.api.errors import InspectionError, ParameterError
 from bflnode.node.api.learning_types import JournalEntry

@@ -9,7 +9,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from math import sqrt
 
-from bflnode.fl.privacy import cost_at, delta_for, epsilon_at
+from bflnode.fl.dp.accounting import cost_at, delta_for, epsilon_at
 from bflnode.node.state.privacy_ledger import Entry, Event
 
 from .context import Context, TaskView

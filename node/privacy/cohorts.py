@@ -2,7 +2,7 @@
 
 from collections.abc import Iterable
 
-from bflnode.consensus.keys import account_text
+from bflnode.consensus.codec.keys import account_text
 from bflnode.node.config.account_names import Names
 from bflnode.node.config.home import Home
 from bflnode.node.formatting import SHORT_ID

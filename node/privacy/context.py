@@ -8,15 +8,17 @@ from collections.abc import Collection, Iterator
 from dataclasses import dataclass, replace
 from typing import Annotated, Any, Self
 
-from bflnode.consensus.economy.sum_terms import SumTerms
-from bflnode.consensus.economy.terms import NO_BLOB, Terms, is_analysis, is_masked, sums_of
-from bflnode.consensus.edition import rules_of
-from bflnode.consensus.genesis import Genesis
-from bflnode.consensus.membership import lineage
-from bflnode.consensus.record_json import parse_record, record_to_json
-from bflnode.consensus.records import Record
-from bflnode.consensus.state import StateReader
-from bflnode.consensus.tables import (
+from bflnode.consensus.chain.edition import rules_of
+from bflnode.consensus.chain.genesis import Genesis
+from bflnode.consensus.chain.specification import TaskSpecification
+from bflnode.consensus.chain.sum_terms import SumTerms
+from bflnode.consensus.chain.task import LearningRound, Participant, SettledRound, Task, TaskStatus
+from bflnode.consensus.chain.terms import NO_BLOB, Terms, is_analysis, is_masked, sums_of
+from bflnode.consensus.codec.record_json import parse_record, record_to_json
+from bflnode.consensus.codec.records import Record
+from bflnode.consensus.codec.types import MAX_CLIENTS, AccountId, AtMost, Hash, Unsigned
+from bflnode.consensus.store.membership import lineage
+from bflnode.consensus.store.tables import (
     MODELS,
     PARTICIPANTS,
     SETTLED,
@@ -26,10 +28,9 @@ from bflnode.consensus.tables import (
     round_of,
     settled_key,
 )
-from bflnode.consensus.task import LearningRound, Participant, SettledRound, Task, TaskSpecification, TaskStatus
-from bflnode.consensus.types import MAX_CLIENTS, AccountId, AtMost, Hash, Unsigned
-from bflnode.fl.manifest import is_recipe
-from bflnode.fl.privacy import TaskCost, task_cost
+from bflnode.consensus.store.tree import StateReader
+from bflnode.fl.data.manifest import is_recipe
+from bflnode.fl.dp.accounting import TaskCost, task_cost
 from bflnode.node.api import chain_types
 from bflnode.node.config.settings import Configuration
 from bflnode.node.state.participation import registration_refusal

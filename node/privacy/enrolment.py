@@ -9,10 +9,11 @@ from contextlib import suppress
 from dataclasses import replace
 from enum import IntEnum
 
-from bflnode.consensus.economy.terms import NO_BLOB, manifest_id
-from bflnode.consensus.transaction import TaskRegister
-from bflnode.consensus.types import Hash
-from bflnode.fl.samples import DatasetError
+from bflnode.consensus.chain.terms import NO_BLOB, manifest_id
+from bflnode.consensus.chain.transaction import TaskRegister
+from bflnode.consensus.codec.types import Hash
+from bflnode.fl.data.samples import DatasetError
+from bflnode.node.config.dataset_names import FIRST
 from bflnode.node.data.datasets import data_commitment, summary, uniform_histogram
 from bflnode.node.data.recipes import RecipeStore
 from bflnode.node.state.privacy_ledger import Approval, Entry, Event
@@ -25,7 +26,6 @@ from .guarantee import has_fixed_delta
 from .policy import PolicyError, load_policies
 from .preparation import missing_dataset_text
 from .recovery import recover
-from .store import FIRST
 
 
 class Consent(IntEnum):

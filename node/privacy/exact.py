@@ -9,10 +9,10 @@ from contextlib import suppress
 from functools import lru_cache
 from pathlib import Path
 
-from bflnode.consensus.economy.terms import NO_BLOB, Terms
-from bflnode.consensus.keys import account_text
-from bflnode.consensus.specification import TaskSpecification
-from bflnode.fl.samples import DatasetError, load_shard
+from bflnode.consensus.chain.specification import TaskSpecification
+from bflnode.consensus.chain.terms import NO_BLOB, Terms
+from bflnode.consensus.codec.keys import account_text
+from bflnode.fl.data.samples import DatasetError, load_shard
 from bflnode.node.data.datasets import MAX_REMEMBERED, OTHER_SCHEMA, summary
 from bflnode.node.state.privacy_ledger import Entry, Event
 from bflnode.node.workers.sum_jobs import sum_task

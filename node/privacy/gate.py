@@ -11,12 +11,13 @@ from dataclasses import dataclass, replace
 from math import sqrt
 from pathlib import Path
 
-from bflnode.consensus.economy.terms import NO_BLOB, sends_statistics
-from bflnode.consensus.keys import account_text
-from bflnode.consensus.types import BlobId
-from bflnode.fl.architectures import UnknownArchitecture
-from bflnode.fl.privacy import noisy_count
-from bflnode.fl.samples import DatasetError
+from bflnode.consensus.chain.terms import NO_BLOB, sends_statistics
+from bflnode.consensus.codec.keys import account_text
+from bflnode.consensus.codec.types import BlobId
+from bflnode.fl.data.samples import DatasetError
+from bflnode.fl.dp.accounting import noisy_count
+from bflnode.fl.models.architectures import UnknownArchitecture
+from bflnode.node.config.dataset_names import FIRST
 from bflnode.node.config.home import HomeError
 from bflnode.node.data.datasets import summary
 from bflnode.node.data.recipes import RecipeStore
@@ -30,7 +31,7 @@ from .exact import check_analysis, check_consent
 from .guarantee import is_of_table
 from .policy import PolicyError
 from .recovery import recover
-from .store import FIRST, DatasetStore, budget_name, version_of
+from .store import DatasetStore, budget_name, version_of
 
 MIN_ROUND_SHARE = 0.01
 """With less than this share of a round's privacy budget a model would be mere noise, and none is trained."""

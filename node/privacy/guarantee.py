@@ -1,7 +1,7 @@
 """An account's privacy loss as anybody can compute it from the chain, and the texts that state the guarantee.
 
-The chain says who revealed a model in which round, and a task's terms say what each model costs (see `fl.privacy`).
-The node's own accounting, which enforces the limit, is in `privacy.budget`.
+The chain says who revealed a model in which round, and a task's terms say what each model costs (see
+`fl.dp.accounting`). The node's own accounting, which enforces the limit, is in `privacy.budget`.
 """
 
 from collections import Counter, defaultdict
@@ -9,26 +9,18 @@ from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass
 from functools import partial
 from math import ceil, floor
-from typing import cast
 
-from bflnode.consensus.bitmaps import has_bit
-from bflnode.consensus.economy.sum_terms import MAX_COHORT
-from bflnode.consensus.economy.terms import (
-    NO_BLOB,
-    Terms,
-    is_analysis,
-    is_masked,
-    sends_statistics,
-    terms_in_force,
-)
-from bflnode.consensus.edition import rules_of
-from bflnode.consensus.genesis import Genesis, PastTask
-from bflnode.consensus.membership import lineage
-from bflnode.consensus.state import StateReader
-from bflnode.consensus.tables import PARTICIPANTS, SETTLED, all_tasks, participant_key, round_of
-from bflnode.consensus.task import LearningRound, SettledRound, Task, TaskStatus
-from bflnode.consensus.types import AccountId, Hash
-from bflnode.fl.privacy import LEAST_COUNTED, cost_at, delta_for, epsilon_at, right_picks, task_cost
+from bflnode.consensus.chain.edition import rules_of
+from bflnode.consensus.chain.genesis import Genesis, PastTask
+from bflnode.consensus.chain.sum_terms import MAX_COHORT
+from bflnode.consensus.chain.task import LearningRound, SettledRound, Task, TaskStatus
+from bflnode.consensus.chain.terms import NO_BLOB, Terms, is_analysis, is_masked, sends_statistics, terms_in_force
+from bflnode.consensus.codec.bitmaps import has_bit
+from bflnode.consensus.codec.types import AccountId, Hash
+from bflnode.consensus.store.membership import lineage
+from bflnode.consensus.store.tables import PARTICIPANTS, SETTLED, all_tasks, participant_key, round_of
+from bflnode.consensus.store.tree import StateReader
+from bflnode.fl.dp.accounting import LEAST_COUNTED, cost_at, delta_for, epsilon_at, right_picks, task_cost
 from bflnode.fl.sums.newton_budget import budget_share
 from bflnode.node.api.chain_types import PendingTask, PrivacyBudget, PrivacyTold
 from bflnode.node.config.settings import Training
@@ -223,25 +215,6 @@ def exposure(
     return Exposure(told + rest, agreed + rest, most, is_fixed and most > 0)
 
 
-def reason_against(terms: Terms | None, agreed: Exposure, limit: float) -> str:
-    """Why an account can't learn a task, or its owner's limit keeps it from that; empty if nothing does.
-
-    Args:
-        terms: of the task.
-        agreed: with this task.
-        limit: `training.epsilon`.
-    """
-    if not epsilon_asked(terms):
-        is_refused = is_of_table(terms) and limit > 0
-        return f"{WITHOUT_PRIVACY}; training.epsilon = 0 allows it anyway" if is_refused else ""
-    if limit == 0 or agreed.agreed_epsilon <= limit + MARGIN:
-        return ""
-    return (
-        f"it would take the privacy budget to epsilon {agreed.agreed_epsilon:.2g}, and "
-        f"training.epsilon is {limit:g}; with more, {picks_text(right_picks(agreed.agreed))}"
-    )
-
-
 WITHOUT_PRIVACY = (
     "the task trains on tables without differential privacy, so members can find out who is in yours: on hospital "
     "data, membership inference between two patients succeeded in 60 to 65 of 100 cases, and for unusual patients in "
@@ -332,17 +305,6 @@ def public_json(told: Exposure) -> PrivacyTold | None:
         "delta": told.delta,
         "right_picks": right_picks(told.agreed),
     }
-
-
-def exposure_json(told: Exposure, limit: float) -> PrivacyBudget | None:
-    """The same with what the account may still tell, for `status`: its owner's limit is nowhere on the chain."""
-    known = public_json(told)
-    if known is None:
-        return None
-    left = max(0.0, cost_at(limit, told.delta) - told.agreed)
-    left_epsilon = epsilon_at(left, told.delta) if limit else None
-    budget = {**known, "limit": limit or None, "left_epsilon": left_epsilon, "tasks_without_noise": []}
-    return cast("PrivacyBudget", budget)
 
 
 def told_text(found: PrivacyTold) -> str:

@@ -8,7 +8,7 @@ data/own/TASK.safetensors   the last model trained in a masked task, which stays
 from collections.abc import Iterable
 from pathlib import Path
 
-from bflnode.consensus.types import Hash
+from bflnode.consensus.codec.types import Hash
 from bflnode.node.config.home import KEY_MODE, Home
 from bflnode.node.keys.private_files import make_private_folder
 from bflnode.storage.durable import TEMPORARY_SUFFIX, atomic_file, sync_folder

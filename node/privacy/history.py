@@ -2,12 +2,13 @@
 
 from collections.abc import Iterator
 
+from bflnode.node.config.dataset_names import FIRST
 from bflnode.node.state.journal import Journal
 from bflnode.node.state.privacy_ledger import Approval, Entry, Event
 
 from .context import Context
 from .guarantee import has_fixed_delta
-from .store import FIRST, DatasetStore
+from .store import DatasetStore
 
 IMPORT_NOTE = "imported from an earlier version"
 

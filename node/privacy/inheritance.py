@@ -11,9 +11,9 @@ from functools import cached_property
 from itertools import permutations
 from typing import Any
 
-from bflnode.fl.people import People
-from bflnode.fl.samples import DatasetError
-from bflnode.fl.tables.table import name_key
+from bflnode.fl.data.samples import DatasetError
+from bflnode.fl.dp.people import People
+from bflnode.fl.tables.values.table import name_key
 from bflnode.node.state.privacy_ledger import RELEASES
 
 from .context import Context

@@ -15,14 +15,14 @@ from pathlib import Path
 
 from pydantic import TypeAdapter, ValidationError
 
-from bflnode.consensus.blob import manifest_of
-from bflnode.consensus.duties import CohortMember, MaskUpdate, ReleaseUpdate
-from bflnode.consensus.economy.sum_terms import Method
-from bflnode.consensus.economy.terms import sends_statistics
-from bflnode.consensus.keys import account_text
-from bflnode.consensus.specification import Weighting
-from bflnode.consensus.transaction import Slot
-from bflnode.consensus.types import AccountId, BlobId, ChainId, Hash
+from bflnode.consensus.chain.specification import Weighting
+from bflnode.consensus.chain.sum_terms import Method
+from bflnode.consensus.chain.terms import sends_statistics
+from bflnode.consensus.chain.transaction import Slot
+from bflnode.consensus.codec.blob import manifest_of
+from bflnode.consensus.codec.keys import account_text
+from bflnode.consensus.codec.types import AccountId, BlobId, ChainId, Hash
+from bflnode.consensus.rounds.duties import CohortMember, MaskUpdate, ReleaseUpdate
 from bflnode.fl.sums.noise import noisy_words, variance_share
 from bflnode.fl.sums.ring import Words
 from bflnode.fl.sums.site_vector import parse_statistic, update_words

@@ -12,11 +12,11 @@ from functools import partial
 
 from nacl.bindings import crypto_scalarmult, crypto_scalarmult_base, randombytes_buf_deterministic
 
-from bflnode.consensus.duties import CohortMember
-from bflnode.consensus.encoding import encode
-from bflnode.consensus.hashing import tagged_hash
-from bflnode.consensus.transaction import Slot
-from bflnode.consensus.types import AccountId, BlobId, ChainId, Hash
+from bflnode.consensus.chain.transaction import Slot
+from bflnode.consensus.codec.encoding import encode
+from bflnode.consensus.codec.hashing import tagged_hash
+from bflnode.consensus.codec.types import AccountId, BlobId, ChainId, Hash
+from bflnode.consensus.rounds.duties import CohortMember
 from bflnode.fl.sums.ring import Words
 from bflnode.fl.sums.site_vector import MaskStream, with_masks
 

@@ -4,11 +4,11 @@ from collections.abc import Iterable
 from contextlib import suppress
 from math import floor
 
+from bflnode.consensus.chain.terms import NO_BLOB, manifest_id
+from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.economy.payment import net_round_pay
-from bflnode.consensus.economy.terms import NO_BLOB, manifest_id
-from bflnode.consensus.keys import account_text
-from bflnode.fl.architectures import UnknownArchitecture
-from bflnode.fl.privacy import delta_for, epsilon_at, right_picks
+from bflnode.fl.dp.accounting import delta_for, epsilon_at, right_picks
+from bflnode.fl.models.architectures import UnknownArchitecture
 from bflnode.node.api import chain_types
 from bflnode.node.config.home import HomeError
 from bflnode.node.state.privacy_ledger import Entry, Event

@@ -10,17 +10,17 @@ from enum import Enum, auto
 from functools import cached_property
 from pathlib import Path
 
-from bflnode.fl.former_people import Former
-from bflnode.fl.linkage import linked_rows
-from bflnode.fl.overlap import shared_records
-from bflnode.fl.people import People
-from bflnode.fl.samples import DatasetError, Shard, load_shard
-from bflnode.fl.splitting import all_records
-from bflnode.fl.tables.answers import answers_beside, parse_answers
+from bflnode.fl.data.overlap import shared_records
+from bflnode.fl.data.samples import DatasetError, Shard, load_shard
+from bflnode.fl.data.splitting import all_records
+from bflnode.fl.dp.former_people import Former
+from bflnode.fl.dp.linkage import linked_rows
+from bflnode.fl.dp.people import People
 from bflnode.fl.tables.loading import read_mapping_file
-from bflnode.fl.tables.reading import read_table
-from bflnode.fl.tables.table import Table, name_key
-from bflnode.fl.tables.translation import without_left_out
+from bflnode.fl.tables.readers.reading import read_table
+from bflnode.fl.tables.schemas.mapping import answers_beside, parse_answers
+from bflnode.fl.tables.schemas.translation import without_left_out
+from bflnode.fl.tables.values.table import Table, name_key
 from bflnode.node.data.datasets import summary
 
 from .store import DatasetStore

@@ -9,8 +9,8 @@ from typing import Annotated, Literal
 import tomli_w
 from pydantic import AfterValidator, ConfigDict, Field
 
-from bflnode.consensus.economy.sum_terms import MAX_COHORT
-from bflnode.consensus.keys import account_text, parse_account
+from bflnode.consensus.chain.sum_terms import MAX_COHORT
+from bflnode.consensus.codec.keys import account_text, parse_account
 from bflnode.node.config.dataset_names import NAME_PATTERN
 from bflnode.node.config.home import KEY_MODE, Home, HomeError
 from bflnode.node.config.toml_file import Table, parse_toml, read_bytes

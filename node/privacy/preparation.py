@@ -2,10 +2,10 @@
 
 import shlex
 
-from bflnode.consensus.economy.terms import NO_BLOB, manifest_id
-from bflnode.fl.architectures import UnknownArchitecture
-from bflnode.fl.manifest import MAX_MANIFEST_BYTES
-from bflnode.fl.task_model import TaskModel
+from bflnode.consensus.chain.terms import NO_BLOB, manifest_id
+from bflnode.fl.data.manifest import MAX_MANIFEST_BYTES
+from bflnode.fl.models.architectures import UnknownArchitecture
+from bflnode.fl.models.task_model import TaskModel
 from bflnode.node.config.home import Home
 from bflnode.node.data.task_models import model_of
 from bflnode.storage.blob_store import BlobStore

@@ -10,11 +10,11 @@ from dataclasses import asdict
 from hashlib import sha256
 from typing import Any
 
-from bflnode.consensus.encoding import encode
-from bflnode.consensus.keys import AccountKey, account_text, is_signed, parse_account, signed_message
-from bflnode.consensus.types import ChainId, Signature
-from bflnode.fl.privacy import DELTA, epsilon_at
-from bflnode.fl.samples import DatasetError
+from bflnode.consensus.codec.encoding import encode
+from bflnode.consensus.codec.keys import AccountKey, account_text, is_signed, parse_account, signed_message
+from bflnode.consensus.codec.types import ChainId, Signature
+from bflnode.fl.data.samples import DatasetError
+from bflnode.fl.dp.accounting import DELTA, epsilon_at
 from bflnode.node.api.learning_types import Json
 from bflnode.node.clock import now_ms
 from bflnode.node.data.datasets import summary

@@ -4,14 +4,15 @@ import logging
 from collections.abc import Iterable
 from dataclasses import replace
 
-from bflnode.consensus.economy.terms import terms_in_force
-from bflnode.consensus.edition import LATEST_EDITION, rules_of
-from bflnode.consensus.genesis import Genesis
-from bflnode.consensus.keys import account_text
+from bflnode.consensus.chain.edition import LATEST_EDITION, rules_of
+from bflnode.consensus.chain.genesis import Genesis
+from bflnode.consensus.chain.terms import terms_in_force
+from bflnode.consensus.chain.transaction import TaskPublish
+from bflnode.consensus.codec.keys import account_text
+from bflnode.consensus.codec.types import AccountId
 from bflnode.consensus.ledger import genesis_state
-from bflnode.consensus.transaction import TaskPublish
-from bflnode.consensus.types import AccountId
-from bflnode.fl.datasets import TEST_SHARE
+from bflnode.fl.loaders.options import TEST_SHARE
+from bflnode.node.config.dataset_names import FIRST
 from bflnode.node.config.home import Home
 from bflnode.node.config.settings import Training, change_settings, load_configuration
 from bflnode.node.data.datasets import summary
@@ -22,7 +23,7 @@ from .context import NO_TASK, Context, ContextReader, TaskView
 from .enrolment import approval_entry, approve, candidates
 from .gate import Gate
 from .guarantee import limit_agreed
-from .store import FIRST, DatasetStore
+from .store import DatasetStore
 
 _log = logging.getLogger(__name__)
 

@@ -8,14 +8,14 @@ from functools import lru_cache
 from pathlib import Path
 from typing import Self
 
-from bflnode.consensus.hashing import tagged_hash
-from bflnode.consensus.types import Hash
-from bflnode.fl.folder_dataset import FolderDataset, save_folder_dataset, stored_folder
-from bflnode.fl.former_people import Former, former_file, load_former
-from bflnode.fl.overlap import fingerprints, merged, shared_records
-from bflnode.fl.samples import DatasetError, Shard, load_shard, save_shard
-from bflnode.fl.splitting import is_split_by, split_by_key
-from bflnode.node.config.dataset_names import FIRST as FIRST
+from bflnode.consensus.codec.hashing import tagged_hash
+from bflnode.consensus.codec.types import Hash
+from bflnode.fl.data.folder_dataset import FolderDataset, save_folder_dataset, stored_folder
+from bflnode.fl.data.overlap import fingerprints, merged, shared_records
+from bflnode.fl.data.samples import DatasetError, Shard, load_shard, save_shard
+from bflnode.fl.data.splitting import is_split_by, split_by_key
+from bflnode.fl.dp.former_people import Former, former_file, load_former
+from bflnode.node.config.dataset_names import FIRST
 from bflnode.node.config.home import KEY_MODE, Home, read_seed, write_seed
 from bflnode.node.config.settings import load_configuration, shard_path
 from bflnode.node.data.datasets import MAX_REMEMBERED, SUFFIX, DataSets, summary

@@ -1,9 +1,9 @@
 """The method `analysis`: finds an analysis' last successful round, and its files on this node."""
 
-from bflnode.consensus.economy.terms import is_analysis
-from bflnode.consensus.proof_file import analysis_files
-from bflnode.consensus.tables import SETTLED, settled_key
-from bflnode.consensus.task import SettledRound, Task, TaskStatus
+from bflnode.consensus.chain.task import SettledRound, Task, TaskStatus
+from bflnode.consensus.chain.terms import is_analysis
+from bflnode.consensus.lightclient.proof_file import analysis_files
+from bflnode.consensus.store.tables import SETTLED, settled_key
 from bflnode.node.api.analysis_types import AnalysisInfo
 from bflnode.node.api.errors import InspectionError
 from bflnode.node.state.served_task import last_successful_round

@@ -2,11 +2,11 @@
 
 from collections.abc import Sequence
 
-from bflnode.consensus.economy.terms import NO_BLOB, sums_of
-from bflnode.consensus.keys import account_text
-from bflnode.consensus.proof_file import analysis_files
-from bflnode.consensus.sums import state_after
-from bflnode.consensus.task import SettledRound, Task
+from bflnode.consensus.chain.task import SettledRound, Task
+from bflnode.consensus.chain.terms import NO_BLOB, sums_of
+from bflnode.consensus.codec.keys import account_text
+from bflnode.consensus.lightclient.proof_file import analysis_files
+from bflnode.consensus.rounds.sums import state_after
 from bflnode.fl.sums.analyses.report import findings
 from bflnode.fl.sums.analyses.results import Findings, no_findings
 from bflnode.node.api.analysis_types import AnalysisInfo

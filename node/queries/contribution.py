@@ -9,18 +9,18 @@ Standings are in points, worths in micro-nats, amounts in micro-tokens.
 
 from collections.abc import Mapping
 
-from bflnode.consensus.economy.book import BAD_WEIGHT, POINT, advanced, is_barred, standing
+from bflnode.consensus.chain.task import SettledRound, Task
+from bflnode.consensus.chain.terms import WHOLE
+from bflnode.consensus.codec.keys import account_text
+from bflnode.consensus.codec.types import AccountId
 from bflnode.consensus.economy.contribution import gains
 from bflnode.consensus.economy.history import entry_behind, found_worths
 from bflnode.consensus.economy.payment import in_proportion
-from bflnode.consensus.economy.tables import VALUATIONS, WORTH, Stage, Valuation
-from bflnode.consensus.economy.terms import WHOLE
+from bflnode.consensus.economy.reputation import BAD_WEIGHT, POINT, advanced, is_barred, standing
 from bflnode.consensus.economy.valuation import players, valued_rounds
-from bflnode.consensus.keys import account_text
-from bflnode.consensus.state import StateReader
-from bflnode.consensus.tables import PARTICIPANTS
-from bflnode.consensus.task import SettledRound, Task
-from bflnode.consensus.types import AccountId
+from bflnode.consensus.store.tables import PARTICIPANTS
+from bflnode.consensus.store.task_tables import VALUATIONS, WORTH, Stage, Valuation
+from bflnode.consensus.store.tree import StateReader
 from bflnode.node.api.learning_types import Prospect, ReputationTerms, WorthRound, WorthTerms
 from bflnode.node.formatting import plain_tokens
 

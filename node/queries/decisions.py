@@ -2,10 +2,15 @@
 
 from collections.abc import Iterator, Mapping
 
-from bflnode.consensus.decisions import check_draft, check_presence, electorate, minted_by, stakes_after
+from bflnode.consensus.chain.quorum import is_quorum
+from bflnode.consensus.chain.transaction import MAX_TRANSACTION_BYTES, ActionKind, Decide
+from bflnode.consensus.codec.keys import account_text, parse_account
+from bflnode.consensus.codec.record_json import record_to_json
+from bflnode.consensus.codec.rejection import Reason, Rejection
+from bflnode.consensus.codec.types import AccountId
 from bflnode.consensus.economy.treasury import treasury_account
-from bflnode.consensus.keys import account_text, parse_account
-from bflnode.consensus.membership import (
+from bflnode.consensus.governance.decisions import check_draft, check_presence, electorate, minted_by, stakes_after
+from bflnode.consensus.store.membership import (
     DECISIONS,
     REMOVED,
     AppliedDecision,
@@ -15,15 +20,10 @@ from bflnode.consensus.membership import (
     lineage,
     pool_amount,
 )
-from bflnode.consensus.quorum import is_quorum
-from bflnode.consensus.record_json import record_to_json
-from bflnode.consensus.rejection import Reason, Rejection
-from bflnode.consensus.staking import choose_validators
-from bflnode.consensus.state import StateReader
-from bflnode.consensus.tables import ACCOUNTS, current_rules, current_validators, stake_of
-from bflnode.consensus.transaction import MAX_TRANSACTION_BYTES, ActionKind, Decide
-from bflnode.consensus.types import AccountId
-from bflnode.consensus.workspace import BlockContext, Workspace
+from bflnode.consensus.store.tables import ACCOUNTS, current_rules, current_validators, stake_of
+from bflnode.consensus.store.tree import StateReader
+from bflnode.consensus.store.workspace import BlockContext, Workspace
+from bflnode.consensus.validators.staking import choose_validators
 from bflnode.node.api import decision_types
 from bflnode.node.api.errors import ParameterError
 from bflnode.node.formatting import listed, percent, short

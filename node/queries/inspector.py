@@ -11,19 +11,19 @@ What belongs here: finding things and naming them. Learning rounds are in `queri
 from dataclasses import dataclass, replace
 from functools import partial
 
-from bflnode.consensus.block import Block
-from bflnode.consensus.duties import last_part, last_settled
-from bflnode.consensus.economy.book import settled_rounds
-from bflnode.consensus.economy.terms import is_analysis, sums_of
-from bflnode.consensus.keys import account_text, parse_account
-from bflnode.consensus.membership import REMOVED
-from bflnode.consensus.proof_file import describe_result
-from bflnode.consensus.record_json import record_to_json
-from bflnode.consensus.registration import newcomers_base
-from bflnode.consensus.rejection import Rejection
-from bflnode.consensus.staking import standing
-from bflnode.consensus.state import StateReader
-from bflnode.consensus.tables import (
+from bflnode.consensus.chain.block import Block
+from bflnode.consensus.chain.task import LearningRound, SettledRound, Task, TaskStatus
+from bflnode.consensus.chain.terms import is_analysis, sums_of
+from bflnode.consensus.codec.keys import account_text, parse_account
+from bflnode.consensus.codec.record_json import record_to_json
+from bflnode.consensus.codec.rejection import Rejection
+from bflnode.consensus.codec.types import AccountId, BlockId, TransactionId
+from bflnode.consensus.economy.reputation import settled_rounds
+from bflnode.consensus.lightclient.proof_file import describe_result
+from bflnode.consensus.rounds.duties import last_part, last_settled
+from bflnode.consensus.rounds.registration import newcomers_base
+from bflnode.consensus.store.membership import REMOVED
+from bflnode.consensus.store.tables import (
     ACCOUNTS,
     ADMISSION_POOL,
     PARTICIPANTS,
@@ -39,11 +39,10 @@ from bflnode.consensus.tables import (
     settled_key,
     stake_of,
 )
-from bflnode.consensus.task import LearningRound, SettledRound, Task, TaskStatus
-from bflnode.consensus.types import AccountId, BlockId, TransactionId
+from bflnode.consensus.store.tree import StateReader
+from bflnode.consensus.validators.staking import standing
 from bflnode.node.api import chain_types, learning_types
 from bflnode.node.api.errors import InspectionError
-from bflnode.node.api.learning_types import Json as Json  # as released, importable from here
 from bflnode.node.config.home import Home, HomeError
 from bflnode.node.privacy.guarantee import Exposure, epsilons_told, exposure, public_json
 from bflnode.node.runtime.standing_advice import advice
@@ -57,7 +56,6 @@ from . import rewards as inspection_rewards
 from . import rounds as inspection_rounds
 from .contribution import prospect_json
 from .manifests import manifest_json
-from .references import MIN_PREFIX as MIN_PREFIX  # as released, importable from here
 from .references import by_prefix, digest, find_task
 from .tasks import (
     latest_entry,
@@ -69,8 +67,7 @@ from .tasks import (
     task_json,
     task_line,
 )
-from .transactions import transaction_details as transaction_details
-from .transactions import transaction_line as transaction_line
+from .transactions import transaction_details, transaction_line
 from .validators import offences_json, validator_json, validators_away, validators_json
 
 MAX_LISTED = 100

@@ -1,10 +1,10 @@
 """A task's manifest and model, as far as this node knows them: the manifest is a file that may not have arrived yet."""
 
-from bflnode.consensus.economy.terms import NO_BLOB, manifest_id
-from bflnode.consensus.task import Task
-from bflnode.fl.architectures import UnknownArchitecture
-from bflnode.fl.manifest import MAX_MANIFEST_BYTES
-from bflnode.fl.task_model import TaskModel, task_model
+from bflnode.consensus.chain.task import Task
+from bflnode.consensus.chain.terms import NO_BLOB, manifest_id
+from bflnode.fl.data.manifest import MAX_MANIFEST_BYTES
+from bflnode.fl.models.architectures import UnknownArchitecture
+from bflnode.fl.models.task_model import TaskModel, task_model
 from bflnode.node.api import learning_types
 from bflnode.node.api.errors import missing_manifest
 from bflnode.node.api.methods import Questions

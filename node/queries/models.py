@@ -2,8 +2,10 @@
 
 from collections.abc import Iterable
 
-from bflnode.consensus.economy.terms import (
+from bflnode.consensus.chain.task import LearningRound, SettledRound, Task
+from bflnode.consensus.chain.terms import (
     INITIAL_MODEL,
+    NO_BLOB,
     compresses,
     input_version,
     is_analysis,
@@ -11,15 +13,13 @@ from bflnode.consensus.economy.terms import (
     sums_of,
     task_files,
 )
-from bflnode.consensus.economy.terms import NO_BLOB as NO_BLOB  # as released, importable from here
-from bflnode.consensus.keys import account_text
-from bflnode.consensus.state import StateReader
-from bflnode.consensus.sums import has_failed, state_among
-from bflnode.consensus.tables import SETTLED, round_of, settled_key
-from bflnode.consensus.task import LearningRound, SettledRound, Task
-from bflnode.consensus.types import AccountId, BlobId
-from bflnode.fl.interpolation import MEMORY
+from bflnode.consensus.codec.keys import account_text
+from bflnode.consensus.codec.types import AccountId, BlobId
+from bflnode.consensus.rounds.sums import has_failed, state_among
+from bflnode.consensus.store.tables import SETTLED, round_of, settled_key
+from bflnode.consensus.store.tree import StateReader
 from bflnode.fl.sums.task import NEWTON
+from bflnode.fl.train.interpolation import MEMORY
 from bflnode.node.api.learning_types import Memory, Model, ModelLine
 from bflnode.node.privacy.guarantee import epsilon_asked
 from bflnode.node.workers.aggregation_jobs import has_prior

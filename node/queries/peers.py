@@ -1,16 +1,16 @@
 """What a running node says about its peers: who is connected, who was refused or is banned, and the traffic with them.
 
 What belongs here: reading the network's parts, and the two things that a person may change there: banning and
-unbanning. JSON-RPC is `server`'s business, texts for terminals are `commands.peers`'.
+unbanning. JSON-RPC is `server`'s business, texts for terminals are `commands.operations.peers`'.
 """
 
 from typing import TYPE_CHECKING, cast
 
-from bflnode.consensus.keys import account_text
-from bflnode.consensus.tables import current_validators
+from bflnode.consensus.codec.keys import account_text
+from bflnode.consensus.store.tables import current_validators
 from bflnode.node.api import chain_types
 from bflnode.node.api.errors import ParameterError
-from bflnode.node.p2p.bans import FOR_EVER_MS, Ban, BanError, check_target
+from bflnode.node.p2p.protection.bans import FOR_EVER_MS, Ban, BanError, check_target
 
 if TYPE_CHECKING:
     from bflnode.node.runtime.node import Node

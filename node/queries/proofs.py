@@ -1,7 +1,7 @@
 """Collecting proofs from a chain: of a balance, of a client's model in a global model, of a result, of a transaction.
 
 What belongs here: finding what a proof needs on a running node or in a stopped home, all of it from one moment. What a
-proof is, and checking one, is `consensus.proof_file`'s; files and words are `commands.proof`'s.
+proof is, and checking one, is `consensus.lightclient.proof_file`'s; files and words are `commands.proofs.proof`'s.
 
 The state is at hand only as it is after the last block, so balances and models are proven as of then; a transaction is
 proven under its own block.
@@ -9,10 +9,12 @@ proven under its own block.
 
 from dataclasses import dataclass
 
-from bflnode.consensus.block import Header
-from bflnode.consensus.light import SignedHeader, make_light_chain
-from bflnode.consensus.merkle import inclusion_proof
-from bflnode.consensus.proof_file import (
+from bflnode.consensus.chain.block import Header
+from bflnode.consensus.chain.task import LearningRound
+from bflnode.consensus.codec.merkle import inclusion_proof
+from bflnode.consensus.codec.rejection import Reason, Rejection
+from bflnode.consensus.codec.types import Hash, TransactionId
+from bflnode.consensus.lightclient.proof_file import (
     AnalysisClaim,
     BalanceClaim,
     Claim,
@@ -22,12 +24,10 @@ from bflnode.consensus.proof_file import (
     describe_model,
     encode_proof,
 )
-from bflnode.consensus.rejection import Reason, Rejection
-from bflnode.consensus.state import StateTree
-from bflnode.consensus.state_proof import StateProof, prove
-from bflnode.consensus.tables import ACCOUNTS, SETTLED, TASKS, Validators, settled_key
-from bflnode.consensus.task import LearningRound
-from bflnode.consensus.types import Hash, TransactionId
+from bflnode.consensus.lightclient.verifier import SignedHeader, make_light_chain
+from bflnode.consensus.store.state_proof import StateProof, prove
+from bflnode.consensus.store.tables import ACCOUNTS, SETTLED, TASKS, Validators, settled_key
+from bflnode.consensus.store.tree import StateTree
 from bflnode.node.api import chain_types
 from bflnode.node.api.errors import InspectionError, ParameterError
 from bflnode.storage.chain_store import ChainStore

@@ -401,7 +401,7 @@ class HomeReader(Reader):
         from importlib.metadata import version
 
         from bflnode.node.config.settings import load_configuration
-        from bflnode.node.p2p.peer_identity import peer_id_text
+        from bflnode.node.p2p.transport.peer_identity import peer_id_text
         from bflnode.node.privacy.gate import Gate
         from bflnode.node.privacy.history import import_history
         from bflnode.node.privacy.overview import privacy_status

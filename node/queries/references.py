@@ -2,8 +2,8 @@
 
 from collections.abc import Sequence
 
-from bflnode.consensus.task import Task
-from bflnode.consensus.types import AccountId, Hash
+from bflnode.consensus.chain.task import Task
+from bflnode.consensus.codec.types import AccountId, Hash
 from bflnode.node.api.errors import InspectionError
 
 MIN_PREFIX = 4

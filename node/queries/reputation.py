@@ -1,9 +1,13 @@
 """A requester's book as everybody sees it: the standing of accounts, and which tasks made it so.
 
-What belongs here: finding entries and naming them. The rules are in `consensus.economy.book`; standings are in points.
+What belongs here: finding entries and naming them. The rules are in `consensus.economy.reputation`; standings are in
+points.
 """
 
-from bflnode.consensus.economy.book import (
+from bflnode.consensus.codec.keys import account_text
+from bflnode.consensus.codec.types import AccountId
+from bflnode.consensus.economy.history import noted_tasks, steps
+from bflnode.consensus.economy.reputation import (
     BAD_WEIGHT,
     BAR,
     NEW,
@@ -14,11 +18,8 @@ from bflnode.consensus.economy.book import (
     present_entry,
     standing,
 )
-from bflnode.consensus.economy.history import noted_tasks, steps
-from bflnode.consensus.economy.tables import BOOK, BookEntry
-from bflnode.consensus.economy.turns import requester_of
-from bflnode.consensus.keys import account_text
-from bflnode.consensus.types import AccountId
+from bflnode.consensus.economy.scheduling import requester_of
+from bflnode.consensus.store.task_tables import BOOK, BookEntry
 from bflnode.node.api import learning_types
 
 from .inspector import Inspector

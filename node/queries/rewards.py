@@ -8,17 +8,8 @@ from collections.abc import Iterator
 from fractions import Fraction
 from typing import Any, cast
 
-from bflnode.consensus.bitmaps import has_bit
-from bflnode.consensus.economy.book import POINT
-from bflnode.consensus.economy.division import expected_division, is_by_worth
-from bflnode.consensus.economy.history import found_worths
-from bflnode.consensus.economy.tables import WORTH
-from bflnode.consensus.edition import rules_of
-from bflnode.consensus.keys import account_text
-from bflnode.consensus.rewards import Payout, Ratio, bfln_payout
-from bflnode.consensus.state import StateReader, StateTree
-from bflnode.consensus.tables import PARTICIPANTS, current_rules
-from bflnode.consensus.task import (
+from bflnode.consensus.chain.edition import rules_of
+from bflnode.consensus.chain.task import (
     Exclusion,
     LearningRound,
     Participant,
@@ -27,8 +18,17 @@ from bflnode.consensus.task import (
     SettledRound,
     Task,
 )
-from bflnode.consensus.transaction import Available, Fault
-from bflnode.consensus.types import TOKEN, AccountId, BlobId, TransactionId
+from bflnode.consensus.chain.transaction import Available, Fault
+from bflnode.consensus.codec.bitmaps import has_bit
+from bflnode.consensus.codec.keys import account_text
+from bflnode.consensus.codec.types import TOKEN, AccountId, BlobId, TransactionId
+from bflnode.consensus.economy.division import expected_division, is_by_worth
+from bflnode.consensus.economy.history import found_worths
+from bflnode.consensus.economy.reputation import POINT
+from bflnode.consensus.economy.rewards import Payout, Ratio, bfln_payout
+from bflnode.consensus.store.tables import PARTICIPANTS, current_rules
+from bflnode.consensus.store.task_tables import WORTH
+from bflnode.consensus.store.tree import StateReader, StateTree
 from bflnode.node.api.learning_types import ClientReward, ContributionPayout, Place, Reward, Rewards, RewardTransactions
 from bflnode.node.formatting import listed, plain_tokens
 from bflnode.storage.chain_store import ChainStore

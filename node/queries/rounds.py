@@ -9,13 +9,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import asdict
 from typing import cast
 
-from bflnode.consensus.clustering import matrix_from_triangle
-from bflnode.consensus.economy.terms import is_analysis, is_masked
-from bflnode.consensus.keys import account_text
-from bflnode.consensus.state import StateReader
-from bflnode.consensus.sums import has_failed
-from bflnode.consensus.tables import TASKS, current_round, running_rounds
-from bflnode.consensus.task import (
+from bflnode.consensus.chain.task import (
     Aggregation,
     Exclusion,
     LearningRound,
@@ -25,17 +19,19 @@ from bflnode.consensus.task import (
     Task,
     held_classes,
 )
-from bflnode.consensus.types import AccountId
+from bflnode.consensus.chain.terms import is_analysis, is_masked
+from bflnode.consensus.codec.keys import account_text
+from bflnode.consensus.codec.types import AccountId
+from bflnode.consensus.rounds.clustering import matrix_from_triangle
+from bflnode.consensus.rounds.sums import has_failed
+from bflnode.consensus.store.tables import TASKS, current_round, running_rounds
+from bflnode.consensus.store.tree import StateReader
 from bflnode.node.api import learning_types
 from bflnode.node.api.chain_types import RoundProgress, RunningRoundLine
 from bflnode.node.api.named_metrics import STAGES
 from bflnode.node.state.journal import RoundEntry
 
-from .rewards import MAX_BLOCKS_SEARCHED as MAX_BLOCKS_SEARCHED  # as released, importable from here
-from .rewards import REASONS as REASONS
-from .rewards import explain as explain
-from .rewards import rewards_json as rewards_json
-from .rewards import round_status
+from .rewards import REASONS, round_status
 from .sum_tasks import SPOILT, strategy_text
 
 LOST = {

@@ -1,8 +1,8 @@
 """How answers describe a task's method, and the learning rounds of tasks whose clients send vectors."""
 
-from bflnode.consensus.economy.sum_terms import Method
-from bflnode.consensus.economy.terms import sums_of
-from bflnode.consensus.task import Task
+from bflnode.consensus.chain.sum_terms import Method
+from bflnode.consensus.chain.task import Task
+from bflnode.consensus.chain.terms import sums_of
 from bflnode.node.tasks.notes import method_text
 from bflnode.node.workers.aggregation_jobs import rule_text
 

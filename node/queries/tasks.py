@@ -8,20 +8,20 @@ from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from typing import cast
 
-from bflnode.consensus.economy.book import POINT, settled_rounds, standing
-from bflnode.consensus.economy.contracts import MAX_TASKS_OF_REQUESTER, can_open, is_accepted, publishing_price
+from bflnode.consensus.chain.task import Participant, Task, TaskStatus
+from bflnode.consensus.chain.terms import is_analysis, is_masked, is_valued_by_recipe
+from bflnode.consensus.codec.keys import account_text
+from bflnode.consensus.codec.record_json import record_to_json
+from bflnode.consensus.codec.types import AccountId, Hash
 from bflnode.consensus.economy.payment import net_round_pay
-from bflnode.consensus.economy.tables import MAX_OPEN_TASKS, VALUATIONS
-from bflnode.consensus.economy.terms import is_analysis, is_masked, is_valued_by_recipe
-from bflnode.consensus.economy.turns import open_tasks
-from bflnode.consensus.keys import account_text
-from bflnode.consensus.record_json import record_to_json
-from bflnode.consensus.state import StateReader
-from bflnode.consensus.tables import PARTICIPANTS, SETTLED, TASKS, all_tasks, current_validators, settled_key
-from bflnode.consensus.task import Participant, Task, TaskStatus
-from bflnode.consensus.types import AccountId, Hash
-from bflnode.fl.architectures import UnknownArchitecture, architecture
-from bflnode.fl.manifest import is_recipe
+from bflnode.consensus.economy.reputation import POINT, settled_rounds, standing
+from bflnode.consensus.economy.scheduling import open_tasks
+from bflnode.consensus.rounds.publication import MAX_TASKS_OF_REQUESTER, can_open, is_accepted, publishing_price
+from bflnode.consensus.store.tables import PARTICIPANTS, SETTLED, TASKS, all_tasks, current_validators, settled_key
+from bflnode.consensus.store.task_tables import MAX_OPEN_TASKS, VALUATIONS
+from bflnode.consensus.store.tree import StateReader
+from bflnode.fl.data.manifest import is_recipe
+from bflnode.fl.models.architectures import UnknownArchitecture, architecture
 from bflnode.node.api import chain_types, learning_types
 from bflnode.node.formatting import plain_tokens
 from bflnode.node.privacy.guarantee import epsilons_told, privacy_text

@@ -1,8 +1,8 @@
 """Transactions as JSON-ready values."""
 
-from bflnode.consensus.keys import account_text
-from bflnode.consensus.record_json import record_to_json
-from bflnode.consensus.transaction import Transaction
+from bflnode.consensus.chain.transaction import Transaction
+from bflnode.consensus.codec.keys import account_text
+from bflnode.consensus.codec.record_json import record_to_json
 from bflnode.node.api import chain_types
 
 

@@ -1,15 +1,16 @@
 """What a chain's edition is, and which validators could follow a later one, as JSON-ready values.
 
-What belongs here: formatting. The rule is in `bflnode.consensus.upgrade`, approvals are `bflnode.node.state.upgrades`'.
+What belongs here: formatting. The rule is in `bflnode.consensus.governance.upgrade`, approvals are
+`bflnode.node.state.upgrades`'.
 """
 
 from collections.abc import Mapping
 from typing import TYPE_CHECKING
 
-from bflnode.consensus.edition import LATEST_EDITION
-from bflnode.consensus.keys import account_text
-from bflnode.consensus.tables import current_edition, current_validators
-from bflnode.consensus.types import AccountId
+from bflnode.consensus.chain.edition import LATEST_EDITION
+from bflnode.consensus.codec.keys import account_text
+from bflnode.consensus.codec.types import AccountId
+from bflnode.consensus.store.tables import current_edition, current_validators
 from bflnode.node.api import chain_types
 from bflnode.node.p2p.about import oldest_protocol
 

@@ -1,14 +1,15 @@
 """Stake, validators and offences of a chain as JSON-ready values.
 
-What belongs here: formatting what `queries.inspector` was asked for. The rules are in `bflnode.consensus.staking`.
+What belongs here: formatting what `queries.inspector` was asked for. The rules are in
+`bflnode.consensus.validators.staking`.
 """
 
-from bflnode.consensus.genesis import Genesis
-from bflnode.consensus.keys import account_text
-from bflnode.consensus.record_json import record_to_json
-from bflnode.consensus.staking import standing
-from bflnode.consensus.state import StateReader
-from bflnode.consensus.tables import (
+from bflnode.consensus.chain.genesis import Genesis
+from bflnode.consensus.chain.transaction import Evidence
+from bflnode.consensus.codec.keys import account_text
+from bflnode.consensus.codec.record_json import record_to_json
+from bflnode.consensus.codec.types import AccountId, TransactionId
+from bflnode.consensus.store.tables import (
     OFFENCES,
     STAKES,
     Offence,
@@ -17,10 +18,9 @@ from bflnode.consensus.tables import (
     current_validators,
     stake_of,
 )
-from bflnode.consensus.transaction import Evidence
-from bflnode.consensus.types import AccountId, TransactionId
+from bflnode.consensus.store.tree import StateReader
+from bflnode.consensus.validators.staking import standing
 from bflnode.node.api import chain_types
-from bflnode.node.api.learning_types import Json as Json  # released under this module
 from bflnode.node.runtime.standing_advice import advice
 from bflnode.storage.chain_store import ChainStore
 

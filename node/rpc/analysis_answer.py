@@ -4,9 +4,9 @@ from contextlib import suppress
 
 import trio
 
-from bflnode.consensus.proof_file import MAX_PROOF_FILE_BYTES, analysis_files
-from bflnode.consensus.rejection import Rejection
-from bflnode.consensus.task import SettledRound, Task
+from bflnode.consensus.chain.task import SettledRound, Task
+from bflnode.consensus.codec.rejection import Rejection
+from bflnode.consensus.lightclient.proof_file import MAX_PROOF_FILE_BYTES, analysis_files
 from bflnode.node.api.analysis_types import AnalysisInfo
 from bflnode.node.queries.analyses import stored_analysis
 from bflnode.node.runtime.node import Node

@@ -12,11 +12,11 @@ from typing import Any, TypeVar, cast
 
 import trio
 
-from bflnode.consensus.keys import account_text
-from bflnode.consensus.membership import governance
-from bflnode.consensus.transaction import MAX_AGGREGATE_BYTES, Transaction
-from bflnode.consensus.types import BlobId, Hash
-from bflnode.fl.tables.schema import MAX_BYTES as MAX_SCHEMA_BYTES
+from bflnode.consensus.chain.transaction import MAX_AGGREGATE_BYTES, Transaction
+from bflnode.consensus.codec.keys import account_text
+from bflnode.consensus.codec.types import BlobId, Hash
+from bflnode.consensus.store.membership import governance
+from bflnode.fl.tables.schemas.schema import MAX_BYTES as MAX_SCHEMA_BYTES
 from bflnode.node.api import analysis_types, chain_types, learning_types
 from bflnode.node.api.errors import InspectionError, ParameterError
 from bflnode.node.api.learning_types import Json
@@ -28,11 +28,12 @@ from bflnode.node.privacy.overview import privacy_status
 from bflnode.node.queries.analyses import locate_analysis
 from bflnode.node.queries.decisions import display_names
 from bflnode.node.queries.dispatch import INSPECTIONS, bind
-from bflnode.node.queries.inspector import Inspector, Sources, transaction_details, transaction_line
+from bflnode.node.queries.inspector import Inspector, Sources
 from bflnode.node.queries.manifests import known_model
 from bflnode.node.queries.models import note_file
 from bflnode.node.queries.peers import ban_peer, network_information, unban_peer
 from bflnode.node.queries.proofs import collect, finish
+from bflnode.node.queries.transactions import transaction_details, transaction_line
 from bflnode.node.queries.upgrade import live_edition
 from bflnode.node.runtime.disk_use import disk_use
 from bflnode.node.runtime.node import Node

@@ -2,7 +2,7 @@
 
     GET /model?number=3&cluster=0     parameters as those of the method `model`
 
-It says how to use it (`fl.model_file`), and goes out in pieces: of a large model no copy is in memory.
+It says how to use it (`fl.models.model_file`), and goes out in pieces: of a large model no copy is in memory.
 """
 
 from collections.abc import AsyncIterator
@@ -12,8 +12,8 @@ from typing import BinaryIO
 
 import trio
 
-from bflnode.fl.model_file import described_header, header_size
-from bflnode.fl.weights import SIZE_PREFIX
+from bflnode.fl.models.model_file import described_header, header_size
+from bflnode.fl.tensors.weights import SIZE_PREFIX
 from bflnode.node.api.errors import InspectionError
 from bflnode.node.api.learning_types import Model
 from bflnode.node.data.model_files import complete_description, task_model_of

@@ -29,7 +29,7 @@ from starlette.requests import ClientDisconnect, Request
 from starlette.responses import PlainTextResponse, Response, StreamingResponse
 from starlette.routing import Route
 
-from bflnode.consensus.rejection import Rejection
+from bflnode.consensus.codec.rejection import Rejection
 from bflnode.node.api.errors import ForbiddenError, InspectionError, ParameterError
 from bflnode.node.config.home import HomeError
 from bflnode.node.pages.site import Pages

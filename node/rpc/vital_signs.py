@@ -15,18 +15,12 @@ from typing import TYPE_CHECKING
 from prometheus_client.core import GaugeMetricFamily
 from prometheus_client.metrics_core import Metric
 
-from bflnode.consensus.economy.turns import open_tasks
-from bflnode.consensus.staking import Standing, standing
-from bflnode.consensus.state import StateReader
-from bflnode.consensus.tables import (
-    OFFENCES,
-    SETTLED,
-    current_attendance,
-    current_validators,
-    settled_key,
-)
-from bflnode.consensus.task import SettledRound, Task
-from bflnode.consensus.types import AccountId
+from bflnode.consensus.chain.task import SettledRound, Task
+from bflnode.consensus.codec.types import AccountId
+from bflnode.consensus.economy.scheduling import open_tasks
+from bflnode.consensus.store.tables import OFFENCES, SETTLED, current_attendance, current_validators, settled_key
+from bflnode.consensus.store.tree import StateReader
+from bflnode.consensus.validators.staking import Standing, standing
 from bflnode.node.duties.failures import is_enrolled, is_learning
 from bflnode.node.queries.validators import validators_away
 from bflnode.node.runtime.duty_health import was_expelled

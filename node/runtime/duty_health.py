@@ -7,16 +7,17 @@ reports a failure that is over, may not repeat, or is another operator's.
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
-from bflnode.consensus.duties import Train
-from bflnode.consensus.economy.terms import is_masked
-from bflnode.consensus.economy.turns import open_tasks
-from bflnode.consensus.genesis import Genesis
-from bflnode.consensus.keys import account_text
-from bflnode.consensus.membership import admission_obstacle, is_removed
-from bflnode.consensus.registration import has_broken_too_often
-from bflnode.consensus.staking import Standing, standing
-from bflnode.consensus.state import StateReader
-from bflnode.consensus.tables import (
+from bflnode.consensus.chain.genesis import Genesis
+from bflnode.consensus.chain.task import MAX_PROPOSED_MS, Exclusion, SettledRound, Task, TaskStatus
+from bflnode.consensus.chain.terms import is_masked
+from bflnode.consensus.chain.transaction import SumOutcome
+from bflnode.consensus.codec.keys import account_text
+from bflnode.consensus.codec.types import AccountId
+from bflnode.consensus.economy.scheduling import open_tasks
+from bflnode.consensus.rounds.duties import Train
+from bflnode.consensus.rounds.registration import has_broken_too_often
+from bflnode.consensus.store.membership import admission_obstacle, is_removed
+from bflnode.consensus.store.tables import (
     ACCOUNTS,
     PARTICIPANTS,
     SETTLED,
@@ -27,9 +28,8 @@ from bflnode.consensus.tables import (
     settled_key,
     stake_of,
 )
-from bflnode.consensus.task import MAX_PROPOSED_MS, Exclusion, SettledRound, Task, TaskStatus
-from bflnode.consensus.transaction import SumOutcome
-from bflnode.consensus.types import AccountId
+from bflnode.consensus.store.tree import StateReader
+from bflnode.consensus.validators.staking import Standing, standing
 from bflnode.node.config.account_names import named_account
 from bflnode.node.duties.failures import PERSISTENT_FAILURES, Failure, is_enrolled, is_learning
 from bflnode.node.duties.runner import late_training_remedy

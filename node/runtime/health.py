@@ -12,7 +12,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from enum import StrEnum
 
-from bflnode.consensus.quorum import is_quorum
+from bflnode.consensus.chain.quorum import is_quorum
 from bflnode.node.formatting import duration, listed, moment
 
 MAX_NAMED = 5

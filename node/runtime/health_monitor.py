@@ -14,10 +14,10 @@ from typing import Protocol
 
 import trio
 
-from bflnode.consensus.genesis import Parameters
-from bflnode.consensus.keys import AccountKey
-from bflnode.consensus.tables import current_validators
-from bflnode.consensus.types import AccountId
+from bflnode.consensus.chain.genesis import Parameters
+from bflnode.consensus.codec.keys import AccountKey
+from bflnode.consensus.codec.types import AccountId
+from bflnode.consensus.store.tables import current_validators
 from bflnode.node.bft.driver import AgreementDriver
 from bflnode.node.clock import now_ms
 from bflnode.node.config.account_names import Names

@@ -13,13 +13,14 @@ from importlib.metadata import version
 
 import trio
 
-from bflnode.consensus.block import Block, BlockCommit
-from bflnode.consensus.rejection import Premature
-from bflnode.consensus.staking import Standing, standing
-from bflnode.consensus.tables import ACCOUNTS, current_edition, current_validators
-from bflnode.consensus.transaction import Evidence
-from bflnode.consensus.types import AccountId
-from bflnode.node.bft.driver import AgreementDriver, Outlets
+from bflnode.consensus.chain.block import Block, BlockCommit
+from bflnode.consensus.chain.transaction import Evidence
+from bflnode.consensus.codec.rejection import Premature
+from bflnode.consensus.codec.types import AccountId
+from bflnode.consensus.store.tables import ACCOUNTS, current_edition, current_validators
+from bflnode.consensus.validators.staking import Standing, standing
+from bflnode.node.bft.callbacks import Outlets
+from bflnode.node.bft.driver import AgreementDriver
 from bflnode.node.bft.evidence_pool import Accusations
 from bflnode.node.bft.forwarding import Forwarder
 from bflnode.node.bft.mempool import Mempool
@@ -34,9 +35,6 @@ from bflnode.node.duties.runner import DutyRunner
 from bflnode.node.duties.scoring import Scorer
 from bflnode.node.keys.async_signing import KeyWatch, asked
 from bflnode.node.keys.private_files import close_to_others
-from bflnode.node.p2p.addresses import host_part
-from bflnode.node.p2p.bans import Bans
-from bflnode.node.p2p.late_nursery import LateNursery
 from bflnode.node.p2p.local_discovery import announce_locally
 from bflnode.node.p2p.messages import (
     MAX_VERSION_LENGTH,
@@ -49,18 +47,18 @@ from bflnode.node.p2p.messages import (
     transactions_topic,
 )
 from bflnode.node.p2p.network import Network, NetworkConfig, PeerId, TransportError
-from bflnode.node.p2p.network_key import load_network_key
 from bflnode.node.p2p.peers import RESERVED_FOR_VALIDATORS, OwnSide, make_peers
+from bflnode.node.p2p.protection.bans import Bans
 from bflnode.node.p2p.relays import Relays
-from bflnode.node.p2p.tunnel import usable_proxy
+from bflnode.node.p2p.transport.hosts import host_part
+from bflnode.node.p2p.transport.late_nursery import LateNursery
+from bflnode.node.p2p.transport.network_key import load_network_key
+from bflnode.node.p2p.transport.tunnel import usable_proxy
 from bflnode.node.state.chain import Chain
 from bflnode.node.state.journal import Journal
 from bflnode.node.state.pruning import Pruner
 from bflnode.node.state.recovery import mark_unstarted_home, open_chain, resume_signing
-from bflnode.node.sync.announcements import MAX_FINALS as MAX_FINALS  # as released, importable from here
-from bflnode.node.sync.announcements import TELL_PAUSE_S as TELL_PAUSE_S
 from bflnode.node.sync.announcements import FinalBlocks
-from bflnode.node.sync.announcements import check_commit as check_commit
 from bflnode.node.sync.blob_relay import RelayingExchange
 from bflnode.node.sync.manifests import keep_manifests
 from bflnode.node.sync.peer_access import PeerAccess
@@ -76,9 +74,6 @@ from bflnode.storage.signer_wal import SignerWal
 from bflnode.storage.snapshot_store import SnapshotStore
 
 from .health_monitor import Watch
-from .router import MAX_VOTE_BYTES as MAX_VOTE_BYTES
-from .router import PENDING_TIMEOUT_S as PENDING_TIMEOUT_S
-from .router import SERVING_THREADS as SERVING_THREADS
 from .router import MemberRouter
 from .standing_advice import advice
 from .unjailing import Unjailer

@@ -10,9 +10,9 @@ from dataclasses import dataclass, field
 
 import trio
 
-from bflnode.consensus.agreement import MAX_STATUS_BYTES, AgreementStatus
-from bflnode.consensus.block import ProposalMessage, Vote
-from bflnode.consensus.rejection import Reason, Rejection
+from bflnode.consensus.chain.block import ProposalMessage, Vote
+from bflnode.consensus.codec.rejection import Reason, Rejection
+from bflnode.consensus.tendermint.messages import MAX_STATUS_BYTES, AgreementStatus
 from bflnode.node.bft.driver import AgreementDriver, MessageReceived, StatusReceived
 from bflnode.node.bft.forwarding import Forwarder
 from bflnode.node.bft.transaction_relay import TransactionRelay

@@ -1,11 +1,11 @@
 """What an account's standing as a validator means for its owner, and what to do: for the log and for commands."""
 
-from bflnode.consensus.genesis import Genesis
-from bflnode.consensus.membership import REMOVED, governance
-from bflnode.consensus.staking import Standing, standing
-from bflnode.consensus.state import StateReader
-from bflnode.consensus.tables import stake_of
-from bflnode.consensus.types import AccountId
+from bflnode.consensus.chain.genesis import Genesis
+from bflnode.consensus.codec.types import AccountId
+from bflnode.consensus.store.membership import REMOVED, governance
+from bflnode.consensus.store.tables import stake_of
+from bflnode.consensus.store.tree import StateReader
+from bflnode.consensus.validators.staking import Standing, standing
 from bflnode.node.formatting import tokens_text
 
 

@@ -6,10 +6,10 @@ from pathlib import Path
 
 import trio
 
-from bflnode.consensus.rejection import Rejection
-from bflnode.consensus.tables import stake_of
-from bflnode.consensus.transaction import Body, Transaction, Unjail
-from bflnode.consensus.types import AccountId
+from bflnode.consensus.chain.transaction import Body, Transaction, Unjail
+from bflnode.consensus.codec.rejection import Rejection
+from bflnode.consensus.codec.types import AccountId
+from bflnode.consensus.store.tables import stake_of
 from bflnode.node.keys.signer_messages import SignerError
 from bflnode.node.state.chain import Chain
 from bflnode.storage.durable import write_durably

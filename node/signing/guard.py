@@ -10,14 +10,14 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Annotated, assert_never
 
-from bflnode.consensus.agreement import SignVote
-from bflnode.consensus.block import Proposal, Vote
-from bflnode.consensus.encoding import decode
-from bflnode.consensus.keys import SecretKey
-from bflnode.consensus.records import Record
-from bflnode.consensus.rejection import Reason, Rejection
-from bflnode.consensus.transaction import Decide, Kind, Transaction
-from bflnode.consensus.types import AccountId, AtMost, ChainId, Hash, Unsigned
+from bflnode.consensus.chain.block import Proposal, Vote
+from bflnode.consensus.chain.transaction import Decide, Kind, Transaction
+from bflnode.consensus.codec.encoding import decode
+from bflnode.consensus.codec.keys import SecretKey
+from bflnode.consensus.codec.records import Record
+from bflnode.consensus.codec.rejection import Reason, Rejection
+from bflnode.consensus.codec.types import AccountId, AtMost, ChainId, Hash, Unsigned
+from bflnode.consensus.tendermint.messages import SignVote
 from bflnode.node.keys.signer_messages import MAX_PART_BYTES, MAX_REQUEST_BYTES, Answer, Outcome, Question, Request
 from bflnode.node.state.decision_file import describe
 from bflnode.storage.signer_wal import DoubleSignError, SignerWal

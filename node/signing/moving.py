@@ -14,7 +14,7 @@ from bflnode.node.config.home import KEY_MODE, Home, HomeError, read_key_file, r
 from bflnode.node.keys.private_files import make_private_folder
 from bflnode.node.keys.remote_signer import RemoteKey
 from bflnode.node.p2p.messages import hello_payload
-from bflnode.node.p2p.peer_identity import peer_id_text
+from bflnode.node.p2p.transport.peer_identity import peer_id_text
 from bflnode.storage.durable import sync_tree, write_durably
 from bflnode.storage.home_lock import HomeLock
 from bflnode.storage.signer_wal import SignerWal

@@ -7,7 +7,7 @@ from collections.abc import Collection
 from enum import StrEnum
 from pathlib import Path
 
-from bflnode.fl.text_file import TextFileError, read_text
+from bflnode.fl.support.text_file import TextFileError, read_text
 from bflnode.storage.durable import write_durably
 
 _log = logging.getLogger(__name__)

@@ -8,8 +8,8 @@ import secrets
 import shutil
 from pathlib import Path
 
-from bflnode.consensus.membership import lineage
-from bflnode.consensus.types import AccountId
+from bflnode.consensus.codec.types import AccountId
+from bflnode.consensus.store.membership import lineage
 from bflnode.node.config.home import Home, HomeError, read_secret_key, replace_key_file
 from bflnode.node.keys.private_files import make_private_folder
 from bflnode.node.state.stored_chain import open_store, stopped

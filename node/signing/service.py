@@ -16,8 +16,8 @@ from pathlib import Path
 
 import trio
 
-from bflnode.consensus.genesis import Genesis
-from bflnode.consensus.keys import account_text
+from bflnode.consensus.chain.genesis import Genesis
+from bflnode.consensus.codec.keys import account_text
 from bflnode.node.config.home import Home, HomeError, read_secret_key
 from bflnode.node.keys.private_files import make_private_folder
 from bflnode.node.keys.signer_messages import LENGTH, MAX_REQUEST_BYTES, Answer, Outcome, frame

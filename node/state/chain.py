@@ -10,12 +10,12 @@ from collections.abc import Iterable
 import trio
 
 from bflnode.consensus import ledger
-from bflnode.consensus.block import Block, BlockCommit, Header
-from bflnode.consensus.genesis import Genesis
-from bflnode.consensus.state import StateTree
-from bflnode.consensus.transaction import Transaction
-from bflnode.consensus.types import AccountId
-from bflnode.consensus.workspace import BlockContext, Event
+from bflnode.consensus.chain.block import Block, BlockCommit, Header
+from bflnode.consensus.chain.genesis import Genesis
+from bflnode.consensus.chain.transaction import Transaction
+from bflnode.consensus.codec.types import AccountId
+from bflnode.consensus.store.tree import StateTree
+from bflnode.consensus.store.workspace import BlockContext, Event
 from bflnode.storage.chain_store import ChainStore
 
 MAX_VALIDATED = 8

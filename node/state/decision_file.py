@@ -8,15 +8,15 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Self, assert_never
 
-from bflnode.consensus.decisions import check_form, decision_payload
-from bflnode.consensus.hashing import tagged_hash
-from bflnode.consensus.keys import AccountKey, account_text, verify
-from bflnode.consensus.record_json import RecordJsonError, parse_record
-from bflnode.consensus.records import Record
-from bflnode.consensus.rejection import Rejection
-from bflnode.consensus.transaction import Action, ActionKind, Approval, Decide
-from bflnode.consensus.types import Amount, ChainId
-from bflnode.fl.text_file import TextFileError, read_text
+from bflnode.consensus.chain.transaction import Action, ActionKind, Approval, Decide
+from bflnode.consensus.codec.hashing import tagged_hash
+from bflnode.consensus.codec.keys import AccountKey, account_text, verify
+from bflnode.consensus.codec.record_json import RecordJsonError, parse_record
+from bflnode.consensus.codec.records import Record
+from bflnode.consensus.codec.rejection import Rejection
+from bflnode.consensus.codec.types import Amount, ChainId
+from bflnode.consensus.governance.decisions import check_form, decision_payload
+from bflnode.fl.support.text_file import TextFileError, read_text
 from bflnode.node.config.home import HomeError
 from bflnode.node.formatting import plain_tokens
 

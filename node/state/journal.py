@@ -15,10 +15,10 @@ from typing import get_type_hints
 
 from pydantic import FiniteFloat, TypeAdapter, ValidationError
 
-from bflnode.consensus.transaction import Slot
-from bflnode.fl.comparison import Comparison
-from bflnode.fl.evaluation import Evaluation
-from bflnode.fl.metrics import Metrics, metrics_of
+from bflnode.consensus.chain.transaction import Slot
+from bflnode.fl.scoring.comparison import Comparison
+from bflnode.fl.scoring.evaluation import Evaluation
+from bflnode.fl.scoring.metrics import Metrics, metrics_of
 from bflnode.storage.durable import write_durably
 from bflnode.storage.errors import disk_errors
 

@@ -1,20 +1,20 @@
 """Who cannot join a task, and for which sites a task waits, read from the state for commands and health checks."""
 
-from bflnode.consensus.economy.book import is_barred
-from bflnode.consensus.economy.terms import is_masked
-from bflnode.consensus.membership import is_removed
-from bflnode.consensus.registration import has_broken_too_often
-from bflnode.consensus.state import StateReader
-from bflnode.consensus.tables import PARTICIPANTS, participant_key, round_of
-from bflnode.consensus.task import Exclusion, Phase, Task, TaskStatus
-from bflnode.consensus.types import AccountId
+from bflnode.consensus.chain.task import Exclusion, Phase, Task, TaskStatus
+from bflnode.consensus.chain.terms import is_masked
+from bflnode.consensus.codec.types import AccountId
+from bflnode.consensus.economy.reputation import is_barred
+from bflnode.consensus.rounds.registration import has_broken_too_often
+from bflnode.consensus.store.membership import is_removed
+from bflnode.consensus.store.tables import PARTICIPANTS, participant_key, round_of
+from bflnode.consensus.store.tree import StateReader
 
 JOINABLE = (TaskStatus.PROPOSED, TaskStatus.REGISTRATION, TaskStatus.RUNNING)
 """A proposed task takes registrations as soon as the validators have accepted it."""
 
 
 def registration_refusal(state: StateReader, task: Task, account: AccountId) -> str:
-    """Why `consensus.registration.register` refuses this account for an open task, whatever its data, in ASCII.
+    """Why `consensus.rounds.registration.register` refuses this account for an open task, whatever its data, in ASCII.
 
     Empty if it does not, if the account takes part already, or if the task is over.
     """

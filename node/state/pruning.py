@@ -26,13 +26,13 @@ from typing import TypeAlias
 
 import trio
 
-from bflnode.consensus.duties import last_settled
-from bflnode.consensus.economy.tables import OPEN_TASKS
-from bflnode.consensus.economy.terms import Pay, is_analysis, task_files
-from bflnode.consensus.economy.turns import ENDED, open_tasks, task_index
-from bflnode.consensus.membership import lineage
-from bflnode.consensus.state import StateReader
-from bflnode.consensus.tables import (
+from bflnode.consensus.chain.task import Aggregation, RoundClient, SettledClient, Task
+from bflnode.consensus.chain.terms import Pay, is_analysis, task_files
+from bflnode.consensus.codec.types import AccountId, BlobId, Hash
+from bflnode.consensus.economy.scheduling import ENDED, open_tasks, task_index
+from bflnode.consensus.rounds.duties import last_settled
+from bflnode.consensus.store.membership import lineage
+from bflnode.consensus.store.tables import (
     MODELS,
     SETTLED,
     TASKS,
@@ -43,8 +43,8 @@ from bflnode.consensus.tables import (
     running_rounds,
     settled_key,
 )
-from bflnode.consensus.task import Aggregation, RoundClient, SettledClient, Task
-from bflnode.consensus.types import AccountId, BlobId, Hash
+from bflnode.consensus.store.task_tables import OPEN_TASKS
+from bflnode.consensus.store.tree import StateReader
 from bflnode.node.config.home import Home, HomeError
 from bflnode.storage.blob_store import BlobStore, StoredBlob
 from bflnode.storage.chain_store import ChainStore

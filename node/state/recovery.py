@@ -9,10 +9,10 @@ from voting on heights that it has voted on. Without its log, a node cannot know
 import logging
 from pathlib import Path
 
-from bflnode.consensus.agreement import MAX_HEIGHT, Step
-from bflnode.consensus.block import Vote
-from bflnode.consensus.tables import current_validators
-from bflnode.consensus.types import AccountId
+from bflnode.consensus.chain.block import Vote
+from bflnode.consensus.codec.types import AccountId
+from bflnode.consensus.store.tables import current_validators
+from bflnode.consensus.tendermint.messages import MAX_HEIGHT, Step
 from bflnode.node.config.home import Home
 from bflnode.storage.chain_store import ChainStore
 from bflnode.storage.durable import sync_folder, write_durably

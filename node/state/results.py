@@ -3,14 +3,14 @@
 from collections.abc import Collection, Iterator
 from dataclasses import dataclass
 
-from bflnode.consensus.duties import last_part
-from bflnode.consensus.economy.terms import NO_BLOB, compresses, manifest_id
-from bflnode.consensus.economy.turns import ENDED
-from bflnode.consensus.genesis import Genesis
-from bflnode.consensus.state import StateReader
-from bflnode.consensus.tables import PARTICIPANTS, SETTLED, participant_key, settled_key
-from bflnode.consensus.task import Task
-from bflnode.consensus.types import AccountId, BlobId
+from bflnode.consensus.chain.genesis import Genesis
+from bflnode.consensus.chain.task import Task
+from bflnode.consensus.chain.terms import NO_BLOB, compresses, manifest_id
+from bflnode.consensus.codec.types import AccountId, BlobId
+from bflnode.consensus.economy.scheduling import ENDED
+from bflnode.consensus.rounds.duties import last_part
+from bflnode.consensus.store.tables import PARTICIPANTS, SETTLED, participant_key, settled_key
+from bflnode.consensus.store.tree import StateReader
 
 from .served_task import last_successful_round
 

@@ -3,15 +3,15 @@
 from collections.abc import Sequence
 from pathlib import Path
 
-from bflnode.consensus.economy.book import settled_rounds
-from bflnode.consensus.economy.terms import is_analysis
-from bflnode.consensus.genesis import Genesis
-from bflnode.consensus.membership import lineage
-from bflnode.consensus.state import StateReader
-from bflnode.consensus.sums import has_failed
-from bflnode.consensus.tables import SETTLED, all_tasks, settled_key
-from bflnode.consensus.task import Task, TaskStatus
-from bflnode.consensus.types import AccountId
+from bflnode.consensus.chain.genesis import Genesis
+from bflnode.consensus.chain.task import Task, TaskStatus
+from bflnode.consensus.chain.terms import is_analysis
+from bflnode.consensus.codec.types import AccountId
+from bflnode.consensus.economy.reputation import settled_rounds
+from bflnode.consensus.rounds.sums import has_failed
+from bflnode.consensus.store.membership import lineage
+from bflnode.consensus.store.tables import SETTLED, all_tasks, settled_key
+from bflnode.consensus.store.tree import StateReader
 from bflnode.node.config.home import Home, HomeError
 from bflnode.storage.durable import write_durably
 

@@ -7,11 +7,11 @@ import shlex
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 
-from bflnode.consensus.block import Header
-from bflnode.consensus.genesis import Genesis
+from bflnode.consensus.chain.block import Header
+from bflnode.consensus.chain.genesis import Genesis
+from bflnode.consensus.codec.rejection import Rejection
 from bflnode.consensus.ledger import genesis_state, validate_block
-from bflnode.consensus.rejection import Rejection
-from bflnode.consensus.state import StateTree
+from bflnode.consensus.store.tree import StateTree
 from bflnode.node.config.home import Home, HomeError
 from bflnode.storage.chain_store import ChainStore
 from bflnode.storage.chain_view import open_view

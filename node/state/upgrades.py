@@ -1,6 +1,6 @@
 """Upgrading a running chain, as its operators do it: what changes, and approvals as files that are put together.
 
-The rule itself is in `bflnode.consensus.upgrade`; the verbs are `commands.upgrade`'s.
+The rule itself is in `bflnode.consensus.governance.upgrade`; the verbs are `commands.ledger.upgrade`'s.
 """
 
 import ast
@@ -11,13 +11,13 @@ from dataclasses import asdict, dataclass
 from itertools import pairwise
 from pathlib import Path
 
-from bflnode.consensus.edition import Rules, rules_of
-from bflnode.consensus.keys import AccountKey, account_text, parse_account
-from bflnode.consensus.rejection import Rejection
-from bflnode.consensus.transaction import Approval, Upgrade
-from bflnode.consensus.types import MAX_INTEGER, ChainId, Signature
-from bflnode.consensus.upgrade import upgrade_payload, verify_approvals
-from bflnode.fl.text_file import TextFileError, read_text
+from bflnode.consensus.chain.edition import Rules, rules_of
+from bflnode.consensus.chain.transaction import Approval, Upgrade
+from bflnode.consensus.codec.keys import AccountKey, account_text, parse_account
+from bflnode.consensus.codec.rejection import Rejection
+from bflnode.consensus.codec.types import MAX_INTEGER, ChainId, Signature
+from bflnode.consensus.governance.upgrade import upgrade_payload, verify_approvals
+from bflnode.fl.support.text_file import TextFileError, read_text
 from bflnode.node.config.home import HomeError
 
 MAX_FILE_BYTES = 4096

@@ -15,9 +15,9 @@ from dataclasses import dataclass, field
 
 import trio
 
-from bflnode.consensus.blob import MAX_BLOB_BYTES, BlobManifest
-from bflnode.consensus.rejection import Reason, Rejection
-from bflnode.consensus.types import AccountId, BlobId
+from bflnode.consensus.codec.blob import MAX_BLOB_BYTES, BlobManifest
+from bflnode.consensus.codec.rejection import Reason, Rejection
+from bflnode.consensus.codec.types import AccountId, BlobId
 from bflnode.node.p2p.messages import (
     CHUNKS,
     LOCATE,
@@ -28,10 +28,10 @@ from bflnode.node.p2p.messages import (
     ManifestRequest,
 )
 from bflnode.node.p2p.network import Network, PeerId, RemoteRefusal, TransportError
-from bflnode.node.p2p.peer_slots import Worth
 from bflnode.node.p2p.peers import Peers
-from bflnode.node.p2p.rate_limits import Rate, RateLimits
+from bflnode.node.p2p.protection.peer_slots import Worth
 from bflnode.node.p2p.relays import REDUNDANCY
+from bflnode.node.p2p.transport.rate_limits import Rate, RateLimits
 from bflnode.storage.blob_store import BlobStore
 
 from .exchange import MAX_REQUEST_BYTES, Exchange

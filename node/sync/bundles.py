@@ -13,9 +13,9 @@ from collections.abc import Mapping
 
 import trio
 
-from bflnode.consensus.blob import manifest_of
-from bflnode.consensus.rejection import Reason, Rejection
-from bflnode.consensus.types import BlobId
+from bflnode.consensus.codec.blob import manifest_of
+from bflnode.consensus.codec.rejection import Reason, Rejection
+from bflnode.consensus.codec.types import BlobId
 from bflnode.node.p2p.messages import (
     BUNDLES,
     MAX_BUNDLE_BYTES,

@@ -12,12 +12,12 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import BinaryIO
 
-from bflnode.consensus.block import Header
-from bflnode.consensus.finality import verify_final
+from bflnode.consensus.chain.block import Header
+from bflnode.consensus.chain.finality import verify_final
+from bflnode.consensus.codec.rejection import Rejection
 from bflnode.consensus.ledger import validate_block
-from bflnode.consensus.rejection import Rejection
-from bflnode.consensus.state import StateTree
-from bflnode.consensus.tables import current_validators
+from bflnode.consensus.store.tables import current_validators
+from bflnode.consensus.store.tree import StateTree
 from bflnode.storage.archive import (
     ArchivedBlock,
     ArchiveError,

@@ -11,9 +11,9 @@ from functools import partial
 
 import trio
 
-from bflnode.consensus.blob import CHUNK_BYTES, MAX_MANIFEST_BYTES, BlobManifest, manifest_of
-from bflnode.consensus.rejection import Reason, Rejection
-from bflnode.consensus.types import BlobId
+from bflnode.consensus.codec.blob import CHUNK_BYTES, MAX_MANIFEST_BYTES, BlobManifest, manifest_of
+from bflnode.consensus.codec.rejection import Reason, Rejection
+from bflnode.consensus.codec.types import BlobId
 from bflnode.node.p2p.messages import CHUNKS, MANIFESTS, ChunkRequest, ManifestRequest
 from bflnode.node.p2p.network import Network, PeerId, TransportError
 from bflnode.storage.blob_store import BlobStore

@@ -10,17 +10,17 @@ from collections.abc import Iterator
 
 import trio
 
-from bflnode.consensus.duties import last_settled
-from bflnode.consensus.economy.terms import NO_BLOB, is_analysis, manifest_id
-from bflnode.consensus.economy.turns import open_tasks, task_index
-from bflnode.consensus.proof_file import analysis_files
-from bflnode.consensus.rejection import Rejection
-from bflnode.consensus.state import StateReader
-from bflnode.consensus.tables import SETTLED, TASKS, current_rules, settled_key
-from bflnode.consensus.task import TaskStatus
-from bflnode.consensus.types import AccountId, BlobId
-from bflnode.fl.manifest import MAX_MANIFEST_BYTES
-from bflnode.fl.tables.schema import MAX_BYTES as MAX_SCHEMA_BYTES
+from bflnode.consensus.chain.task import TaskStatus
+from bflnode.consensus.chain.terms import NO_BLOB, is_analysis, manifest_id
+from bflnode.consensus.codec.rejection import Rejection
+from bflnode.consensus.codec.types import AccountId, BlobId
+from bflnode.consensus.economy.scheduling import open_tasks, task_index
+from bflnode.consensus.lightclient.proof_file import analysis_files
+from bflnode.consensus.rounds.duties import last_settled
+from bflnode.consensus.store.tables import SETTLED, TASKS, current_rules, settled_key
+from bflnode.consensus.store.tree import StateReader
+from bflnode.fl.data.manifest import MAX_MANIFEST_BYTES
+from bflnode.fl.tables.schemas.schema import MAX_BYTES as MAX_SCHEMA_BYTES
 from bflnode.node.state.chain import Chain
 from bflnode.node.state.results import final_outputs
 from bflnode.storage.errors import QuotaError

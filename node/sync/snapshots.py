@@ -1,7 +1,8 @@
 """Snapshots of a running node: made every so many heights, offered to nodes that join, kept in number.
 
 A final block freezes the state (which costs nothing), a thread writes it out while the chain goes on. What a snapshot
-is, is said in `consensus.snapshot`, files are `storage.snapshot_store`'s, how another node uses them is `state_sync`'s.
+is, is said in `consensus.store.snapshot`, files are `storage.snapshot_store`'s, how another node uses them is
+`state_sync`'s.
 """
 
 import logging
@@ -9,10 +10,10 @@ from collections.abc import Iterator
 
 import trio
 
-from bflnode.consensus.light import make_light_chain
-from bflnode.consensus.rejection import Reason, Rejection
-from bflnode.consensus.snapshot import Snapshot, read_state
-from bflnode.consensus.state import StateTree
+from bflnode.consensus.codec.rejection import Reason, Rejection
+from bflnode.consensus.lightclient.verifier import make_light_chain
+from bflnode.consensus.store.snapshot import Snapshot, read_state
+from bflnode.consensus.store.tree import StateTree
 from bflnode.node.api import chain_types
 from bflnode.node.api.errors import InspectionError
 from bflnode.node.config.settings import Synchronisation

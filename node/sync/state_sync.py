@@ -3,10 +3,10 @@
     operator --HEIGHT:HASH--> trusted header --steps--> header of a snapshot --state root--> state
     peers    --offers, steps, chunks from several of them-->
 
-Peers are believed nothing: the header is the trusted one or follows from it by a chain of steps (`consensus.light`),
-the state must lead to the header's state root, the commit is checked by the validators that the state names. Only when
-all of it is right, the store of the chain appears in the home, at once. Whatever was wrong costs time. Chunks on disk
-are kept, so that a restarted node goes on where it stopped.
+Peers are believed nothing: the header is the trusted one or follows from it by a chain of steps
+(`consensus.lightclient.verifier`), the state must lead to the header's state root, the commit is checked by the
+validators that the state names. Only when all of it is right, the store of the chain appears in the home, at once.
+Whatever was wrong costs time. Chunks on disk are kept, so that a restarted node goes on where it stopped.
 
 This happens before the node opens: over connections of its own, with nothing to serve and nothing to say.
 """
@@ -21,18 +21,16 @@ from importlib.metadata import version
 
 import trio
 
-from bflnode.consensus.blob import MAX_BLOB_BYTES
-from bflnode.consensus.genesis import Genesis
-from bflnode.consensus.light import Clock, LightChain, Trust, trusting_period_ms, verify_light_chain
-from bflnode.consensus.rejection import Reason, Rejection
-from bflnode.consensus.snapshot import MAX_SNAPSHOT_BYTES, Snapshot, read_state, verify_file, verify_snapshot
-from bflnode.consensus.state import StateTree
-from bflnode.consensus.types import BlobId, BlockId
+from bflnode.consensus.chain.genesis import Genesis
+from bflnode.consensus.codec.blob import MAX_BLOB_BYTES
+from bflnode.consensus.codec.rejection import Reason, Rejection
+from bflnode.consensus.codec.types import BlobId, BlockId
+from bflnode.consensus.lightclient.verifier import Clock, LightChain, Trust, trusting_period_ms, verify_light_chain
+from bflnode.consensus.store.snapshot import MAX_SNAPSHOT_BYTES, Snapshot, read_state, verify_file, verify_snapshot
+from bflnode.consensus.store.tree import StateTree
 from bflnode.node.clock import now_ms
 from bflnode.node.config.home import Home, HomeError
 from bflnode.node.config.settings import Configuration
-from bflnode.node.p2p.bans import Bans
-from bflnode.node.p2p.late_nursery import LateNursery
 from bflnode.node.p2p.messages import (
     ABOUT,
     HELLO,
@@ -50,10 +48,12 @@ from bflnode.node.p2p.messages import (
     SnapshotsRequest,
 )
 from bflnode.node.p2p.network import Network, NetworkConfig, PeerId, TransportError
-from bflnode.node.p2p.network_key import load_network_key
-from bflnode.node.p2p.peer_slots import Worth
 from bflnode.node.p2p.peers import OwnSide, make_peers
-from bflnode.node.p2p.tunnel import usable_proxy
+from bflnode.node.p2p.protection.bans import Bans
+from bflnode.node.p2p.protection.peer_slots import Worth
+from bflnode.node.p2p.transport.late_nursery import LateNursery
+from bflnode.node.p2p.transport.network_key import load_network_key
+from bflnode.node.p2p.transport.tunnel import usable_proxy
 from bflnode.node.state.stored_chain import open_store
 from bflnode.storage.chain_store import ChainStore
 from bflnode.storage.errors import CorruptStore, from_os_error

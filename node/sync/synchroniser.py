@@ -13,9 +13,9 @@ import re
 
 import trio
 
-from bflnode.consensus.light import Trust
-from bflnode.consensus.rejection import Reason, Rejection
-from bflnode.consensus.tables import current_validators
+from bflnode.consensus.codec.rejection import Reason, Rejection
+from bflnode.consensus.lightclient.verifier import Trust
+from bflnode.consensus.store.tables import current_validators
 from bflnode.node.bft.driver import AgreementDriver
 from bflnode.node.p2p.messages import (
     BLOCKS,

@@ -14,9 +14,9 @@ from dataclasses import dataclass
 
 import trio
 
-from bflnode.consensus.rejection import Rejection
+from bflnode.consensus.codec.rejection import Rejection
 from bflnode.node.p2p.network import PeerId, TransportError
-from bflnode.storage.blob_store import Download
+from bflnode.storage.blob_files import Download
 from bflnode.storage.errors import StorageError
 
 _log = logging.getLogger(__name__)

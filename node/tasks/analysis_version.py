@@ -2,9 +2,9 @@
 
 from dataclasses import replace
 
-from bflnode.consensus.blob import manifest_of
-from bflnode.consensus.economy.sum_terms import LATEST_VERSION
-from bflnode.consensus.edition import Rules
+from bflnode.consensus.chain.edition import Rules
+from bflnode.consensus.chain.sum_terms import LATEST_VERSION
+from bflnode.consensus.codec.blob import manifest_of
 
 from .builder import OrderError
 from .publish import Draft

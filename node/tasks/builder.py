@@ -10,7 +10,20 @@ from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, replace
 from typing import Any
 
-from bflnode.consensus.economy.terms import (
+from bflnode.consensus.chain.edition import Rules
+from bflnode.consensus.chain.genesis import DEFAULTS_BY_RULE
+from bflnode.consensus.chain.specification import (
+    PERMILLE,
+    Combination,
+    Deadlines,
+    ProbeMode,
+    Rule,
+    Similarity,
+    TaskSpecification,
+    Weighting,
+    specification_faults,
+)
+from bflnode.consensus.chain.terms import (
     BFLN_TERMS,
     MAX_CLASS_NAME,
     MAX_NAMED_CLASSES,
@@ -24,23 +37,10 @@ from bflnode.consensus.economy.terms import (
     seal_of,
     unsupported_term,
 )
-from bflnode.consensus.edition import Rules
-from bflnode.consensus.genesis import DEFAULTS_BY_RULE
-from bflnode.consensus.keys import parse_account
-from bflnode.consensus.specification import (
-    PERMILLE,
-    Combination,
-    Deadlines,
-    ProbeMode,
-    Rule,
-    Similarity,
-    TaskSpecification,
-    Weighting,
-    specification_faults,
-)
-from bflnode.consensus.types import MAX_CLIENTS, TOKEN, BlobId, Hash
-from bflnode.fl.architectures import DENSE, NAMES
-from bflnode.fl.task_model import TaskModel, compressed_format
+from bflnode.consensus.codec.keys import parse_account
+from bflnode.consensus.codec.types import MAX_CLIENTS, TOKEN, BlobId, Hash
+from bflnode.fl.models.architectures import DENSE, NAMES
+from bflnode.fl.models.task_model import TaskModel, compressed_format
 from bflnode.node.config.home import HomeError
 from bflnode.node.workers.aggregation_jobs import choice_value
 

@@ -4,11 +4,11 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
-from bflnode.fl.manifest import TaskManifest
-from bflnode.fl.model_file import ModelFileError, read_model
-from bflnode.fl.samples import numbered_classes
-from bflnode.fl.tables.schema import Schema
-from bflnode.fl.weights import MAX_FILE_SIZE
+from bflnode.fl.data.manifest import TaskManifest
+from bflnode.fl.data.samples import numbered_classes
+from bflnode.fl.models.model_file import ModelFileError, read_model
+from bflnode.fl.tables.schemas.schema import Schema
+from bflnode.fl.tensors.weights import MAX_FILE_SIZE
 from bflnode.node.config.home import expanded
 
 from .builder import OrderError

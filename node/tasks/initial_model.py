@@ -4,12 +4,12 @@ from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 
-from bflnode.fl.architectures import DECISION, Architecture, UnknownArchitecture, architecture
-from bflnode.fl.model_file import ModelDescription, ModelFileError, header_size, read_model, read_tensors
-from bflnode.fl.pretrained import adopted
-from bflnode.fl.samples import numbered_classes, printable
-from bflnode.fl.warm_start import MismatchError, ModelInterface, input_warnings, with_classes
-from bflnode.fl.weights import InvalidWeights, parse, serialize
+from bflnode.fl.data.samples import numbered_classes, printable
+from bflnode.fl.models.architectures import DECISION, Architecture, UnknownArchitecture, architecture
+from bflnode.fl.models.model_file import ModelDescription, ModelFileError, header_size, read_model, read_tensors
+from bflnode.fl.models.pretrained import adopted
+from bflnode.fl.serving.warm_start import MismatchError, ModelInterface, input_warnings, with_classes
+from bflnode.fl.tensors.weights import InvalidWeights, parse, serialize
 from bflnode.node.config.home import expanded
 
 from .builder import OrderError

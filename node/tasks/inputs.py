@@ -8,14 +8,14 @@ from collections.abc import Callable, Iterable
 from contextlib import suppress
 from pathlib import Path
 
-from bflnode.fl.datasets import LoadOptions, load
+from bflnode.fl.data.manifest import EncoderSpec, ManifestError, Preprocessing, TaskManifest
+from bflnode.fl.data.samples import DatasetError, Shard, is_saved_shard
 from bflnode.fl.encoders import EncoderError, resolve_encoder
 from bflnode.fl.encoders.catalogue import built_in
-from bflnode.fl.encoders.datasets import read_records
 from bflnode.fl.encoders.store import store_folder
-from bflnode.fl.image_intensity import Intensity, common_range
-from bflnode.fl.manifest import EncoderSpec, ManifestError, Preprocessing, TaskManifest
-from bflnode.fl.samples import DatasetError, Shard, is_saved_shard
+from bflnode.fl.images.intensity import Intensity, common_range
+from bflnode.fl.loaders.datasets import load, read_records
+from bflnode.fl.loaders.options import LoadOptions
 from bflnode.fl.tables.loading import TableOptions
 from bflnode.node.data.datasets import summary
 

@@ -2,10 +2,10 @@
 
 from collections.abc import Iterator
 
-from bflnode.consensus.economy.sum_terms import FIRST_VERSION, Method
-from bflnode.consensus.economy.terms import NO_BLOB, Terms, compresses, is_valued_by_recipe, sums_of
-from bflnode.consensus.specification import TaskSpecification
-from bflnode.fl.manifest import RecipeSpec, TaskManifest
+from bflnode.consensus.chain.specification import TaskSpecification
+from bflnode.consensus.chain.sum_terms import FIRST_VERSION, Method
+from bflnode.consensus.chain.terms import NO_BLOB, Terms, compresses, is_valued_by_recipe, sums_of
+from bflnode.fl.data.manifest import RecipeSpec, TaskManifest
 from bflnode.node.config.settings import Tasks
 from bflnode.node.formatting import duration
 

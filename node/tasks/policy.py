@@ -6,16 +6,16 @@ Everything here is a person's choice. Whether a task can be learnt at all is sai
 import logging
 from collections.abc import Iterable, Iterator
 
-from bflnode.consensus.duties import AcceptTask, Duty, Register
-from bflnode.consensus.economy.book import present_entry
+from bflnode.consensus.chain.specification import Deadlines, TaskSpecification
+from bflnode.consensus.chain.task import Task
+from bflnode.consensus.chain.terms import Pay, Terms, update_bytes
+from bflnode.consensus.codec.keys import account_text
+from bflnode.consensus.codec.types import TOKEN, AccountId, Hash
 from bflnode.consensus.economy.payment import net_round_pay
-from bflnode.consensus.economy.terms import Pay, Terms, update_bytes
-from bflnode.consensus.keys import account_text
-from bflnode.consensus.specification import Deadlines
-from bflnode.consensus.state import StateReader
-from bflnode.consensus.tables import PARTICIPANTS, TASKS, participant_key
-from bflnode.consensus.task import Task, TaskSpecification
-from bflnode.consensus.types import TOKEN, AccountId, Hash
+from bflnode.consensus.economy.reputation import present_entry
+from bflnode.consensus.rounds.duties import AcceptTask, Duty, Register
+from bflnode.consensus.store.tables import PARTICIPANTS, TASKS, participant_key
+from bflnode.consensus.store.tree import StateReader
 from bflnode.node.config.home import HomeError
 from bflnode.node.config.settings import Tasks
 from bflnode.node.formatting import tokens_text

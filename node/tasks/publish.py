@@ -10,34 +10,31 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
-from bflnode.consensus.blob import manifest_of
-from bflnode.consensus.economy.terms import (
-    approval_time_ms,
-)
-from bflnode.consensus.edition import Rules
-from bflnode.consensus.transaction import TaskPublish
-from bflnode.consensus.types import BlobId, Hash
-from bflnode.fl.architectures import NAMES, Architecture, UnknownArchitecture, architecture
-from bflnode.fl.class_names import in_ascii
-from bflnode.fl.datasets import KINDS, LoadOptions
+from bflnode.consensus.chain.edition import Rules
+from bflnode.consensus.chain.terms import approval_time_ms
+from bflnode.consensus.chain.transaction import TaskPublish
+from bflnode.consensus.codec.blob import manifest_of
+from bflnode.consensus.codec.types import BlobId, Hash
+from bflnode.fl.aggregate.prototypes import serialize_samples
+from bflnode.fl.data.class_names import in_ascii
+from bflnode.fl.data.manifest import ANY_VERSION, EncoderSpec, Preprocessing, RecipeSpec
+from bflnode.fl.data.partition import subset
+from bflnode.fl.data.samples import DatasetError, LabelledData, Shard, joined, numbered_classes
 from bflnode.fl.encoders.catalogue import built_in
-from bflnode.fl.file_tree import Progress, silent
-from bflnode.fl.manifest import ANY_VERSION, EncoderSpec, Preprocessing, RecipeSpec
-from bflnode.fl.partition import subset
-from bflnode.fl.prototypes import serialize_samples
-from bflnode.fl.samples import DatasetError, LabelledData, Shard, joined, numbered_classes
-from bflnode.fl.tables.schema import Schema
-from bflnode.fl.task_model import RecipeModel, TaskModel, manifest_bytes, task_model
-from bflnode.fl.warm_start import ModelInterface
+from bflnode.fl.loaders.datasets import KINDS
+from bflnode.fl.loaders.options import LoadOptions
+from bflnode.fl.models.architectures import NAMES, Architecture, UnknownArchitecture, architecture
+from bflnode.fl.models.task_model import RecipeModel, TaskModel, manifest_bytes, task_model
+from bflnode.fl.serving.warm_start import ModelInterface
+from bflnode.fl.support.progress import Progress, silent
+from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.node.config.home import expanded
 from bflnode.node.data.datasets import MAX_SAMPLE_FILES_BYTES, kind_and_place
 from bflnode.node.formatting import duration
 from bflnode.node.keys.sealing import seal
 
-from .builder import AS_ONE_MODEL as AS_ONE_MODEL  # as released, importable from here
-from .builder import MOST_PARTICIPANTS as MOST_PARTICIPANTS
-from .builder import OrderError as OrderError
 from .builder import (
+    OrderError,
     TaskInputs,
     build_specification,
     build_terms,
@@ -49,8 +46,7 @@ from .builder import (
     unused_settings,
 )
 from .evaluation import with_evaluated_model
-from .initial_model import LARGEST_START as LARGEST_START
-from .initial_model import initial_model, read_stored
+from .initial_model import initial_model
 from .inputs import classifier_manifest, load_options, open_dataset, preprocessing_of
 from .recipe_task import RECIPE_HASH, checked_recipe_start, recipe_validation
 from .sums import resolve_method, with_sum_terms
@@ -374,15 +370,6 @@ def _interface(
 ) -> ModelInterface:
     names = names if settings.columns is None else settings.columns.class_names
     return ModelInterface(names or numbered_classes(model.classes), settings.columns, preprocessing)
-
-
-def read_start(path: Path, model: Architecture) -> bytes:
-    """Canonical weights to start from: an earlier result, or what becomes of a published model.
-
-    Raises:
-        OrderError: the file can't be read, or has no weights for this architecture.
-    """
-    return read_stored(path, model).weights
 
 
 def _serialized(data: LabelledData) -> bytes:

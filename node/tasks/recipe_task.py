@@ -10,13 +10,13 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
-from bflnode.consensus.blob import manifest_of
-from bflnode.fl.manifest import ManifestError, RecipeSpec, TaskManifest
-from bflnode.fl.model_file import ModelDescription, ModelFileError, described_header, header_size, read_model
+from bflnode.consensus.codec.blob import manifest_of
+from bflnode.fl.data.manifest import ManifestError, RecipeSpec, TaskManifest
+from bflnode.fl.models.model_file import ModelDescription, ModelFileError, described_header, header_size, read_model
 from bflnode.fl.recipes import RecipeError, describe_recipe
 from bflnode.fl.recipes.folder import recipe_digest
 from bflnode.fl.recipes.validation import pack_validation
-from bflnode.fl.weights import MAX_FILE_SIZE, InvalidWeights, parse
+from bflnode.fl.tensors.weights import MAX_FILE_SIZE, InvalidWeights, parse
 from bflnode.node.config.home import expanded
 from bflnode.node.data.datasets import MAX_SAMPLE_FILES_BYTES
 

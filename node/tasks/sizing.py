@@ -2,9 +2,9 @@
 
 from dataclasses import dataclass, replace
 
-from bflnode.consensus.economy.terms import FETCHED_BYTES_PER_MS, Terms, sums_of, update_bytes, valued_round_count
-from bflnode.consensus.genesis import default_deadlines
-from bflnode.consensus.specification import MAX_PHASE_MS, PERMILLE, Deadlines, Rule, TaskSpecification
+from bflnode.consensus.chain.genesis import default_deadlines
+from bflnode.consensus.chain.specification import MAX_PHASE_MS, PERMILLE, Deadlines, Rule, TaskSpecification
+from bflnode.consensus.chain.terms import FETCHED_BYTES_PER_MS, Terms, sums_of, update_bytes, valued_round_count
 from bflnode.node.config.settings import Tasks
 
 from .policy import longest_round_ms

@@ -7,7 +7,8 @@ from collections.abc import Callable, Iterator
 from dataclasses import replace
 from typing import Any
 
-from bflnode.consensus.economy.sum_terms import (
+from bflnode.consensus.chain.specification import TaskSpecification
+from bflnode.consensus.chain.sum_terms import (
     FIRST_VERSION,
     LATEST_VERSION,
     MAX_COHORT,
@@ -15,12 +16,11 @@ from bflnode.consensus.economy.sum_terms import (
     Method,
     SumTerms,
 )
-from bflnode.consensus.economy.terms import Terms
-from bflnode.consensus.specification import TaskSpecification
-from bflnode.consensus.types import BlobId
+from bflnode.consensus.chain.terms import Terms
+from bflnode.consensus.codec.types import BlobId
 from bflnode.fl.sums import newton
 from bflnode.fl.sums.methods import update_bytes
-from bflnode.fl.tables.columns import comparable
+from bflnode.fl.tables.schemas.columns import comparable
 from bflnode.node.config.toml_file import shown
 from bflnode.node.workers.sum_jobs import sum_task
 

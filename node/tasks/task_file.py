@@ -22,23 +22,8 @@ from pydantic import (
     model_validator,
 )
 
-from bflnode.consensus.economy.sum_terms import (
-    MAX_COHORT,
-    MAX_REPORT_TIME_MILLI,
-    MAX_REPORT_TIMES,
-    MAX_SELECTED_COLUMNS,
-)
-from bflnode.consensus.economy.terms import (
-    MAX_CENTRES,
-    MAX_CLASS_NAME,
-    MAX_EPSILON_MILLI,
-    NO_BLOB,
-    SHAPLEY_TERMS,
-    WHOLE,
-)
-from bflnode.consensus.genesis import MAX_SUPPLY, default_task
-from bflnode.consensus.keys import account_text, parse_account
-from bflnode.consensus.specification import (
+from bflnode.consensus.chain.genesis import default_task
+from bflnode.consensus.chain.specification import (
     MAX_CLIP_PERMILLE,
     MAX_CLUSTERS,
     MAX_HOSTILE_PERMILLE,
@@ -46,11 +31,14 @@ from bflnode.consensus.specification import (
     MAX_STEP_PERMILLE,
     PERMILLE,
 )
-from bflnode.consensus.types import MAX_CLIENTS, TOKEN
-from bflnode.fl.architectures import MAX_CLASSES
-from bflnode.fl.manifest import MAX_NAME, Preprocessing
+from bflnode.consensus.chain.sum_terms import MAX_COHORT, MAX_REPORT_TIME_MILLI, MAX_REPORT_TIMES, MAX_SELECTED_COLUMNS
+from bflnode.consensus.chain.terms import MAX_CENTRES, MAX_EPSILON_MILLI, NO_BLOB, SHAPLEY_TERMS, WHOLE
+from bflnode.consensus.codec.keys import account_text, parse_account
+from bflnode.consensus.codec.types import MAX_CLIENTS, MAX_SUPPLY, TOKEN
+from bflnode.fl.data.manifest import MAX_NAME, Preprocessing
+from bflnode.fl.models.architectures import MAX_CLASSES
 from bflnode.fl.sums.analyses.limits import ROUNDS as ANALYSIS_ROUNDS
-from bflnode.fl.tables.schema import Schema
+from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.node.config.toml_file import Section, TomlFileError, first_fault, parse_toml, read_bytes, shown
 from bflnode.node.workers.aggregation_jobs import choice_name
 
@@ -95,9 +83,6 @@ Text = Annotated[str, AfterValidator(_checked_text)]
 
 Centre = Annotated[str, AfterValidator(lambda text: account_text(parse_account(text)))]
 """An account with its checksum."""
-
-ClassName = Annotated[Text, Field(min_length=1, max_length=MAX_CLASS_NAME)]
-"""A class name that the chain itself can hold; other names need a manifest."""
 
 
 def _checked_classes(names: tuple[str, ...]) -> tuple[str, ...]:
@@ -365,9 +350,6 @@ class TaskSettings(Section):
         if self.epsilon and not round(self.epsilon * MILLI):
             raise ValueError("epsilon would be rounded to 0, which means no noise at all: use 0.001 or more")
         return self
-
-
-Learning = TaskSettings  # as released, importable from here
 
 
 class Order(TaskSettings):

@@ -7,13 +7,13 @@ What belongs here: sums over learning rounds and valuings. Why a single payout i
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 
+from bflnode.consensus.chain.task import Exclusion, SettledClient, SettledRound
+from bflnode.consensus.codec.types import AccountId, Amount
 from bflnode.consensus.economy.division import is_by_worth
 from bflnode.consensus.economy.history import found_worths
-from bflnode.consensus.economy.tables import VALUATIONS, WORTH
-from bflnode.consensus.state import StateReader
-from bflnode.consensus.tables import TASKS, all_tasks
-from bflnode.consensus.task import Exclusion, SettledClient, SettledRound
-from bflnode.consensus.types import AccountId, Amount
+from bflnode.consensus.store.tables import TASKS, all_tasks
+from bflnode.consensus.store.task_tables import VALUATIONS, WORTH
+from bflnode.consensus.store.tree import StateReader
 
 LEFT_OUT = {
     Exclusion.NONE: "void",

@@ -15,8 +15,8 @@ from dataclasses import asdict, dataclass, field
 from pathlib import Path
 from typing import Any
 
-from bflnode.consensus.edition import FIRST_EDITION, LATEST_EDITION
-from bflnode.fl.text_file import read_text
+from bflnode.consensus.chain.edition import FIRST_EDITION, LATEST_EDITION
+from bflnode.fl.support.text_file import read_text
 from bflnode.node.config.home import Home, HomeError
 from bflnode.node.tasks.builder import default_minimum
 from bflnode.node.tasks.task_file import DEFAULTS, STANDARD_TASK
@@ -48,7 +48,7 @@ class TestnetOptions:
     """What a testnet shall be. Defaults are the demo's: five nodes, BFLN's settings but for the rule, digits.
 
     Attributes:
-        dataset: a kind of `fl.datasets`.
+        dataset: a kind of `fl.loaders.datasets`.
         dataset_path: where it is, for kinds that need it.
         alpha: Dirichlet concentration of the labels over nodes; 0 spreads them evenly (IID).
         architecture: id of a built-in model; chosen by the data when empty.

@@ -24,12 +24,9 @@ from unicodedata import normalize
 
 import tomli_w
 
-from bflnode.consensus.block import Validator
-from bflnode.consensus.economy.sum_terms import MAX_COHORT
-from bflnode.consensus.economy.terms import BFLN_TERMS, NO_BLOB, Terms, is_analysis
-from bflnode.consensus.edition import FIRST_EDITION, rules_of
-from bflnode.consensus.genesis import (
-    MAX_SUPPLY,
+from bflnode.consensus.chain.block import Validator
+from bflnode.consensus.chain.edition import FIRST_EDITION, rules_of
+from bflnode.consensus.chain.genesis import (
     Genesis,
     GenesisAccount,
     GenesisTask,
@@ -39,18 +36,22 @@ from bflnode.consensus.genesis import (
     default_parameters,
     format_genesis,
 )
-from bflnode.consensus.hashing import tagged_hash
-from bflnode.consensus.keys import account_text
-from bflnode.consensus.task import (
-    Deadlines,
-)
-from bflnode.consensus.types import TOKEN, BlobId, Hash
-from bflnode.fl import datasets, partition, population, prototypes
-from bflnode.fl.file_tree import Progress, silent
-from bflnode.fl.manifest import FIRST_VERSION, LATEST_VERSION
+from bflnode.consensus.chain.specification import Deadlines
+from bflnode.consensus.chain.sum_terms import MAX_COHORT
+from bflnode.consensus.chain.terms import BFLN_TERMS, NO_BLOB, Terms, is_analysis
+from bflnode.consensus.codec.hashing import tagged_hash
+from bflnode.consensus.codec.keys import account_text
+from bflnode.consensus.codec.types import MAX_SUPPLY, TOKEN, BlobId, Hash
+from bflnode.fl.aggregate import prototypes
+from bflnode.fl.data import partition
+from bflnode.fl.data.manifest import FIRST_VERSION, LATEST_VERSION
+from bflnode.fl.data.samples import DatasetError, LabelledData, Shard, without_empty_numbers
+from bflnode.fl.loaders import datasets
+from bflnode.fl.loaders.options import TEST_SHARE
+from bflnode.fl.models.task_model import RecipeModel, TaskModel, manifest_bytes, task_model
 from bflnode.fl.recipes.validation import pack_arrays
-from bflnode.fl.samples import DatasetError, LabelledData, Shard, without_empty_numbers
-from bflnode.fl.task_model import RecipeModel, TaskModel, manifest_bytes, task_model
+from bflnode.fl.simulation import population
+from bflnode.fl.support.progress import Progress, silent
 from bflnode.node.config.account_names import add_names
 from bflnode.node.config.home import Home, HomeError, expanded, make_home, read_secret_key, write_seed
 from bflnode.node.config.settings import load_configuration
@@ -58,7 +59,7 @@ from bflnode.node.duties.requester import SealKeys
 from bflnode.node.founding.admission import sign_credential, write_credential
 from bflnode.node.keys.private_files import make_private_folder
 from bflnode.node.keys.sealing import seal
-from bflnode.node.p2p.peer_identity import peer_id_text
+from bflnode.node.p2p.transport.peer_identity import peer_id_text
 from bflnode.node.privacy.guarantee import limit_agreed
 from bflnode.node.privacy.setup import consent_to_sums
 from bflnode.node.tasks.builder import (
@@ -80,17 +81,16 @@ from bflnode.node.tasks.sums import with_sum_terms
 from bflnode.node.tasks.task_file import TaskSettings
 from bflnode.storage.blob_store import BlobStore
 
-from .folder import FIRST_PORT as FIRST_PORT  # as released, importable from here
-from .folder import LAST_PORT as LAST_PORT
-from .folder import LAUNCHER_SOCKET as LAUNCHER_SOCKET
-from .folder import MAX_PORT as MAX_PORT
-from .folder import PORT_ATTEMPTS as PORT_ATTEMPTS
-from .folder import PRIVATE_FOLDERS, free_ports, nothing_half_made, save_testnet, settings_to_look_at
-from .folder import RUN_FOLDER as RUN_FOLDER
-from .folder import Testnet as Testnet
-from .folder import TestnetOptions as TestnetOptions
-from .folder import load_testnet as load_testnet
-from .folder import require_unused as require_unused
+from .folder import (
+    PRIVATE_FOLDERS,
+    Testnet,
+    TestnetOptions,
+    free_ports,
+    nothing_half_made,
+    require_unused,
+    save_testnet,
+    settings_to_look_at,
+)
 from .models import (
     approve_recipe,
     describe_for_dataset,
@@ -278,7 +278,7 @@ def _read_dataset(options: TestnetOptions, settings: TaskSettings, progress: Pro
         how,
         preprocessing=how.preprocessing.with_version(version),
         seed=options.seed,
-        test_share=population.DIGITS_TEST_SHARE if options.dataset == "digits" else datasets.TEST_SHARE,
+        test_share=population.DIGITS_TEST_SHARE if options.dataset == "digits" else TEST_SHARE,
         input_shape=fixed_input_shape(settings.architecture),
         progress=progress,
     )

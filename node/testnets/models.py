@@ -10,17 +10,17 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
+from bflnode.fl.data.manifest import RecipeSpec
+from bflnode.fl.data.samples import Shard, save_shard
 from bflnode.fl.encoders import EncoderError, fetch_encoder, resolve_encoder
 from bflnode.fl.encoders.catalogue import built_in
 from bflnode.fl.encoders.store import REPOSITORY, installed_checkpoint
-from bflnode.fl.manifest import RecipeSpec
+from bflnode.fl.models.task_model import TaskModel
 from bflnode.fl.recipes.process import interpreter
-from bflnode.fl.samples import Shard, save_shard
-from bflnode.fl.task_model import TaskModel
+from bflnode.node.config.dataset_names import FIRST
 from bflnode.node.config.home import Home, expanded
 from bflnode.node.data.recipes import RecipeStore
 from bflnode.node.data.task_models import model_of
-from bflnode.node.privacy.store import FIRST
 from bflnode.node.tasks.builder import OrderError
 from bflnode.node.tasks.notes import task_notes
 from bflnode.node.tasks.publish import with_absolute_paths

@@ -17,7 +17,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, TypeVar
 
-from bflnode.fl.dependencies import is_installed
+from bflnode.fl.support.dependencies import is_installed
 from bflnode.node.api.chain_types import Status
 from bflnode.node.api.client import RpcClient
 from bflnode.node.api.errors import ElsewhereError, RpcError, UnreachableError
@@ -31,7 +31,7 @@ from bflnode.storage.errors import StorageError
 from bflnode.storage.home_lock import running_pid
 from bflnode.storage.known_process import KnownProcess
 
-from .homes import LAUNCHER_SOCKET, Testnet
+from .folder import LAUNCHER_SOCKET, Testnet
 
 READY_DEADLINE_S = 120.0
 """A forked node answers within 2 s alone; many of them on a loaded machine take far longer."""
@@ -242,21 +242,6 @@ def stop_launcher(testnet: Testnet) -> None:
         client.stop()
         if poll(lambda: None if client.is_alive() else True, KILL_DEADLINE_S) is None:
             raise TestnetError(f"the launcher at {client.socket_path} did not exit: see {testnet.run / 'launcher.log'}")
-
-
-def end_processes(running: Mapping[str, int], deadline_s: float) -> tuple[str, ...]:
-    """SIGTERM to all, then SIGKILL to those that are alive at the deadline; their names.
-
-    Args:
-        running: process ids by name; of this process' own children, since any other's may have been used again.
-        deadline_s: how long they have to end.
-    """
-    with contextlib.ExitStack() as stack:
-        processes = {}
-        for name, pid in running.items():
-            with contextlib.suppress(ProcessLookupError):
-                processes[name] = stack.enter_context(KnownProcess(pid))
-        return _end(processes, deadline_s)
 
 
 def _end(processes: Mapping[str, KnownProcess], deadline_s: float) -> tuple[str, ...]:

@@ -12,6 +12,13 @@ from pathlib import Path
 from statistics import fmean
 from typing import Any
 
+from bflnode.consensus.chain.specification import TaskSpecification
+from bflnode.consensus.chain.task import SettledClient, SettledRound, Task, TaskStatus
+from bflnode.consensus.chain.terms import Terms, is_analysis, sums_of
+from bflnode.consensus.chain.transaction import model_commitment
+from bflnode.consensus.codec.keys import account_text
+from bflnode.consensus.codec.rejection import Rejection
+from bflnode.consensus.codec.types import AccountId, Amount, BlobId
 from bflnode.consensus.economy.audit import (
     Numbers,
     due_round,
@@ -20,25 +27,19 @@ from bflnode.consensus.economy.audit import (
     stated_round,
     stated_values,
 )
-from bflnode.consensus.economy.book import settled_rounds
 from bflnode.consensus.economy.division import Share, expected_division
-from bflnode.consensus.economy.tables import VALUATIONS, Stage
-from bflnode.consensus.economy.terms import Terms, is_analysis, sums_of
-from bflnode.consensus.keys import account_text
+from bflnode.consensus.economy.reputation import settled_rounds
 from bflnode.consensus.ledger import genesis_state, validate_block
-from bflnode.consensus.membership import governance
-from bflnode.consensus.rejection import Rejection
-from bflnode.consensus.state import StateReader, StateTree
-from bflnode.consensus.sums import has_failed
-from bflnode.consensus.supply import money
-from bflnode.consensus.tables import SETTLED, TASKS, all_tasks, stake_of
-from bflnode.consensus.task import SettledClient, SettledRound, Task, TaskSpecification, TaskStatus
-from bflnode.consensus.transaction import model_commitment
-from bflnode.consensus.types import AccountId, Amount, BlobId
-from bflnode.fl.comparison import Comparison, mean_comparison
-from bflnode.fl.evaluation import Means, means_of
-from bflnode.fl.manifest import is_recipe
-from bflnode.fl.metrics import Metrics
+from bflnode.consensus.rounds.sums import has_failed
+from bflnode.consensus.store.membership import governance
+from bflnode.consensus.store.supply import money
+from bflnode.consensus.store.tables import SETTLED, TASKS, all_tasks, stake_of
+from bflnode.consensus.store.task_tables import VALUATIONS, Stage
+from bflnode.consensus.store.tree import StateReader, StateTree
+from bflnode.fl.data.manifest import is_recipe
+from bflnode.fl.scoring.comparison import Comparison, mean_comparison
+from bflnode.fl.scoring.evaluation import Means, means_of
+from bflnode.fl.scoring.metrics import Metrics
 from bflnode.node.api.analysis_types import AnalysisInfo
 from bflnode.node.audit.verify import verify_chain
 from bflnode.node.config.home import Home
@@ -56,7 +57,7 @@ from bflnode.storage.errors import MissingError
 from bflnode.storage.home_lock import HomeLock
 
 from .earnings import earnings_of
-from .homes import Testnet, load_testnet
+from .folder import Testnet, load_testnet
 
 SHOWN_DIGITS = 12
 """Hex digits of an id in a sentence."""

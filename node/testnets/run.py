@@ -13,8 +13,8 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Protocol
 
-from bflnode.consensus.economy.terms import NO_BLOB, is_analysis
-from bflnode.fl.file_tree import Progress
+from bflnode.consensus.chain.terms import NO_BLOB, is_analysis
+from bflnode.fl.support.progress import Progress
 from bflnode.node.api.client import RpcClient
 from bflnode.node.api.errors import RpcError, UnreachableError
 from bflnode.node.config.home import HomeError
@@ -22,7 +22,8 @@ from bflnode.node.workers.launcher_client import LauncherClient, begin_launcher
 from bflnode.node.workers.launcher_messages import StartProcess
 
 from . import processes
-from .homes import Testnet, TestnetOptions, make_testnet, require_unused
+from .folder import Testnet, TestnetOptions, require_unused
+from .homes import make_testnet
 from .processes import NodeStatus, TestnetError
 from .recipe_failures import RecipeFailures
 from .refusals import PATIENCE_S, require_enough_sites

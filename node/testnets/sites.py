@@ -11,9 +11,9 @@ from pathlib import Path
 
 import tomli_w
 
-from bflnode.fl.file_tree import Progress
-from bflnode.fl.tables.drafting import DRAFT_WARNING
-from bflnode.fl.tables.schema_text import schema_beside
+from bflnode.fl.support.progress import Progress
+from bflnode.fl.tables.draft.drafting import DRAFT_WARNING
+from bflnode.fl.tables.schemas.schema_text import schema_beside
 from bflnode.node.clock import now_ms
 from bflnode.node.config.home import Home, HomeError, expanded
 from bflnode.node.config.settings import change_settings

@@ -4,9 +4,9 @@ from collections.abc import Mapping
 from dataclasses import replace
 from typing import Any
 
-from bflnode.consensus.edition import rules_of
-from bflnode.consensus.specification import PERMILLE
-from bflnode.consensus.types import MAX_CLIENTS
+from bflnode.consensus.chain.edition import rules_of
+from bflnode.consensus.chain.specification import PERMILLE
+from bflnode.consensus.codec.types import MAX_CLIENTS
 from bflnode.node.tasks.builder import (
     OrderError,
     aggregation_fields,

@@ -1,15 +1,16 @@
 """A learning round's aggregation as a job for a trainer process: what aggregators, committees and verifiers ask for.
 
-How the job is done is `fl.rules`' business. Light to import: the command line names rules.
+How the job is done is `fl.aggregate.strategies`' business. Light to import: the command line names rules.
 """
 
 from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Protocol
 
-from bflnode.consensus.economy.terms import Terms, compresses
-from bflnode.consensus.task import PERMILLE, Rule, SettledClient, Similarity, TaskSpecification, Weighting
-from bflnode.fl.interpolation import MEMORY
+from bflnode.consensus.chain.specification import PERMILLE, Rule, Similarity, TaskSpecification, Weighting
+from bflnode.consensus.chain.task import SettledClient
+from bflnode.consensus.chain.terms import Terms, compresses
+from bflnode.fl.train.interpolation import MEMORY
 from bflnode.storage.blob_store import BlobStore
 
 from .worker_protocol import AggregateJob, Memory, RuleSettings

@@ -1,22 +1,22 @@
 """The valuing of a task's models as jobs for a trainer process: what computing centres, judges and verifiers ask for.
 
-Which losses there are is said in `consensus.economy.contribution`, how one is computed in `fl.coalitions`.
+Which losses there are is said in `consensus.economy.contribution`, how one is computed in `fl.aggregate.coalitions`.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 
+from bflnode.consensus.chain.specification import PERMILLE, TaskSpecification
+from bflnode.consensus.chain.task import SettledRound
+from bflnode.consensus.chain.terms import NO_BLOB
+from bflnode.consensus.codec.types import BlobId, Hash
 from bflnode.consensus.economy.contribution import Coalition
-from bflnode.consensus.economy.terms import NO_BLOB
-from bflnode.consensus.specification import PERMILLE, TaskSpecification
-from bflnode.consensus.task import SettledRound
-from bflnode.consensus.types import BlobId, Hash
-from bflnode.fl.architectures import Architecture
-from bflnode.fl.momentum import share_of_last_round
-from bflnode.fl.prototypes import SampleLimits, parse_samples
+from bflnode.fl.aggregate.prototypes import SampleLimits, parse_samples
+from bflnode.fl.models.architectures import Architecture
+from bflnode.fl.models.task_model import TaskModel
 from bflnode.fl.recipes.validation import validation_arrays
 from bflnode.fl.sums.task import SumTask
-from bflnode.fl.task_model import TaskModel
+from bflnode.fl.train.momentum import share_of_last_round
 from bflnode.node.keys.sealing import open_sealed
 
 from .worker_protocol import CoalitionsJob, LookAhead, SumRound, ValuedClient

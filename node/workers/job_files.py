@@ -8,13 +8,13 @@ from contextlib import ExitStack, contextmanager, suppress
 from functools import partial
 from pathlib import Path
 
-from bflnode.fl.compression import DecodedModel, is_compressed, residual_table
-from bflnode.fl.interpolation import between
-from bflnode.fl.momentum import looked_ahead
-from bflnode.fl.parts import ComputedModel, LazyTensors, Part, assemble, part_of, placed
-from bflnode.fl.samples import LabelledData, load_shard
-from bflnode.fl.task_model import TaskModel, compressed_format
-from bflnode.fl.weights import InvalidWeights, Tensors, TensorTable, parse
+from bflnode.fl.data.samples import LabelledData, load_shard
+from bflnode.fl.models.task_model import TaskModel, compressed_format
+from bflnode.fl.tensors.compression import DecodedModel, is_compressed, residual_table
+from bflnode.fl.tensors.parts import ComputedModel, LazyTensors, Part, assemble, part_of, placed
+from bflnode.fl.tensors.weights import InvalidWeights, Tensors, TensorTable, parse
+from bflnode.fl.train.interpolation import between
+from bflnode.fl.train.momentum import looked_ahead
 from bflnode.storage.durable import atomic_file
 from bflnode.storage.errors import disk_errors
 
@@ -31,7 +31,7 @@ def read_prior(path: str) -> LabelledData | None:
 
 def read_samples(path: Path, chosen: TaskModel, **bounds: int) -> LabelledData:
     """A sample file, which may be hostile."""
-    from bflnode.fl.prototypes import SampleLimits, parse_samples
+    from bflnode.fl.aggregate.prototypes import SampleLimits, parse_samples
 
     with _naming(path):
         return parse_samples(_map(path), SampleLimits(chosen.network.input_shape, chosen.classes, **bounds))
@@ -101,7 +101,7 @@ def combined_model(path: str, other: LookAhead | Memory | None, chosen: TaskMode
 
 def lazily_combined(path: str, other: LookAhead | Memory | None, chosen: TaskModel) -> Tensors:
     """The tensors of `combined_model`, whose parts are computed when they are read."""
-    from bflnode.fl.training import clipped
+    from bflnode.fl.train.local import clipped
 
     received = _read_model(path, chosen)
     if other is None:

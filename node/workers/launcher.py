@@ -35,13 +35,6 @@ from typing import NoReturn
 
 from bflnode.fl import runtime
 
-from .launcher_client import LAUNCHER_VARIABLE as LAUNCHER_VARIABLE  # as released, importable from here
-from .launcher_client import READY_DEADLINE_S as READY_DEADLINE_S
-from .launcher_client import LauncherClient as LauncherClient
-from .launcher_client import RunningLauncher as RunningLauncher
-from .launcher_client import StartingLauncher as StartingLauncher
-from .launcher_client import begin_launcher as begin_launcher
-from .launcher_client import start_launcher as start_launcher
 from .launcher_messages import (
     LAUNCHER_MESSAGES,
     NODES_DEADLINE_S,
@@ -57,8 +50,6 @@ from .launcher_messages import (
     Stopped,
     receive_message,
 )
-from .launcher_messages import NODE_ENTRY as NODE_ENTRY
-from .launcher_messages import WORKER_ENTRY as WORKER_ENTRY
 from .process_messages import MAX_SOCKET_PATH_BYTES, RECEIVE_BYTES, ProcessMessageError
 
 ENTRY_PREFIX = "bflnode."

@@ -15,17 +15,17 @@ from time import monotonic
 from typing import Literal, Protocol, cast
 
 from bflnode.consensus.economy.contribution import MAX_LOSS
-from bflnode.fl.coalitions import Coalitions, coalition_loss
-from bflnode.fl.evaluation import MICRONATS
-from bflnode.fl.manifest import RecipeSpec
-from bflnode.fl.metrics import Metrics, metrics_of
-from bflnode.fl.momentum import looked_ahead
-from bflnode.fl.parts import ComputedModel, part_of, parts
+from bflnode.fl.aggregate.coalitions import Coalitions, coalition_loss
+from bflnode.fl.data.manifest import RecipeSpec
+from bflnode.fl.data.samples import load_shard
+from bflnode.fl.models.task_model import TaskModel, task_model
 from bflnode.fl.recipes.learner import RecipeConfig, RecipeError, RecipeLearner, recipe_learner
 from bflnode.fl.recipes.validation import unpack_validation
-from bflnode.fl.samples import load_shard
-from bflnode.fl.task_model import TaskModel, task_model
-from bflnode.fl.weights import Tensors, parse
+from bflnode.fl.scoring.evaluation import MICRONATS
+from bflnode.fl.scoring.metrics import Metrics, metrics_of
+from bflnode.fl.tensors.parts import ComputedModel, part_of, parts
+from bflnode.fl.tensors.weights import Tensors, parse
+from bflnode.fl.train.momentum import looked_ahead
 
 from .job_files import (
     combined_model,
@@ -96,8 +96,9 @@ class BuiltInLearner:
 
     def train(self, job: TrainJob, report: Report, threads: int) -> TrainResult:
         """Train with Adam, or with DP-SGD if the job has noise."""
-        from bflnode.fl.private_training import Privacy, train_privately
-        from bflnode.fl.training import TrainingConfig, train_tensors
+        from bflnode.fl.dp.dp_sgd import Privacy, train_privately
+        from bflnode.fl.train.fitting import TrainingConfig
+        from bflnode.fl.train.local import train_tensors
 
         if job.device not in DEVICES:
             raise ValueError(f"{job.device!r} is not a valid device: use one of {', '.join(DEVICES)}")
@@ -150,7 +151,7 @@ class BuiltInLearner:
 
     def evaluate(self, job: EvaluateJob) -> EvaluateResult:
         """Evaluate on a dataset's test split, or on a sample file."""
-        from bflnode.fl.training import evaluate
+        from bflnode.fl.train.local import evaluate
 
         path = Path(job.data_path)
         with path.open("rb") as file:
@@ -162,7 +163,7 @@ class BuiltInLearner:
 
     def starting_point(self, base_path: str, ahead: LookAhead | None) -> Tensors:
         """The base model with momentum, clipped to values that can be trained."""
-        from bflnode.fl.training import clipped
+        from bflnode.fl.train.local import clipped
 
         start = lazily_combined(base_path, ahead, self.model)
         return ComputedModel(self.model.table, lambda part: clipped(part_of(start, part)))

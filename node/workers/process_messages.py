@@ -8,7 +8,7 @@
 ```
 
 Both ends of such a Unix-domain socket are ours and belong to one user, so this is not the canonical encoding of
-`bflnode.consensus.encoding`: floats and None are allowed. Sizes are bounded all the same, since a defect in one
+`bflnode.consensus.codec.encoding`: floats and None are allowed. Sizes are bounded all the same, since a defect in one
 process must not take another with it. Bulk data never travels here; messages name files.
 """
 

@@ -3,14 +3,14 @@
 from functools import lru_cache
 from pathlib import Path
 
-from bflnode.fl.comparison import compare
-from bflnode.fl.evaluation import evaluation_of
-from bflnode.fl.samples import load_shard
-from bflnode.fl.site_model import SiteModel
+from bflnode.fl.data.samples import load_shard
+from bflnode.fl.models.task_model import task_model
+from bflnode.fl.scoring.comparison import compare
+from bflnode.fl.scoring.evaluation import evaluation_of
+from bflnode.fl.serving.site_model import SiteModel
 from bflnode.fl.sums.local import local_only
 from bflnode.fl.sums.scoring import linear_outputs
-from bflnode.fl.task_model import task_model
-from bflnode.fl.weights import Tensors
+from bflnode.fl.tensors.weights import Tensors
 
 from .job_files import combined_model
 from .worker_protocol import CompareJob, CompareResult

@@ -3,14 +3,14 @@
 from pathlib import Path
 from time import monotonic
 
-from bflnode.consensus.economy.sum_terms import MAX_COHORT
-from bflnode.fl.samples import load_shard
+from bflnode.consensus.chain.sum_terms import MAX_COHORT
+from bflnode.fl.data.samples import load_shard
+from bflnode.fl.models.task_model import task_model
 from bflnode.fl.sums.mean import MeanOfUpdates
 from bflnode.fl.sums.methods import engine_for
 from bflnode.fl.sums.site_vector import serialize_statistic, serialize_update
 from bflnode.fl.sums.task import ANALYSES, MEAN
-from bflnode.fl.task_model import task_model
-from bflnode.fl.weights import parse
+from bflnode.fl.tensors.weights import parse
 
 from .job_files import mapped_models, write_pieces, write_result
 from .sum_jobs import round_start

@@ -5,19 +5,19 @@ from functools import partial
 from pathlib import Path
 from time import monotonic
 
-from bflnode.consensus.economy.sum_terms import Method, SumTerms
-from bflnode.consensus.economy.terms import NO_BLOB, Terms
-from bflnode.consensus.specification import PERMILLE, TaskSpecification
-from bflnode.consensus.transaction import SumOutcome
-from bflnode.consensus.types import BlobId
-from bflnode.fl.parts import parts
+from bflnode.consensus.chain.specification import PERMILLE, TaskSpecification
+from bflnode.consensus.chain.sum_terms import Method, SumTerms
+from bflnode.consensus.chain.terms import NO_BLOB, Terms
+from bflnode.consensus.chain.transaction import SumOutcome
+from bflnode.consensus.codec.types import BlobId
+from bflnode.fl.models.task_model import task_model
 from bflnode.fl.sums.engine import RoundStart
 from bflnode.fl.sums.mean import MeanOfUpdates
 from bflnode.fl.sums.methods import reducer_for
 from bflnode.fl.sums.ring import SpoiltSumError, check_total, partial_total, total
 from bflnode.fl.sums.task import SumTask
-from bflnode.fl.task_model import task_model
-from bflnode.fl.weights import parse, serialize
+from bflnode.fl.tensors.parts import parts
+from bflnode.fl.tensors.weights import parse, serialize
 
 from .job_files import mapped_models, read_samples, write_models, write_result
 from .worker_protocol import CoalitionsJob, CoalitionsResult, SumJob, SumResult, SumRound

@@ -3,9 +3,9 @@
 from pathlib import Path
 from time import monotonic
 
-from bflnode.fl.coalitions import Coalitions
-from bflnode.fl.task_model import task_model
-from bflnode.fl.weights import Tensors
+from bflnode.fl.aggregate.coalitions import Coalitions
+from bflnode.fl.models.task_model import task_model
+from bflnode.fl.tensors.weights import Tensors
 
 from .job_files import in_memory, read_models
 from .learners import Report, learner_for

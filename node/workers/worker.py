@@ -17,8 +17,8 @@ import time
 from collections.abc import Sequence
 from pathlib import Path
 
-from bflnode.fl.dependencies import unmet_dependency
 from bflnode.fl.runtime import is_out_of_memory, set_threads
+from bflnode.fl.support.dependencies import unmet_dependency
 from bflnode.storage.errors import StorageError
 
 from .process_messages import RECEIVE_BYTES, FrameReader, ProcessMessageError

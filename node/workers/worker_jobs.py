@@ -10,19 +10,18 @@ from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, assert_never
 
-from bflnode.consensus.task import PERMILLE, held_classes
+from bflnode.consensus.chain.specification import PERMILLE
+from bflnode.consensus.chain.task import held_classes
 from bflnode.fl import runtime
-from bflnode.fl.compression import compress, residual_table
-from bflnode.fl.datasets import PREDICTION_INPUTS as PREDICTION_INPUTS
-from bflnode.fl.datasets import read_inputs
-from bflnode.fl.parts import Part, parts
-from bflnode.fl.robust import RobustRule
-from bflnode.fl.rules import PRIOR_ROWS, AggregationRule, Aggregator, Contribution
-from bflnode.fl.samples import Inputs, load_shard
-from bflnode.fl.task_model import TaskModel, compressed_format, task_model
-from bflnode.fl.weights import Tensor
+from bflnode.fl.aggregate.robust import RobustRule
+from bflnode.fl.aggregate.strategies import PRIOR_ROWS, AggregationRule, Aggregator, Contribution
+from bflnode.fl.data.samples import Inputs, load_shard
+from bflnode.fl.loaders.datasets import read_inputs
+from bflnode.fl.models.task_model import TaskModel, compressed_format, task_model
+from bflnode.fl.tensors.compression import compress, residual_table
+from bflnode.fl.tensors.parts import Part, parts
+from bflnode.fl.tensors.weights import Tensor
 
-from .job_files import PARTIAL_SUFFIX as PARTIAL_SUFFIX  # as released, importable from here
 from .job_files import (
     combined_model,
     model_bytes,
@@ -34,9 +33,7 @@ from .job_files import (
     write_models,
     write_result,
 )
-from .learners import DEVICES as DEVICES
-from .learners import Report as Report
-from .learners import learner_for
+from .learners import Report, learner_for
 from .scoring_jobs import run_comparison
 from .statistic_jobs import run_statistic
 from .sum_jobs import run_sum, run_sum_coalitions
@@ -75,7 +72,7 @@ from .worker_protocol import (
 )
 
 if TYPE_CHECKING:
-    from bflnode.fl.training import Prediction
+    from bflnode.fl.scoring.decision_rule import Prediction
 
 
 def run_job(job: Job, report: Report, threads: int) -> Result:
@@ -152,8 +149,8 @@ def _aggregate(job: AggregateJob, report: Report) -> AggregateResult:
     rule = replace(rule_of(job.rule), roles=chosen.roles)
     _check_aggregate(job, chosen, rule)
     if job.triangle is not None:
-        from bflnode.fl.prototypes import matrix_of_triangle
-        from bflnode.fl.updates import sharing_by_evidence
+        from bflnode.fl.aggregate.prototypes import matrix_of_triangle
+        from bflnode.fl.aggregate.updates import sharing_by_evidence
 
         rule = sharing_by_evidence(rule, matrix_of_triangle(job.triangle, count), job.labels)
     sent, received = read_models(job.input_paths, chosen, job.base_paths if len(job.base_paths) == count else ())
@@ -217,7 +214,7 @@ def _holds(bitmap: bytes, chosen: TaskModel) -> list[bool]:
 
 
 def _matrix(job: MatrixJob) -> MatrixResult:
-    from bflnode.fl.prototypes import correlation_matrix, prototypes, upper_triangle
+    from bflnode.fl.aggregate.prototypes import correlation_matrix, prototypes, upper_triangle
 
     chosen = task_model(job.architecture_id)
     inputs = _probe_inputs(job.probe, chosen)
@@ -226,7 +223,7 @@ def _matrix(job: MatrixJob) -> MatrixResult:
 
 
 def _unsettled(job: UnsettledJob) -> UnsettledResult:
-    from bflnode.fl.prototypes import matrix_of_triangle, unsettled_pairs
+    from bflnode.fl.aggregate.prototypes import matrix_of_triangle, unsettled_pairs
 
     chosen = task_model(job.matrix.architecture_id)
     inputs = _probe_inputs(job.matrix.probe, chosen)
@@ -238,7 +235,7 @@ def _unsettled(job: UnsettledJob) -> UnsettledResult:
 
 def _probe_inputs(probe: PublicProbe | ProbeSamples, chosen: TaskModel) -> Inputs:
     """The samples that models are compared on."""
-    from bflnode.fl.prototypes import choose_probe
+    from bflnode.fl.aggregate.prototypes import choose_probe
 
     match probe:
         case ProbeSamples(samples_path, psi):
@@ -254,8 +251,8 @@ def _probe_inputs(probe: PublicProbe | ProbeSamples, chosen: TaskModel) -> Input
 
 
 def _update_matrix(job: UpdateMatrixJob) -> MatrixResult:
-    from bflnode.fl.prototypes import upper_triangle
-    from bflnode.fl.updates import update_correlations
+    from bflnode.fl.aggregate.prototypes import upper_triangle
+    from bflnode.fl.aggregate.updates import update_correlations
 
     if not 1 <= len(job.model_paths) == len(job.base_paths):
         raise ValueError(
@@ -281,15 +278,15 @@ class _ModelFiles(Sequence[memoryview]):
 
 
 def _own_probe(job: OwnProbeJob) -> OwnProbeResult:
-    from bflnode.fl.prototypes import own_probe, serialize_samples
+    from bflnode.fl.aggregate.prototypes import own_probe, serialize_samples
 
     probe = own_probe(load_shard(Path(job.shard_path), exact=False), job.seed, job.psi)
     return OwnProbeResult(write_result(Path(job.output_path), serialize_samples(probe.inputs, probe.labels)))
 
 
 def predict_inputs(job: PredictJob, inputs: Inputs, parts: Sequence[slice] = ()) -> "Prediction":
-    """Classify inputs that are in memory as a job says; `parts` as in `fl.training.predict`."""
-    from bflnode.fl.training import predict
+    """Classify inputs that are in memory as a job says; `parts` as in `fl.train.local.predict`."""
+    from bflnode.fl.train.local import predict
 
     chosen = task_model(job.architecture_id)
     with combined_model(job.model_path, job.memory, chosen) as model:

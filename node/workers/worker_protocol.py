@@ -18,9 +18,9 @@ Here are the messages alone; `worker` runs jobs, `trainer` is the node's side.
 from dataclasses import dataclass, field
 from enum import StrEnum
 
-from bflnode.fl.comparison import CalibrationBin, Comparison, Score
-from bflnode.fl.evaluation import Evaluation
 from bflnode.fl.recipes.installation import Installation
+from bflnode.fl.scoring.comparison import CalibrationBin, Comparison, Score
+from bflnode.fl.scoring.evaluation import Evaluation
 from bflnode.fl.sums.task import SumTask
 
 from .process_messages import ProcessMessages
@@ -34,7 +34,7 @@ MetricPairs = tuple[tuple[str, float], ...]
 
 @dataclass(frozen=True, slots=True)
 class LookAhead:
-    """How far a client goes on from what it received before it trains; see `bflnode.fl.momentum`.
+    """How far a client goes on from what it received before it trains; see `bflnode.fl.train.momentum`.
 
     Attributes:
         path: what the client had received a learning round before.
@@ -47,7 +47,7 @@ class LookAhead:
 
 @dataclass(frozen=True, slots=True)
 class Memory:
-    """What a client predicts with before it trains, beside what it received; see `bflnode.fl.interpolation`.
+    """What a client predicts with before it trains, beside what it received; see `bflnode.fl.train.interpolation`.
 
     Attributes:
         path: what the client trained a learning round before.
@@ -62,7 +62,7 @@ class Memory:
 
 @dataclass(frozen=True, slots=True)
 class Noise:
-    """What hides a sample in training; see `bflnode.fl.private_training`.
+    """What hides a sample in training; see `bflnode.fl.dp.dp_sgd`.
 
     Attributes:
         size: as a multiple of the longest gradient; 0 for models that stay at home.
@@ -100,8 +100,8 @@ class TrainJob:
     """Train a received model on the node's own shard.
 
     Attributes:
-        shard_path: what `bflnode.fl.samples.load_shard` reads.
-        has_prior: whether the shard's label prior is added in training and in measuring; see `bflnode.fl.prior`.
+        shard_path: what `bflnode.fl.data.samples.load_shard` reads.
+        has_prior: whether the shard's label prior is added in training and in measuring; see `bflnode.fl.train.prior`.
         device: "cpu", "cuda", or "auto" for a GPU if there is one.
         ahead: of the base, where training starts; none in a client's first round, as is the next.
         memory: which the client predicts with before training.
@@ -148,7 +148,7 @@ class TrainResult:
 
 @dataclass(frozen=True, slots=True)
 class CompressJob:
-    """Write a trained model as a compressed update, and its rounding error; see `bflnode.fl.compression`.
+    """Write a trained model as a compressed update, and its rounding error; see `bflnode.fl.tensors.compression`.
 
     Attributes:
         residual_path: the rounding error of the previous update; it may be missing.
@@ -172,7 +172,7 @@ class CompressResult:
 
 @dataclass(frozen=True, slots=True)
 class RuleSettings:
-    """What becomes of models: names as `fl.rules` and `fl.robust` have them, shares and factors in thousandths."""
+    """The aggregation strategy and its settings, by their names in `fl.aggregate`; shares are in thousandths."""
 
     name: str = "paa"
     combination: str = "mean"
@@ -370,7 +370,7 @@ class EvaluateResult:
 
 @dataclass(frozen=True, slots=True)
 class CompareJob:
-    """Evaluate a tabular model, its personalised form and the local-only baseline; see `fl.site_model`."""
+    """Evaluate a tabular model, its personalised form and the local-only baseline; see `fl.serving.site_model`."""
 
     architecture_id: str
     model_path: str
@@ -451,7 +451,7 @@ class ValuedClient:
 
 @dataclass(frozen=True, slots=True)
 class CoalitionsJob:
-    """Find losses of coalitions of a learning round's clients; see `bflnode.fl.coalitions`.
+    """Find losses of coalitions of a learning round's clients; see `bflnode.fl.aggregate.coalitions`.
 
     Attributes:
         data_path: a sample file, the opened validation set.

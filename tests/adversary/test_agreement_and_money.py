@@ -10,15 +10,16 @@ from typing import Any
 
 import pytest
 
-from bflnode.consensus.block import Block, Header, commit_hash
+from bflnode.consensus.chain.block import Block, Header, commit_hash
+from bflnode.consensus.chain.specification import ProbeMode
+from bflnode.consensus.chain.task import Exclusion, Phase, TaskStatus
+from bflnode.consensus.chain.transaction import Fault
+from bflnode.consensus.codec.rejection import Premature, Reason, Rejection
+from bflnode.consensus.codec.types import MAX_INTEGER, MAX_TIME_MS, Hash
 from bflnode.consensus.ledger import genesis_state, validate_block
-from bflnode.consensus.rejection import Premature, Reason, Rejection
-from bflnode.consensus.snapshot import read_entries, write_entries
-from bflnode.consensus.state import StateTree
-from bflnode.consensus.tables import SETTLED, settled_key
-from bflnode.consensus.task import Exclusion, Phase, ProbeMode, TaskStatus
-from bflnode.consensus.transaction import Fault
-from bflnode.consensus.types import MAX_INTEGER, MAX_TIME_MS, Hash
+from bflnode.consensus.store.snapshot import read_entries, write_entries
+from bflnode.consensus.store.tables import SETTLED, settled_key
+from bflnode.consensus.store.tree import StateTree
 from tests.consensus.harness import Harness, at_phase, learned, opened
 from tests.consensus.setups import OUTSIDER
 

@@ -6,14 +6,15 @@ from hashlib import sha512
 import pytest
 from nacl import bindings
 
-from bflnode.consensus.block import Vote, vote_payload
-from bflnode.consensus.evidence import make_evidence, verify_evidence
-from bflnode.consensus.keys import SecretKey, signed_message
-from bflnode.consensus.ledger import validate_block, verify_commit
-from bflnode.consensus.rejection import Reason, Rejection
-from bflnode.consensus.tables import current_validators
-from bflnode.consensus.types import ChainId, Signature
-from bflnode.consensus.votes import VoteBook, votes_in
+from bflnode.consensus.chain.block import Vote, vote_payload
+from bflnode.consensus.chain.evidence import make_evidence, verify_evidence
+from bflnode.consensus.chain.finality import verify_commit
+from bflnode.consensus.codec.keys import SecretKey, signed_message
+from bflnode.consensus.codec.rejection import Reason, Rejection
+from bflnode.consensus.codec.types import ChainId, Signature
+from bflnode.consensus.ledger import validate_block
+from bflnode.consensus.store.tables import current_validators
+from bflnode.consensus.tendermint.votes import VoteBook, votes_in
 from tests.consensus.harness import opened
 
 

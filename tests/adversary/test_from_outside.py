@@ -16,17 +16,23 @@ import trio.testing
 from libp2p.network.exceptions import SwarmException
 from libp2p.network.stream.exceptions import StreamError
 
-from bflnode.consensus import block as records
-from bflnode.consensus.agreement import AgreementStatus, Step
-from bflnode.consensus.block import BlockCommit, CommitSignature, ProposalMessage, VoteKind, sign_proposal, sign_vote
-from bflnode.consensus.keys import SecretKey
-from bflnode.consensus.quorum import ValidatorSet
-from bflnode.consensus.rejection import Rejection
-from bflnode.consensus.types import Signature
+from bflnode.consensus.chain import block as records
+from bflnode.consensus.chain.block import (
+    BlockCommit,
+    CommitSignature,
+    ProposalMessage,
+    VoteKind,
+    sign_proposal,
+    sign_vote,
+)
+from bflnode.consensus.chain.quorum import ValidatorSet
+from bflnode.consensus.codec.keys import SecretKey
+from bflnode.consensus.codec.rejection import Rejection
+from bflnode.consensus.codec.types import Signature
+from bflnode.consensus.tendermint.messages import AgreementStatus, Step
 from bflnode.node.bft.driver import MessageReceived
 from bflnode.node.clock import now_ms
-from bflnode.node.p2p.bans import FOR_EVER_MS, MAX_BANS, Bans
-from bflnode.node.p2p.libp2p_repairs import MAX_STREAMS_PER_PROTOCOL
+from bflnode.node.p2p.adapters.libp2p_repairs import MAX_STREAMS_PER_PROTOCOL
 from bflnode.node.p2p.messages import (
     BLOCKS,
     CHUNKS,
@@ -40,10 +46,11 @@ from bflnode.node.p2p.messages import (
 )
 from bflnode.node.p2p.network import PeerId, TransportError
 from bflnode.node.p2p.notices import NOTICE
-from bflnode.node.p2p.penalties import VIOLATION_COST
-from bflnode.node.p2p.rate_limits import Rate
-from bflnode.node.p2p.scores import BAN_SCORE
-from bflnode.node.p2p.streams import framed
+from bflnode.node.p2p.protection.bans import FOR_EVER_MS, MAX_BANS, Bans
+from bflnode.node.p2p.protection.penalties import VIOLATION_COST
+from bflnode.node.p2p.protection.scores import BAN_SCORE
+from bflnode.node.p2p.transport.rate_limits import Rate
+from bflnode.node.p2p.transport.streams import framed
 from bflnode.node.rpc import server as rpc
 from bflnode.node.runtime.node import Node
 from tests.node.bft.test_transaction_relay import transfer

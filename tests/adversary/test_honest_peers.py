@@ -8,17 +8,17 @@ import pytest
 import trio
 import trio.testing
 
-from bflnode.consensus.agreement import AgreementStatus, Step
-from bflnode.consensus.block import NIL, ProposalMessage, VoteKind, sign_vote
-from bflnode.consensus.keys import SecretKey
-from bflnode.consensus.transaction import Transaction, Transfer, sign_transaction
-from bflnode.consensus.types import Signature
+from bflnode.consensus.chain.block import NIL, ProposalMessage, VoteKind, sign_vote
+from bflnode.consensus.chain.transaction import Transaction, Transfer, sign_transaction
+from bflnode.consensus.codec.keys import SecretKey
+from bflnode.consensus.codec.types import Signature
+from bflnode.consensus.tendermint.messages import AgreementStatus, Step
 from bflnode.node.bft.driver import MessageReceived, StatusReceived
 from bflnode.node.bft.status_exchange import ANSWERED_VOTES, ANSWERS
 from bflnode.node.p2p.messages import MAX_BATCH, MAX_PUSH_BYTES, PROPOSALS, VOTES, Batch, transactions_topic
 from bflnode.node.p2p.network import PeerId
-from bflnode.node.p2p.penalties import VIOLATION_COST
-from bflnode.node.p2p.scores import BAN_SCORE
+from bflnode.node.p2p.protection.penalties import VIOLATION_COST
+from bflnode.node.p2p.protection.scores import BAN_SCORE
 from bflnode.node.runtime.node import Node
 from tests.node.bft.test_transaction_relay import transfer
 from tests.node.drivers import Site, Wires, genesis_of, include, key_of, sites

@@ -8,14 +8,14 @@ from random import Random
 import numpy as np
 import pytest
 
-from bflnode.consensus.clustering import Integers, centroids, cluster
+from bflnode.consensus.chain.specification import ProbeMode
+from bflnode.consensus.chain.transaction import Bond, Transaction, Transfer, Unbond, Unjail
+from bflnode.consensus.codec.rejection import Rejection
+from bflnode.consensus.codec.types import MAX_INTEGER, TOKEN
 from bflnode.consensus.ledger import assert_supply, check
-from bflnode.consensus.rejection import Rejection
-from bflnode.consensus.tables import ACCOUNTS, current_round, stake_of
-from bflnode.consensus.task import ProbeMode
-from bflnode.consensus.transaction import Bond, Transaction, Transfer, Unbond, Unjail
-from bflnode.consensus.types import MAX_INTEGER, TOKEN
-from bflnode.fl.updates import CONSTANT_SPREAD, update_correlations
+from bflnode.consensus.rounds.clustering import Integers, centroids, cluster
+from bflnode.consensus.store.tables import ACCOUNTS, current_round, stake_of
+from bflnode.fl.aggregate.updates import CONSTANT_SPREAD, update_correlations
 from tests.consensus.harness import Harness
 from tests.consensus.setups import PARAMETERS, SPECIFICATION, Setup
 

@@ -2,19 +2,19 @@
 
 from random import Random
 
-from bflnode.consensus.agreement import Decide, ProposalReceived, VoteReceived
-from bflnode.consensus.block import VoteKind
-from bflnode.consensus.evidence import verify_evidence
-from bflnode.consensus.forgery import find_forgeries
-from bflnode.consensus.light import LightChain
-from bflnode.consensus.rejection import Rejection
-from bflnode.consensus.types import BlockId
+from bflnode.consensus.chain.block import VoteKind
+from bflnode.consensus.chain.evidence import verify_evidence
+from bflnode.consensus.codec.rejection import Rejection
+from bflnode.consensus.codec.types import BlockId
+from bflnode.consensus.lightclient.forgery import find_forgeries
+from bflnode.consensus.lightclient.verifier import LightChain
+from bflnode.consensus.tendermint.messages import Decide, ProposalReceived, VoteReceived
 from bflnode.node.p2p.network import PeerId
 from bflnode.node.sync import claims as limits
 from bflnode.node.sync.claims import Claims
+from tests.consensus.lightclient.test_forgery import CHAIN_ID, chain_of, committed, forged_header, known
+from tests.consensus.lightclient.test_verifier import KEYS
 from tests.consensus.machines import block_of, proposal_of, started, vote_of
-from tests.consensus.test_forgery import CHAIN_ID, chain_of, committed, forged_header, known
-from tests.consensus.test_light import KEYS
 from tests.node.sync.test_claims import LIAR, Clock, is_believed, peer
 
 

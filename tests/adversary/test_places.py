@@ -6,15 +6,15 @@ from pathlib import Path
 import pytest
 import trio
 
-from bflnode.node.p2p import peer_slots as limits
-from bflnode.node.p2p.gate import Gate
-from bflnode.node.p2p.memory import ConnectionMemory
 from bflnode.node.p2p.network import PeerId, TransportError
-from bflnode.node.p2p.peer_slots import Placement, Places, Worth
-from bflnode.node.p2p.streams import PeerSession, Traffic
+from bflnode.node.p2p.protection import peer_slots as limits
+from bflnode.node.p2p.protection.peer_slots import Placement, Places, Worth
+from bflnode.node.p2p.transport.gate import Gate
+from bflnode.node.p2p.transport.memory import ConnectionMemory
+from bflnode.node.p2p.transport.streams import PeerSession, Traffic
 from tests.node.networks import eventually
 from tests.node.nodes import opened
-from tests.node.p2p.test_memory import MIB, Holding
+from tests.node.p2p.transport.test_memory import MIB, Holding
 from tests.node.rpc.test_server import two_accounts
 from tests.node.strangers import stranger_of
 
@@ -76,7 +76,7 @@ def test_a_validator_that_holds_most_is_cut_before_a_client_that_fetches_a_model
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """However little stake it had, all others went first, whenever they had half a megabyte under way."""
-    monkeypatch.setattr("bflnode.node.p2p.memory.MAX_HELD_BYTES", 10 * MIB)
+    monkeypatch.setattr("bflnode.node.p2p.transport.memory.MAX_HELD_BYTES", 10 * MIB)
     memory = ConnectionMemory(int)
     client, hog = Holding(str(int(Worth.MEMBER)), 1 * MIB), Holding(str(int(Worth.RESERVED)), 9 * MIB + 1)
     for holder in (client, hog):

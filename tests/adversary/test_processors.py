@@ -12,10 +12,10 @@ from random import Random
 import numpy as np
 import pytest
 
-from bflnode.consensus.clustering import centroids, cluster
-from bflnode.fl.robust import RULES, RobustRule
-from bflnode.fl.rules import PAA, PRIOR_ROWS, AggregationRule, Contribution, outputs
-from bflnode.fl.weights import Tensor
+from bflnode.consensus.rounds.clustering import centroids, cluster
+from bflnode.fl.aggregate.robust import RULES, RobustRule
+from bflnode.fl.aggregate.strategies import PAA, PRIOR_ROWS, AggregationRule, Contribution, outputs
+from bflnode.fl.tensors.weights import Tensor
 from tests.adversary.test_hostile_numbers import hostile_matrix
 from tests.waiting import DEADLINE_S
 

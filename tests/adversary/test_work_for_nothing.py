@@ -7,19 +7,20 @@ from math import isfinite
 import numpy as np
 import pytest
 
-from bflnode.consensus.hashing import tagged_hash
-from bflnode.consensus.keys import SecretKey
-from bflnode.consensus.rejection import Premature, Reason, Rejection
-from bflnode.consensus.snapshot import PIECE_BYTES, SNAPSHOT_VERSION, Snapshot, verify_file, write_entries
-from bflnode.consensus.transaction import AggregateBody, Slot, Transaction, Transfer, sign_transaction
-from bflnode.consensus.types import AccountId, BlobId, ChainId, Signature
-from bflnode.fl.architectures import architecture
-from bflnode.fl.datasets import load_digits
-from bflnode.fl.robust import RULES, RobustRule
-from bflnode.fl.rules import PRIOR_ROWS, AggregationRule, Contribution, outputs
-from bflnode.fl.samples import Shard
-from bflnode.fl.training import TrainingConfig, train
-from bflnode.fl.weights import parse, serialize
+from bflnode.consensus.chain.transaction import AggregateBody, Slot, Transaction, Transfer, sign_transaction
+from bflnode.consensus.codec.hashing import tagged_hash
+from bflnode.consensus.codec.keys import SecretKey
+from bflnode.consensus.codec.rejection import Premature, Reason, Rejection
+from bflnode.consensus.codec.types import AccountId, BlobId, ChainId, Signature
+from bflnode.consensus.store.snapshot import PIECE_BYTES, SNAPSHOT_VERSION, Snapshot, verify_file, write_entries
+from bflnode.fl.aggregate.robust import RULES, RobustRule
+from bflnode.fl.aggregate.strategies import PRIOR_ROWS, AggregationRule, Contribution, outputs
+from bflnode.fl.data.samples import Shard
+from bflnode.fl.loaders.datasets import load_digits
+from bflnode.fl.models.architectures import architecture
+from bflnode.fl.tensors.weights import parse, serialize
+from bflnode.fl.train.fitting import TrainingConfig
+from bflnode.fl.train.local import train
 from bflnode.node.bft import mempool as limits
 from bflnode.node.bft.mempool import Mempool
 from tests.consensus.harness import Harness

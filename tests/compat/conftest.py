@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from bflnode.node.workers.launcher import StartingLauncher, begin_launcher
+from bflnode.node.workers.launcher_client import StartingLauncher, begin_launcher
 from tests.compat.released import Released
 from tests.waiting import DEADLINE_S
 

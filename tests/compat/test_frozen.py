@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from bflnode.consensus.tables import SETTLED, settled_key
+from bflnode.consensus.store.tables import SETTLED, settled_key
 from bflnode.node.config.home import Home
 from bflnode.node.state.stored_chain import open_store
 from tests.compat.archives import FROZEN, awake, unpack

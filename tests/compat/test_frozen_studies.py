@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from bflnode.client import connect
-from bflnode.consensus.edition import LATEST_EDITION
+from bflnode.consensus.chain.edition import LATEST_EDITION
 from tests.e2e.network import eventually
 from tests.node.command_line import complaint, read, run
 

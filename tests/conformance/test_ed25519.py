@@ -9,8 +9,8 @@ from typing import Any
 import pytest
 from nacl.signing import SigningKey
 
-from bflnode.consensus.keys import SecretKey, is_signed
-from bflnode.consensus.types import AccountId, Signature
+from bflnode.consensus.codec.keys import SecretKey, is_signed
+from bflnode.consensus.codec.types import AccountId, Signature
 from tests.conformance.vectors import load_vectors
 
 RFC_8032_MESSAGE = (

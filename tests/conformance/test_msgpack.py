@@ -2,8 +2,8 @@
 
 from typing import Any
 
-from bflnode.consensus.encoding import Value, decode, encode
-from bflnode.consensus.rejection import Rejection
+from bflnode.consensus.codec.encoding import Value, decode, encode
+from bflnode.consensus.codec.rejection import Rejection
 from tests.conformance.vectors import load_vectors
 
 LIMIT = 1024 * 1024

@@ -5,11 +5,11 @@ from pathlib import Path
 
 import numpy as np
 
-from bflnode.consensus import clustering
+from bflnode.consensus.rounds import clustering
+from bflnode.fl.models.task_model import task_model
 from bflnode.fl.sums import ring
 from bflnode.fl.sums.engine import RoundStart
 from bflnode.fl.sums.mean import MeanOfUpdates
-from bflnode.fl.task_model import task_model
 
 PAGE = (Path(__file__).resolve().parents[2] / "docs" / "reference/protocol.md").read_text(encoding="utf-8")
 

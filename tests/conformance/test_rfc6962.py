@@ -10,10 +10,10 @@ from base64 import b64decode
 from dataclasses import dataclass
 from typing import Annotated
 
-from bflnode.consensus.merkle import verify_inclusion
-from bflnode.consensus.records import Record
-from bflnode.consensus.rejection import Rejection
-from bflnode.consensus.types import AtMost, Hash
+from bflnode.consensus.codec.merkle import verify_inclusion
+from bflnode.consensus.codec.records import Record
+from bflnode.consensus.codec.rejection import Rejection
+from bflnode.consensus.codec.types import AtMost, Hash
 from tests.conformance.vectors import vector_path
 
 NOT_USED = ("consistency", "subtreeconsistency", "subtreeinclusion")

@@ -10,21 +10,23 @@ from typing import Annotated, Any, Union, get_args, get_origin, get_type_hints
 
 import pytest
 
-from bflnode.consensus import block, genesis, light, membership, snapshot, specification, state_proof, tables, task
-from bflnode.consensus import transaction as transactions
-from bflnode.consensus.blob import CHUNK_BYTES, manifest_of
-from bflnode.consensus.economy import tables as economy_tables
-from bflnode.consensus.economy import terms
-from bflnode.consensus.encoding import encode
-from bflnode.consensus.keys import SecretKey
-from bflnode.consensus.records import Record
-from bflnode.consensus.state import Cell, Table
-from bflnode.consensus.transaction import BODIES, Kind, Transfer, sign_transaction
-from bflnode.consensus.types import MAX_INTEGER, TOKEN, AccountId, AtMost, Between, ChainId
-from bflnode.node.p2p import messages, streams
+from bflnode.consensus.chain import block, genesis, specification, task, terms
+from bflnode.consensus.chain import transaction as transactions
+from bflnode.consensus.chain.transaction import BODIES, Kind, Transfer, sign_transaction
+from bflnode.consensus.codec.blob import CHUNK_BYTES, manifest_of
+from bflnode.consensus.codec.encoding import encode
+from bflnode.consensus.codec.keys import SecretKey
+from bflnode.consensus.codec.records import Record
+from bflnode.consensus.codec.types import MAX_INTEGER, TOKEN, AccountId, AtMost, Between, ChainId
+from bflnode.consensus.lightclient import verifier as light
+from bflnode.consensus.store import membership, snapshot, state_proof, tables
+from bflnode.consensus.store import task_tables as economy_tables
+from bflnode.consensus.store.tree import Cell, Table
+from bflnode.node.p2p import messages
 from bflnode.node.p2p.notices import NOTICE
-from bflnode.node.p2p.peer_identity import peer_id_text
-from bflnode.node.p2p.streams import framed
+from bflnode.node.p2p.transport import streams
+from bflnode.node.p2p.transport.peer_identity import peer_id_text
+from bflnode.node.p2p.transport.streams import framed
 
 PAGE = (Path(__file__).resolve().parents[2] / "docs" / "reference/wire.md").read_text(encoding="utf-8")
 ROWS = [

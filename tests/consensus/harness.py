@@ -9,8 +9,7 @@ from dataclasses import replace
 from hashlib import sha256
 from typing import Any
 
-from bflnode.consensus import duties as owed
-from bflnode.consensus.block import (
+from bflnode.consensus.chain.block import (
     Block,
     BlockCommit,
     CommitSignature,
@@ -19,48 +18,11 @@ from bflnode.consensus.block import (
     genesis_commit,
     sign_vote,
 )
-from bflnode.consensus.clustering import cluster, triangle_from_matrix
-from bflnode.consensus.duties import Duty, duties
-from bflnode.consensus.evidence import make_evidence
-from bflnode.consensus.genesis import task_id
-from bflnode.consensus.keys import SecretKey, admission_payload
-from bflnode.consensus.leaders import current_leader
-from bflnode.consensus.ledger import (
-    Execution,
-    assert_supply,
-    build_block,
-    check,
-    execute,
-    genesis_state,
-    validate_block,
-)
-from bflnode.consensus.rejection import Reason, Rejection
-from bflnode.consensus.state import StateTree
-from bflnode.consensus.tables import (
-    ACCOUNTS,
-    PARTICIPANTS,
-    SETTLED,
-    TASKS,
-    Stake,
-    current_queue,
-    current_round,
-    current_validators,
-    is_contract,
-    participant_key,
-    round_of,
-    settled_key,
-    stake_of,
-)
-from bflnode.consensus.task import (
-    LearningRound,
-    Participant,
-    Phase,
-    ProbeMode,
-    Rule,
-    SettledRound,
-    Task,
-)
-from bflnode.consensus.transaction import (
+from bflnode.consensus.chain.evidence import make_evidence
+from bflnode.consensus.chain.genesis import task_id
+from bflnode.consensus.chain.specification import ProbeMode, Rule
+from bflnode.consensus.chain.task import LearningRound, Participant, Phase, SettledRound, Task
+from bflnode.consensus.chain.transaction import (
     AdmitBody,
     AggregateBody,
     Attest,
@@ -87,8 +49,39 @@ from bflnode.consensus.transaction import (
     probe_commitment,
     sign_transaction,
 )
-from bflnode.consensus.types import AccountId, BlobId, BlockId, Hash
-from bflnode.consensus.workspace import BlockContext, Event
+from bflnode.consensus.codec.keys import SecretKey, admission_payload
+from bflnode.consensus.codec.rejection import Reason, Rejection
+from bflnode.consensus.codec.types import AccountId, BlobId, BlockId, Hash
+from bflnode.consensus.ledger import (
+    Execution,
+    assert_supply,
+    build_block,
+    check,
+    execute,
+    genesis_state,
+    validate_block,
+)
+from bflnode.consensus.rounds import duties as owed
+from bflnode.consensus.rounds.clustering import cluster, triangle_from_matrix
+from bflnode.consensus.rounds.duties import Duty, duties
+from bflnode.consensus.store.tables import (
+    ACCOUNTS,
+    PARTICIPANTS,
+    SETTLED,
+    TASKS,
+    Stake,
+    current_queue,
+    current_round,
+    current_validators,
+    is_contract,
+    participant_key,
+    round_of,
+    settled_key,
+    stake_of,
+)
+from bflnode.consensus.store.tree import StateTree
+from bflnode.consensus.store.workspace import BlockContext, Event
+from bflnode.consensus.validators.leaders import current_leader
 from tests.consensus.economy.losses import planted_losses
 from tests.consensus.setups import (
     ADMISSION,

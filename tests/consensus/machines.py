@@ -5,16 +5,7 @@ Ours is validator 0. Validator r leads round r of height 1.
 
 from dataclasses import replace
 
-from bflnode.consensus.agreement import (
-    Effect,
-    ProposalReceived,
-    Schedule,
-    SignVote,
-    Step,
-    TimeoutElapsed,
-    VoteReceived,
-)
-from bflnode.consensus.block import (
+from bflnode.consensus.chain.block import (
     BLOCK_VERSION,
     NIL,
     Block,
@@ -27,11 +18,20 @@ from bflnode.consensus.block import (
     sign_proposal,
     sign_vote,
 )
-from bflnode.consensus.genesis import default_parameters
-from bflnode.consensus.keys import SecretKey
-from bflnode.consensus.machine import Machine
-from bflnode.consensus.quorum import ValidatorSet
-from bflnode.consensus.types import AccountId, BlockId, ChainId, Hash
+from bflnode.consensus.chain.genesis import default_parameters
+from bflnode.consensus.chain.quorum import ValidatorSet
+from bflnode.consensus.codec.keys import SecretKey
+from bflnode.consensus.codec.types import AccountId, BlockId, ChainId, Hash
+from bflnode.consensus.tendermint.machine import Machine
+from bflnode.consensus.tendermint.messages import (
+    Effect,
+    ProposalReceived,
+    Schedule,
+    SignVote,
+    Step,
+    TimeoutElapsed,
+    VoteReceived,
+)
 
 CHAIN = ChainId(bytes(32))
 KEYS = sorted((SecretKey(bytes([number]) * 32) for number in range(1, 5)), key=lambda key: key.account)

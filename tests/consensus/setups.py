@@ -5,13 +5,10 @@ from dataclasses import dataclass, replace
 from hashlib import sha256
 from typing import Any
 
-from bflnode.consensus.block import (
-    Validator,
-)
-from bflnode.consensus.edition import LATEST_EDITION
-from bflnode.consensus.genesis import Genesis, GenesisAccount, GenesisTask, Mode, Parameters, default_parameters
-from bflnode.consensus.keys import SecretKey
-from bflnode.consensus.task import (
+from bflnode.consensus.chain.block import Validator
+from bflnode.consensus.chain.edition import LATEST_EDITION
+from bflnode.consensus.chain.genesis import Genesis, GenesisAccount, GenesisTask, Mode, Parameters, default_parameters
+from bflnode.consensus.chain.specification import (
     Combination,
     Deadlines,
     ProbeMode,
@@ -20,7 +17,8 @@ from bflnode.consensus.task import (
     TaskSpecification,
     Weighting,
 )
-from bflnode.consensus.types import TOKEN, BlobId, Hash
+from bflnode.consensus.codec.keys import SecretKey
+from bflnode.consensus.codec.types import TOKEN, BlobId, Hash
 
 START_MS = 1_700_000_000_000
 MODEL_BYTES = 1000

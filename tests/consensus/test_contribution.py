@@ -6,6 +6,9 @@ from dataclasses import dataclass
 from hypothesis import given
 from hypothesis import strategies as st
 
+from bflnode._compat.names.shapley import Game, exact
+from bflnode.consensus.chain.terms import LOSS_BYTES
+from bflnode.consensus.codec.types import AccountId
 from bflnode.consensus.economy.contribution import (
     MAX_LOSS,
     TOLERANCE,
@@ -19,9 +22,6 @@ from bflnode.consensus.economy.contribution import (
     unpacked,
     worth,
 )
-from bflnode.consensus.economy.terms import LOSS_BYTES
-from bflnode.consensus.types import AccountId
-from bflnode.fl.shapley import Game, exact
 
 START = 50_000_000
 """The loss of nobody's model."""

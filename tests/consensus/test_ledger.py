@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from bflnode.consensus.block import (
+from bflnode.consensus.chain.block import (
     MAX_BLOCK_TRANSACTIONS,
     Block,
     BlockCommit,
@@ -15,22 +15,15 @@ from bflnode.consensus.block import (
     genesis_commit,
     transactions_root,
 )
-from bflnode.consensus.genesis import GenesisError
-from bflnode.consensus.ledger import (
-    assert_supply,
-    check,
-    execute,
-    genesis_state,
-    next_deadline_ms,
-    validate_block,
-    verify_commit,
-)
-from bflnode.consensus.rejection import Premature, Reason, Rejection
-from bflnode.consensus.state import StateTree
-from bflnode.consensus.tables import ACCOUNTS, Account, current_queue, current_validators, previous_validators
-from bflnode.consensus.task import Phase, TaskStatus
-from bflnode.consensus.transaction import Probe, TaskRegister
-from bflnode.consensus.types import TOKEN, AccountId, BlockId, ChainId, Hash, Signature
+from bflnode.consensus.chain.finality import verify_commit
+from bflnode.consensus.chain.genesis import GenesisError
+from bflnode.consensus.chain.task import Phase, TaskStatus
+from bflnode.consensus.chain.transaction import Probe, TaskRegister
+from bflnode.consensus.codec.rejection import Premature, Reason, Rejection
+from bflnode.consensus.codec.types import TOKEN, AccountId, BlockId, ChainId, Hash, Signature
+from bflnode.consensus.ledger import assert_supply, check, execute, genesis_state, next_deadline_ms, validate_block
+from bflnode.consensus.store.tables import ACCOUNTS, Account, current_queue, current_validators, previous_validators
+from bflnode.consensus.store.tree import StateTree
 from tests.consensus.harness import Harness, learned, opened
 from tests.consensus.setups import DEADLINES, OUTSIDER, START_MS, make_keys, make_setup
 

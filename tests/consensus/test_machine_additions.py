@@ -6,7 +6,11 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from bflnode.consensus.agreement import (
+from bflnode.consensus.chain.block import NIL, ProposalMessage, Vote, sign_vote
+from bflnode.consensus.codec.keys import SecretKey
+from bflnode.consensus.codec.rejection import Reason, Rejection
+from bflnode.consensus.tendermint.machine import MAX_PROPOSALS_KEPT, Machine
+from bflnode.consensus.tendermint.messages import (
     MAX_STATUS_BYTES,
     ROUNDS_AHEAD,
     ROUNDS_BEHIND,
@@ -25,10 +29,6 @@ from bflnode.consensus.agreement import (
     ValidValue,
     VoteReceived,
 )
-from bflnode.consensus.block import NIL, ProposalMessage, Vote, sign_vote
-from bflnode.consensus.keys import SecretKey
-from bflnode.consensus.machine import MAX_PROPOSALS_KEPT, Machine
-from bflnode.consensus.rejection import Reason, Rejection
 from tests.consensus.machines import (
     CHAIN,
     HEIGHT,

@@ -4,8 +4,8 @@ from dataclasses import replace
 
 import pytest
 
-from bflnode.consensus.economy.terms import BFLN_TERMS, Pay, contract_faults
-from bflnode.consensus.types import BlobId
+from bflnode.consensus.chain.terms import BFLN_TERMS, Pay, contract_faults
+from bflnode.consensus.codec.types import BlobId
 from tests.consensus.setups import SPECIFICATION
 
 NAMES = tuple(f"class {number}" for number in range(SPECIFICATION.classes))

@@ -10,7 +10,7 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from bflnode.fl.datasets import load_digits, save_shard
+from bflnode.fl.loaders.datasets import load_digits, save_shard
 from bflnode.fl.recipes.check import check_recipe
 from bflnode.fl.recipes.learner import RecipeConfig, trial
 from tests.fl.recipes.tiny import tiny_recipe

@@ -15,7 +15,7 @@ from bflnode.node.cli import bflnode
 from bflnode.node.config.home import Home
 from bflnode.node.signing.service import socket_path
 from bflnode.node.testnets import homes, processes
-from bflnode.node.testnets.homes import Testnet, load_testnet
+from bflnode.node.testnets.folder import Testnet, load_testnet
 from bflnode.storage.home_lock import running_pid
 from tests.fork_server import fork_launcher, fork_node, fork_server
 from tests.node.command_line import run

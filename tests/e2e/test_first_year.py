@@ -10,13 +10,13 @@ from typing import Any
 
 import pytest
 
-from bflnode.consensus.block import VoteKind, sign_vote
-from bflnode.consensus.evidence import make_evidence
-from bflnode.consensus.keys import AccountKey, account_text
-from bflnode.consensus.transaction import AdmitBody, Body, sign_transaction
-from bflnode.consensus.types import TOKEN, BlockId
+from bflnode.consensus.chain.block import VoteKind, sign_vote
+from bflnode.consensus.chain.evidence import make_evidence
+from bflnode.consensus.chain.transaction import AdmitBody, Body, sign_transaction
+from bflnode.consensus.codec.keys import AccountKey, account_text
+from bflnode.consensus.codec.types import TOKEN, BlockId
 from bflnode.node.api.errors import RpcError
-from bflnode.node.commands.sending import hand_in
+from bflnode.node.commands.console.sending import hand_in
 from bflnode.node.config.home import Home, read_credential, replace_key_file
 from bflnode.node.config.settings import change_settings
 from bflnode.node.queries.reader import connect

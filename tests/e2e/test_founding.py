@@ -5,7 +5,7 @@ from pathlib import Path
 
 import numpy as np
 
-from bflnode.fl.samples import LabelledData, Shard, save_shard
+from bflnode.fl.data.samples import LabelledData, Shard, save_shard
 from tests.e2e.network import checks, run_program
 
 SITES = ("east", "north", "south", "west")

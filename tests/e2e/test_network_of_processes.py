@@ -14,8 +14,8 @@ from typing import Any
 import pytest
 import tomli_w
 
-from bflnode.consensus.edition import LATEST_EDITION
-from bflnode.consensus.types import TOKEN
+from bflnode.consensus.chain.edition import LATEST_EDITION
+from bflnode.consensus.codec.types import TOKEN
 from bflnode.node.config.home import Home
 from bflnode.node.config.settings import load_configuration
 from bflnode.node.signing.moving import move_key

@@ -7,10 +7,10 @@ from typing import Any
 
 import numpy as np
 
-from bflnode.consensus.types import TOKEN
-from bflnode.fl.architectures import architecture
-from bflnode.fl.inference import logits
-from bflnode.fl.samples import Inputs, Labels
+from bflnode.consensus.codec.types import TOKEN
+from bflnode.fl.data.samples import Inputs, Labels
+from bflnode.fl.models.architectures import architecture
+from bflnode.fl.models.inference import logits
 from tests.e2e.network import Network, eventually, run_cli
 
 Start = Callable[..., Network]

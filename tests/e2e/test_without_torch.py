@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from bflnode.consensus.keys import account_text
+from bflnode.consensus.codec.keys import account_text
 from tests.e2e.network import make_network
 from tests.installation import install_wheel, validator_requirements
 from tests.waiting import eventually

@@ -8,7 +8,7 @@ import time
 from dataclasses import asdict, replace
 from pathlib import Path
 
-from bflnode.node.testnets.homes import TestnetOptions
+from bflnode.node.testnets.folder import TestnetOptions
 
 from .network import OPTIONS, Outcome, Plan, play
 from .plans import HONEST, PLANS

@@ -4,15 +4,16 @@ from collections.abc import Awaitable, Callable
 
 import numpy as np
 
-from bflnode.consensus.duties import Duty, Train, last_part
-from bflnode.consensus.hashing import tagged_hash
-from bflnode.consensus.tables import TASKS
-from bflnode.consensus.task import PERMILLE, SettledRound, Task
-from bflnode.consensus.transaction import Body, Slot
-from bflnode.consensus.types import AccountId, BlobId, Hash
-from bflnode.fl.architectures import architecture
-from bflnode.fl.momentum import looked_ahead, share_of_last_round
-from bflnode.fl.weights import Tensor, Tensors, parse, serialize
+from bflnode.consensus.chain.specification import PERMILLE
+from bflnode.consensus.chain.task import SettledRound, Task
+from bflnode.consensus.chain.transaction import Body, Slot
+from bflnode.consensus.codec.hashing import tagged_hash
+from bflnode.consensus.codec.types import AccountId, BlobId, Hash
+from bflnode.consensus.rounds.duties import Duty, Train, last_part
+from bflnode.consensus.store.tables import TASKS
+from bflnode.fl.models.architectures import architecture
+from bflnode.fl.tensors.weights import Tensor, Tensors, parse, serialize
+from bflnode.fl.train.momentum import looked_ahead, share_of_last_round
 from bflnode.node.duties.runner import DutyRunner
 
 

@@ -11,7 +11,11 @@ from dataclasses import replace
 import numpy as np
 import trio
 
-from bflnode.consensus.duties import (
+from bflnode.consensus.chain.transaction import AggregateBody, Attest, Body, Fault, TaskCancel, TaskJudge, TaskValue
+from bflnode.consensus.codec.types import BlobId
+from bflnode.consensus.economy.contribution import coalitions, packed, unpacked
+from bflnode.consensus.economy.valuation import players
+from bflnode.consensus.rounds.duties import (
     Aggregate,
     AttestTo,
     Duty,
@@ -22,21 +26,9 @@ from bflnode.consensus.duties import (
     UnsealData,
     ValueModels,
 )
-from bflnode.consensus.economy.contribution import coalitions, packed, unpacked
-from bflnode.consensus.economy.valuation import players
-from bflnode.consensus.tables import SETTLED, settled_key
-from bflnode.consensus.transaction import (
-    AggregateBody,
-    Attest,
-    Body,
-    Fault,
-    TaskCancel,
-    TaskJudge,
-    TaskValue,
-)
-from bflnode.consensus.types import BlobId
-from bflnode.fl.aggregation import STATISTICS
-from bflnode.fl.weights import Tensor, Tensors
+from bflnode.consensus.store.tables import SETTLED, settled_key
+from bflnode.fl.tensors.arithmetic import STATISTICS
+from bflnode.fl.tensors.weights import Tensor, Tensors
 
 from .account import Account, Answer
 

@@ -6,11 +6,11 @@ from pathlib import Path
 
 import numpy as np
 
-from bflnode.consensus.types import Hash
-from bflnode.fl.architectures import architecture
-from bflnode.fl.partition import subset
-from bflnode.fl.prototypes import SampleLimits, parse_samples
-from bflnode.fl.samples import LabelledData, Shard, load_shard, save_shard
+from bflnode.consensus.codec.types import Hash
+from bflnode.fl.aggregate.prototypes import SampleLimits, parse_samples
+from bflnode.fl.data.partition import subset
+from bflnode.fl.data.samples import LabelledData, Shard, load_shard, save_shard
+from bflnode.fl.models.architectures import architecture
 from bflnode.node.config.home import Home, read_seed
 from bflnode.node.workers.coalition_jobs import open_samples
 from bflnode.storage.blob_store import BlobStore

@@ -6,8 +6,8 @@ What cheats do is in `cheats`.
 import logging
 from collections.abc import Mapping, Sequence
 
-from bflnode.consensus.duties import Duty, Train
-from bflnode.consensus.transaction import Body
+from bflnode.consensus.chain.transaction import Body
+from bflnode.consensus.rounds.duties import Duty, Train
 from bflnode.node import daemon
 from bflnode.node.duties.runner import DutyRunner
 

@@ -15,21 +15,22 @@ from pathlib import Path
 
 import numpy as np
 
-from bflnode.consensus import duties as owed
-from bflnode.consensus.clustering import cluster, matrix_from_triangle
-from bflnode.consensus.duties import Duty, last_part
-from bflnode.consensus.economy.book import POINT, is_barred, standing
+from bflnode.consensus.chain.genesis import default_parameters
+from bflnode.consensus.chain.specification import PERMILLE
+from bflnode.consensus.chain.task import Exclusion, Phase, TaskStatus
+from bflnode.consensus.chain.transaction import AggregateBody, Reveal, Slot, TaskUnseal, TaskValue, Transaction
+from bflnode.consensus.codec.types import TOKEN, BlobId, Hash
+from bflnode.consensus.economy.reputation import POINT, is_barred, standing
 from bflnode.consensus.economy.valuation import valued_rounds
-from bflnode.consensus.genesis import default_parameters
-from bflnode.consensus.task import PERMILLE, Exclusion, Phase, TaskStatus
-from bflnode.consensus.transaction import AggregateBody, Reveal, Slot, TaskUnseal, TaskValue, Transaction
-from bflnode.consensus.types import TOKEN, BlobId, Hash
-from bflnode.consensus.workspace import EventKind
-from bflnode.fl import datasets
-from bflnode.fl.architectures import architecture
-from bflnode.fl.momentum import share_of_last_round
-from bflnode.fl.partition import Spread, dirichlet, hold_out, shards_of
-from bflnode.fl.samples import Shard, save_shard
+from bflnode.consensus.rounds import duties as owed
+from bflnode.consensus.rounds.clustering import cluster, matrix_from_triangle
+from bflnode.consensus.rounds.duties import Duty, last_part
+from bflnode.consensus.store.workspace import EventKind
+from bflnode.fl.data.partition import Spread, dirichlet, hold_out, shards_of
+from bflnode.fl.data.samples import Shard, save_shard
+from bflnode.fl.loaders import datasets
+from bflnode.fl.models.architectures import architecture
+from bflnode.fl.train.momentum import share_of_last_round
 from bflnode.node.data.datasets import registration
 from bflnode.node.tasks.publish import Draft, draft
 from bflnode.node.tasks.task_file import Order

@@ -8,22 +8,23 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
 
-from bflnode.consensus.duties import ValueModels
-from bflnode.consensus.economy.tables import VALUATIONS, WORTH
-from bflnode.consensus.genesis import format_genesis
-from bflnode.consensus.state import StateReader
-from bflnode.consensus.tables import SETTLED, all_tasks
-from bflnode.consensus.task import SettledRound, Task
-from bflnode.consensus.types import TOKEN, AccountId
-from bflnode.fl.architectures import architecture
-from bflnode.fl.samples import load_shard
-from bflnode.fl.training import evaluate
+from bflnode.consensus.chain.genesis import format_genesis
+from bflnode.consensus.chain.task import SettledRound, Task
+from bflnode.consensus.codec.types import TOKEN, AccountId
+from bflnode.consensus.rounds.duties import ValueModels
+from bflnode.consensus.store.tables import SETTLED, all_tasks
+from bflnode.consensus.store.task_tables import VALUATIONS, WORTH
+from bflnode.consensus.store.tree import StateReader
+from bflnode.fl.data.samples import load_shard
+from bflnode.fl.models.architectures import architecture
+from bflnode.fl.train.local import evaluate
 from bflnode.node.api.client import RpcClient
 from bflnode.node.api.errors import RpcError, UnreachableError
 from bflnode.node.config.home import Home
 from bflnode.node.state.stored_chain import read_only_store
 from bflnode.node.testnets import processes
-from bflnode.node.testnets.homes import Testnet, TestnetOptions, make_testnet
+from bflnode.node.testnets.folder import Testnet, TestnetOptions
+from bflnode.node.testnets.homes import make_testnet
 from bflnode.node.testnets.run import ENDED
 from bflnode.storage.blob_store import BlobStore
 from tests.e2e.network import eventually

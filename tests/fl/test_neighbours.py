@@ -9,10 +9,11 @@ import numpy as np
 import pytest
 from PIL import Image
 
-from bflnode.fl.architectures import architecture
-from bflnode.fl.datasets import LoadOptions, load
-from bflnode.fl.image_folder import load_image_folder
-from bflnode.fl.samples import DatasetError, LabelledData, Shard, numbered_classes
+from bflnode.fl.data.samples import DatasetError, LabelledData, Shard, numbered_classes
+from bflnode.fl.images.folder import load_image_folder
+from bflnode.fl.loaders.datasets import load
+from bflnode.fl.loaders.options import LoadOptions
+from bflnode.fl.models.architectures import architecture
 from bflnode.node.data.label_mapping import in_network_classes
 
 

@@ -6,7 +6,7 @@ import numpy as np
 import pytest
 
 from benchmarks import own_pictures
-from bflnode.fl.image_folder import load_image_folder
+from bflnode.fl.images.folder import load_image_folder
 
 PICTURES = 24
 

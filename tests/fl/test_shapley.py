@@ -8,11 +8,12 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from bflnode.fl.architectures import architecture
-from bflnode.fl.datasets import load_digits
-from bflnode.fl.partition import Spread, iid, shards_of
-from bflnode.fl.shapley import Game, Sampling, ShapleyError, exact, model_game, sampled, shapley_values
-from bflnode.fl.training import TrainingConfig, train
+from bflnode._compat.names.shapley import Game, Sampling, ShapleyError, exact, model_game, sampled, shapley_values
+from bflnode.fl.data.partition import Spread, iid, shards_of
+from bflnode.fl.loaders.datasets import load_digits
+from bflnode.fl.models.architectures import architecture
+from bflnode.fl.train.fitting import TrainingConfig
+from bflnode.fl.train.local import train
 
 DIGITS = architecture("mlp/1x8x8/10")
 

@@ -21,7 +21,7 @@ CPU_PER_BYTE_S = 1e-6
 keep a core busy; what decodes more slowly belongs behind a limit or into a thread."""
 
 MEMORY_BASE_BYTES = 40 * 2**20
-"""msgpack allocates what 1,024 nested array headers announce: 32 MiB (see `consensus.encoding.MAX_ITEMS`)."""
+"""msgpack allocates what 1,024 nested array headers announce: 32 MiB (see `consensus.codec.encoding.MAX_ITEMS`)."""
 
 MEMORY_PER_BYTE = 64
 """Python objects for a byte of input: a small integer in a tuple takes 8, a short byte string 40."""

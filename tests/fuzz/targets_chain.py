@@ -5,11 +5,13 @@ from collections.abc import Iterable, Iterator, Sequence
 from functools import cache
 from pathlib import Path
 
-from bflnode.consensus.block import BlockCommit, VoteKind, sign_vote
-from bflnode.consensus.evidence import make_evidence, verify_evidence
-from bflnode.consensus.light import ANY_AGE_MS, Clock, LightChain, Trust, make_light_chain
-from bflnode.consensus.merkle import inclusion_proof
-from bflnode.consensus.proof_file import (
+from bflnode.consensus.chain.block import BlockCommit, VoteKind, sign_vote
+from bflnode.consensus.chain.evidence import make_evidence, verify_evidence
+from bflnode.consensus.chain.transaction import Evidence
+from bflnode.consensus.codec.merkle import inclusion_proof
+from bflnode.consensus.codec.rejection import Rejection
+from bflnode.consensus.codec.types import BlobId, BlockId
+from bflnode.consensus.lightclient.proof_file import (
     Claim,
     ProvenBalance,
     ProvenTransaction,
@@ -18,19 +20,17 @@ from bflnode.consensus.proof_file import (
     decode_proof,
     encode_proof,
 )
-from bflnode.consensus.rejection import Rejection
-from bflnode.consensus.snapshot import SNAPSHOT_VERSION, Snapshot, read_state, write_entries
-from bflnode.consensus.tables import ACCOUNTS
-from bflnode.consensus.transaction import Evidence
-from bflnode.consensus.types import BlobId, BlockId
+from bflnode.consensus.lightclient.verifier import ANY_AGE_MS, Clock, LightChain, Trust, make_light_chain
+from bflnode.consensus.store.snapshot import SNAPSHOT_VERSION, Snapshot, read_state, write_entries
+from bflnode.consensus.store.tables import ACCOUNTS
 from bflnode.node.p2p.address_book import AddressBook
-from bflnode.node.p2p.bans import Bans
 from bflnode.node.p2p.local_discovery import announced_addresses
 from bflnode.node.p2p.messages import LightChainRequest, SnapshotOffers, SnapshotsRequest
 from bflnode.node.p2p.network import PeerId
+from bflnode.node.p2p.protection.bans import Bans
 from bflnode.storage.archive import ArchivedBlock, ArchiveHead, ArchiveReader, ArchiveWriter
 from bflnode.storage.errors import StorageError
-from tests.consensus.test_proof_file import NOBODY, HarnessHeaders, balance_claim, model_claim
+from tests.consensus.lightclient.test_proof_file import NOBODY, HarnessHeaders, balance_claim, model_claim
 from tests.fuzz.rule import Target, require_readable
 from tests.fuzz.targets_files import put, scratch
 from tests.fuzz.targets_wire import PEER, chain, of_record

@@ -16,15 +16,15 @@ import tomli_w
 import trio
 from PIL import Image
 
-from bflnode.consensus.agreement import SignVote, ValidValue
-from bflnode.consensus.block import NIL, VoteKind, vote_payload
-from bflnode.consensus.genesis import format_genesis, parse_genesis
-from bflnode.consensus.keys import SecretKey, account_text, parse_account
-from bflnode.consensus.transaction import MAX_AGGREGATE_BYTES, Slot, Transaction, Transfer, sign_transaction
-from bflnode.consensus.types import Signature
-from bflnode.fl.datasets import load_idx, load_npz
-from bflnode.fl.image_folder import load_image_folder
-from bflnode.fl.samples import DatasetError, LabelledData, Shard, load_shard, numbered_classes, save_shard
+from bflnode.consensus.chain.block import NIL, VoteKind, vote_payload
+from bflnode.consensus.chain.genesis import format_genesis, parse_genesis
+from bflnode.consensus.chain.transaction import MAX_AGGREGATE_BYTES, Slot, Transaction, Transfer, sign_transaction
+from bflnode.consensus.codec.keys import SecretKey, account_text, parse_account
+from bflnode.consensus.codec.types import Signature
+from bflnode.consensus.tendermint.messages import SignVote, ValidValue
+from bflnode.fl.data.samples import DatasetError, LabelledData, Shard, load_shard, numbered_classes, save_shard
+from bflnode.fl.images.folder import load_image_folder
+from bflnode.fl.loaders.datasets import load_idx, load_npz
 from bflnode.node.api.errors import ParameterError
 from bflnode.node.config.home import HomeError, make_home, read_account, read_credential, read_genesis, read_secret_key
 from bflnode.node.config.settings import load_configuration

@@ -9,9 +9,7 @@ import numpy as np
 import trio
 from libp2p.stream_muxer.exceptions import MuxedStreamEOF
 
-from bflnode.consensus.agreement import MAX_STATUS_BYTES, AgreementStatus, RoundStatus, Step, Tally
-from bflnode.consensus.blob import CHUNK_BYTES, MAX_MANIFEST_BYTES, BlobManifest, manifest_of
-from bflnode.consensus.block import (
+from bflnode.consensus.chain.block import (
     NIL,
     Block,
     BlockCommit,
@@ -21,15 +19,17 @@ from bflnode.consensus.block import (
     sign_proposal,
     sign_vote,
 )
-from bflnode.consensus.clustering import centroids, cluster, matrix_from_triangle, triangle_from_matrix
-from bflnode.consensus.encoding import decode, encode
-from bflnode.consensus.records import Record
-from bflnode.consensus.rejection import Rejection
-from bflnode.consensus.state_proof import MAX_PROOF_BYTES, StateProof, prove, verify_proof
-from bflnode.consensus.task import ProbeMode
-from bflnode.consensus.transaction import MAX_AGGREGATE_BYTES, Transaction
-from bflnode.fl.compression import DecodedModel, compress, update_format
-from bflnode.fl.weights import InvalidWeights, Tensor, parse, read_table, serialize, table_of
+from bflnode.consensus.chain.specification import ProbeMode
+from bflnode.consensus.chain.transaction import MAX_AGGREGATE_BYTES, Transaction
+from bflnode.consensus.codec.blob import CHUNK_BYTES, MAX_MANIFEST_BYTES, BlobManifest, manifest_of
+from bflnode.consensus.codec.encoding import decode, encode
+from bflnode.consensus.codec.records import Record
+from bflnode.consensus.codec.rejection import Rejection
+from bflnode.consensus.rounds.clustering import centroids, cluster, matrix_from_triangle, triangle_from_matrix
+from bflnode.consensus.store.state_proof import MAX_PROOF_BYTES, StateProof, prove, verify_proof
+from bflnode.consensus.tendermint.messages import MAX_STATUS_BYTES, AgreementStatus, RoundStatus, Step, Tally
+from bflnode.fl.tensors.compression import DecodedModel, compress, update_format
+from bflnode.fl.tensors.weights import InvalidWeights, Tensor, parse, read_table, serialize, table_of
 from bflnode.node.p2p.about import chain_fault, genesis_digests, version_fault
 from bflnode.node.p2p.messages import (
     MAX_ABOUT_BYTES,
@@ -53,8 +53,8 @@ from bflnode.node.p2p.messages import (
     PeerAddresses,
     hello_payload,
 )
-from bflnode.node.p2p.streams import MAX_REQUEST_BYTES, FrameStream, TransportError, framed
-from bflnode.node.p2p.yamux import YamuxStream
+from bflnode.node.p2p.transport.streams import MAX_REQUEST_BYTES, FrameStream, TransportError, framed
+from bflnode.node.p2p.transport.yamux import YamuxStream
 from tests.consensus.harness import Harness, learned
 from tests.fuzz.rule import Target, require_readable
 

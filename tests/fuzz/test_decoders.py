@@ -7,7 +7,7 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from bflnode.consensus.rejection import Reason, Rejection
+from bflnode.consensus.codec.rejection import Reason, Rejection
 from tests.fuzz import corpus
 from tests.fuzz.mutations import LARGE_LENGTHS, MUTATIONS, WORDS, inflate_length
 from tests.fuzz.rule import (

@@ -14,12 +14,12 @@ from typing import Any
 import pytest
 import trio
 
-from bflnode.consensus.genesis import Genesis
-from bflnode.consensus.hashing import tagged_hash
-from bflnode.consensus.keys import SecretKey
-from bflnode.consensus.tables import ACCOUNTS
-from bflnode.consensus.transaction import AdmitBody, Transfer
-from bflnode.consensus.types import TOKEN
+from bflnode.consensus.chain.genesis import Genesis
+from bflnode.consensus.chain.transaction import AdmitBody, Transfer
+from bflnode.consensus.codec.hashing import tagged_hash
+from bflnode.consensus.codec.keys import SecretKey
+from bflnode.consensus.codec.types import TOKEN
+from bflnode.consensus.store.tables import ACCOUNTS
 from bflnode.node.founding.admission import sign_credential
 from bflnode.node.p2p.messages import BLOCKS, CHUNKS, HELLO, PUSHES
 from bflnode.node.runtime.node import Node

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 from click.testing import CliRunner
 
-from bflnode.consensus.keys import parse_account
+from bflnode.consensus.codec.keys import parse_account
 from bflnode.node.cli import bflnode
 from tests.node.stored_homes import faulty_home
 from tests.waiting import DEADLINE_S

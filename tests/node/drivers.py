@@ -7,15 +7,16 @@ from pathlib import Path
 
 import trio
 
-from bflnode.consensus.agreement import MAX_STATUS_BYTES, AgreementStatus
-from bflnode.consensus.block import Block, BlockCommit, ProposalMessage, Validator, Vote
-from bflnode.consensus.genesis import Genesis, GenesisAccount, Mode, default_parameters
-from bflnode.consensus.keys import SecretKey
-from bflnode.consensus.rejection import Premature
-from bflnode.consensus.tables import ACCOUNTS
-from bflnode.consensus.transaction import Evidence, Transaction, Transfer, sign_transaction
-from bflnode.consensus.types import TOKEN, Hash
-from bflnode.node.bft.driver import AgreementDriver, MessageReceived, Outlets, StatusReceived
+from bflnode.consensus.chain.block import Block, BlockCommit, ProposalMessage, Validator, Vote
+from bflnode.consensus.chain.genesis import Genesis, GenesisAccount, Mode, default_parameters
+from bflnode.consensus.chain.transaction import Evidence, Transaction, Transfer, sign_transaction
+from bflnode.consensus.codec.keys import SecretKey
+from bflnode.consensus.codec.rejection import Premature
+from bflnode.consensus.codec.types import TOKEN, Hash
+from bflnode.consensus.store.tables import ACCOUNTS
+from bflnode.consensus.tendermint.messages import MAX_STATUS_BYTES, AgreementStatus
+from bflnode.node.bft.callbacks import Outlets
+from bflnode.node.bft.driver import AgreementDriver, MessageReceived, StatusReceived
 from bflnode.node.bft.mempool import Mempool
 from bflnode.node.clock import now_ms
 from bflnode.node.p2p.messages import CERTIFICATES, MAX_PUSH_BYTES, PROPOSALS, STATUS, VOTES, Certificate

@@ -10,25 +10,11 @@ from typing import Any
 
 import numpy as np
 
-from bflnode.consensus.block import Block, BlockCommit, CommitSignature, Validator, VoteKind, sign_vote
-from bflnode.consensus.clustering import cluster, matrix_from_triangle
-from bflnode.consensus.genesis import Genesis, GenesisTask, Mode, default_parameters, default_task
-from bflnode.consensus.keys import SecretKey
-from bflnode.consensus.leaders import current_leader
-from bflnode.consensus.ledger import build_block, validate_block
-from bflnode.consensus.state import Changes
-from bflnode.consensus.tables import ACCOUNTS, all_tasks, current_round
-from bflnode.consensus.task import (
-    Combination,
-    LearningRound,
-    Phase,
-    ProbeMode,
-    Rule,
-    Similarity,
-    TaskSpecification,
-    Weighting,
-)
-from bflnode.consensus.transaction import (
+from bflnode.consensus.chain.block import Block, BlockCommit, CommitSignature, Validator, VoteKind, sign_vote
+from bflnode.consensus.chain.genesis import Genesis, GenesisTask, Mode, default_parameters, default_task
+from bflnode.consensus.chain.specification import Combination, ProbeMode, Rule, Similarity, TaskSpecification, Weighting
+from bflnode.consensus.chain.task import LearningRound, Phase
+from bflnode.consensus.chain.transaction import (
     AggregateBody,
     Attest,
     Available,
@@ -45,14 +31,26 @@ from bflnode.consensus.transaction import (
     probe_commitment,
     sign_transaction,
 )
-from bflnode.consensus.types import TOKEN, AccountId, BlobId, Hash
-from bflnode.consensus.workspace import BlockContext
-from bflnode.fl.architectures import architecture
-from bflnode.fl.prototypes import choose_probe, correlation_matrix, prototypes, serialize_samples, upper_triangle
-from bflnode.fl.rules import AggregationRule, Contribution, outputs
-from bflnode.fl.samples import Inputs, LabelledData, numbered_classes
-from bflnode.fl.updates import sharing_by_evidence, update_correlations
-from bflnode.fl.weights import parse, serialize
+from bflnode.consensus.codec.keys import SecretKey
+from bflnode.consensus.codec.types import TOKEN, AccountId, BlobId, Hash
+from bflnode.consensus.ledger import build_block, validate_block
+from bflnode.consensus.rounds.clustering import cluster, matrix_from_triangle
+from bflnode.consensus.store.tables import ACCOUNTS, all_tasks, current_round
+from bflnode.consensus.store.tree import Changes
+from bflnode.consensus.store.workspace import BlockContext
+from bflnode.consensus.validators.leaders import current_leader
+from bflnode.fl.aggregate.prototypes import (
+    choose_probe,
+    correlation_matrix,
+    prototypes,
+    serialize_samples,
+    upper_triangle,
+)
+from bflnode.fl.aggregate.strategies import AggregationRule, Contribution, outputs
+from bflnode.fl.aggregate.updates import sharing_by_evidence, update_correlations
+from bflnode.fl.data.samples import Inputs, LabelledData, numbered_classes
+from bflnode.fl.models.architectures import architecture
+from bflnode.fl.tensors.weights import parse, serialize
 from bflnode.node.workers.aggregation_jobs import rule_settings, shares_by_steps
 from bflnode.node.workers.worker_jobs import rule_of
 from bflnode.storage.blob_store import BlobStore

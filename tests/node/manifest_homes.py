@@ -3,9 +3,9 @@
 from dataclasses import replace
 from pathlib import Path
 
-from bflnode.consensus.blob import manifest_of
-from bflnode.consensus.economy.terms import Terms
-from bflnode.fl.manifest import TaskManifest
+from bflnode.consensus.chain.terms import Terms
+from bflnode.consensus.codec.blob import manifest_of
+from bflnode.fl.data.manifest import TaskManifest
 from bflnode.node.config.home import Home
 from bflnode.node.state.served_task import write_choice
 from bflnode.storage.blob_store import BlobStore

@@ -10,7 +10,7 @@ from libp2p.custom_types import TProtocol
 from libp2p.peer.id import ID
 from multiaddr import Multiaddr
 
-from bflnode.consensus.rejection import Reason, Rejection
+from bflnode.consensus.codec.rejection import Reason, Rejection
 from bflnode.node.p2p.network import Network, NetworkConfig, PeerId, open_network
 from tests.waiting import DEADLINE_S
 

@@ -13,12 +13,12 @@ import pytest
 import trio
 from click.testing import Result
 
-from bflnode.consensus.genesis import format_genesis
-from bflnode.consensus.tables import ACCOUNTS, SETTLED, TASKS, all_tasks, current_round
-from bflnode.consensus.task import LearningRound, SettledClient, SettledRound, TaskStatus
-from bflnode.consensus.transaction import Approval, Body, Transaction, Upgrade, sign_transaction
-from bflnode.consensus.types import AccountId, TransactionId
-from bflnode.consensus.upgrade import upgrade_payload
+from bflnode.consensus.chain.genesis import format_genesis
+from bflnode.consensus.chain.task import LearningRound, SettledClient, SettledRound, TaskStatus
+from bflnode.consensus.chain.transaction import Approval, Body, Transaction, Upgrade, sign_transaction
+from bflnode.consensus.codec.types import AccountId, TransactionId
+from bflnode.consensus.governance.upgrade import upgrade_payload
+from bflnode.consensus.store.tables import ACCOUNTS, SETTLED, TASKS, all_tasks, current_round
 from bflnode.node import clock as node_clock
 from bflnode.node.bft import quorum_wait as gathering
 from bflnode.node.config.home import Home
@@ -26,7 +26,8 @@ from bflnode.node.config.settings import load_configuration
 from bflnode.node.daemon import _started, _write_address_file
 from bflnode.node.rpc import server as rpc
 from bflnode.node.runtime.node import Node, open_node
-from bflnode.node.testnets.homes import Testnet, TestnetOptions, make_testnet
+from bflnode.node.testnets.folder import Testnet, TestnetOptions
+from bflnode.node.testnets.homes import make_testnet
 from bflnode.storage.chain_store import ChainStore
 from tests.fork_server import forking
 from tests.node.command_line import run

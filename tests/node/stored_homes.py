@@ -5,10 +5,11 @@ from typing import Any
 
 import tomli_w
 
-from bflnode.consensus.genesis import Genesis, format_genesis
-from bflnode.consensus.keys import SecretKey
+from bflnode.consensus.chain.genesis import Genesis, format_genesis
+from bflnode.consensus.chain.specification import Rule
+from bflnode.consensus.chain.task import Phase
+from bflnode.consensus.codec.keys import SecretKey
 from bflnode.consensus.ledger import validate_block
-from bflnode.consensus.task import Phase, Rule
 from bflnode.node.config.home import Home, make_home
 from bflnode.storage.chain_store import ChainStore
 from tests.consensus.harness import Harness, learned

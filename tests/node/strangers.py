@@ -6,8 +6,8 @@ from typing import TypeVar
 
 import trio
 
-from bflnode.consensus.keys import SecretKey
-from bflnode.consensus.types import ChainId
+from bflnode.consensus.codec.keys import SecretKey
+from bflnode.consensus.codec.types import ChainId
 from bflnode.node.clock import now_ms
 from bflnode.node.p2p.messages import (
     HELLO,

@@ -4,8 +4,8 @@ from pathlib import Path
 
 import pytest
 
-from bflnode.consensus.edition import rules_of
-from bflnode.consensus.transaction import TaskPublish
+from bflnode.consensus.chain.edition import rules_of
+from bflnode.consensus.chain.transaction import TaskPublish
 from bflnode.node.config.toml_file import TomlFileError
 from bflnode.node.tasks.publish import draft, waiting_text
 from bflnode.node.tasks.task_file import read_order

@@ -7,18 +7,19 @@ from math import inf
 from pathlib import Path
 from typing import Any
 
-from bflnode.consensus.clustering import cluster, matrix_from_triangle
+from bflnode.consensus.chain.edition import LATEST_EDITION
+from bflnode.consensus.chain.genesis import Genesis
+from bflnode.consensus.chain.specification import TaskSpecification
+from bflnode.consensus.chain.task import LearningRound, SettledRound
+from bflnode.consensus.chain.terms import seal_of
+from bflnode.consensus.chain.transaction import AggregateBody, TaskJudge, TaskUnseal, TaskValue
+from bflnode.consensus.codec.types import Hash
 from bflnode.consensus.economy.contribution import coalitions, is_complete, packed, unpacked
-from bflnode.consensus.economy.tables import VALUATIONS
-from bflnode.consensus.economy.terms import seal_of
 from bflnode.consensus.economy.valuation import players, valued_rounds
-from bflnode.consensus.edition import LATEST_EDITION
-from bflnode.consensus.genesis import Genesis
-from bflnode.consensus.tables import all_tasks
-from bflnode.consensus.task import LearningRound, SettledRound, TaskSpecification
-from bflnode.consensus.transaction import AggregateBody, TaskJudge, TaskUnseal, TaskValue
-from bflnode.consensus.types import Hash
-from bflnode.fl.prototypes import serialize_samples
+from bflnode.consensus.rounds.clustering import cluster, matrix_from_triangle
+from bflnode.consensus.store.tables import all_tasks
+from bflnode.consensus.store.task_tables import VALUATIONS
+from bflnode.fl.aggregate.prototypes import serialize_samples
 from bflnode.node.keys.sealing import seal
 from bflnode.node.workers.aggregation_jobs import AggregationFiles, aggregate_job
 from bflnode.node.workers.coalition_jobs import coalitions_job, round_files

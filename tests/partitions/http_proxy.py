@@ -14,12 +14,13 @@ from pathlib import Path
 
 import trio
 
-from bflnode.consensus.blob import manifest_of
-from bflnode.consensus.transaction import Transfer
+from bflnode.consensus.chain.transaction import Transfer
+from bflnode.consensus.codec.blob import manifest_of
 from bflnode.node.config.home import Home
 from bflnode.node.config.settings import change_settings, load_configuration
-from bflnode.node.diagnosis.doctor import CheckResult, examine, patient_of
-from bflnode.node.p2p.peer_identity import peer_id_text
+from bflnode.node.diagnosis.checks import CheckResult
+from bflnode.node.diagnosis.doctor import examine, patient_of
+from bflnode.node.p2p.transport.peer_identity import peer_id_text
 from bflnode.node.runtime.node import open_node
 from bflnode.storage.blob_store import BlobStore
 from bflnode.storage.durable import write_durably

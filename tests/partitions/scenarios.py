@@ -25,15 +25,16 @@ from typing import Any
 
 import tomli_w
 
-from bflnode.consensus.keys import SecretKey
-from bflnode.consensus.transaction import Transfer, sign_transaction
-from bflnode.consensus.types import ChainId
+from bflnode.consensus.chain.transaction import Transfer, sign_transaction
+from bflnode.consensus.codec.keys import SecretKey
+from bflnode.consensus.codec.types import ChainId
 from bflnode.node.api.client import RpcClient
 from bflnode.node.api.errors import RpcError, UnreachableError
 from bflnode.node.config.home import Home
 from bflnode.node.config.settings import load_configuration
-from bflnode.node.p2p.peer_identity import peer_id_text
-from bflnode.node.testnets.homes import TestnetOptions, make_testnet
+from bflnode.node.p2p.transport.peer_identity import peer_id_text
+from bflnode.node.testnets.folder import TestnetOptions
+from bflnode.node.testnets.homes import make_testnet
 from bflnode.storage.home_lock import running_pid
 from tests.e2e.network import DEADLINE_S, eventually
 from tests.fork_server import fork_node, fork_server

@@ -11,11 +11,11 @@ from typing import Annotated, Any, TypeVar, Union, get_args, get_origin, get_typ
 from hypothesis import strategies as st
 
 import bflnode.consensus
-from bflnode.consensus.blob import CHUNK_BYTES, MAX_BLOB_BYTES, BlobManifest, chunk_count
-from bflnode.consensus.encoding import Value
-from bflnode.consensus.records import Record
-from bflnode.consensus.transaction import BODIES, FREE_KINDS, Kind, Transaction
-from bflnode.consensus.types import FIXED_SIZES, AtMost, Between, Hash, Signature
+from bflnode.consensus.chain.transaction import BODIES, FREE_KINDS, Kind, Transaction
+from bflnode.consensus.codec.blob import CHUNK_BYTES, MAX_BLOB_BYTES, BlobManifest, chunk_count
+from bflnode.consensus.codec.encoding import Value
+from bflnode.consensus.codec.records import Record
+from bflnode.consensus.codec.types import FIXED_SIZES, AtMost, Between, Hash, Signature
 
 RecordType = TypeVar("RecordType", bound=Record)
 

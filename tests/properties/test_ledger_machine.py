@@ -10,9 +10,12 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, precondition, rule
 
+from bflnode.consensus.chain.specification import ProbeMode
+from bflnode.consensus.chain.task import MAX_ATTEMPTS, Exclusion, Phase, TaskStatus
+from bflnode.consensus.chain.transaction import AggregateBody, Fault, Transaction
+from bflnode.consensus.codec.types import TOKEN, AccountId
 from bflnode.consensus.ledger import assert_supply, next_deadline_ms
-from bflnode.consensus.staking import is_eligible
-from bflnode.consensus.tables import (
+from bflnode.consensus.store.tables import (
     ACCOUNTS,
     NEXT_RELEASE,
     PARTICIPANTS,
@@ -22,9 +25,7 @@ from bflnode.consensus.tables import (
     current_round,
     current_validators,
 )
-from bflnode.consensus.task import MAX_ATTEMPTS, Exclusion, Phase, ProbeMode, TaskStatus
-from bflnode.consensus.transaction import AggregateBody, Fault, Transaction
-from bflnode.consensus.types import TOKEN, AccountId
+from bflnode.consensus.validators.staking import is_eligible
 from tests.compat.played import Actors
 from tests.consensus.harness import Harness, blob
 from tests.consensus.setups import OUTSIDER

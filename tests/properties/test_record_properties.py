@@ -4,11 +4,11 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from bflnode.consensus.encoding import decode, encode
-from bflnode.consensus.genesis import Genesis
-from bflnode.consensus.record_json import format_record, parse_record
-from bflnode.consensus.records import Record
-from bflnode.consensus.rejection import Rejection
+from bflnode.consensus.chain.genesis import Genesis
+from bflnode.consensus.codec.encoding import decode, encode
+from bflnode.consensus.codec.record_json import format_record, parse_record
+from bflnode.consensus.codec.records import Record
+from bflnode.consensus.codec.rejection import Rejection
 from tests.properties.strategies import canonical_values, record_types, records
 
 LIMIT = 1024 * 1024

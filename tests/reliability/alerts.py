@@ -18,10 +18,10 @@ import pytest
 import trio
 from prometheus_client.parser import text_string_to_metric_families
 
-from bflnode.consensus.block import NIL, VoteKind, sign_vote
-from bflnode.consensus.staking import Standing, standing
-from bflnode.consensus.tables import ACCOUNTS, all_tasks
-from bflnode.consensus.task import Phase, TaskStatus
+from bflnode.consensus.chain.block import NIL, VoteKind, sign_vote
+from bflnode.consensus.chain.task import Phase, TaskStatus
+from bflnode.consensus.store.tables import ACCOUNTS, all_tasks
+from bflnode.consensus.validators.staking import Standing, standing
 from bflnode.node.config.home import Home
 from bflnode.node.p2p.messages import VOTES
 from bflnode.node.p2p.network import Network

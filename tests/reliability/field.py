@@ -18,7 +18,8 @@ import tomli_w
 from bflnode.node.config.home import Home
 from bflnode.node.config.settings import load_configuration
 from bflnode.node.testnets import processes
-from bflnode.node.testnets.homes import Testnet, TestnetOptions, add_node, load_testnet, make_testnet
+from bflnode.node.testnets.folder import Testnet, TestnetOptions, load_testnet
+from bflnode.node.testnets.homes import add_node, make_testnet
 from bflnode.storage.home_lock import find_holder, running_pid
 from tests.e2e.network import eventually
 from tests.fork_server import Forked, fork_launcher, fork_node, fork_server

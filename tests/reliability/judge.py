@@ -3,12 +3,12 @@
 from dataclasses import dataclass
 from typing import Any
 
-from bflnode.consensus.block import VoteKind
-from bflnode.consensus.tables import ACCOUNTS
-from bflnode.consensus.types import AccountId, BlockId, Hash, TransactionId
+from bflnode.consensus.chain.block import VoteKind
+from bflnode.consensus.codec.types import AccountId, BlockId, Hash, TransactionId
+from bflnode.consensus.store.tables import ACCOUNTS
 from bflnode.node.audit.verify import verify_chain
 from bflnode.node.config.home import Home
-from bflnode.node.testnets.homes import Testnet
+from bflnode.node.testnets.folder import Testnet
 from bflnode.node.testnets.report import make_report
 from bflnode.storage.blob_store import BlobStore
 from bflnode.storage.chain_store import ChainStore

@@ -12,14 +12,15 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import Self
 
-from bflnode.consensus.genesis import Genesis
-from bflnode.consensus.keys import SecretKey, admission_payload
-from bflnode.consensus.transaction import AdmitBody, Transaction, Transfer, sign_transaction
+from bflnode.consensus.chain.genesis import Genesis
+from bflnode.consensus.chain.transaction import AdmitBody, Transaction, Transfer, sign_transaction
+from bflnode.consensus.codec.keys import SecretKey, admission_payload
 from bflnode.node.api.client import RpcClient
 from bflnode.node.api.errors import RpcError, UnreachableError
 from bflnode.node.config.home import Home, read_secret_key
 from bflnode.node.queries.reader import find_running
-from bflnode.node.testnets.homes import STAKE, Testnet
+from bflnode.node.testnets.folder import Testnet
+from bflnode.node.testnets.homes import STAKE
 
 WALLETS = 2
 

@@ -12,8 +12,8 @@ from pathlib import Path
 import numpy as np
 from safetensors.numpy import load, load_file
 
-from bflnode.consensus.tables import SETTLED, all_tasks, running_rounds
-from bflnode.consensus.task import Weighting
+from bflnode.consensus.chain.specification import Weighting
+from bflnode.consensus.store.tables import SETTLED, all_tasks, running_rounds
 from bflnode.node import daemon
 from bflnode.node.config.home import Home
 from bflnode.node.duties.runner import DutyRunner
@@ -21,7 +21,8 @@ from bflnode.node.privacy.held import HeldFiles, own_model_path
 from bflnode.node.privacy.masking import MaskingClient
 from bflnode.node.state.privacy_ledger import Event, Ledger
 from bflnode.node.testnets import processes
-from bflnode.node.testnets.homes import TestnetOptions, make_testnet
+from bflnode.node.testnets.folder import TestnetOptions
+from bflnode.node.testnets.homes import make_testnet
 from bflnode.storage.blob_store import BlobStore
 from bflnode.storage.chain_store import ChainStore
 from tests.e2e.network import eventually

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from bflnode.consensus.genesis import format_genesis
+from bflnode.consensus.chain.genesis import format_genesis
 from bflnode.node.config.home import Home
 from bflnode.storage.failpoints import VARIABLE
 from tests.e2e.network import command

@@ -16,10 +16,10 @@ from pathlib import Path
 
 import pytest
 
-from bflnode.consensus.agreement import SignVote
-from bflnode.consensus.block import VoteKind
-from bflnode.consensus.state import StateTree
-from bflnode.consensus.types import BlobId
+from bflnode.consensus.chain.block import VoteKind
+from bflnode.consensus.codec.types import BlobId
+from bflnode.consensus.store.tree import StateTree
+from bflnode.consensus.tendermint.messages import SignVote
 from bflnode.storage.blob_store import BlobStore
 from bflnode.storage.chain_store import ChainStore
 from bflnode.storage.durable import write_durably

@@ -12,9 +12,9 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Self, TypeVar
 
-from bflnode.consensus.agreement import ValidValue
-from bflnode.consensus.block import Proposal, ProposalMessage, Vote
-from bflnode.consensus.types import AccountId
+from bflnode.consensus.chain.block import Proposal, ProposalMessage, Vote
+from bflnode.consensus.codec.types import AccountId
+from bflnode.consensus.tendermint.messages import ValidValue
 from bflnode.node.config.home import Home
 from bflnode.storage.signer_wal import Mark, read_log
 

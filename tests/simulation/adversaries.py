@@ -7,8 +7,8 @@ it, one (`HiddenDecision`) exactly, the other (`Maze`) over and over with variat
 from dataclasses import dataclass
 from random import Random
 
-from bflnode.consensus.block import ProposalMessage, Vote, VoteKind
-from bflnode.consensus.types import AccountId
+from bflnode.consensus.chain.block import ProposalMessage, Vote, VoteKind
+from bflnode.consensus.codec.types import AccountId
 
 from .network import Message, Topic, topic_of
 from .scheduler import Scheduler

@@ -5,18 +5,7 @@ from dataclasses import replace
 from enum import Enum
 from random import Random
 
-from bflnode.consensus.agreement import (
-    ProposalReceived,
-    Schedule,
-    SignerRecord,
-    SignProposal,
-    SignVote,
-    Step,
-    TimeoutElapsed,
-    ValidValue,
-    VoteReceived,
-)
-from bflnode.consensus.block import (
+from bflnode.consensus.chain.block import (
     NIL,
     Block,
     BlockCommit,
@@ -30,9 +19,20 @@ from bflnode.consensus.block import (
     sign_proposal,
     sign_vote,
 )
-from bflnode.consensus.keys import SecretKey
-from bflnode.consensus.transaction import Evidence, SignedKind, Statement, sign_transaction
-from bflnode.consensus.types import AccountId, BlockId, ChainId, Hash, Signature
+from bflnode.consensus.chain.transaction import Evidence, SignedKind, Statement, sign_transaction
+from bflnode.consensus.codec.keys import SecretKey
+from bflnode.consensus.codec.types import AccountId, BlockId, ChainId, Hash, Signature
+from bflnode.consensus.tendermint.messages import (
+    ProposalReceived,
+    Schedule,
+    SignerRecord,
+    SignProposal,
+    SignVote,
+    Step,
+    TimeoutElapsed,
+    ValidValue,
+    VoteReceived,
+)
 
 from .disk import SimulatedDisk
 from .learner import Client

@@ -8,16 +8,16 @@ from dataclasses import replace
 from random import Random
 from unittest.mock import patch
 
-from bflnode.consensus.decisions import decision_payload, electorate, stakes_after
-from bflnode.consensus.economy.sum_terms import Method, SumTerms
-from bflnode.consensus.economy.terms import BFLN_TERMS, Election
-from bflnode.consensus.membership import DECISIONS, REMOVED, governance
-from bflnode.consensus.rejection import Rejection
-from bflnode.consensus.supply import money
-from bflnode.consensus.tables import ACCOUNTS, TASKS, all_tasks, current_validators, running_rounds
-from bflnode.consensus.task import ProbeMode, Rule, Similarity
-from bflnode.consensus.transaction import Action, ActionKind, Approval, Decide, sign_transaction
-from bflnode.consensus.types import TOKEN
+from bflnode.consensus.chain.specification import ProbeMode, Rule, Similarity
+from bflnode.consensus.chain.sum_terms import Method, SumTerms
+from bflnode.consensus.chain.terms import BFLN_TERMS, Election
+from bflnode.consensus.chain.transaction import Action, ActionKind, Approval, Decide, sign_transaction
+from bflnode.consensus.codec.rejection import Rejection
+from bflnode.consensus.codec.types import TOKEN
+from bflnode.consensus.governance.decisions import decision_payload, electorate, stakes_after
+from bflnode.consensus.store.membership import DECISIONS, REMOVED, governance
+from bflnode.consensus.store.supply import money
+from bflnode.consensus.store.tables import ACCOUNTS, TASKS, all_tasks, current_validators, running_rounds
 
 from .disk import simulated_system
 from .schedule import Schedule, Style, check_times, draw_setting, report_of
@@ -154,7 +154,7 @@ def check_state(tree):
 def simulate_consortium(seed, trace=lambda text: None):
     """One run; raises `ViolationError` if it breaks a rule."""
     random = Random(f"consortium {seed}")
-    short_phases = patch.multiple("bflnode.consensus.economy.terms", LEAST_REVEAL_MS=1, LEAST_AVAILABLE_MS=1)
+    short_phases = patch.multiple("bflnode.consensus.chain.terms", LEAST_REVEAL_MS=1, LEAST_AVAILABLE_MS=1)
     with simulated_system() as system, short_phases:
         setting = replace(draw_setting(random, Style.LEARNING), rounds=random.choice([0, 0, 1]))
         setting = replace(setting, clients=(*setting.clients, *validator_keys(1, "newcomer")), newcomers=1)

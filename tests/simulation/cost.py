@@ -9,13 +9,13 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from random import Random
 
-from bflnode.consensus.block import ProposalMessage, Vote
-from bflnode.consensus.collection import COLLECTED_FROM
-from bflnode.consensus.genesis import default_deadlines, default_parameters
-from bflnode.consensus.tables import SETTLED
-from bflnode.consensus.transaction import Available, Transaction
-from bflnode.consensus.types import AccountId
-from bflnode.fl.architectures import architecture
+from bflnode.consensus.chain.block import ProposalMessage, Vote
+from bflnode.consensus.chain.genesis import default_deadlines, default_parameters
+from bflnode.consensus.chain.transaction import Available, Transaction
+from bflnode.consensus.codec.types import AccountId
+from bflnode.consensus.store.tables import SETTLED
+from bflnode.consensus.tendermint.collection import COLLECTED_FROM
+from bflnode.fl.models.architectures import architecture
 from bflnode.node.bft.driver import COMPANY_S, LONGEST_COMPANY
 from bflnode.node.bft.transaction_relay import LEADERS
 

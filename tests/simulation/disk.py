@@ -16,7 +16,7 @@ from functools import lru_cache
 from random import Random
 from unittest.mock import patch
 
-from bflnode.consensus import keys
+from bflnode.consensus.codec import keys
 from bflnode.storage import durable, signer_wal
 
 

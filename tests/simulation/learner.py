@@ -10,17 +10,10 @@ from hashlib import sha256
 from random import Random
 from typing import Protocol
 
-from bflnode.consensus import duties as owed
-from bflnode.consensus.clustering import cluster, triangle_from_matrix
-from bflnode.consensus.duties import Duty, OfferedModel, duties
-from bflnode.consensus.economy.terms import is_masked
-from bflnode.consensus.genesis import Genesis
-from bflnode.consensus.keys import SecretKey
-from bflnode.consensus.rejection import Rejection
-from bflnode.consensus.state import StateTree
-from bflnode.consensus.tables import ACCOUNTS, is_contract
-from bflnode.consensus.task import PERMILLE, ProbeMode, Rule
-from bflnode.consensus.transaction import (
+from bflnode.consensus.chain.genesis import Genesis
+from bflnode.consensus.chain.specification import PERMILLE, ProbeMode, Rule
+from bflnode.consensus.chain.terms import is_masked
+from bflnode.consensus.chain.transaction import (
     AggregateBody,
     Attest,
     Available,
@@ -36,12 +29,19 @@ from bflnode.consensus.transaction import (
     SumOutcome,
     TaskRegister,
     Transaction,
-    bitmap,
     model_commitment,
     probe_commitment,
     sign_transaction,
 )
-from bflnode.consensus.types import AccountId, BlobId, Hash
+from bflnode.consensus.codec.bitmaps import bitmap
+from bflnode.consensus.codec.keys import SecretKey
+from bflnode.consensus.codec.rejection import Rejection
+from bflnode.consensus.codec.types import AccountId, BlobId, Hash
+from bflnode.consensus.rounds import duties as owed
+from bflnode.consensus.rounds.clustering import cluster, triangle_from_matrix
+from bflnode.consensus.rounds.duties import Duty, OfferedModel, duties
+from bflnode.consensus.store.tables import ACCOUNTS, is_contract
+from bflnode.consensus.store.tree import StateTree
 
 from .simulated_chain import MODEL_BYTES
 

@@ -19,8 +19,8 @@ from unittest.mock import patch
 import numpy as np
 import trio
 
-from bflnode.consensus import learning_round
-from bflnode.consensus.economy.sum_terms import Method
+from bflnode.consensus.chain.sum_terms import Method
+from bflnode.consensus.rounds import phases as learning_round
 from bflnode.fl.sums import ring
 from bflnode.node.duties.sum_client import SumClientWork
 from bflnode.node.privacy import budget, cohorts, exact, masking

@@ -11,22 +11,23 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from types import SimpleNamespace
 
-from bflnode.consensus import duties as owed
-from bflnode.consensus.blob import manifest_of
-from bflnode.consensus.economy.sum_terms import Method, SumTerms
-from bflnode.consensus.economy.terms import NO_BLOB, Election
-from bflnode.consensus.keys import account_text
-from bflnode.consensus.sums import sum_outputs
-from bflnode.consensus.task import Similarity
-from bflnode.consensus.transaction import SumAggregate, SumOutcome, TaskRegister
-from bflnode.fl.datasets import LoadOptions, load
+from bflnode.consensus.chain.specification import Similarity
+from bflnode.consensus.chain.sum_terms import Method, SumTerms
+from bflnode.consensus.chain.terms import NO_BLOB, Election
+from bflnode.consensus.chain.transaction import SumAggregate, SumOutcome, TaskRegister
+from bflnode.consensus.codec.blob import manifest_of
+from bflnode.consensus.codec.keys import account_text
+from bflnode.consensus.rounds import duties as owed
+from bflnode.consensus.rounds.sums import sum_outputs
+from bflnode.fl.loaders.datasets import load
+from bflnode.fl.loaders.options import LoadOptions
+from bflnode.fl.models.task_model import task_model
 from bflnode.fl.sums import methods, ring
 from bflnode.fl.sums.engine import RoundStart
 from bflnode.fl.sums.site_vector import parse_statistic
 from bflnode.fl.tables.loading import TableOptions
-from bflnode.fl.tables.schema import Schema
-from bflnode.fl.task_model import task_model
-from bflnode.fl.weights import parse, serialize
+from bflnode.fl.tables.schemas.schema import Schema
+from bflnode.fl.tensors.weights import parse, serialize
 from bflnode.node.config.home import Home, write_seed
 from bflnode.node.duties.context import Tools
 from bflnode.node.duties.errors import CannotFulfilError

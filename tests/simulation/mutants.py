@@ -10,13 +10,15 @@ from dataclasses import dataclass, replace
 from typing import Any
 from unittest.mock import patch
 
-from bflnode.consensus import finality, learning_round, ledger, quorum, transaction_effects
-from bflnode.consensus.block import NIL, Proposal, Vote, VoteKind
-from bflnode.consensus.machine import Machine
-from bflnode.consensus.quorum import ValidatorSet
-from bflnode.consensus.rejection import Reason, Rejection
-from bflnode.consensus.votes import Added, VoteBook
-from bflnode.consensus.workspace import Workspace
+from bflnode.consensus import ledger, transaction_effects
+from bflnode.consensus.chain import finality, quorum
+from bflnode.consensus.chain.block import NIL, Proposal, Vote, VoteKind
+from bflnode.consensus.chain.quorum import ValidatorSet
+from bflnode.consensus.codec.rejection import Reason, Rejection
+from bflnode.consensus.rounds import phases as learning_round
+from bflnode.consensus.store.workspace import Workspace
+from bflnode.consensus.tendermint.machine import Machine
+from bflnode.consensus.tendermint.votes import Added, VoteBook
 from bflnode.storage import signer_wal
 from bflnode.storage.signer_wal import Mark, SignerWal
 

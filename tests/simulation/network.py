@@ -9,9 +9,9 @@ from enum import Enum
 from random import Random
 from typing import Protocol, TypeAlias
 
-from bflnode.consensus.agreement import AgreementStatus
-from bflnode.consensus.block import ProposalMessage, Vote, VoteKind
-from bflnode.consensus.transaction import Transaction
+from bflnode.consensus.chain.block import ProposalMessage, Vote, VoteKind
+from bflnode.consensus.chain.transaction import Transaction
+from bflnode.consensus.tendermint.messages import AgreementStatus
 
 from .scheduler import Scheduler
 from .simulated_chain import Decided

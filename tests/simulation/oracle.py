@@ -11,8 +11,7 @@ from dataclasses import dataclass, replace
 from itertools import dropwhile
 
 from bflnode.consensus import ledger
-from bflnode.consensus.agreement import Step
-from bflnode.consensus.block import (
+from bflnode.consensus.chain.block import (
     MAX_BLOCK_BYTES,
     NIL,
     Block,
@@ -23,12 +22,14 @@ from bflnode.consensus.block import (
     Vote,
     VoteKind,
 )
-from bflnode.consensus.genesis import Genesis
-from bflnode.consensus.membership import is_removed
-from bflnode.consensus.quorum import ValidatorSet
-from bflnode.consensus.rejection import Rejection
-from bflnode.consensus.state import StateTree
-from bflnode.consensus.tables import (
+from bflnode.consensus.chain.genesis import Genesis
+from bflnode.consensus.chain.quorum import ValidatorSet
+from bflnode.consensus.chain.task import LearningRound, SettledRound, TaskStatus
+from bflnode.consensus.chain.transaction import Decide, Evidence, Fault
+from bflnode.consensus.codec.rejection import Rejection
+from bflnode.consensus.codec.types import AccountId, BlockId
+from bflnode.consensus.store.membership import is_removed
+from bflnode.consensus.store.tables import (
     SETTLED,
     all_tasks,
     current_validators,
@@ -36,9 +37,8 @@ from bflnode.consensus.tables import (
     round_of,
     stake_of,
 )
-from bflnode.consensus.task import LearningRound, SettledRound, TaskStatus
-from bflnode.consensus.transaction import Decide, Evidence, Fault
-from bflnode.consensus.types import AccountId, BlockId
+from bflnode.consensus.store.tree import StateTree
+from bflnode.consensus.tendermint.messages import Step
 
 from .learner import FALSE_OUTPUT
 from .simulated_chain import Decided, SimulatedChain

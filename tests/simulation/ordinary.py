@@ -13,12 +13,12 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from random import Random
 
-from bflnode.consensus.genesis import default_deadlines, default_parameters
-from bflnode.consensus.keys import SecretKey
-from bflnode.consensus.tables import SETTLED, all_tasks, stake_of
-from bflnode.consensus.task import Exclusion, SettledRound, TaskStatus
-from bflnode.consensus.transaction import MAX_SAMPLES, Transfer, sign_transaction
-from bflnode.consensus.types import TOKEN, AccountId, TransactionId
+from bflnode.consensus.chain.genesis import default_deadlines, default_parameters
+from bflnode.consensus.chain.task import Exclusion, SettledRound, TaskStatus
+from bflnode.consensus.chain.transaction import MAX_SAMPLES, Transfer, sign_transaction
+from bflnode.consensus.codec.keys import SecretKey
+from bflnode.consensus.codec.types import TOKEN, AccountId, TransactionId
+from bflnode.consensus.store.tables import SETTLED, all_tasks, stake_of
 
 from .disk import simulated_system
 from .network import Weather

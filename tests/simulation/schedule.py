@@ -8,9 +8,10 @@ from dataclasses import dataclass, replace
 from enum import Enum
 from random import Random
 
-from bflnode.consensus.task import MAX_ATTEMPTS, ProbeMode, Rule
-from bflnode.consensus.transaction import Body, Bond, Transaction, Transfer, Unbond, sign_transaction
-from bflnode.consensus.types import TOKEN, AccountId
+from bflnode.consensus.chain.specification import ProbeMode, Rule
+from bflnode.consensus.chain.task import MAX_ATTEMPTS
+from bflnode.consensus.chain.transaction import Body, Bond, Transaction, Transfer, Unbond, sign_transaction
+from bflnode.consensus.codec.types import TOKEN, AccountId
 from bflnode.storage.signer_wal import SignerWalError
 
 from .adversaries import HiddenDecision, Maze

@@ -10,9 +10,9 @@ from functools import partial
 from random import Random
 from typing import TypeAlias
 
-from bflnode.consensus.block import NIL, Block, ProposalMessage, Vote, VoteKind, sign_proposal, sign_vote
-from bflnode.consensus.transaction import Transfer, sign_transaction
-from bflnode.consensus.types import BlockId, Signature
+from bflnode.consensus.chain.block import NIL, Block, ProposalMessage, Vote, VoteKind, sign_proposal, sign_vote
+from bflnode.consensus.chain.transaction import Transfer, sign_transaction
+from bflnode.consensus.codec.types import BlockId, Signature
 
 from .byzantine import LIES, Traitor, Vice
 from .disk import simulated_system

@@ -8,9 +8,9 @@ executes everything again, alone.
 from dataclasses import dataclass, field, replace
 
 from bflnode.consensus import ledger
-from bflnode.consensus.block import Block, BlockCommit, Header, Validator, genesis_commit
-from bflnode.consensus.edition import LATEST_EDITION
-from bflnode.consensus.genesis import (
+from bflnode.consensus.chain.block import Block, BlockCommit, Header, Validator, genesis_commit
+from bflnode.consensus.chain.edition import LATEST_EDITION
+from bflnode.consensus.chain.genesis import (
     DEFAULTS_BY_RULE,
     Genesis,
     GenesisAccount,
@@ -21,16 +21,16 @@ from bflnode.consensus.genesis import (
     default_parameters,
     default_task,
 )
-from bflnode.consensus.keys import SecretKey
-from bflnode.consensus.leaders import current_leader
-from bflnode.consensus.quorum import ValidatorSet
-from bflnode.consensus.rejection import Rejection
-from bflnode.consensus.state import StateTree
-from bflnode.consensus.tables import current_validators
-from bflnode.consensus.task import Deadlines, ProbeMode, Rule
-from bflnode.consensus.transaction import Transaction
-from bflnode.consensus.types import TOKEN, AccountId, BlobId, ChainId, Hash, TransactionId
-from bflnode.consensus.workspace import BlockContext
+from bflnode.consensus.chain.quorum import ValidatorSet
+from bflnode.consensus.chain.specification import Deadlines, ProbeMode, Rule
+from bflnode.consensus.chain.transaction import Transaction
+from bflnode.consensus.codec.keys import SecretKey
+from bflnode.consensus.codec.rejection import Rejection
+from bflnode.consensus.codec.types import TOKEN, AccountId, BlobId, ChainId, Hash, TransactionId
+from bflnode.consensus.store.tables import current_validators
+from bflnode.consensus.store.tree import StateTree
+from bflnode.consensus.store.workspace import BlockContext
+from bflnode.consensus.validators.leaders import current_leader
 
 from .violations import InvalidDecisionError
 

@@ -1,7 +1,7 @@
 """A node without network, disk and clock of its own: drives the real machine, signer's log, mempool and duties.
 
-It keeps the contract in `bflnode.consensus.agreement` as `bflnode.node.bft.driver` does, and can be killed before
-and after any effect and in any call of its disk.
+It keeps the contract in `bflnode.consensus.tendermint.messages` as `bflnode.node.bft.driver` does, and can be killed
+before and after any effect and in any call of its disk.
 """
 
 from collections import deque
@@ -9,7 +9,17 @@ from collections.abc import Iterable
 from dataclasses import replace
 
 from bflnode.consensus import ledger
-from bflnode.consensus.agreement import (
+from bflnode.consensus.chain.block import Block, BlockCommit, ProposalMessage, Vote
+from bflnode.consensus.chain.evidence import make_evidence
+from bflnode.consensus.chain.finality import verify_final
+from bflnode.consensus.chain.transaction import Evidence, Transaction, sign_transaction
+from bflnode.consensus.codec.rejection import Premature, Reason, Rejection
+from bflnode.consensus.codec.types import AccountId
+from bflnode.consensus.store.tables import current_attendance, previous_validators
+from bflnode.consensus.tendermint.block_time import Moment
+from bflnode.consensus.tendermint.collection import first_receivers
+from bflnode.consensus.tendermint.machine import Machine
+from bflnode.consensus.tendermint.messages import (
     AgreementStatus,
     BlockBuilt,
     BuildBlock,
@@ -30,16 +40,6 @@ from bflnode.consensus.agreement import (
     VoteReceived,
     WorkAvailable,
 )
-from bflnode.consensus.block import Block, BlockCommit, ProposalMessage, Vote
-from bflnode.consensus.block_time import Moment
-from bflnode.consensus.collection import first_receivers
-from bflnode.consensus.evidence import make_evidence
-from bflnode.consensus.finality import verify_final
-from bflnode.consensus.machine import Machine
-from bflnode.consensus.rejection import Premature, Reason, Rejection
-from bflnode.consensus.tables import current_attendance, previous_validators
-from bflnode.consensus.transaction import Evidence, Transaction, sign_transaction
-from bflnode.consensus.types import AccountId
 from bflnode.node.bft.late_precommits import PATIENCE_MS, DecidedVotes
 from bflnode.node.bft.mempool import Mempool
 from bflnode.node.bft.message_filter import Judge, LatePrecommit, Reception, verify_message

@@ -4,7 +4,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from random import Random
 
-from bflnode.consensus.types import AccountId
+from bflnode.consensus.codec.types import AccountId
 
 from .network import Network
 from .oracle import Oracle

@@ -11,10 +11,10 @@ from typing import Any
 
 import pytest
 
-from bflnode.consensus.block import MAX_BLOCK_BYTES, ProposalMessage
-from bflnode.consensus.genesis import default_parameters
-from bflnode.consensus.tables import stake_of
-from bflnode.consensus.transaction import Transaction, Transfer, sign_transaction
+from bflnode.consensus.chain.block import MAX_BLOCK_BYTES, ProposalMessage
+from bflnode.consensus.chain.genesis import default_parameters
+from bflnode.consensus.chain.transaction import Transaction, Transfer, sign_transaction
+from bflnode.consensus.store.tables import stake_of
 
 from . import simulated_node
 from .network import Message

@@ -6,11 +6,11 @@ from enum import Enum
 from hashlib import sha256
 from random import Random
 
-from bflnode.consensus.genesis import GenesisTask, Parameters
-from bflnode.consensus.keys import SecretKey
-from bflnode.consensus.task import Deadlines, ProbeMode, Rule
-from bflnode.consensus.transaction import Transaction
-from bflnode.consensus.types import TransactionId
+from bflnode.consensus.chain.genesis import GenesisTask, Parameters
+from bflnode.consensus.chain.specification import Deadlines, ProbeMode, Rule
+from bflnode.consensus.chain.transaction import Transaction
+from bflnode.consensus.codec.keys import SecretKey
+from bflnode.consensus.codec.types import TransactionId
 
 from .byzantine import Careless, SilentLeader, Traitor, Vice
 from .disk import SimulatedDisk, System

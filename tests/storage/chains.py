@@ -5,7 +5,7 @@ from pathlib import Path
 
 import plyvel
 
-from bflnode.consensus.block import (
+from bflnode.consensus.chain.block import (
     Block,
     BlockCommit,
     CommitSignature,
@@ -16,12 +16,12 @@ from bflnode.consensus.block import (
     sign_vote,
     transactions_root,
 )
-from bflnode.consensus.genesis import Genesis, GenesisAccount, Mode, default_parameters
-from bflnode.consensus.keys import SecretKey
-from bflnode.consensus.state import Changes, StateTree, StateView
-from bflnode.consensus.tables import ACCOUNTS, Account
-from bflnode.consensus.transaction import Transfer, sign_transaction
-from bflnode.consensus.types import Hash
+from bflnode.consensus.chain.genesis import Genesis, GenesisAccount, Mode, default_parameters
+from bflnode.consensus.chain.transaction import Transfer, sign_transaction
+from bflnode.consensus.codec.keys import SecretKey
+from bflnode.consensus.codec.types import Hash
+from bflnode.consensus.store.tables import ACCOUNTS, Account
+from bflnode.consensus.store.tree import Changes, StateTree, StateView
 from bflnode.storage.chain_store import ChainStore
 
 ALICE, BOB = sorted((SecretKey(bytes([1]) * 32), SecretKey(bytes([2]) * 32)), key=lambda key: key.account)

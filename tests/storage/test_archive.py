@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from bflnode.consensus.block import MAX_BLOCK_BYTES
+from bflnode.consensus.chain.block import MAX_BLOCK_BYTES
 from bflnode.storage.archive import (
     HEAD,
     MAGIC,

@@ -10,9 +10,9 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from bflnode.consensus.blob import CHUNK_BYTES, BlobManifest, manifest_of
-from bflnode.consensus.rejection import Reason, Rejection
-from bflnode.consensus.types import BlobId
+from bflnode.consensus.codec.blob import CHUNK_BYTES, BlobManifest, manifest_of
+from bflnode.consensus.codec.rejection import Reason, Rejection
+from bflnode.consensus.codec.types import BlobId
 from bflnode.storage import blob_files, blob_store
 from bflnode.storage.blob_files import stage
 from bflnode.storage.blob_store import PARTIAL_KEPT_S, BlobStore, Pins, Quota

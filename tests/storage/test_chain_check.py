@@ -3,8 +3,8 @@ from pathlib import Path
 
 import pytest
 
-from bflnode.consensus.block import MAX_BLOCK_BYTES, Block
-from bflnode.consensus.types import BlockId
+from bflnode.consensus.chain.block import MAX_BLOCK_BYTES, Block
+from bflnode.consensus.codec.types import BlockId
 from bflnode.storage.chain_check import check_links
 from bflnode.storage.chain_store import ChainStore
 from bflnode.storage.errors import CorruptStore

@@ -6,15 +6,12 @@ from pathlib import Path
 
 import pytest
 
-from bflnode.consensus.block import (
-    BlockCommit,
-    Validator,
-)
+from bflnode.consensus.chain.block import BlockCommit, Validator
+from bflnode.consensus.chain.quorum import ValidatorSet
+from bflnode.consensus.codec.types import AccountId, BlockId, Hash, TransactionId
 from bflnode.consensus.ledger import genesis_state
-from bflnode.consensus.quorum import ValidatorSet
-from bflnode.consensus.state import StateView
-from bflnode.consensus.tables import ACCOUNTS, PREVIOUS_VALIDATORS, VALIDATORS, Validators
-from bflnode.consensus.types import AccountId, BlockId, Hash, TransactionId
+from bflnode.consensus.store.tables import ACCOUNTS, PREVIOUS_VALIDATORS, VALIDATORS, Validators
+from bflnode.consensus.store.tree import StateView
 from bflnode.storage.chain_store import BalanceChange, ChainStore, StoredTransaction, Tip
 from bflnode.storage.errors import CorruptStore, InUseError, MissingError, StorageError
 from tests.storage.chains import ALICE, BOB, GENESIS, change_value, extend, transfer_block

@@ -13,16 +13,10 @@ from typing import Any
 
 import pytest
 
-from bflnode.consensus.agreement import SignProposal, SignVote, Step, ValidValue
-from bflnode.consensus.block import (
-    NIL,
-    Vote,
-    VoteKind,
-    sign_proposal,
-    sign_vote,
-)
-from bflnode.consensus.keys import SecretKey
-from bflnode.consensus.types import BlockId, ChainId
+from bflnode.consensus.chain.block import NIL, Vote, VoteKind, sign_proposal, sign_vote
+from bflnode.consensus.codec.keys import SecretKey
+from bflnode.consensus.codec.types import BlockId, ChainId
+from bflnode.consensus.tendermint.messages import SignProposal, SignVote, Step, ValidValue
 from bflnode.storage.errors import InUseError, StorageError
 from bflnode.storage.signer_wal import FRAME_HEADER, DoubleSignError, SignerWal, SignerWalError
 from tests.consensus.machines import PRECOMMIT, PREVOTE, block_of
@@ -229,10 +223,10 @@ def test_nothing_that_was_returned_is_lost_by_kill_9(path: Path) -> None:
     program = (
         "import sys\n"
         "from pathlib import Path\n"
-        "from bflnode.consensus.agreement import SignVote\n"
-        "from bflnode.consensus.block import NIL, VoteKind\n"
-        "from bflnode.consensus.keys import SecretKey\n"
-        "from bflnode.consensus.types import ChainId\n"
+        "from bflnode.consensus.tendermint.messages import SignVote\n"
+        "from bflnode.consensus.chain.block import NIL, VoteKind\n"
+        "from bflnode.consensus.codec.keys import SecretKey\n"
+        "from bflnode.consensus.codec.types import ChainId\n"
         "from bflnode.storage.signer_wal import SignerWal\n"
         "wal = SignerWal(Path(sys.argv[1]), SecretKey(bytes([7]) * 32), ChainId(bytes([1]) * 32))\n"
         "start = wal.mark[0] + 1\n"

@@ -5,9 +5,9 @@ from pathlib import Path
 
 import pytest
 
-from bflnode.consensus.block import BlockCommit, Header
-from bflnode.consensus.snapshot import read_state
-from bflnode.consensus.state import StateTree
+from bflnode.consensus.chain.block import BlockCommit, Header
+from bflnode.consensus.store.snapshot import read_state
+from bflnode.consensus.store.tree import StateTree
 from bflnode.storage.snapshot_store import SnapshotStore
 from tests.consensus.harness import Harness
 

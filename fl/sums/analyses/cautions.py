@@ -3,7 +3,7 @@
 from collections.abc import Iterator, Sequence
 from itertools import takewhile
 
-from bflnode.fl.tables.columns import CategoryColumn, SchemaColumn
+from bflnode.fl.tables.schemas.columns import CategoryColumn, SchemaColumn
 
 from .cells import SUPPRESSED
 from .changes import ChangeCounts, other_codes

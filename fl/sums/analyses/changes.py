@@ -4,12 +4,12 @@ from collections.abc import Sequence
 
 import numpy as np
 
-from bflnode.fl.samples import EXACT_TARGET, EXACT_TIME, DatasetError, Shard
-from bflnode.fl.splitting import held_out
+from bflnode.fl.data.samples import EXACT_TARGET, EXACT_TIME, DatasetError, Shard
+from bflnode.fl.data.splitting import held_out
 from bflnode.fl.sums.task import SumTask
-from bflnode.fl.tables.changes import MADE_MISSING, MERGED, REPEATED
-from bflnode.fl.tables.columns import CategoryColumn, SchemaColumn, comparable
-from bflnode.fl.tables.translation import OTHER
+from bflnode.fl.tables.checks.changes import MADE_MISSING, MERGED, REPEATED
+from bflnode.fl.tables.schemas.columns import CategoryColumn, SchemaColumn, comparable
+from bflnode.fl.tables.schemas.translation import OTHER
 
 from .cells import SUPPRESSED
 from .layout import Layout, Parts

@@ -19,8 +19,8 @@ from bflnode.fl.sums.engine import UnsupportedTaskError
 from bflnode.fl.sums.ring import SpoiltSumError, Vector
 from bflnode.fl.sums.task import SumTask
 from bflnode.fl.sums.time_grid import even_edges, follow_up_end, refined_edges, thinned
-from bflnode.fl.tables.columns import CategoryColumn, NumberColumn, SchemaColumn
-from bflnode.fl.tables.schema import Schema
+from bflnode.fl.tables.schemas.columns import CategoryColumn, NumberColumn, SchemaColumn
+from bflnode.fl.tables.schemas.schema import Schema
 
 from .cells import SUPPRESSED, suppressed
 from .layout import Layout, Parts, Sums, as_counts

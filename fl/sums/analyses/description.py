@@ -4,11 +4,11 @@ import math
 
 import numpy as np
 
-from bflnode.fl.samples import Shard
+from bflnode.fl.data.samples import Shard
 from bflnode.fl.sums.ring import Vector
 from bflnode.fl.sums.task import SumTask
-from bflnode.fl.tables.columns import CategoryColumn, NumberColumn
-from bflnode.fl.weights import Tensors
+from bflnode.fl.tables.schemas.columns import CategoryColumn, NumberColumn
+from bflnode.fl.tensors.weights import Tensors
 
 from .cells import mean_and_deviation, merged_ends, power_sums, round_step, run_totals, suppressed
 from .curves import survival_curves

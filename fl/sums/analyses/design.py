@@ -6,7 +6,7 @@ from dataclasses import dataclass
 import numpy as np
 
 from bflnode.fl.sums.ring import Vector
-from bflnode.fl.tables.columns import CategoryColumn, SchemaColumn
+from bflnode.fl.tables.schemas.columns import CategoryColumn, SchemaColumn
 
 from .results import INTERCEPT
 from .rows import Rows

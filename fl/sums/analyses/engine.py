@@ -5,8 +5,8 @@ from typing import TypeAlias
 
 import numpy as np
 
-from bflnode.fl.samples import DatasetError, Shard
-from bflnode.fl.splitting import held_out
+from bflnode.fl.data.samples import DatasetError, Shard
+from bflnode.fl.data.splitting import held_out
 from bflnode.fl.sums.engine import RoundResult, RoundStart, Statistic, UnsupportedTaskError
 from bflnode.fl.sums.ring import SpoiltSumError, Total
 from bflnode.fl.sums.task import ANALYSES, SumTask

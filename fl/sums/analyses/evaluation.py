@@ -5,17 +5,17 @@ from statistics import NormalDist
 
 import numpy as np
 
-from bflnode.fl.evaluation import MAX_SAMPLE_LOSS, log_probabilities
-from bflnode.fl.samples import DatasetError, LabelledData, Shard
-from bflnode.fl.splitting import held_out
+from bflnode.fl.data.samples import DatasetError, LabelledData, Shard
+from bflnode.fl.data.splitting import held_out
+from bflnode.fl.models.task_model import task_model
+from bflnode.fl.scoring.evaluation import MAX_SAMPLE_LOSS, log_probabilities
 from bflnode.fl.sums.engine import UnsupportedTaskError
 from bflnode.fl.sums.linalg import dot
 from bflnode.fl.sums.ring import Vector
 from bflnode.fl.sums.scoring import linear_outputs
 from bflnode.fl.sums.task import SumTask
-from bflnode.fl.tables.schema import Schema
-from bflnode.fl.task_model import task_model
-from bflnode.fl.weights import Tensors, serialize
+from bflnode.fl.tables.schemas.schema import Schema
+from bflnode.fl.tensors.weights import Tensors, serialize
 
 from .cells import mean_and_deviation, merged_ends, power_sums, run_totals
 from .layout import Layout, Parts, Sums, as_counts
@@ -136,7 +136,7 @@ class ModelEvaluation:
     def _outputs(self, model: Tensors, test: LabelledData) -> Vector:
         if self.network.name == "linear":
             return linear_outputs(model, test.inputs)
-        from bflnode.fl.inference import logits, repeatable_torch
+        from bflnode.fl.models.inference import logits, repeatable_torch
 
         with repeatable_torch(threads=1):
             return logits(self.network.load(serialize(model)), test.inputs)

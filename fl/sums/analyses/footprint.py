@@ -11,7 +11,7 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
-from bflnode.fl.samples import Shard
+from bflnode.fl.data.samples import Shard
 from bflnode.fl.sums.task import SumTask
 
 from .rows import Selection

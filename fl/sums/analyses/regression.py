@@ -4,12 +4,12 @@ import math
 
 import numpy as np
 
-from bflnode.fl.samples import Shard
+from bflnode.fl.data.samples import Shard
 from bflnode.fl.sums.engine import UnsupportedTaskError
 from bflnode.fl.sums.linalg import dot, symmetric, upper, upper_length
 from bflnode.fl.sums.task import SumTask
-from bflnode.fl.tables.schema import Schema
-from bflnode.fl.weights import Tensors
+from bflnode.fl.tables.schemas.schema import Schema
+from bflnode.fl.tensors.weights import Tensors
 
 from .curves import survival_curves
 from .design import candidate_terms, design_matrix, fitted_terms

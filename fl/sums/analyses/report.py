@@ -8,7 +8,7 @@ import numpy as np
 
 from bflnode.fl.sums.linalg import symmetric
 from bflnode.fl.sums.task import SumTask
-from bflnode.fl.tables.columns import CategoryColumn, SchemaColumn
+from bflnode.fl.tables.schemas.columns import CategoryColumn, SchemaColumn
 
 from .cautions import add_changes, curve_notes, mark_first_version_curves, uncounted_merges
 from .cells import SUPPRESSED

@@ -5,13 +5,13 @@ from dataclasses import dataclass
 import numpy as np
 from numpy.typing import NDArray
 
-from bflnode.fl.samples import EXACT_TARGET, EXACT_TIME, DatasetError, Shard, printable
-from bflnode.fl.splitting import held_out
+from bflnode.fl.data.samples import EXACT_TARGET, EXACT_TIME, DatasetError, Shard, printable
+from bflnode.fl.data.splitting import held_out
 from bflnode.fl.sums.engine import UnsupportedTaskError
 from bflnode.fl.sums.ring import Vector
 from bflnode.fl.sums.task import SumTask
-from bflnode.fl.tables.columns import NumberColumn
-from bflnode.fl.tables.schema import Schema
+from bflnode.fl.tables.schemas.columns import NumberColumn
+from bflnode.fl.tables.schemas.schema import Schema
 
 BLOCK_ROWS = 512
 """Rows that are processed at once; with 100 columns they fit into the CPU cache."""

@@ -14,7 +14,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from bflnode.fl.sums.ring import SpoiltSumError, Vector
-from bflnode.fl.tables.columns import CategoryColumn, NumberColumn, SchemaColumn
+from bflnode.fl.tables.schemas.columns import CategoryColumn, NumberColumn, SchemaColumn
 
 from .cells import mean_and_deviation, merged_ends, power_sums, round_step, run_totals
 from .layout import Layout, Parts, Sums, as_counts

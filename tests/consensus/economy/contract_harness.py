@@ -3,10 +3,8 @@
 from dataclasses import replace
 from typing import Any
 
-from bflnode.consensus.economy.tables import VALUATIONS, Stage, Valuation
-from bflnode.consensus.economy.terms import BFLN_TERMS, SHAPLEY_TERMS, Pay, Terms, seal_of
-from bflnode.consensus.tables import current_round
-from bflnode.consensus.transaction import (
+from bflnode.consensus.chain.terms import BFLN_TERMS, SHAPLEY_TERMS, Pay, Terms, seal_of
+from bflnode.consensus.chain.transaction import (
     TaskAccept,
     TaskCancel,
     TaskJudge,
@@ -15,7 +13,9 @@ from bflnode.consensus.transaction import (
     TaskValue,
     Transaction,
 )
-from bflnode.consensus.types import TOKEN, BlobId, Hash
+from bflnode.consensus.codec.types import TOKEN, BlobId, Hash
+from bflnode.consensus.store.tables import current_round
+from bflnode.consensus.store.task_tables import VALUATIONS, Stage, Valuation
 from tests.consensus.harness import Harness
 from tests.consensus.setups import DEADLINES, SPECIFICATION
 

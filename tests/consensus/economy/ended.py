@@ -3,12 +3,7 @@
 from collections.abc import Collection, Sequence
 from dataclasses import replace
 
-from bflnode.consensus.economy.terms import SHAPLEY_TERMS, Terms
-from bflnode.consensus.economy.turns import enter_task
-from bflnode.consensus.ledger import genesis_state
-from bflnode.consensus.state import StateReader
-from bflnode.consensus.tables import PARTICIPANTS, SETTLED, TASKS, participant_key, settled_key
-from bflnode.consensus.task import (
+from bflnode.consensus.chain.task import (
     Aggregation,
     Exclusion,
     Participant,
@@ -18,9 +13,14 @@ from bflnode.consensus.task import (
     Task,
     TaskStatus,
 )
-from bflnode.consensus.transaction import Slot
-from bflnode.consensus.types import AccountId, Hash, TransactionId
-from bflnode.consensus.workspace import BlockContext, Workspace
+from bflnode.consensus.chain.terms import SHAPLEY_TERMS, Terms
+from bflnode.consensus.chain.transaction import Slot
+from bflnode.consensus.codec.types import AccountId, Hash, TransactionId
+from bflnode.consensus.economy.scheduling import enter_task
+from bflnode.consensus.ledger import genesis_state
+from bflnode.consensus.store.tables import PARTICIPANTS, SETTLED, TASKS, participant_key, settled_key
+from bflnode.consensus.store.tree import StateReader
+from bflnode.consensus.store.workspace import BlockContext, Workspace
 from tests.consensus.harness import blob
 from tests.consensus.setups import MODEL_BYTES, START_MS, Setup, make_keys, make_setup
 

@@ -2,12 +2,12 @@
 
 from collections.abc import Mapping
 
+from bflnode.consensus.chain.task import Task
+from bflnode.consensus.chain.terms import LOSS_BYTES
+from bflnode.consensus.codec.types import AccountId
 from bflnode.consensus.economy.contribution import coalitions, packed
-from bflnode.consensus.economy.terms import LOSS_BYTES
 from bflnode.consensus.economy.valuation import players, valued_rounds
-from bflnode.consensus.state import StateReader
-from bflnode.consensus.task import Task
-from bflnode.consensus.types import AccountId
+from bflnode.consensus.store.tree import StateReader
 
 
 def planted_losses(reader: StateReader, task: Task, gains: Mapping[AccountId, int]) -> bytes:

@@ -4,12 +4,12 @@ from dataclasses import replace
 
 import pytest
 
-from bflnode.consensus.economy.terms import Terms
-from bflnode.consensus.genesis import default_parameters
+from bflnode.consensus.chain.genesis import default_parameters
+from bflnode.consensus.chain.task import TaskStatus
+from bflnode.consensus.chain.terms import Terms
+from bflnode.consensus.chain.transaction import TaskPublish
+from bflnode.consensus.codec.rejection import Reason
 from bflnode.consensus.ledger import next_deadline_ms
-from bflnode.consensus.rejection import Reason
-from bflnode.consensus.task import TaskStatus
-from bflnode.consensus.transaction import TaskPublish
 from tests.consensus.economy.contract_harness import ORDER, REQUESTER, TERMS, accept, network, publish
 from tests.consensus.harness import Harness
 from tests.consensus.setups import DEADLINES

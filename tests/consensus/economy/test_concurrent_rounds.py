@@ -4,19 +4,19 @@ from dataclasses import replace
 
 import pytest
 
-from bflnode.consensus.economy.contracts import PUBLISHING_PRICE
+from bflnode.consensus.chain.task import Exclusion, Phase, TaskStatus
+from bflnode.consensus.chain.transaction import Fault
+from bflnode.consensus.codec.rejection import Reason, Rejection
 from bflnode.consensus.economy.treasury import treasury_account
 from bflnode.consensus.ledger import next_deadline_ms
-from bflnode.consensus.rejection import Reason, Rejection
-from bflnode.consensus.supply import money
-from bflnode.consensus.tables import ACCOUNTS, OFFENCES, running_rounds
-from bflnode.consensus.task import Exclusion, Phase, TaskStatus
-from bflnode.consensus.transaction import Fault
+from bflnode.consensus.rounds.publication import PUBLISHING_PRICE
+from bflnode.consensus.store.supply import money
+from bflnode.consensus.store.tables import ACCOUNTS, OFFENCES, running_rounds
+from tests.consensus.economy.test_scheduling import FIRST, SECOND, order
 from tests.consensus.harness import Harness, opened
 from tests.consensus.setups import DEADLINES, SPECIFICATION, Setup
 
 from .contract_harness import TERMS, accept, network, ordered, publish
-from .test_turns import FIRST, SECOND, order
 
 
 def running(*requesters):

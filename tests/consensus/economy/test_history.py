@@ -6,13 +6,13 @@ from dataclasses import replace
 from hypothesis import given
 from hypothesis import strategies as st
 
-from bflnode.consensus.economy.book import Shown, note_task, present_entry, standing
+from bflnode.consensus.chain.task import Task, TaskStatus
+from bflnode.consensus.codec.types import Hash, TransactionId
 from bflnode.consensus.economy.history import entry_behind, noted_tasks, steps
-from bflnode.consensus.economy.tables import VALUATIONS, WORTH, Stage, Valuation, Worth
-from bflnode.consensus.economy.turns import leave_task
-from bflnode.consensus.task import Task, TaskStatus
-from bflnode.consensus.types import Hash, TransactionId
-from bflnode.consensus.workspace import Workspace
+from bflnode.consensus.economy.reputation import Shown, note_task, present_entry, standing
+from bflnode.consensus.economy.scheduling import leave_task
+from bflnode.consensus.store.task_tables import VALUATIONS, WORTH, Stage, Valuation, Worth
+from bflnode.consensus.store.workspace import Workspace
 
 from .contract_harness import VALUED_TERMS, ordered
 from .ended import make_work, put_ended

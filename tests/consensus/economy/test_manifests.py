@@ -2,12 +2,12 @@
 
 from dataclasses import replace
 
-from bflnode.consensus.duties import AcceptTask, duties
-from bflnode.consensus.rejection import Reason
-from bflnode.consensus.task import TaskStatus
-from bflnode.consensus.transaction import TaskPublish
-from bflnode.consensus.types import BlobId
-from bflnode.fl.manifest import recipe_architecture
+from bflnode.consensus.chain.task import TaskStatus
+from bflnode.consensus.chain.transaction import TaskPublish
+from bflnode.consensus.codec.rejection import Reason
+from bflnode.consensus.codec.types import BlobId
+from bflnode.consensus.rounds.duties import AcceptTask, duties
+from bflnode.fl.data.manifest import recipe_architecture
 from tests.consensus.economy.contract_harness import (
     ORDER,
     REQUESTER,

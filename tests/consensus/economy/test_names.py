@@ -4,9 +4,9 @@ from dataclasses import replace
 
 import pytest
 
-from bflnode.consensus.genesis import GenesisError, validate_genesis
-from bflnode.consensus.rejection import Reason
-from bflnode.consensus.transaction import TaskPublish
+from bflnode.consensus.chain.genesis import GenesisError, validate_genesis
+from bflnode.consensus.chain.transaction import TaskPublish
+from bflnode.consensus.codec.rejection import Reason
 from tests.consensus.economy.contract_harness import ORDER, REQUESTER, TERMS, network, publish
 from tests.consensus.harness import Harness
 from tests.consensus.setups import make_setup

@@ -6,9 +6,9 @@ from itertools import pairwise
 from hypothesis import given
 from hypothesis import strategies as st
 
+from bflnode.consensus.chain.terms import BFLN_TERMS, WHOLE, Pay, Terms
+from bflnode.consensus.codec.types import MAX_INTEGER
 from bflnode.consensus.economy.payment import FinalPayment, comfort, final_payment, in_proportion, round_payment
-from bflnode.consensus.economy.terms import BFLN_TERMS, WHOLE, Pay, Terms
-from bflnode.consensus.types import MAX_INTEGER
 
 SPLIT = replace(BFLN_TERMS, pay=Pay.SHAPLEY, value=6_500, reputation=2_500, aggregator=500, centre=500)
 

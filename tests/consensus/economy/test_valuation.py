@@ -7,19 +7,20 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from bflnode.consensus.duties import duties
+from bflnode.consensus.chain.task import Task, TaskStatus
+from bflnode.consensus.chain.terms import Terms, seal_of
+from bflnode.consensus.chain.transaction import Slot, TaskJudge, TaskUnseal, TaskValue, Transaction, sign_transaction
+from bflnode.consensus.codec.keys import SecretKey
+from bflnode.consensus.codec.rejection import Premature, Reason, Rejection
+from bflnode.consensus.codec.types import Hash, TransactionId
 from bflnode.consensus.economy import valuation
-from bflnode.consensus.economy.book import standing
-from bflnode.consensus.economy.tables import VALUATIONS, VALUING, WORTH, Stage, Valuation, Worth
-from bflnode.consensus.economy.terms import Terms, seal_of
-from bflnode.consensus.keys import SecretKey
-from bflnode.consensus.ledger import genesis_state, money
-from bflnode.consensus.rejection import Premature, Reason, Rejection
-from bflnode.consensus.tables import TASKS
-from bflnode.consensus.task import Task, TaskStatus
-from bflnode.consensus.transaction import Slot, TaskJudge, TaskUnseal, TaskValue, Transaction, sign_transaction
-from bflnode.consensus.types import Hash, TransactionId
-from bflnode.consensus.workspace import BlockContext, Workspace
+from bflnode.consensus.economy.reputation import standing
+from bflnode.consensus.ledger import genesis_state
+from bflnode.consensus.rounds.duties import duties
+from bflnode.consensus.store.supply import money
+from bflnode.consensus.store.tables import TASKS
+from bflnode.consensus.store.task_tables import VALUATIONS, VALUING, WORTH, Stage, Valuation, Worth
+from bflnode.consensus.store.workspace import BlockContext, Workspace
 from tests.consensus.setups import OUTSIDER, START_MS, make_keys, make_setup
 
 from .ended import QUICK_TERMS, make_settled, put_ended

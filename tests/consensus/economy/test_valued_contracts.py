@@ -2,10 +2,10 @@
 
 from dataclasses import replace
 
-from bflnode.consensus.economy.tables import WORTH
-from bflnode.consensus.economy.terms import WHOLE, seal_of
+from bflnode.consensus.chain.task import Phase, TaskStatus
+from bflnode.consensus.chain.terms import WHOLE, seal_of
 from bflnode.consensus.ledger import next_deadline_ms
-from bflnode.consensus.task import Phase, TaskStatus
+from bflnode.consensus.store.task_tables import WORTH
 from tests.consensus.harness import SEAL_KEY, Harness, blob
 
 from .contract_harness import ORDER, REQUESTER, cancel, ordered

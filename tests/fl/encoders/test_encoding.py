@@ -11,18 +11,20 @@ import pytest
 import tomli_w
 from PIL import Image
 
-from bflnode.fl.datasets import LoadOptions, load
-from bflnode.fl.encoders import Encoder, EncoderError, datasets, load_encoder, resolve_encoder
+from bflnode.fl.data.manifest import Preprocessing
+from bflnode.fl.data.samples import DatasetError, content_digest
+from bflnode.fl.data.splitting import all_records
+from bflnode.fl.encoders import Encoder, EncoderError, load_encoder, resolve_encoder
 from bflnode.fl.encoders.cache import cache_folder, clear_cache
 from bflnode.fl.encoders.cached import embed_images, embed_texts
 from bflnode.fl.encoders.parallel import BATCHES_PER_WORKER, MAX_WORKERS, run_batches
-from bflnode.fl.encoders.texts import read_texts
-from bflnode.fl.image_file import UnreadableImage, check_image, decode_image, decode_shrunk
-from bflnode.fl.manifest import Preprocessing
-from bflnode.fl.samples import DatasetError, content_digest
-from bflnode.fl.splitting import all_records
+from bflnode.fl.images.file import UnreadableImage, check_image, decode_image, decode_shrunk
+from bflnode.fl.loaders import encoded as datasets
+from bflnode.fl.loaders.datasets import load
+from bflnode.fl.loaders.options import LoadOptions
+from bflnode.fl.loaders.texts import read_texts
+from bflnode.fl.serving.unlabelled import read_unlabelled
 from bflnode.fl.tables.loading import TableOptions
-from bflnode.fl.unlabelled import read_unlabelled
 from bflnode.node.experiments.file import read_experiment
 from bflnode.node.experiments.results import read_rounds
 from bflnode.node.experiments.run import Workers, run_experiment

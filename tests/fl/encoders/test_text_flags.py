@@ -3,15 +3,16 @@
 import numpy as np
 import pytest
 
-from bflnode.fl.datasets import LoadOptions, load
-from bflnode.fl.decision_rule import prediction_of
+from bflnode.fl.data.manifest import Preprocessing
+from bflnode.fl.data.samples import save_shard
+from bflnode.fl.data.text_flags import TRUNCATED, UNREADABLE, stored_text_warnings
 from bflnode.fl.encoders import Encoder, load_encoder
-from bflnode.fl.manifest import Preprocessing
-from bflnode.fl.predictions import Predictions
-from bflnode.fl.samples import save_shard
+from bflnode.fl.loaders.datasets import load
+from bflnode.fl.loaders.options import LoadOptions
+from bflnode.fl.scoring.decision_rule import prediction_of
+from bflnode.fl.serving.predictions import Predictions
+from bflnode.fl.serving.unlabelled import encode_sentence, read_unlabelled
 from bflnode.fl.tables.loading import TableOptions
-from bflnode.fl.text_flags import TRUNCATED, UNREADABLE, stored_text_warnings
-from bflnode.fl.unlabelled import encode_sentence, read_unlabelled
 
 from .tiny import DIMENSION, install_tiny
 

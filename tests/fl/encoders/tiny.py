@@ -12,9 +12,9 @@ from pathlib import Path
 import numpy as np
 from safetensors.numpy import save_file
 
+from bflnode.fl.data.manifest import EncoderSpec
 from bflnode.fl.encoders import STORE_VARIABLE, fetch_encoder
 from bflnode.fl.encoders.cache import CACHE_VARIABLE
-from bflnode.fl.manifest import EncoderSpec
 
 DIMENSION = 16
 """The embedding size of `dinov2` and `bert`. `resnet` is a whole ResNet-18: 512 dimensions and 45 MB."""

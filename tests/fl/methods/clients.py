@@ -5,12 +5,12 @@ from dataclasses import replace
 
 import numpy as np
 
-from bflnode.fl.architectures import Architecture, architecture
+from bflnode.fl.aggregate.robust import RobustRule
+from bflnode.fl.data.samples import LabelledData, Shard, numbered_classes
 from bflnode.fl.methods.method import Gathered, Local, Sent
-from bflnode.fl.robust import RobustRule
-from bflnode.fl.samples import LabelledData, Shard, numbered_classes
-from bflnode.fl.training import TrainingConfig
-from bflnode.fl.weights import Tensor, Tensors, parse
+from bflnode.fl.models.architectures import Architecture, architecture
+from bflnode.fl.tensors.weights import Tensor, Tensors, parse
+from bflnode.fl.train.fitting import TrainingConfig
 
 TINY = architecture("mlp/1x1x2/3")
 

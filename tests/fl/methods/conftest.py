@@ -2,7 +2,7 @@
 
 import pytest
 
-from bflnode.fl.inference import repeatable_torch
+from bflnode.fl.models.inference import repeatable_torch
 
 
 @pytest.fixture(autouse=True)

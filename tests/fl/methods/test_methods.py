@@ -10,18 +10,18 @@ import pytest
 import torch
 from torch import nn
 
-from bflnode.fl.architectures import architecture
-from bflnode.fl.client_round import trains_at_once
-from bflnode.fl.fitting import together
+from bflnode.fl.data.samples import Shard
 from bflnode.fl.methods import registry
 from bflnode.fl.methods.fedproto import COUNTS, PROTOTYPES
 from bflnode.fl.methods.method import FedAvg, Method, MethodError, named
 from bflnode.fl.methods.mixtures import Mixture
 from bflnode.fl.methods.registry import make_method, methods
-from bflnode.fl.networks import get_tensors
-from bflnode.fl.samples import Shard
-from bflnode.fl.training import TrainingConfig, fit, measure
-from bflnode.fl.weights import Tensors
+from bflnode.fl.models.architectures import architecture
+from bflnode.fl.models.networks import get_tensors
+from bflnode.fl.simulation.client_round import trains_at_once
+from bflnode.fl.tensors.weights import Tensors
+from bflnode.fl.train.fitting import TrainingConfig, fit, together
+from bflnode.fl.train.local import measure
 from tests.fl.methods.clients import TINY, change, data, gathered, initial, is_close, local, sent, shifted
 
 RESNET = architecture("resnet18/3x32x32/10")

@@ -14,18 +14,18 @@ import pytest
 import torch
 from torch import nn
 
-from bflnode.fl.architectures import architecture
-from bflnode.fl.client_round import trains_at_once
+from bflnode.fl.data.samples import LabelledData, Shard, numbered_classes
 from bflnode.fl.methods import fedproto, fedprox, fedrod, mixtures
 from bflnode.fl.methods.fedproto import COUNTS, PROTOTYPES, SOFT_PREDICTIONS, own_hyper_knowledge
 from bflnode.fl.methods.fedrod import TwoHeads
 from bflnode.fl.methods.method import Local
 from bflnode.fl.methods.mixtures import Mixture
 from bflnode.fl.methods.registry import make_method
-from bflnode.fl.networks import Classifier
-from bflnode.fl.samples import LabelledData, Shard, numbered_classes
-from bflnode.fl.training import TrainingConfig, cross_entropy
-from bflnode.fl.weights import Tensor
+from bflnode.fl.models.architectures import architecture
+from bflnode.fl.models.networks import Classifier
+from bflnode.fl.simulation.client_round import trains_at_once
+from bflnode.fl.tensors.weights import Tensor
+from bflnode.fl.train.fitting import TrainingConfig, cross_entropy
 
 TINY = architecture("mlp/1x1x2/3")
 LENGTH = TINY.code_length

@@ -5,11 +5,11 @@ from dataclasses import replace
 import numpy as np
 import pytest
 
-from bflnode.consensus.clustering import cluster
+from bflnode.consensus.rounds.clustering import cluster
 from bflnode.fl.methods.method import named
 from bflnode.fl.methods.registry import make_method
-from bflnode.fl.networks import Classifier, get_tensors
-from bflnode.fl.prior import WithPrior
+from bflnode.fl.models.networks import Classifier, get_tensors
+from bflnode.fl.train.prior import WithPrior
 from tests.fl.methods.clients import gathered, initial, is_close, local, sent, shifted
 
 

@@ -4,11 +4,11 @@ import numpy as np
 import pytest
 import torch
 
-from bflnode.fl.inference import repeatable_torch
+from bflnode.fl.dp.accounting import noise_of
 from bflnode.fl.methods.method import MethodError
 from bflnode.fl.methods.private import noise_multiplier
 from bflnode.fl.methods.registry import make_method
-from bflnode.fl.privacy import noise_of
+from bflnode.fl.models.inference import repeatable_torch
 
 from .clients import gathered, initial, local, sent, shifted
 

@@ -1,6 +1,6 @@
 import pytest
 
-from bflnode.fl.datasets import load_digits, save_shard
+from bflnode.fl.loaders.datasets import load_digits, save_shard
 from bflnode.fl.recipes.learner import stop_processes
 
 

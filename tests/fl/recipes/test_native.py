@@ -16,7 +16,7 @@ from torch import nn
 from bflnode.fl.recipes.runner.adapter import Config
 from bflnode.fl.recipes.runner.channel import Failure
 from bflnode.fl.recipes.runner.native import NativeRecipe
-from bflnode.fl.weights import serialize
+from bflnode.fl.tensors.weights import serialize
 
 EXAMPLES = Path(__file__).parents[3] / "examples" / "recipes"
 CONFIG = Config(1, epochs=2, batch_size=8, learning_rate=0.01, seed=3, device="cpu", state=Path(), node_config={})

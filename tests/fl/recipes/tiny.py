@@ -3,10 +3,10 @@
 import textwrap
 from pathlib import Path
 
-from bflnode.fl.manifest import RecipeSpec
+from bflnode.fl.data.manifest import RecipeSpec
 from bflnode.fl.recipes.folder import recipe_digest, recipe_name
 from bflnode.fl.recipes.installation import Installation
-from bflnode.fl.weights import DType, TensorSpec
+from bflnode.fl.tensors.weights import DType, TensorSpec
 
 SOURCE = """
 import os

@@ -2,10 +2,10 @@
 
 import numpy as np
 
-from bflnode.fl.samples import LabelledData, Shard
-from bflnode.fl.tables.columns import NumberColumn, TargetClass
-from bflnode.fl.tables.schema import Schema
-from bflnode.fl.weights import Tensors
+from bflnode.fl.data.samples import LabelledData, Shard
+from bflnode.fl.tables.schemas.columns import NumberColumn, TargetClass
+from bflnode.fl.tables.schemas.schema import Schema
+from bflnode.fl.tensors.weights import Tensors
 
 
 def schema_of(classes: int, inputs: int = 4) -> Schema:

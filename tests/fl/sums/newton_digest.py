@@ -9,7 +9,7 @@ from benchmarks.tabular_network import engine_of
 from bflnode.fl.sums.engine import RoundStart
 from bflnode.fl.sums.linalg import upper
 from bflnode.fl.sums.ring import Total
-from bflnode.fl.tables.columns import CategoryColumn
+from bflnode.fl.tables.schemas.columns import CategoryColumn
 from tests.fl.sums.linear_data import schema_of
 
 

@@ -14,7 +14,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from benchmarks.tabular_network import engine_of, run_task
-from bflnode.fl.samples import DatasetError, Shard, concatenated
+from bflnode.fl.data.samples import DatasetError, Shard, concatenated
 from bflnode.fl.sums.engine import RoundStart, UnsupportedTaskError
 from bflnode.fl.sums.newton import newton_engine
 from bflnode.fl.sums.newton_budget import budget_share
@@ -23,7 +23,7 @@ from bflnode.fl.sums.newton_step import initial_state
 from bflnode.fl.sums.ring import LIMIT, SpoiltSumError, Total
 from bflnode.fl.sums.scoring import evaluate_linear, linear_outputs
 from bflnode.fl.sums.task import NEWTON, SumTask
-from bflnode.fl.tables.columns import CategoryColumn, NumberColumn
+from bflnode.fl.tables.schemas.columns import CategoryColumn, NumberColumn
 from tests.fl.sums.linear_data import sample, schema_of, sites_of, true_model
 from tests.fl.sums.newton_digest import digest
 

@@ -7,7 +7,7 @@ import math
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
-from bflnode.fl.tables.table import Table
+from bflnode.fl.tables.values.table import Table
 
 DAY = datetime.date(2023, 1, 30)
 RECORDS = [

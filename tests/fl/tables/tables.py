@@ -6,7 +6,7 @@ from pathlib import Path
 
 import numpy as np
 
-from bflnode.fl.tables.table import Column, Kind, Table
+from bflnode.fl.tables.values.table import Column, Kind, Table
 
 
 def table_of(**columns: Sequence[object]) -> Table:

@@ -1,12 +1,12 @@
 import numpy as np
 import pytest
 
-from bflnode.fl.samples import DatasetError
-from bflnode.fl.tables.answers import Answers
-from bflnode.fl.tables.columns import CategoryColumn, NumberColumn, TargetClass
+from bflnode.fl.data.samples import DatasetError
 from bflnode.fl.tables.encoding import encoded, encoded_inputs
-from bflnode.fl.tables.schema import Schema
-from bflnode.fl.tables.translation import without_left_out
+from bflnode.fl.tables.schemas.columns import CategoryColumn, NumberColumn, TargetClass
+from bflnode.fl.tables.schemas.mapping import Answers
+from bflnode.fl.tables.schemas.schema import Schema
+from bflnode.fl.tables.schemas.translation import without_left_out
 from tests.fl.tables.tables import table_of
 
 SCHEMA = Schema(

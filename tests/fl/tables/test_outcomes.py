@@ -5,16 +5,17 @@ from dataclasses import replace
 import numpy as np
 import pytest
 
-from bflnode.fl.architectures import UnknownArchitecture, architecture
-from bflnode.fl.datasets import LoadOptions, load
-from bflnode.fl.prototypes import SampleLimits, parse_samples, serialize_samples
-from bflnode.fl.samples import DatasetError, LabelledData, Shard, load_shard, save_shard
-from bflnode.fl.splitting import all_records, split_by_key
-from bflnode.fl.tables.columns import CategoryColumn, NumberColumn, SchemaError, TargetClass
+from bflnode.fl.aggregate.prototypes import SampleLimits, parse_samples, serialize_samples
+from bflnode.fl.data.samples import DatasetError, LabelledData, Shard, load_shard, save_shard
+from bflnode.fl.data.splitting import all_records, split_by_key
+from bflnode.fl.loaders.datasets import load
+from bflnode.fl.loaders.options import LoadOptions
+from bflnode.fl.models.architectures import UnknownArchitecture, architecture
 from bflnode.fl.tables.loading import TableOptions, load_rows, load_table
-from bflnode.fl.tables.schema import Schema
-from bflnode.fl.tables.schema_text import read_schema, schema_text
-from bflnode.fl.weights import InvalidWeights
+from bflnode.fl.tables.schemas.columns import CategoryColumn, NumberColumn, SchemaError, TargetClass
+from bflnode.fl.tables.schemas.schema import Schema
+from bflnode.fl.tables.schemas.schema_text import read_schema, schema_text
+from bflnode.fl.tensors.weights import InvalidWeights
 
 COLUMNS = (NumberColumn(name="age", centre=60, scale=5), CategoryColumn(name="sex", levels=("f", "m")))
 DAYS = NumberColumn(name="days", centre=100, scale=100)

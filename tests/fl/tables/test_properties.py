@@ -7,12 +7,12 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from bflnode.fl.tables.columns import NumberColumn
-from bflnode.fl.tables.drafting import drafted
+from bflnode.fl.tables.draft.drafting import drafted
 from bflnode.fl.tables.encoding import encoded_inputs
 from bflnode.fl.tables.loading import TableOptions, load_table
-from bflnode.fl.tables.reading import read_table
-from bflnode.fl.tables.schema import Schema
+from bflnode.fl.tables.readers.reading import read_table
+from bflnode.fl.tables.schemas.columns import NumberColumn
+from bflnode.fl.tables.schemas.schema import Schema
 from tests.fl.tables.tables import csv_of, table_of
 
 SEEDS = range(30)

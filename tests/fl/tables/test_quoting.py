@@ -5,11 +5,11 @@ from pathlib import Path
 
 import pytest
 
-from bflnode.fl.samples import DatasetError
-from bflnode.fl.tables.answers import Answers, parse_answers
-from bflnode.fl.tables.parsing import close_votes
-from bflnode.fl.tables.reading import read_table
-from bflnode.fl.tables.table import Reading
+from bflnode.fl.data.samples import DatasetError
+from bflnode.fl.tables.checks.parsing import close_votes
+from bflnode.fl.tables.readers.reading import read_table
+from bflnode.fl.tables.schemas.mapping import Answers, parse_answers
+from bflnode.fl.tables.values.table import Reading
 from tests.fl.tables.saved import saved
 
 TEXTS = [f"text number {number}" for number in range(20)]

@@ -3,9 +3,9 @@
 import numpy as np
 import pytest
 
-from bflnode.fl.samples import DatasetError
-from bflnode.fl.tables.checking import checked
-from bflnode.fl.tables.columns import CategoryColumn, NumberColumn
+from bflnode.fl.data.samples import DatasetError
+from bflnode.fl.tables.checks.checking import checked
+from bflnode.fl.tables.schemas.columns import CategoryColumn, NumberColumn
 from bflnode.fl.tables.sites import common_schema, parted
 from tests.fl.tables.tables import table_of
 

@@ -7,18 +7,18 @@ import pytest
 from prometheus_client.parser import text_string_to_metric_families
 
 from bflnode.client import connect, metric
-from bflnode.consensus.task import TaskStatus
-from bflnode.consensus.transaction import Slot
-from bflnode.fl.manifest import RecipeSpec, TaskManifest
-from bflnode.fl.weights import DType, TensorSpec, serialize
+from bflnode.consensus.chain.task import TaskStatus
+from bflnode.consensus.chain.transaction import Slot
+from bflnode.fl.data.manifest import RecipeSpec, TaskManifest
+from bflnode.fl.tensors.weights import DType, TensorSpec, serialize
 from bflnode.node.api.named_metrics import format_metric, stage_metrics
-from bflnode.node.commands.measures import metric_cell
+from bflnode.node.commands.console.measures import metric_cell
 from bflnode.node.pages.chart import chart
 from bflnode.node.rpc.methods import RpcMethods
 from bflnode.node.state.journal import Journal
 from tests.consensus.economy.contract_harness import VALUED_TERMS, accept, cancel
 from tests.node.command_line import read, run
-from tests.node.commands.test_event_files import shown
+from tests.node.commands.console.test_event_files import shown
 from tests.node.manifest_homes import published, requester_home
 from tests.node.nodes import opened
 from tests.node.pages.test_site import visitor

@@ -9,14 +9,14 @@ from typing import TypeVar
 import plyvel
 import pytest
 
+from bflnode.consensus.chain.task import SettledRound, TaskStatus
+from bflnode.consensus.codec.keys import account_text
+from bflnode.consensus.codec.records import Record
 from bflnode.consensus.economy.audit import due_round, due_values, first_wrong, stated_round, stated_values
 from bflnode.consensus.economy.contribution import packed, unpacked
-from bflnode.consensus.economy.tables import VALUATIONS, WORTH, Valuation
-from bflnode.consensus.keys import account_text
-from bflnode.consensus.records import Record
-from bflnode.consensus.state import StateReader, StateTree, StateView, Table
-from bflnode.consensus.tables import SETTLED, TASKS, settled_key
-from bflnode.consensus.task import SettledRound, TaskStatus
+from bflnode.consensus.store.tables import SETTLED, TASKS, settled_key
+from bflnode.consensus.store.task_tables import VALUATIONS, WORTH, Valuation
+from bflnode.consensus.store.tree import StateReader, StateTree, StateView, Table
 from bflnode.node.audit.payouts import PayoutAudit, audit_payouts
 from bflnode.node.config.home import Home
 from bflnode.node.state.stored_chain import open_store

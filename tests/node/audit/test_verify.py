@@ -8,13 +8,15 @@ from random import Random
 import plyvel
 import pytest
 
-from bflnode.consensus.blob import manifest_of
-from bflnode.consensus.block import MAX_BLOCK_BYTES, Block, BlockCommit
-from bflnode.consensus.keys import account_text
-from bflnode.consensus.tables import ACCOUNTS, SETTLED
-from bflnode.consensus.task import Combination, ProbeMode, Rule, SettledRound, Similarity, Weighting
-from bflnode.consensus.types import AccountId, BlobId, Hash
-from bflnode.node.audit.verify import ChainFault, Check, TaskReexecution, Verification, verify_chain
+from bflnode.consensus.chain.block import MAX_BLOCK_BYTES, Block, BlockCommit
+from bflnode.consensus.chain.specification import Combination, ProbeMode, Rule, Similarity, Weighting
+from bflnode.consensus.chain.task import SettledRound
+from bflnode.consensus.codec.blob import manifest_of
+from bflnode.consensus.codec.keys import account_text
+from bflnode.consensus.codec.types import AccountId, BlobId, Hash
+from bflnode.consensus.store.tables import ACCOUNTS, SETTLED
+from bflnode.node.audit.reexecution import ChainFault, Check
+from bflnode.node.audit.verify import TaskReexecution, Verification, verify_chain
 from bflnode.storage.blob_store import BlobStore
 from bflnode.storage.chain_store import ChainStore
 from tests.node.learning_chain import ARCHITECTURE, CLIENTS, LearningChain

@@ -5,9 +5,9 @@ from pathlib import Path
 
 import pytest
 
-from bflnode.consensus import collection
-from bflnode.consensus.edition import FIRST_EDITION, LATEST_EDITION
-from bflnode.consensus.leaders import current_leader
+from bflnode.consensus.chain.edition import FIRST_EDITION, LATEST_EDITION
+from bflnode.consensus.tendermint import collection
+from bflnode.consensus.validators.leaders import current_leader
 from bflnode.node.bft import status_exchange as statuses
 from bflnode.node.p2p.messages import CERTIFICATES, PROPOSALS, STATUS, VOTES
 from tests.node.drivers import PARAMETERS, genesis_of, include, sites

@@ -10,9 +10,8 @@ from pathlib import Path
 import pytest
 import trio
 
-from bflnode.consensus import block as block_records
-from bflnode.consensus.agreement import ROUNDS_AHEAD, AgreementStatus, Step
-from bflnode.consensus.block import (
+from bflnode.consensus.chain import block as block_records
+from bflnode.consensus.chain.block import (
     NIL,
     Block,
     BlockCommit,
@@ -23,16 +22,17 @@ from bflnode.consensus.block import (
     sign_proposal,
     sign_vote,
 )
-from bflnode.consensus.edition import LATEST_EDITION
-from bflnode.consensus.evidence import make_evidence
-from bflnode.consensus.keys import SecretKey
-from bflnode.consensus.leaders import current_leader
+from bflnode.consensus.chain.edition import LATEST_EDITION
+from bflnode.consensus.chain.evidence import make_evidence
+from bflnode.consensus.codec.keys import SecretKey
+from bflnode.consensus.codec.rejection import Reason, Rejection
+from bflnode.consensus.codec.types import BlockId
 from bflnode.consensus.ledger import build_block
-from bflnode.consensus.machine import MAX_PROPOSALS_KEPT
-from bflnode.consensus.rejection import Reason, Rejection
-from bflnode.consensus.tables import current_attendance
-from bflnode.consensus.types import BlockId
-from bflnode.consensus.workspace import BlockContext
+from bflnode.consensus.store.tables import current_attendance
+from bflnode.consensus.store.workspace import BlockContext
+from bflnode.consensus.tendermint.machine import MAX_PROPOSALS_KEPT
+from bflnode.consensus.tendermint.messages import ROUNDS_AHEAD, AgreementStatus, Step
+from bflnode.consensus.validators.leaders import current_leader
 from bflnode.node.bft import driver as limits
 from bflnode.node.bft import status_exchange as statuses
 from bflnode.node.bft.driver import FinalBlockReceived, MessageReceived, StatusReceived

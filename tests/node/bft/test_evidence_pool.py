@@ -6,12 +6,12 @@ from pathlib import Path
 
 import pytest
 
-from bflnode.consensus.block import NIL, VoteKind, sign_vote
-from bflnode.consensus.evidence import make_evidence
-from bflnode.consensus.rejection import Reason, Rejection
-from bflnode.consensus.tables import stake_of
-from bflnode.consensus.transaction import Evidence, Transaction
-from bflnode.consensus.types import BlockId
+from bflnode.consensus.chain.block import NIL, VoteKind, sign_vote
+from bflnode.consensus.chain.evidence import make_evidence
+from bflnode.consensus.chain.transaction import Evidence, Transaction
+from bflnode.consensus.codec.rejection import Reason, Rejection
+from bflnode.consensus.codec.types import BlockId
+from bflnode.consensus.store.tables import stake_of
 from bflnode.node.bft.evidence_pool import Accusations
 from bflnode.storage.errors import StorageError
 from tests.node.drivers import Site, Wires, genesis_of, key_of

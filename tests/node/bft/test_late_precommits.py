@@ -2,14 +2,22 @@
 
 from dataclasses import replace
 
-from bflnode.consensus.block import NIL, BlockCommit, CommitSignature, Validator, VoteKind, genesis_commit, sign_vote
-from bflnode.consensus.block import Vote as BlockVote
-from bflnode.consensus.genesis import default_parameters
-from bflnode.consensus.keys import SecretKey
-from bflnode.consensus.ledger import verify_commit
-from bflnode.consensus.quorum import ValidatorSet
-from bflnode.consensus.tables import Attendance, Attended
-from bflnode.consensus.types import BlockId, ChainId
+from bflnode.consensus.chain.block import (
+    NIL,
+    BlockCommit,
+    CommitSignature,
+    Validator,
+    VoteKind,
+    genesis_commit,
+    sign_vote,
+)
+from bflnode.consensus.chain.block import Vote as BlockVote
+from bflnode.consensus.chain.finality import verify_commit
+from bflnode.consensus.chain.genesis import default_parameters
+from bflnode.consensus.chain.quorum import ValidatorSet
+from bflnode.consensus.codec.keys import SecretKey
+from bflnode.consensus.codec.types import BlockId, ChainId
+from bflnode.consensus.store.tables import Attendance, Attended
 from bflnode.node.bft.late_precommits import DecidedVotes
 
 CHAIN = ChainId(bytes(32))

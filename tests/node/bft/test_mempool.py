@@ -4,12 +4,12 @@ from collections.abc import Iterable
 
 import pytest
 
-from bflnode.consensus.block import VoteKind, sign_vote
-from bflnode.consensus.evidence import make_evidence
-from bflnode.consensus.keys import SecretKey
-from bflnode.consensus.rejection import Premature, Reason, Rejection
-from bflnode.consensus.transaction import AggregateBody, Slot, Transaction, Transfer, sign_transaction
-from bflnode.consensus.types import BlobId, BlockId, ChainId, Hash
+from bflnode.consensus.chain.block import VoteKind, sign_vote
+from bflnode.consensus.chain.evidence import make_evidence
+from bflnode.consensus.chain.transaction import AggregateBody, Slot, Transaction, Transfer, sign_transaction
+from bflnode.consensus.codec.keys import SecretKey
+from bflnode.consensus.codec.rejection import Premature, Reason, Rejection
+from bflnode.consensus.codec.types import BlobId, BlockId, ChainId, Hash
 from bflnode.node.bft import mempool as limits
 from bflnode.node.bft.mempool import Mempool
 

@@ -4,8 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from bflnode.consensus.agreement import Contradiction, ProposalReceived, VoteReceived
-from bflnode.consensus.block import (
+from bflnode.consensus.chain.block import (
     NIL,
     Block,
     BlockCommit,
@@ -17,8 +16,9 @@ from bflnode.consensus.block import (
     sign_proposal,
     transactions_root,
 )
-from bflnode.consensus.quorum import ValidatorSet
-from bflnode.consensus.rejection import Reason, Rejection
+from bflnode.consensus.chain.quorum import ValidatorSet
+from bflnode.consensus.codec.rejection import Reason, Rejection
+from bflnode.consensus.tendermint.messages import Contradiction, ProposalReceived, VoteReceived
 from bflnode.node.bft.late_precommits import DecidedVotes
 from bflnode.node.bft.message_filter import MAX_EARLY_PROPOSALS, MAX_EARLY_VOTES, Judge, LatePrecommit, Reception
 from tests.consensus.machines import CHAIN, KEYS, PRECOMMIT, PREVOTE, VALIDATORS, block_of, machine_of, vote_of

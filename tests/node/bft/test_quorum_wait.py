@@ -2,9 +2,9 @@
 
 import pytest
 
-from bflnode.consensus.agreement import CertificateDue, Step, TimeoutElapsed
-from bflnode.consensus.block import Validator, VoteKind
-from bflnode.consensus.quorum import ValidatorSet
+from bflnode.consensus.chain.block import Validator, VoteKind
+from bflnode.consensus.chain.quorum import ValidatorSet
+from bflnode.consensus.tendermint.messages import CertificateDue, Step, TimeoutElapsed
 from bflnode.node.bft.quorum_wait import is_in_vain
 from tests.node.drivers import key_of
 

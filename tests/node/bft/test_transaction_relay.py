@@ -7,11 +7,11 @@ from pathlib import Path
 import pytest
 import trio
 
-from bflnode.consensus.keys import SecretKey
-from bflnode.consensus.rejection import Reason, Rejection
-from bflnode.consensus.tables import ACCOUNTS
-from bflnode.consensus.transaction import AggregateBody, Slot, Transaction, Transfer, sign_transaction
-from bflnode.consensus.types import BlobId, ChainId, Hash, Signature
+from bflnode.consensus.chain.transaction import AggregateBody, Slot, Transaction, Transfer, sign_transaction
+from bflnode.consensus.codec.keys import SecretKey
+from bflnode.consensus.codec.rejection import Reason, Rejection
+from bflnode.consensus.codec.types import BlobId, ChainId, Hash, Signature
+from bflnode.consensus.store.tables import ACCOUNTS
 from bflnode.node.bft.driver import AgreementDriver
 from bflnode.node.bft.mempool import MAX_OFFERED, NoRoomError
 from bflnode.node.bft.transaction_relay import REFUSED_RATE, _fitting

@@ -13,15 +13,15 @@ import plyvel
 import pytest
 from click.testing import Result
 
-from bflnode.consensus.genesis import format_genesis
-from bflnode.consensus.keys import SecretKey, account_text
-from bflnode.consensus.task import Rule
-from bflnode.fl.samples import LabelledData, Shard, numbered_classes, save_shard
-from bflnode.fl.weights import parse
+from bflnode.consensus.chain.genesis import format_genesis
+from bflnode.consensus.chain.specification import Rule
+from bflnode.consensus.codec.keys import SecretKey, account_text
+from bflnode.fl.data.samples import LabelledData, Shard, numbered_classes, save_shard
+from bflnode.fl.tensors.weights import parse
 from bflnode.node.cli import bflnode
 from bflnode.node.config.home import Home, write_seed
 from bflnode.node.config.settings import load_configuration
-from bflnode.node.p2p.addresses import parse_address
+from bflnode.node.p2p.transport.addresses import parse_address
 from bflnode.node.queries.reader import HomeReader
 from tests.consensus.harness import Harness
 from tests.consensus.setups import ADMISSION
@@ -142,7 +142,7 @@ def test_a_long_list_of_models_ends_with_the_last_ones_and_says_how_to_see_the_o
     faulty: tuple[Path, Harness], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     models = read("model", "list", "--home", faulty[0])
-    monkeypatch.setattr("bflnode.node.commands.models.SHOWN_MODELS", 2)
+    monkeypatch.setattr("bflnode.node.commands.training.models.SHOWN_MODELS", 2)
     words = run("model", "list", "--home", faulty[0]).stdout
     assert f"{len(models) - 2} earlier models are omitted: --round N" in words
     assert [model["id"] in words for model in models[-3:]] == [False, True, True]

@@ -14,8 +14,8 @@ from typing import Any
 import pytest
 from click.testing import Result
 
-from bflnode.consensus.keys import account_text
-from bflnode.consensus.task import MAX_PHASE_MS
+from bflnode.consensus.chain.specification import MAX_PHASE_MS
+from bflnode.consensus.codec.keys import account_text
 from bflnode.node.config.home import Home
 from bflnode.node.testnets import processes
 from tests.consensus.harness import Harness
@@ -232,7 +232,7 @@ def test_interrupted_start_in_the_background_leaves_no_node(
         started.append(process)
         raise KeyboardInterrupt
 
-    monkeypatch.setattr("bflnode.node.commands.node._wait_until_up", interrupt)
+    monkeypatch.setattr("bflnode.node.commands.operations.node._wait_until_up", interrupt)
     assert ask(network[0], "start", "--background").exit_code == 130
     assert started[0].wait(DEADLINE_S) == -signal.SIGTERM
 

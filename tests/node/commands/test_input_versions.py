@@ -7,21 +7,22 @@ import numpy as np
 import pytest
 
 import bflnode
-from bflnode.consensus.blob import manifest_of
-from bflnode.consensus.economy.terms import input_version, terms_in_force, unsupported_term
-from bflnode.consensus.edition import rules_of
-from bflnode.fl.architectures import architecture
-from bflnode.fl.datasets import LoadOptions, load, read_inputs
-from bflnode.fl.manifest import Preprocessing, TaskManifest
-from bflnode.fl.samples import DatasetError, load_shard, save_shard
+from bflnode.consensus.chain.edition import rules_of
+from bflnode.consensus.chain.terms import input_version, terms_in_force, unsupported_term
+from bflnode.consensus.codec.blob import manifest_of
+from bflnode.fl.data.manifest import Preprocessing, TaskManifest
+from bflnode.fl.data.samples import DatasetError, load_shard, save_shard
+from bflnode.fl.loaders.datasets import load, read_inputs
+from bflnode.fl.loaders.options import LoadOptions
+from bflnode.fl.models.architectures import architecture
 from bflnode.node.config.home import Home
 from bflnode.node.data.datasets import summary
 from bflnode.node.testnets import folder, homes
 from tests.consensus.economy.contract_harness import TERMS, network, publish
 from tests.fl.encoders.tiny import DIMENSION, install_tiny
+from tests.fl.images.test_folder import write_tree
 from tests.fl.scans import dicom, scan
-from tests.fl.test_image_folder import write_tree
-from tests.fl.test_standalone import module_of
+from tests.fl.serving.test_export import module_of
 from tests.node.command_line import read, run
 from tests.node.manifest_homes import requester_home
 

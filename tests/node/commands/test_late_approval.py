@@ -4,12 +4,12 @@ from dataclasses import replace
 
 import pytest
 
-from bflnode.node.commands.approval import NEXT_ROUND, next_step
+from bflnode.node.commands.datasets.approval import NEXT_ROUND, next_step
 from bflnode.node.config.settings import change_settings
 from bflnode.node.privacy.context import ContextReader
 from bflnode.node.privacy.overview import pending_tasks
 from bflnode.node.queries.tasks import task_json
-from tests.consensus.test_sums import ALL, masked, settle
+from tests.consensus.rounds.test_sums import ALL, masked, settle
 from tests.node.command_line import complaint, run
 from tests.node.privacy.sites import Site
 from tests.node.stored_homes import home_of

@@ -10,8 +10,8 @@ from rich.console import Console
 from rich.live import Live
 
 from bflnode.node.cli import bflnode
-from bflnode.node.commands.progress import LiveView, PlainView, nodes_table, summary
-from bflnode.node.testnets.homes import load_testnet
+from bflnode.node.commands.operations.progress import LiveView, PlainView, nodes_table, summary
+from bflnode.node.testnets.folder import load_testnet
 from bflnode.node.testnets.processes import NodeStatus, statuses
 from bflnode.storage.home_lock import HomeLock
 

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from bflnode.consensus.keys import SecretKey, account_text
+from bflnode.consensus.codec.keys import SecretKey, account_text
 from bflnode.node.config.account_names import Names, add_names, read_names, with_names
 from bflnode.node.config.home import HomeError, make_home
 

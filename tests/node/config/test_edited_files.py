@@ -7,12 +7,12 @@ from pathlib import Path
 
 import pytest
 
-from bflnode.consensus.genesis import format_genesis
-from bflnode.consensus.keys import SecretKey, account_text
-from bflnode.consensus.types import ChainId, Hash
+from bflnode.consensus.chain.genesis import format_genesis
+from bflnode.consensus.codec.keys import SecretKey, account_text
+from bflnode.consensus.codec.types import ChainId, Hash
 from bflnode.fl.tables.loading import TableOptions, read_site
-from bflnode.fl.tables.reading import read_table
-from bflnode.fl.tables.schema_text import read_schema
+from bflnode.fl.tables.readers.reading import read_table
+from bflnode.fl.tables.schemas.schema_text import read_schema
 from bflnode.node.config.home import Home, HomeError, read_credential, read_genesis, read_seed
 from bflnode.node.config.settings import load_configuration
 from bflnode.node.diagnosis.secrets_removal import Secrets
@@ -21,10 +21,10 @@ from bflnode.node.founding.member import read_members
 from bflnode.node.founding.network_file import draft_for_tables, read_agreement
 from bflnode.node.keys.keystore import PASSPHRASE_FILE_VARIABLE, passphrase_from_file
 from bflnode.node.p2p.address_book import AddressBook
-from bflnode.node.p2p.bans import Ban, Bans
+from bflnode.node.p2p.protection.bans import Ban, Bans
 from bflnode.node.state.upgrades import approve, read_approval
 from bflnode.node.tasks.task_file import read_order
-from bflnode.node.testnets.homes import load_testnet
+from bflnode.node.testnets.folder import load_testnet
 from tests.node.drivers import genesis_of
 from tests.node.founding.founders import NETWORK, SCHEMA, member
 from tests.saved_texts import saved

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from bflnode.consensus.keys import SecretKey, account_text
+from bflnode.consensus.codec.keys import SecretKey, account_text
 from bflnode.node.config.home import Home, HomeError, make_home, read_credential, read_genesis, write_seed
 from tests.node.command_line import complaint, run
 

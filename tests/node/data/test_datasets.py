@@ -7,11 +7,11 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from bflnode.consensus.economy.terms import BFLN_TERMS
-from bflnode.consensus.genesis import default_task
-from bflnode.consensus.hashing import tagged_hash
-from bflnode.consensus.types import BlobId
-from bflnode.fl.samples import DatasetError, LabelledData, Shard, save_shard
+from bflnode.consensus.chain.genesis import default_task
+from bflnode.consensus.chain.terms import BFLN_TERMS
+from bflnode.consensus.codec.hashing import tagged_hash
+from bflnode.consensus.codec.types import BlobId
+from bflnode.fl.data.samples import DatasetError, LabelledData, Shard, save_shard
 from bflnode.node.data.datasets import DataSets, data_commitment, registration, schema_blob
 
 DIGITS = tuple(map(str, range(10)))

@@ -3,9 +3,9 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from bflnode.fl.architectures import architecture
-from bflnode.fl.class_names import in_ascii, number_of
-from bflnode.fl.samples import DatasetError, LabelledData, Shard, numbered_classes, save_shard
+from bflnode.fl.data.class_names import in_ascii, number_of
+from bflnode.fl.data.samples import DatasetError, LabelledData, Shard, numbered_classes, save_shard
+from bflnode.fl.models.architectures import architecture
 from bflnode.node.data.label_mapping import in_network_classes
 
 TREES = ("ash", "birch", "cedar")

@@ -13,8 +13,8 @@ import trio
 from PIL import Image
 
 import bflnode
-from bflnode.consensus.types import BlobId
-from bflnode.fl.samples import LabelledData, Shard, save_shard
+from bflnode.consensus.codec.types import BlobId
+from bflnode.fl.data.samples import LabelledData, Shard, save_shard
 from bflnode.node.api.client import fetch_model
 from bflnode.node.api.errors import InspectionError, UnreachableError
 from bflnode.node.config.home import Home

@@ -10,7 +10,7 @@ import pytest
 import trio
 from click.testing import CliRunner
 
-from bflnode.consensus.keys import account_text
+from bflnode.consensus.codec.keys import account_text
 from bflnode.node.cli import bflnode
 from bflnode.node.config.home import Home, HomeError
 from bflnode.node.config.settings import load_configuration

@@ -11,10 +11,11 @@ from click.testing import CliRunner
 from bflnode.node.cli import bflnode
 from bflnode.node.config.home import Home, replace_key_file
 from bflnode.node.diagnosis import doctor as limits
-from bflnode.node.diagnosis.doctor import Check, CheckResult, examine, patient_of
+from bflnode.node.diagnosis.checks import Check, CheckResult
+from bflnode.node.diagnosis.doctor import examine, patient_of
 from bflnode.node.keys.keystore import ProtectedKey
 from bflnode.node.p2p.messages import HELLO, PROTOCOL_VERSION
-from bflnode.node.p2p.peer_identity import peer_id_text
+from bflnode.node.p2p.transport.peer_identity import peer_id_text
 from bflnode.node.queries.peers import network_information
 from bflnode.node.runtime.node import Node
 from tests.node.networks import eventually

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from bflnode.consensus.keys import SecretKey, account_text
+from bflnode.consensus.codec.keys import SecretKey, account_text
 from bflnode.node.config.home import Home, make_home
 from bflnode.node.diagnosis.secrets_removal import REMOVED, Secrets, without_secrets
 

@@ -9,17 +9,17 @@ import numpy as np
 import pytest
 import trio
 
-from bflnode.consensus.duties import AcceptTask
-from bflnode.consensus.economy.terms import BFLN_TERMS, Terms
-from bflnode.consensus.specification import TaskSpecification
-from bflnode.consensus.tables import all_tasks
-from bflnode.consensus.transaction import TaskAccept
-from bflnode.consensus.types import BlobId, Hash
-from bflnode.fl.architectures import architecture
-from bflnode.fl.prototypes import serialize_samples
+from bflnode.consensus.chain.specification import TaskSpecification
+from bflnode.consensus.chain.terms import BFLN_TERMS, Terms
+from bflnode.consensus.chain.transaction import TaskAccept
+from bflnode.consensus.codec.types import BlobId, Hash
+from bflnode.consensus.rounds.duties import AcceptTask
+from bflnode.consensus.store.tables import all_tasks
+from bflnode.fl.aggregate.prototypes import serialize_samples
+from bflnode.fl.models.architectures import architecture
 from bflnode.node.duties import acceptance as limits
 from bflnode.node.duties.acceptance import missing_files
-from bflnode.node.duties.handlers import CannotFulfilError
+from bflnode.node.duties.errors import CannotFulfilError
 from bflnode.node.runtime.node import Node
 from tests.node.nodes import opened, small_network
 

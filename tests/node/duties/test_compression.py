@@ -4,11 +4,11 @@ from pathlib import Path
 
 import pytest
 
-from bflnode.consensus.task import Exclusion
-from bflnode.consensus.transaction import Fault
-from bflnode.fl.compression import DecodedModel, compress
-from bflnode.fl.task_model import compressed_format, task_model
-from bflnode.fl.weights import parse, serialize
+from bflnode.consensus.chain.task import Exclusion
+from bflnode.consensus.chain.transaction import Fault
+from bflnode.fl.models.task_model import compressed_format, task_model
+from bflnode.fl.tensors.compression import DecodedModel, compress
+from bflnode.fl.tensors.weights import parse, serialize
 from bflnode.node.privacy.gate import Gate
 from bflnode.node.privacy.policy import PolicyError
 from bflnode.node.state.privacy_ledger import Event, Ledger

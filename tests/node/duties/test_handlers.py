@@ -11,9 +11,16 @@ import numpy as np
 import pytest
 import trio
 
-from bflnode.consensus.blob import CHUNK_BYTES
-from bflnode.consensus.clustering import cluster, triangle_from_matrix
-from bflnode.consensus.duties import (
+from bflnode.consensus.chain.specification import Rule, Similarity, TaskSpecification, Weighting
+from bflnode.consensus.chain.task import Aggregation, Exclusion, Revealed, SettledClient
+from bflnode.consensus.chain.terms import BFLN_TERMS
+from bflnode.consensus.chain.transaction import Fault, ProbeOpening, Slot
+from bflnode.consensus.codec.bitmaps import bitmap
+from bflnode.consensus.codec.blob import CHUNK_BYTES
+from bflnode.consensus.codec.hashing import tagged_hash
+from bflnode.consensus.codec.types import AccountId, BlobId, Hash, TransactionId
+from bflnode.consensus.rounds.clustering import cluster, triangle_from_matrix
+from bflnode.consensus.rounds.duties import (
     Aggregate,
     AttestTo,
     FetchAndVote,
@@ -22,29 +29,18 @@ from bflnode.consensus.duties import (
     RevealModel,
     Train,
 )
-from bflnode.consensus.economy.terms import BFLN_TERMS
-from bflnode.consensus.hashing import tagged_hash
-from bflnode.consensus.tables import all_tasks
-from bflnode.consensus.task import (
-    Aggregation,
-    Exclusion,
-    Revealed,
-    Rule,
-    SettledClient,
-    Similarity,
-    TaskSpecification,
-    Weighting,
-)
-from bflnode.consensus.transaction import Fault, ProbeOpening, Slot, bitmap
-from bflnode.consensus.types import AccountId, BlobId, Hash, TransactionId
-from bflnode.fl.aggregation import mean
-from bflnode.fl.architectures import architecture
-from bflnode.fl.privacy import exposure_of
-from bflnode.fl.samples import load_shard
-from bflnode.fl.weights import parse, serialize
+from bflnode.consensus.store.tables import all_tasks
+from bflnode.fl.data.samples import load_shard
+from bflnode.fl.dp.accounting import exposure_of
+from bflnode.fl.models.architectures import architecture
+from bflnode.fl.tensors.arithmetic import mean
+from bflnode.fl.tensors.weights import parse, serialize
 from bflnode.node.clock import now_ms
 from bflnode.node.duties import validator as limits
-from bflnode.node.duties.handlers import CannotFulfilError, DutyWork, differing, training_job
+from bflnode.node.duties.client import training_job
+from bflnode.node.duties.errors import CannotFulfilError
+from bflnode.node.duties.handlers import DutyWork
+from bflnode.node.duties.validator import differing
 from bflnode.node.runtime.node import Node
 from bflnode.node.state.journal import Journal
 from bflnode.node.workers.worker_protocol import LookAhead

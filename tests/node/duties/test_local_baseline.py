@@ -5,9 +5,9 @@ from pathlib import Path
 import pytest
 import trio
 
-from bflnode.consensus.tables import all_tasks
-from bflnode.consensus.transaction import Slot
-from bflnode.consensus.types import BlobId
+from bflnode.consensus.chain.transaction import Slot
+from bflnode.consensus.codec.types import BlobId
+from bflnode.consensus.store.tables import all_tasks
 from bflnode.node.duties.local_baseline import MAX_WAITING, Controls, Trained
 from bflnode.node.runtime.node import Node
 from tests.node.networks import eventually

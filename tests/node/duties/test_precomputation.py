@@ -5,7 +5,8 @@ from collections import Counter
 
 import trio
 
-from bflnode.consensus.transaction import Available, bitmap
+from bflnode.consensus.chain.transaction import Available
+from bflnode.consensus.codec.bitmaps import bitmap
 from bflnode.node.duties.precomputation import Computed
 from bflnode.node.workers.worker_protocol import AggregateJob, UpdateMatrixJob
 from tests.node.networks import eventually

@@ -5,15 +5,15 @@ from dataclasses import replace
 import pytest
 import trio
 
-from bflnode.consensus.economy.tables import WORTH
-from bflnode.consensus.economy.terms import BFLN_TERMS
-from bflnode.consensus.specification import Rule, Similarity
-from bflnode.consensus.tables import all_tasks
-from bflnode.consensus.task import Phase, TaskStatus
-from bflnode.consensus.types import BlobId
-from bflnode.fl.manifest import TaskManifest
+from bflnode.consensus.chain.specification import Rule, Similarity
+from bflnode.consensus.chain.task import Phase, TaskStatus
+from bflnode.consensus.chain.terms import BFLN_TERMS
+from bflnode.consensus.codec.types import BlobId
+from bflnode.consensus.store.tables import all_tasks
+from bflnode.consensus.store.task_tables import WORTH
+from bflnode.fl.data.manifest import TaskManifest
+from bflnode.fl.models.task_model import task_model
 from bflnode.fl.recipes.installation import SECRET_SEEDS
-from bflnode.fl.task_model import task_model
 from bflnode.node.data.recipes import RecipeStore
 from bflnode.node.duties import runner
 from bflnode.node.duties.acceptance import check_model

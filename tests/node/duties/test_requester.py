@@ -4,11 +4,11 @@ from pathlib import Path
 
 import pytest
 
-from bflnode.consensus.duties import UnsealData
-from bflnode.consensus.economy.terms import seal_of
-from bflnode.consensus.transaction import TaskUnseal
-from bflnode.consensus.types import Hash
-from bflnode.node.duties.handlers import CannotFulfilError
+from bflnode.consensus.chain.terms import seal_of
+from bflnode.consensus.chain.transaction import TaskUnseal
+from bflnode.consensus.codec.types import Hash
+from bflnode.consensus.rounds.duties import UnsealData
+from bflnode.node.duties.errors import CannotFulfilError
 from bflnode.node.duties.requester import SealKeys
 
 TASK, KEY = Hash(bytes(32)), Hash(bytes(range(32)))

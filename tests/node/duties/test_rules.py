@@ -6,14 +6,16 @@ from typing import Any
 
 import trio
 
-from bflnode.consensus.duties import Aggregate
-from bflnode.consensus.tables import all_tasks
-from bflnode.consensus.task import LINE_LENGTH, Combination, Rule, class_bitmap
-from bflnode.consensus.transaction import AggregateBody, Attest, Fault
-from bflnode.fl.interpolation import INTERPOLATION, MEMORY, share_of_training
-from bflnode.fl.samples import load_shard
+from bflnode.consensus.chain.specification import Combination, Rule
+from bflnode.consensus.chain.task import LINE_LENGTH, class_bitmap
+from bflnode.consensus.chain.transaction import AggregateBody, Attest, Fault
+from bflnode.consensus.rounds.duties import Aggregate
+from bflnode.consensus.store.tables import all_tasks
+from bflnode.fl.data.samples import load_shard
+from bflnode.fl.train.interpolation import INTERPOLATION, MEMORY, share_of_training
 from bflnode.node.audit.verify import Verification, verify_chain
-from bflnode.node.duties.handlers import DutyWork, training_job
+from bflnode.node.duties.client import training_job
+from bflnode.node.duties.handlers import DutyWork
 from bflnode.node.runtime.node import Node
 from bflnode.node.workers.worker_protocol import LookAhead, Memory
 from tests.node.nodes import (

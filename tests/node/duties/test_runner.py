@@ -8,13 +8,13 @@ from pathlib import Path
 import pytest
 import trio
 
-from bflnode.consensus.duties import Duty, RevealModel, Train
-from bflnode.consensus.tables import PARTICIPANTS, all_tasks, participant_key
-from bflnode.consensus.task import Phase, SettledClient
-from bflnode.consensus.transaction import Commit, Reveal
-from bflnode.consensus.types import Hash
+from bflnode.consensus.chain.task import Phase, SettledClient
+from bflnode.consensus.chain.transaction import Commit, Reveal
+from bflnode.consensus.codec.types import Hash
+from bflnode.consensus.rounds.duties import Duty, RevealModel, Train
+from bflnode.consensus.store.tables import PARTICIPANTS, all_tasks, participant_key
 from bflnode.node.duties import runner as limits
-from bflnode.node.duties.handlers import CannotFulfilError
+from bflnode.node.duties.errors import CannotFulfilError
 from bflnode.node.runtime.node import Node
 from bflnode.node.sync import synchroniser
 from bflnode.node.workers.trainer import TrainerError

@@ -11,14 +11,15 @@ import trio
 from sklearn.metrics import log_loss
 
 import bflnode
-from bflnode.consensus.blob import manifest_of
-from bflnode.consensus.sums import sum_outputs
-from bflnode.consensus.task import Phase
-from bflnode.fl.datasets import LoadOptions, load
-from bflnode.fl.samples import save_shard
+from bflnode.consensus.chain.task import Phase
+from bflnode.consensus.codec.blob import manifest_of
+from bflnode.consensus.rounds.sums import sum_outputs
+from bflnode.fl.data.samples import save_shard
+from bflnode.fl.loaders.datasets import load
+from bflnode.fl.loaders.options import LoadOptions
 from bflnode.fl.tables.loading import TableOptions
-from bflnode.fl.tables.schema import Schema
-from bflnode.fl.weights import serialize
+from bflnode.fl.tables.schemas.schema import Schema
+from bflnode.fl.tensors.weights import serialize
 from bflnode.node.duties.context import Tools
 from bflnode.node.duties.scoring import Scorer
 from bflnode.node.state.journal import Journal
@@ -28,8 +29,8 @@ from bflnode.node.workers.worker_protocol import WORKER_MESSAGES
 from bflnode.storage.blob_store import BlobStore
 from tests.consensus.economy.contract_harness import TERMS, accept, network, publish
 from tests.consensus.harness import blob
-from tests.consensus.test_sums import ALL, SHAPE, aggregate, release, terms, vote
-from tests.fl.test_standalone import run_torch
+from tests.consensus.rounds.test_sums import ALL, SHAPE, aggregate, release, terms, vote
+from tests.fl.serving.test_export import run_torch
 from tests.node.command_line import complaint, read, run
 from tests.node.pages.test_site import visitor
 from tests.node.stored_homes import home_of

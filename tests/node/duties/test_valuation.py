@@ -7,19 +7,19 @@ from pathlib import Path
 
 import pytest
 
-from bflnode.consensus.duties import JudgeLosses, Train, ValueModels
+from bflnode.consensus.chain.specification import TaskSpecification
+from bflnode.consensus.chain.task import Revealed, SettledRound
+from bflnode.consensus.chain.transaction import Slot
+from bflnode.consensus.codec.hashing import tagged_hash
+from bflnode.consensus.codec.types import BlobId, Hash, TransactionId
 from bflnode.consensus.economy.contribution import TOLERANCE, packed, unpacked, worth
 from bflnode.consensus.economy.valuation import players
-from bflnode.consensus.hashing import tagged_hash
-from bflnode.consensus.specification import TaskSpecification
-from bflnode.consensus.tables import all_tasks
-from bflnode.consensus.task import Revealed, SettledRound
-from bflnode.consensus.transaction import Slot
-from bflnode.consensus.types import BlobId, Hash, TransactionId
-from bflnode.fl.prototypes import serialize_samples
-from bflnode.fl.samples import as_float, load_shard
+from bflnode.consensus.rounds.duties import JudgeLosses, Train, ValueModels
+from bflnode.consensus.store.tables import all_tasks
+from bflnode.fl.aggregate.prototypes import serialize_samples
+from bflnode.fl.data.samples import as_float, load_shard
 from bflnode.node.clock import now_ms
-from bflnode.node.duties.handlers import CannotFulfilError
+from bflnode.node.duties.errors import CannotFulfilError
 from bflnode.node.duties.valuation import Valuer
 from bflnode.node.keys.sealing import seal
 from bflnode.node.runtime.node import Node

@@ -4,8 +4,8 @@ from collections.abc import Sequence
 
 import pytest
 
-from bflnode.consensus.clustering import cluster, triangle_from_matrix
-from bflnode.consensus.types import TOKEN, BlobId
+from bflnode.consensus.codec.types import TOKEN, BlobId
+from bflnode.consensus.rounds.clustering import cluster, triangle_from_matrix
 from bflnode.node.experiments.chain import ChainOptions, Offer, Outcome, Registration, VirtualChain
 from bflnode.node.experiments.file import ExperimentError
 from tests.consensus.harness import blob

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from bflnode.fl.population import load_data, make_population
+from bflnode.fl.simulation.population import load_data, make_population
 from bflnode.node.experiments.file import Experiment, ExperimentError, parse_experiment, plans, read_experiment
 from bflnode.node.experiments.pool import SamePool
 from bflnode.node.experiments.round import Run

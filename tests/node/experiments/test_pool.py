@@ -7,7 +7,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from bflnode.fl import client_round
+from bflnode.fl.simulation import client_round
 from bflnode.node.experiments import pool
 from bflnode.node.experiments.file import ExperimentError
 from bflnode.node.experiments.pool import make_pool

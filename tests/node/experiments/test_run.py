@@ -13,17 +13,17 @@ from typing import Any
 import pytest
 import torch
 
-from bflnode.consensus.task import SettledRound
-from bflnode.consensus.types import BlobId
-from bflnode.fl import client_round
-from bflnode.fl.architectures import architecture
-from bflnode.fl.interpolation import INTERPOLATION, MEMORY, share_of_training
+from bflnode.consensus.chain.task import SettledRound
+from bflnode.consensus.codec.types import BlobId
+from bflnode.fl.aggregate.prototypes import serialize_samples
+from bflnode.fl.data.samples import save_shard
 from bflnode.fl.methods import registry
 from bflnode.fl.methods.method import FedAvg, Local, Update
 from bflnode.fl.methods.registry import make_method
-from bflnode.fl.population import Population, load_data, make_population
-from bflnode.fl.prototypes import serialize_samples
-from bflnode.fl.samples import save_shard
+from bflnode.fl.models.architectures import architecture
+from bflnode.fl.simulation import client_round
+from bflnode.fl.simulation.population import Population, load_data, make_population
+from bflnode.fl.train.interpolation import INTERPOLATION, MEMORY, share_of_training
 from bflnode.node.experiments.file import ExperimentError, parse_experiment
 from bflnode.node.experiments.pool import SamePool
 from bflnode.node.experiments.round import Run, drawn_seed, model_id

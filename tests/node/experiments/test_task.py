@@ -11,11 +11,11 @@ import tomli_w
 from safetensors.numpy import load_file
 
 from benchmarks.compression import same_noise
-from bflnode.consensus.keys import SecretKey, account_text
-from bflnode.consensus.task import SettledRound
-from bflnode.consensus.types import TOKEN
-from bflnode.fl.population import make_population
-from bflnode.fl.samples import LabelledData, Shard, save_shard
+from bflnode.consensus.chain.task import SettledRound
+from bflnode.consensus.codec.keys import SecretKey, account_text
+from bflnode.consensus.codec.types import TOKEN
+from bflnode.fl.data.samples import LabelledData, Shard, save_shard
+from bflnode.fl.simulation.population import make_population
 from bflnode.node.experiments.file import ExperimentError, parse_experiment
 from bflnode.node.experiments.pool import SamePool
 from bflnode.node.experiments.report import write_report

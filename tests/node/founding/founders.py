@@ -6,9 +6,9 @@ from typing import Any
 
 import numpy as np
 
-from bflnode.consensus.keys import SecretKey
-from bflnode.consensus.types import Hash
-from bflnode.fl.samples import LabelledData, Shard, save_shard
+from bflnode.consensus.codec.keys import SecretKey
+from bflnode.consensus.codec.types import Hash
+from bflnode.fl.data.samples import LabelledData, Shard, save_shard
 from bflnode.node.data.ingest import Source
 from bflnode.node.founding.introducing import Introduced, NewFounder, introduce
 from bflnode.node.founding.member import Member, SignedMember

@@ -7,12 +7,12 @@ from pathlib import Path
 import pytest
 from click.testing import Result
 
-from bflnode.consensus.agreement import SignVote
-from bflnode.consensus.block import VoteKind
-from bflnode.consensus.genesis import Genesis
+from bflnode.consensus.chain.block import VoteKind
+from bflnode.consensus.chain.genesis import Genesis
+from bflnode.consensus.codec.types import TOKEN, BlockId
 from bflnode.consensus.ledger import genesis_state
-from bflnode.consensus.membership import is_members_only
-from bflnode.consensus.types import TOKEN, BlockId
+from bflnode.consensus.store.membership import is_members_only
+from bflnode.consensus.tendermint.messages import SignVote
 from bflnode.node.config.home import Home
 from bflnode.node.founding.continued_genesis import continued_genesis
 from bflnode.node.privacy.context import ContextReader

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from bflnode.fl.architectures import architecture
+from bflnode.fl.models.architectures import architecture
 from bflnode.node.config.home import HomeError
 from bflnode.node.founding.genesis import found
 from bflnode.node.founding.member import read_members

@@ -10,13 +10,13 @@ from typing import Any
 
 import pytest
 
-from bflnode.fl.samples import load_shard
+from bflnode.fl.data.samples import load_shard
 from bflnode.node.config.home import Home, HomeError
 from bflnode.node.config.settings import load_configuration
 from bflnode.node.founding.founding_file import comparison_code, founding_text, read_founding_file
 from bflnode.node.founding.genesis import found
 from bflnode.node.founding.joining import check_genesis
-from bflnode.node.p2p.network_key import load_network_key, sealed_network_key
+from bflnode.node.p2p.transport.network_key import load_network_key, sealed_network_key
 from bflnode.storage.blob_store import BlobStore
 from tests.node.command_line import complaint, read, run
 from tests.node.founding.founders import NETWORK, NOW_MS, SCHEMA, TABLES, agreement, introduced, member

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from bflnode.consensus.types import Hash
+from bflnode.consensus.codec.types import Hash
 from bflnode.node.config.home import HomeError
 from bflnode.node.founding.member import SignedMember, read_members
 from tests.node.founding.founders import key_of, member

@@ -7,8 +7,8 @@ import numpy as np
 import pytest
 from PIL import Image
 
-from bflnode.fl.samples import LabelledData, Shard
-from bflnode.fl.tables.schema_text import read_schema
+from bflnode.fl.data.samples import LabelledData, Shard
+from bflnode.fl.tables.schemas.schema_text import read_schema
 from bflnode.node.config.home import HomeError
 from bflnode.node.founding.network_file import NetworkFile, draft_for_tables, draft_text, fitting_model
 from bflnode.node.tasks.task_file import TaskSettings

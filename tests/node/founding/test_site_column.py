@@ -5,11 +5,11 @@ from pathlib import Path
 
 import pytest
 
-from bflnode.fl.file_tree import silent
-from bflnode.fl.samples import DatasetError
+from bflnode.fl.data.samples import DatasetError
+from bflnode.fl.support.progress import silent
 from bflnode.node.founding.sites import Wish, data_of_all
+from tests.fl.tables.checks.test_parsing import schema_of
 from tests.fl.tables.tables import csv_of
-from tests.fl.tables.test_parsing import schema_of
 
 SITES = ["a"] * 20 + ["b"] * 20
 

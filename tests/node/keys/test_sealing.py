@@ -4,7 +4,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from bflnode.consensus.types import Hash
+from bflnode.consensus.codec.types import Hash
 from bflnode.node.keys.sealing import OVERHEAD_BYTES, SealError, open_sealed, seal
 
 KEY = Hash(bytes(range(32)))

@@ -13,8 +13,8 @@ from bflnode.node.p2p.address_book import (
     PROVEN_FAILURES,
     AddressBook,
 )
-from bflnode.node.p2p.peer_identity import peer_id_text
-from bflnode.node.p2p.streams import PeerId
+from bflnode.node.p2p.transport.peer_identity import peer_id_text
+from bflnode.node.p2p.transport.streams import PeerId
 
 LIAR = PeerId("liar")
 

@@ -9,7 +9,7 @@ from bflnode.node.config.home import HomeError
 from bflnode.node.p2p import discovery as limits
 from bflnode.node.p2p.messages import PEERS, PeerAddresses
 from bflnode.node.p2p.network import RemoteRefusal
-from bflnode.node.p2p.peer_identity import peer_id_text
+from bflnode.node.p2p.transport.peer_identity import peer_id_text
 from bflnode.node.runtime.node import Node
 from tests.node.networks import eventually
 from tests.node.nodes import going, opened, small_network

@@ -9,16 +9,15 @@ import trio
 from libp2p.pubsub.pb import rpc_pb2
 from libp2p.utils.varint import encode_varint_prefixed
 
-from bflnode.consensus.block import BlockCommit
-from bflnode.consensus.keys import SecretKey
-from bflnode.consensus.rejection import Rejection
-from bflnode.consensus.transaction import Transaction, Transfer, sign_transaction
-from bflnode.node.p2p.gate import ACCEPTS_BURST, MAX_HANDSHAKES_PER_ADDRESS, Gate
-from bflnode.node.p2p.libp2p_repairs import MAX_STREAMS_PER_PROTOCOL
+from bflnode.consensus.chain.block import BlockCommit
+from bflnode.consensus.chain.transaction import Transaction, Transfer, sign_transaction
+from bflnode.consensus.codec.keys import SecretKey
+from bflnode.consensus.codec.rejection import Rejection
+from bflnode.node.p2p.adapters.libp2p_repairs import MAX_STREAMS_PER_PROTOCOL
 from bflnode.node.p2p.messages import CHUNKS, STATUS, TRANSACTIONS, Batch, FinalBlock, blocks_topic
 from bflnode.node.p2p.network import RemoteRefusal, TransportError, open_network
-from bflnode.node.p2p.rate_limits import Rate
-from bflnode.node.p2p.streams import GOSSIP
+from bflnode.node.p2p.transport.gate import ACCEPTS_BURST, MAX_HANDSHAKES_PER_ADDRESS, Gate
+from bflnode.node.p2p.transport.rate_limits import GOSSIP, Rate
 from tests.node.bft.test_transaction_relay import transfer
 from tests.node.networks import ASK, PUSH, TOPIC, Recorder, config, echo_works, eventually, networks, pair, raw_stream
 from tests.node.nodes import going, opened, running, small_network, until

@@ -8,9 +8,9 @@ from libp2p.host.exceptions import StreamFailure
 from libp2p.network.stream.exceptions import StreamError
 from libp2p.peer.id import ID
 
-from bflnode.node.p2p import streams
 from bflnode.node.p2p.network import TransportError, open_network
-from bflnode.node.p2p.yamux import MAX_INBOUND_STREAMS
+from bflnode.node.p2p.transport import streams
+from bflnode.node.p2p.transport.yamux import MAX_INBOUND_STREAMS
 from tests.node.networks import (
     ASK,
     PUSH,
@@ -70,7 +70,7 @@ async def test_half_open_streams_hold_up_nobody() -> None:
 
 
 async def test_a_frame_that_stalls_ends_its_stream(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("bflnode.node.p2p.streams.FRAME_TIMEOUT_S", 0.2)
+    monkeypatch.setattr("bflnode.node.p2p.transport.streams.FRAME_TIMEOUT_S", 0.2)
     async with pair() as (attacker, _, victim, _):
         stream = await raw_stream(attacker, victim.peer_id, PUSH)
         await stream.write(b"\0\0\1\0half")
@@ -140,7 +140,7 @@ async def test_a_full_node_refuses_strangers_but_not_remembered_peers() -> None:
 
 
 async def test_garbage_instead_of_a_handshake_is_dropped(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("bflnode.node.p2p.libp2p_repairs.NEGOTIATION_TIMEOUT_S", 1)
+    monkeypatch.setattr("bflnode.node.p2p.adapters.libp2p_repairs.NEGOTIATION_TIMEOUT_S", 1)
     async with pair() as (first, _, second, _):
         port = int(second.addresses[0].split("/")[4])
         for garbage in (b"GET / HTTP/1.1\r\n\r\n", b"\xff" * 1000, b"\x13/multistream/1.0.0\n" + b"\xff" * 500):

@@ -6,7 +6,7 @@ import pytest
 
 from bflnode.node.p2p import discovery as limits
 from bflnode.node.p2p.local_discovery import announced_addresses
-from bflnode.node.p2p.peer_identity import peer_id_text
+from bflnode.node.p2p.transport.peer_identity import peer_id_text
 from tests.node.networks import eventually
 from tests.node.nodes import going, opened, small_network
 

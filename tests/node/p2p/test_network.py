@@ -14,8 +14,8 @@ import trio
 from libp2p.abc import INetConn
 from libp2p.peer.id import ID
 
-from bflnode.node.p2p import streams, yamux
 from bflnode.node.p2p.network import PeerId, RemoteRefusal, TransportError, open_network
+from bflnode.node.p2p.transport import streams, yamux
 from bflnode.node.testnets.folder import free_ports
 from tests.node.networks import (
     ASK,

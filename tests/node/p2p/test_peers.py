@@ -7,14 +7,14 @@ from pathlib import Path
 import pytest
 import trio
 
-from bflnode.consensus.keys import SecretKey
-from bflnode.consensus.tables import current_edition
-from bflnode.consensus.types import Signature
+from bflnode.consensus.codec.keys import SecretKey
+from bflnode.consensus.codec.types import Signature
+from bflnode.consensus.store.tables import current_edition
 from bflnode.node.p2p import peers as limits
 from bflnode.node.p2p.address_book import MAX_PER_SOURCE
 from bflnode.node.p2p.messages import ABOUT, HELLO, MAX_ABOUT_BYTES, AboutAnswer, AboutRequest, Hello, hello_payload
 from bflnode.node.p2p.network import PeerId, RemoteRefusal
-from bflnode.node.p2p.peer_identity import peer_id_text
+from bflnode.node.p2p.transport.peer_identity import peer_id_text
 from bflnode.node.runtime.node import Node
 from tests.node.networks import eventually
 from tests.node.nodes import going, opened, running, small_network, until, upgrade_of

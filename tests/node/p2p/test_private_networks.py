@@ -9,10 +9,10 @@ from click.testing import CliRunner
 from bflnode.node.cli import bflnode
 from bflnode.node.config.home import Home, HomeError
 from bflnode.node.config.settings import load_configuration
-from bflnode.node.p2p.libp2p_greetings import Greeting, hear_greeting
-from bflnode.node.p2p.libp2p_upgrades import PrivateConnection
+from bflnode.node.p2p.adapters.libp2p_greetings import Greeting, hear_greeting
+from bflnode.node.p2p.adapters.libp2p_upgrades import PrivateConnection
 from bflnode.node.p2p.network import TransportError, open_network
-from bflnode.node.p2p.network_key import load_network_key
+from bflnode.node.p2p.transport.network_key import load_network_key
 from tests.node.networks import PUSH, TOPIC, Recorder, config, echo_works, networks, pair
 from tests.node.nodes import opened, small_network
 from tests.waiting import DEADLINE_S

@@ -6,7 +6,7 @@ import trio
 from trio.testing import MockClock
 
 from bflnode.node.p2p.redialling import GIVE_UP_S, REDIAL_MAX_S, REDIAL_OTHERS_MAX_S, Redialler
-from bflnode.node.p2p.streams import PeerId, TransportError
+from bflnode.node.p2p.transport.streams import PeerId, TransportError
 
 PEER = PeerId("peer")
 

@@ -8,11 +8,11 @@ from pathlib import Path
 import pytest
 import trio
 
-from bflnode.consensus.agreement import ROUNDS_AHEAD
-from bflnode.consensus.blob import CHUNK_BYTES, manifest_of
-from bflnode.consensus.block import NIL, VoteKind, sign_vote
-from bflnode.consensus.tables import current_validators
-from bflnode.consensus.transaction import Transfer
+from bflnode.consensus.chain.block import NIL, VoteKind, sign_vote
+from bflnode.consensus.chain.transaction import Transfer
+from bflnode.consensus.codec.blob import CHUNK_BYTES, manifest_of
+from bflnode.consensus.store.tables import current_validators
+from bflnode.consensus.tendermint.messages import ROUNDS_AHEAD
 from bflnode.node.bft.status_exchange import Statuses
 from bflnode.node.bft.transaction_relay import TransactionRelay
 from bflnode.node.p2p import relays

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from bflnode.consensus.task import TaskStatus
+from bflnode.consensus.chain.task import TaskStatus
 from bflnode.node.api.learning_types import WorthRound
 from bflnode.node.cli import bflnode
 from bflnode.node.pages.contribution import contribution_chart, contribution_rows

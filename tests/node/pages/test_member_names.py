@@ -2,7 +2,7 @@
 
 import httpx
 
-from bflnode.consensus.keys import account_text
+from bflnode.consensus.codec.keys import account_text
 from bflnode.node.config.account_names import add_names
 from bflnode.node.rpc.methods import RpcMethods
 from bflnode.node.rpc.server import make_application

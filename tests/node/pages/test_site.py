@@ -14,9 +14,9 @@ from starlette.applications import Starlette
 from starlette.routing import Route
 from starlette.testclient import TestClient
 
-from bflnode.consensus.keys import account_text
-from bflnode.consensus.transaction import Slot
-from bflnode.consensus.types import Hash
+from bflnode.consensus.chain.transaction import Slot
+from bflnode.consensus.codec.keys import account_text
+from bflnode.consensus.codec.types import Hash
 from bflnode.node.config.home import Home
 from bflnode.node.pages.chart import chart
 from bflnode.node.pages.shown import ranked, tokens, worth

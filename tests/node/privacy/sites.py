@@ -4,7 +4,7 @@ import json
 import random
 from dataclasses import replace
 
-from bflnode.consensus.task import Participant
+from bflnode.consensus.chain.task import Participant
 from bflnode.node.config.home import Home
 from bflnode.node.privacy.enrolment import register, registered_dataset
 from bflnode.node.privacy.gate import Gate

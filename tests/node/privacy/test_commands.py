@@ -9,9 +9,9 @@ from pathlib import Path
 import httpx
 import pytest
 
-from bflnode.consensus.tables import all_tasks
-from bflnode.consensus.task import TaskStatus
-from bflnode.node.commands import founding
+from bflnode.consensus.chain.task import TaskStatus
+from bflnode.consensus.store.tables import all_tasks
+from bflnode.node.commands.operations import founding
 from bflnode.node.config.home import Home
 from bflnode.node.diagnosis.debug_dump import write_dump
 from bflnode.node.rpc.methods import RpcMethods
@@ -91,7 +91,7 @@ def test_a_copy_of_a_dataset_keeps_its_requesters_and_its_unit(tmp_path):
 
 
 def test_a_report_file_above_the_size_limit_is_refused_for_its_size(tmp_path, monkeypatch):
-    monkeypatch.setattr("bflnode.node.commands.data_report.MAX_REPORT_BYTES", 10)
+    monkeypatch.setattr("bflnode.node.commands.datasets.data_report.MAX_REPORT_BYTES", 10)
     (tmp_path / "report.json").write_text(json.dumps({"report": "genuine or not"}))
     assert "has more than 10 bytes" in complaint(run("data", "report", "--verify", tmp_path / "report.json"), 1)
 

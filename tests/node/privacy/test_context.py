@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from bflnode.consensus.task import Phase
+from bflnode.consensus.chain.task import Phase
 from bflnode.node.privacy.context import Context, ContextReader
 from bflnode.node.privacy.guarantee import exposure
 from tests.consensus.economy.contract_harness import REQUESTER, TERMS, ordered

@@ -10,9 +10,9 @@ import pytest
 from PIL import Image
 from safetensors.numpy import load_file
 
-from bflnode.fl.manifest import Preprocessing, TaskManifest
-from bflnode.fl.samples import load_shard
-from bflnode.fl.splitting import split_by_key
+from bflnode.fl.data.manifest import Preprocessing, TaskManifest
+from bflnode.fl.data.samples import load_shard
+from bflnode.fl.data.splitting import split_by_key
 from bflnode.node.config.home import Home
 from bflnode.node.founding.member import read_members
 from bflnode.node.privacy.gate import Gate

@@ -7,11 +7,11 @@ from dataclasses import replace
 import numpy as np
 import pytest
 
-from bflnode.consensus.economy.terms import NO_BLOB
-from bflnode.consensus.keys import account_text
-from bflnode.fl.datasets import split_off_tests
-from bflnode.fl.privacy import COUNT_COST, cost_at, delta_of, noise_of, noisy_count, task_cost
-from bflnode.fl.samples import LabelledData, joined, load_shard, save_shard
+from bflnode.consensus.chain.terms import NO_BLOB
+from bflnode.consensus.codec.keys import account_text
+from bflnode.fl.data.samples import LabelledData, joined, load_shard, save_shard
+from bflnode.fl.dp.accounting import COUNT_COST, cost_at, delta_of, noise_of, noisy_count, task_cost
+from bflnode.fl.loaders.options import split_off_tests
 from bflnode.node.founding.member import read_members
 from bflnode.node.privacy.enrolment import approve, register, reject
 from bflnode.node.privacy.gate import Gate

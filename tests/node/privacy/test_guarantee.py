@@ -4,12 +4,12 @@ from dataclasses import replace
 
 import pytest
 
-from bflnode.consensus.economy.terms import BFLN_TERMS, Terms
-from bflnode.consensus.state import StateView
-from bflnode.consensus.tables import PARTICIPANTS, TASKS, participant_key
-from bflnode.consensus.task import Participant, TaskStatus
-from bflnode.consensus.types import AccountId, BlobId, Hash
-from bflnode.fl.privacy import COUNT_COST, cost_at, exposure_of
+from bflnode.consensus.chain.task import Participant, TaskStatus
+from bflnode.consensus.chain.terms import BFLN_TERMS, Terms
+from bflnode.consensus.codec.types import AccountId, BlobId, Hash
+from bflnode.consensus.store.tables import PARTICIPANTS, TASKS, participant_key
+from bflnode.consensus.store.tree import StateView
+from bflnode.fl.dp.accounting import COUNT_COST, cost_at, exposure_of
 from bflnode.node.privacy.guarantee import (
     Exposure,
     budget_text,

@@ -14,12 +14,13 @@ import pytest
 import tomli_w
 from PIL import Image
 
-from bflnode.consensus.keys import account_text
-from bflnode.fl.datasets import LoadOptions, load
-from bflnode.fl.samples import load_shard, save_shard
+from bflnode.consensus.codec.keys import account_text
+from bflnode.fl.data.samples import load_shard, save_shard
+from bflnode.fl.loaders.datasets import load
+from bflnode.fl.loaders.options import LoadOptions
 from bflnode.fl.tables.loading import TableOptions
-from bflnode.fl.tables.schema import Schema
-from bflnode.node.commands import data
+from bflnode.fl.tables.schemas.schema import Schema
+from bflnode.node.commands.datasets import data
 from bflnode.node.config.home import Home
 from bflnode.node.data.datasets import schema_blob
 from bflnode.node.diagnosis.data_faults import data_faults

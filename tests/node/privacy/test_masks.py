@@ -10,8 +10,8 @@ import pytest
 from cryptography.hazmat.primitives.asymmetric.x25519 import X25519PrivateKey, X25519PublicKey
 from cryptography.hazmat.primitives.ciphers import Cipher, algorithms
 
-from bflnode.consensus.duties import CohortMember
-from bflnode.consensus.transaction import Slot
+from bflnode.consensus.chain.transaction import Slot
+from bflnode.consensus.rounds.duties import CohortMember
 from bflnode.fl.sums.engine import Statistic
 from bflnode.fl.sums.noise import noisy_words, variance_share
 from bflnode.fl.sums.ring import GRID, OutOfRangeError, SpoiltSumError, encode, total

@@ -10,8 +10,8 @@ from pathlib import Path
 import pytest
 
 import bflnode.node
-from bflnode.consensus.economy.terms import task_files
-from bflnode.consensus.transaction import Kind
+from bflnode.consensus.chain.terms import task_files
+from bflnode.consensus.chain.transaction import Kind
 from bflnode.node.duties import runner as participant
 from bflnode.node.privacy.gate import Gate
 from bflnode.node.privacy.policy import PolicyError

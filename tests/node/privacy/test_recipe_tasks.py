@@ -6,12 +6,12 @@ from dataclasses import replace
 import numpy as np
 import pytest
 
-from bflnode.consensus.economy.terms import NO_BLOB
-from bflnode.consensus.transaction import Slot
-from bflnode.fl.manifest import TaskManifest
+from bflnode.consensus.chain.terms import NO_BLOB
+from bflnode.consensus.chain.transaction import Slot
+from bflnode.fl.data.manifest import TaskManifest
+from bflnode.fl.data.samples import DatasetError
 from bflnode.fl.recipes.installation import SECRET_SEEDS
-from bflnode.fl.samples import DatasetError
-from bflnode.fl.weights import serialize
+from bflnode.fl.tensors.weights import serialize
 from bflnode.node.config.home import Home
 from bflnode.node.data.datasets import recipe_input
 from bflnode.node.data.recipes import RecipeStore

@@ -6,14 +6,15 @@ import numpy as np
 import pytest
 from safetensors.numpy import load, load_file
 
-from bflnode.consensus.economy.sum_terms import Method
-from bflnode.consensus.task import Phase, TaskStatus, Weighting
+from bflnode.consensus.chain.specification import Weighting
+from bflnode.consensus.chain.sum_terms import Method
+from bflnode.consensus.chain.task import Phase, TaskStatus
 from bflnode.fl.sums.engine import Statistic
 from bflnode.fl.sums.newton_budget import budget_share
 from bflnode.fl.sums.noise import noisy_words
 from bflnode.fl.sums.ring import LIMIT, total
 from bflnode.fl.sums.site_vector import parse_statistic, serialize_statistic
-from bflnode.node.commands.data_inheritance import exact_sums_warnings
+from bflnode.node.commands.datasets.data_inheritance import exact_sums_warnings
 from bflnode.node.privacy.enrolment import Consent, approve, register
 from bflnode.node.privacy.findings import findings
 from bflnode.node.privacy.guarantee import budget_text, cost_text, epsilons_told, privacy_text, unconditional_epsilon

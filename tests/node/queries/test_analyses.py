@@ -9,18 +9,18 @@ from pathlib import Path
 import pytest
 from markupsafe import escape
 
-from bflnode.consensus.blob import manifest_of
-from bflnode.consensus.economy.sum_terms import Method
-from bflnode.consensus.economy.terms import NO_BLOB
-from bflnode.consensus.proof_file import AnalysisClaim, decode_proof, encode_proof
-from bflnode.consensus.sums import sum_outputs
-from bflnode.consensus.transaction import SumOutcome
-from bflnode.fl.architectures import architecture
+from bflnode.consensus.chain.sum_terms import Method
+from bflnode.consensus.chain.terms import NO_BLOB
+from bflnode.consensus.chain.transaction import SumOutcome
+from bflnode.consensus.codec.blob import manifest_of
+from bflnode.consensus.lightclient.proof_file import AnalysisClaim, decode_proof, encode_proof
+from bflnode.consensus.rounds.sums import sum_outputs
+from bflnode.fl.models.architectures import architecture
 from bflnode.fl.sums.analyses.curves import MAX_LEVELS
 from bflnode.node.pages.analysis_plots import CURVE_STYLES, forest_plot
 from bflnode.storage.blob_store import BlobStore
 from tests.consensus.economy.contract_harness import REQUESTER, ordered
-from tests.consensus.test_sums import ALL, SHAPE, aggregate, release, settle, terms, vote
+from tests.consensus.rounds.test_sums import ALL, SHAPE, aggregate, release, settle, terms, vote
 from tests.fl.sums.analyses.sites import Study, patients
 from tests.node.command_line import complaint, read, run
 from tests.node.pages.test_site import HOSTILE, visitor
@@ -91,7 +91,7 @@ def test_json_has_the_findings_and_asking_again_keeps_the_first_proof(cox):
 
 
 def test_the_genesis_is_the_suggested_anchor_until_it_expires(cox, monkeypatch):
-    monkeypatch.setattr("bflnode.consensus.light.trusting_period_ms", lambda _: 10**13)
+    monkeypatch.setattr("bflnode.consensus.lightclient.verifier.trusting_period_ms", lambda _: 10**13)
     answer = read("task", "result", "--home", cox[0].root)
     checked = read("proof", "check", answer["proof"], "--trust", answer["trust"])
 

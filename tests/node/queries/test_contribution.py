@@ -8,12 +8,12 @@ from typing import Any
 
 import pytest
 
-from bflnode.consensus.economy.tables import VALUATIONS, WORTH, Stage
-from bflnode.consensus.economy.terms import Terms
-from bflnode.consensus.keys import account_text
+from bflnode.consensus.chain.task import Phase, TaskStatus
+from bflnode.consensus.chain.terms import Terms
+from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.ledger import next_deadline_ms
-from bflnode.consensus.tables import current_round
-from bflnode.consensus.task import Phase, TaskStatus
+from bflnode.consensus.store.tables import current_round
+from bflnode.consensus.store.task_tables import VALUATIONS, WORTH, Stage
 from bflnode.node.queries.inspector import Inspector, Sources
 from bflnode.node.queries.rewards import rewards_json
 from bflnode.node.queries.tasks import task_line

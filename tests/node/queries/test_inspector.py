@@ -6,12 +6,12 @@ from typing import Any
 
 import pytest
 
-from bflnode.consensus.keys import account_text
-from bflnode.consensus.rewards import bfln_payout
-from bflnode.consensus.tables import SETTLED
-from bflnode.consensus.task import Exclusion, SettledRound
-from bflnode.consensus.transaction import Slot
-from bflnode.consensus.types import TOKEN, AccountId
+from bflnode.consensus.chain.task import Exclusion, SettledRound
+from bflnode.consensus.chain.transaction import Slot
+from bflnode.consensus.codec.keys import account_text
+from bflnode.consensus.codec.types import TOKEN, AccountId
+from bflnode.consensus.economy.rewards import bfln_payout
+from bflnode.consensus.store.tables import SETTLED
 from bflnode.node.api.errors import InspectionError
 from bflnode.node.queries.inspector import Inspector, Sources
 from bflnode.node.queries.rounds import why_void

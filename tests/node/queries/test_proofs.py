@@ -13,13 +13,19 @@ import safetensors.numpy
 import trio
 from click.testing import Result
 
-from bflnode.consensus.keys import account_text
-from bflnode.consensus.light import ANY_AGE_MS, Clock, Trust
-from bflnode.consensus.proof_file import BalanceClaim, ProvenBalance, check_proof, decode_proof, encode_proof
-from bflnode.consensus.tables import current_validators
-from bflnode.consensus.task import MAX_PHASE_MS
-from bflnode.consensus.transaction import Bond, Unbond
-from bflnode.consensus.types import AccountId, BlockId
+from bflnode.consensus.chain.specification import MAX_PHASE_MS
+from bflnode.consensus.chain.transaction import Bond, Unbond
+from bflnode.consensus.codec.keys import account_text
+from bflnode.consensus.codec.types import AccountId, BlockId
+from bflnode.consensus.lightclient.proof_file import (
+    BalanceClaim,
+    ProvenBalance,
+    check_proof,
+    decode_proof,
+    encode_proof,
+)
+from bflnode.consensus.lightclient.verifier import ANY_AGE_MS, Clock, Trust
+from bflnode.consensus.store.tables import current_validators
 from bflnode.node.api.errors import InspectionError, ParameterError
 from bflnode.node.config.home import Home
 from bflnode.node.queries.inspector import Inspector, Sources

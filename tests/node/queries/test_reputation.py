@@ -5,9 +5,9 @@ from pathlib import Path
 
 import pytest
 
-from bflnode.consensus.keys import account_text
-from bflnode.consensus.rejection import Reason
-from bflnode.consensus.task import Phase, TaskStatus
+from bflnode.consensus.chain.task import Phase, TaskStatus
+from bflnode.consensus.codec.keys import account_text
+from bflnode.consensus.codec.rejection import Reason
 from bflnode.node.config.home import Home
 from tests.consensus.economy.contract_harness import ORDER, VALUED_TERMS, accept, network, publish
 from tests.consensus.harness import Harness

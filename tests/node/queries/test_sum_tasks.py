@@ -2,15 +2,15 @@
 
 import pytest
 
-from bflnode.consensus.economy.sum_terms import Method
-from bflnode.consensus.transaction import SumOutcome
+from bflnode.consensus.chain.sum_terms import Method
+from bflnode.consensus.chain.transaction import SumOutcome
 from bflnode.node.api.errors import InspectionError
-from bflnode.node.commands.task_report import render_task
+from bflnode.node.commands.console.task_report import render_task
 from bflnode.node.queries.reader import open_reader
 from bflnode.node.queries.sum_tasks import SPOILT
 from tests.consensus.economy.contract_harness import REQUESTER
 from tests.consensus.harness import blob
-from tests.consensus.test_sums import ALL, masked, settle
+from tests.consensus.rounds.test_sums import ALL, masked, settle
 from tests.node.command_line import run
 from tests.node.pages.test_site import visitor
 from tests.node.stored_homes import home_of

@@ -7,9 +7,9 @@ from pathlib import Path
 
 import pytest
 
-from bflnode.consensus.economy.contracts import DOUBLES_EVERY, PUBLISHING_PRICE
-from bflnode.consensus.keys import account_text
-from bflnode.consensus.task import TaskStatus
+from bflnode.consensus.chain.task import TaskStatus
+from bflnode.consensus.codec.keys import account_text
+from bflnode.consensus.rounds.publication import DOUBLES_EVERY, PUBLISHING_PRICE
 from bflnode.node.api.errors import InspectionError
 from bflnode.node.queries.inspector import Inspector, Sources
 from bflnode.node.state.journal import Journal

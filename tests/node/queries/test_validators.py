@@ -7,9 +7,9 @@ from typing import Any
 import pytest
 from click.testing import CliRunner, Result
 
-from bflnode.consensus.keys import account_text
-from bflnode.consensus.task import Phase
-from bflnode.consensus.transaction import Fault
+from bflnode.consensus.chain.task import Phase
+from bflnode.consensus.chain.transaction import Fault
+from bflnode.consensus.codec.keys import account_text
 from bflnode.node.cli import bflnode
 from bflnode.node.queries.inspector import Inspector, Sources
 from bflnode.node.queries.validators import AWAY_MS, validators_away

@@ -17,10 +17,10 @@ from starlette.requests import Request
 from starlette.responses import Response
 from starlette.routing import Route
 
-from bflnode.consensus.keys import account_text
-from bflnode.consensus.task import MAX_PHASE_MS
-from bflnode.consensus.transaction import Transaction, Transfer, sign_transaction
-from bflnode.consensus.types import Signature
+from bflnode.consensus.chain.specification import MAX_PHASE_MS
+from bflnode.consensus.chain.transaction import Transaction, Transfer, sign_transaction
+from bflnode.consensus.codec.keys import account_text
+from bflnode.consensus.codec.types import Signature
 from bflnode.node.api.client import RpcClient
 from bflnode.node.audit import payouts
 from bflnode.node.config.home import Home, HomeError

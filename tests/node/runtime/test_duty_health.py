@@ -6,10 +6,10 @@ from dataclasses import replace
 import pytest
 import trio
 
-from bflnode.consensus.duties import Aggregate
-from bflnode.consensus.state import StateView
-from bflnode.consensus.tables import PARTICIPANTS, all_tasks, participant_key
-from bflnode.consensus.task import MISSES_BEFORE_LEAVING
+from bflnode.consensus.chain.task import MISSES_BEFORE_LEAVING
+from bflnode.consensus.rounds.duties import Aggregate
+from bflnode.consensus.store.tables import PARTICIPANTS, all_tasks, participant_key
+from bflnode.consensus.store.tree import StateView
 from bflnode.node.duties import runner
 from bflnode.node.duties.failures import FailureLog
 from bflnode.node.rpc.methods import RpcMethods

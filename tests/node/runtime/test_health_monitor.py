@@ -12,8 +12,8 @@ from pathlib import Path
 import pytest
 import trio
 
-from bflnode.consensus.genesis import default_parameters
-from bflnode.consensus.task import MAX_PHASE_MS
+from bflnode.consensus.chain.genesis import default_parameters
+from bflnode.consensus.chain.specification import MAX_PHASE_MS
 from bflnode.node.api.client import RpcClient
 from bflnode.node.config.home import Home
 from bflnode.node.rpc.methods import RpcMethods

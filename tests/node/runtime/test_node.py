@@ -12,15 +12,14 @@ from pathlib import Path
 import pytest
 import trio
 
-from bflnode.consensus.block import NIL, Vote, VoteKind, sign_proposal, sign_vote
-from bflnode.consensus.block import ProposalMessage as Message
-from bflnode.consensus.keys import SecretKey
-from bflnode.consensus.transaction import Transfer, sign_transaction
-from bflnode.consensus.types import Signature
+from bflnode.consensus.chain.block import NIL, Vote, VoteKind, sign_proposal, sign_vote
+from bflnode.consensus.chain.block import ProposalMessage as Message
+from bflnode.consensus.chain.transaction import Transfer, sign_transaction
+from bflnode.consensus.codec.keys import SecretKey
+from bflnode.consensus.codec.types import Signature
 from bflnode.node.api.errors import UnreachableError
 from bflnode.node.config.home import HomeError
 from bflnode.node.config.settings import load_configuration
-from bflnode.node.p2p.addresses import host_and_port
 from bflnode.node.p2p.messages import (
     BLOCKS,
     CHUNKS,
@@ -39,6 +38,7 @@ from bflnode.node.p2p.messages import (
     transactions_topic,
 )
 from bflnode.node.p2p.network import PeerId, RemoteRefusal, TransportError
+from bflnode.node.p2p.transport.addresses import host_and_port
 from bflnode.node.queries.reader import find_running
 from bflnode.node.runtime.node import Node
 from bflnode.node.testnets.homes import add_node

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from bflnode.consensus.block import VoteKind, sign_vote
+from bflnode.consensus.chain.block import VoteKind, sign_vote
 from bflnode.node.config.home import Home
 from bflnode.node.config.settings import change_settings
 from bflnode.node.founding.initialisation import NewHome, initialise

@@ -8,14 +8,14 @@ from pathlib import Path
 import pytest
 import trio
 
-from bflnode.consensus.block import NIL, VoteKind, sign_vote
-from bflnode.consensus.genesis import Parameters
-from bflnode.consensus.keys import account_text
+from bflnode.consensus.chain.block import NIL, VoteKind, sign_vote
+from bflnode.consensus.chain.genesis import Parameters
+from bflnode.consensus.chain.transaction import Bond, Transfer, Unjail
+from bflnode.consensus.codec.keys import account_text
+from bflnode.consensus.codec.types import AccountId, BlockId
 from bflnode.consensus.ledger import assert_supply
-from bflnode.consensus.staking import Standing, standing
-from bflnode.consensus.tables import ACCOUNTS, current_validators, stake_of
-from bflnode.consensus.transaction import Bond, Transfer, Unjail
-from bflnode.consensus.types import AccountId, BlockId
+from bflnode.consensus.store.tables import ACCOUNTS, current_validators, stake_of
+from bflnode.consensus.validators.staking import Standing, standing
 from bflnode.node.p2p.messages import VOTES
 from bflnode.node.queries.inspector import Inspector, Sources
 from bflnode.node.runtime import unjailing

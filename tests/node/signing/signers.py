@@ -6,8 +6,8 @@ from pathlib import Path
 
 import trio
 
-from bflnode.consensus.genesis import Genesis
-from bflnode.consensus.keys import SecretKey
+from bflnode.consensus.chain.genesis import Genesis
+from bflnode.consensus.codec.keys import SecretKey
 from bflnode.node.config.home import Home
 from bflnode.node.keys.remote_signer import RemoteKey
 from bflnode.node.signing.moving import move_key

@@ -5,8 +5,8 @@ from pathlib import Path
 import pytest
 import trio
 
-from bflnode.consensus.keys import SecretKey
-from bflnode.consensus.types import ChainId, Signature
+from bflnode.consensus.codec.keys import SecretKey
+from bflnode.consensus.codec.types import ChainId, Signature
 from bflnode.node.keys.signer_messages import SignerAwayError, SignerError
 from tests.node.drivers import Site, genesis_of, include, sites
 from tests.node.networks import eventually

@@ -6,10 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from bflnode.consensus.block import NIL, Proposal, VoteKind, proposal_payload, vote_payload
-from bflnode.consensus.encoding import encode
-from bflnode.consensus.keys import SecretKey, admission_payload, is_signed, signed_message
-from bflnode.consensus.transaction import (
+from bflnode.consensus.chain.block import NIL, Proposal, VoteKind, proposal_payload, vote_payload
+from bflnode.consensus.chain.transaction import (
     Action,
     ActionKind,
     Commit,
@@ -20,11 +18,13 @@ from bflnode.consensus.transaction import (
     Unbond,
     sign_transaction,
 )
-from bflnode.consensus.types import BlockId, ChainId, Hash, Signature
-from bflnode.consensus.upgrade import upgrade_payload
+from bflnode.consensus.codec.encoding import encode
+from bflnode.consensus.codec.keys import SecretKey, admission_payload, is_signed, signed_message
+from bflnode.consensus.codec.types import BlockId, ChainId, Hash, Signature
+from bflnode.consensus.governance.upgrade import upgrade_payload
 from bflnode.node.keys.signer_messages import VERSION, Answer, Outcome, Question, Request
 from bflnode.node.p2p.messages import hello_payload
-from bflnode.node.p2p.network_key import sealed_network_key
+from bflnode.node.p2p.transport.network_key import sealed_network_key
 from bflnode.node.signing.guard import COMPACT_EVERY, PURPOSES, Guard
 from bflnode.node.signing.permissions import Act
 from bflnode.storage.signer_wal import SignerWal

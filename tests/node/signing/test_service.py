@@ -8,9 +8,9 @@ from pathlib import Path
 import pytest
 import trio
 
-from bflnode.consensus.block import NIL, VoteKind, vote_payload
-from bflnode.consensus.types import ChainId
-from bflnode.node.commands.signer import ACTS
+from bflnode.consensus.chain.block import NIL, VoteKind, vote_payload
+from bflnode.consensus.codec.types import ChainId
+from bflnode.node.commands.operations.signer import ACTS
 from bflnode.node.config.home import Home, HomeError
 from bflnode.node.keys import remote_signer as remote_key
 from bflnode.node.keys.async_signing import KeyWatch, asked

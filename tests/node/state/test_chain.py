@@ -5,8 +5,8 @@ from pathlib import Path
 
 import pytest
 
-from bflnode.consensus.block import Block
-from bflnode.consensus.rejection import Reason, Rejection
+from bflnode.consensus.chain.block import Block
+from bflnode.consensus.codec.rejection import Reason, Rejection
 from bflnode.node.state.chain import Chain
 from bflnode.storage.chain_store import ChainStore
 from tests.consensus.harness import Harness

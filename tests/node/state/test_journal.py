@@ -5,8 +5,8 @@ from pathlib import Path
 
 import pytest
 
-from bflnode.consensus.transaction import Slot
-from bflnode.consensus.types import Hash
+from bflnode.consensus.chain.transaction import Slot
+from bflnode.consensus.codec.types import Hash
 from bflnode.node.state.journal import Journal, RoundEntry
 from bflnode.storage.durable import TEMPORARY_SUFFIX
 from bflnode.storage.errors import StorageError

@@ -4,20 +4,20 @@ from dataclasses import replace
 
 import pytest
 
-from bflnode.consensus.economy.book import NEW
-from bflnode.consensus.economy.tables import BOOK, book_key
-from bflnode.consensus.keys import account_text
-from bflnode.consensus.registration import BROKEN_TO_LEAVE, register
-from bflnode.consensus.rejection import Rejection
-from bflnode.consensus.tables import PARTICIPANTS, participant_key
-from bflnode.consensus.task import TaskStatus
-from bflnode.consensus.transaction import TaskRegister
-from bflnode.node.commands.task_report import render_task
+from bflnode.consensus.chain.task import TaskStatus
+from bflnode.consensus.chain.transaction import TaskRegister
+from bflnode.consensus.codec.keys import account_text
+from bflnode.consensus.codec.rejection import Rejection
+from bflnode.consensus.economy.reputation import NEW
+from bflnode.consensus.rounds.registration import BROKEN_TO_LEAVE, register
+from bflnode.consensus.store.tables import PARTICIPANTS, participant_key
+from bflnode.consensus.store.task_tables import BOOK, book_key
+from bflnode.node.commands.console.task_report import render_task
 from bflnode.node.queries.tasks import task_json
 from bflnode.node.runtime.duty_health import missing_site_findings
 from bflnode.node.state.participation import awaited_sites, registration_refusal
 from tests.consensus.economy.ended import make_work, put_ended
-from tests.consensus.test_sums import ALL, commit, masked, play, reveal, settle
+from tests.consensus.rounds.test_sums import ALL, commit, masked, play, reveal, settle
 
 
 @pytest.mark.parametrize("cohort", ["none", "with", "without"])

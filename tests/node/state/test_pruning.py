@@ -8,12 +8,14 @@ import trio
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from bflnode.consensus import duties as owed
-from bflnode.consensus.duties import Duty, last_part
-from bflnode.consensus.economy.tables import MAX_REMEMBERED_TASKS
-from bflnode.consensus.economy.turns import leave_task
-from bflnode.consensus.registration import newcomers_base
-from bflnode.consensus.tables import (
+from bflnode.consensus.chain.specification import ProbeMode
+from bflnode.consensus.chain.task import Phase, TaskStatus
+from bflnode.consensus.codec.types import AccountId, BlobId
+from bflnode.consensus.economy.scheduling import leave_task
+from bflnode.consensus.rounds import duties as owed
+from bflnode.consensus.rounds.duties import Duty, last_part
+from bflnode.consensus.rounds.registration import newcomers_base
+from bflnode.consensus.store.tables import (
     ATTENDANCE,
     MODELS,
     PARTICIPANTS,
@@ -24,8 +26,7 @@ from bflnode.consensus.tables import (
     model_key,
     participant_key,
 )
-from bflnode.consensus.task import Phase, ProbeMode, TaskStatus
-from bflnode.consensus.types import AccountId, BlobId
+from bflnode.consensus.store.task_tables import MAX_REMEMBERED_TASKS
 from bflnode.node.audit.verify import verify_chain
 from bflnode.node.state import pruning
 from bflnode.node.state.chain import Chain

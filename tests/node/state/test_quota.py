@@ -4,9 +4,9 @@ from pathlib import Path
 
 import trio
 
-from bflnode.consensus.tables import all_tasks
-from bflnode.consensus.task import LearningRound, TaskStatus
-from bflnode.consensus.transaction import Available
+from bflnode.consensus.chain.task import LearningRound, TaskStatus
+from bflnode.consensus.chain.transaction import Available
+from bflnode.consensus.store.tables import all_tasks
 from bflnode.node.rpc.methods import RpcMethods
 from bflnode.node.runtime.node import Node
 from bflnode.storage.blob_store import Quota

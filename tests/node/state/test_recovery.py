@@ -5,10 +5,10 @@ from pathlib import Path
 
 import pytest
 
-from bflnode.consensus.agreement import SignVote, Step
-from bflnode.consensus.block import MAX_ROUND, VoteKind
-from bflnode.consensus.keys import SecretKey
-from bflnode.consensus.types import BlockId
+from bflnode.consensus.chain.block import MAX_ROUND, VoteKind
+from bflnode.consensus.codec.keys import SecretKey
+from bflnode.consensus.codec.types import BlockId
+from bflnode.consensus.tendermint.messages import SignVote, Step
 from bflnode.node.config.home import Home
 from bflnode.node.state.chain import Chain
 from bflnode.node.state.recovery import MAX_ASIDE, begin_log, open_chain

@@ -7,10 +7,18 @@ from types import SimpleNamespace
 
 import pytest
 
-from bflnode.consensus.economy.tables import MAX_REMEMBERED_TASKS
-from bflnode.consensus.economy.turns import leave_task
-from bflnode.consensus.tables import ATTENDANCE, PARTICIPANTS, SETTLED, TASKS, Attendance, participant_key, settled_key
-from bflnode.consensus.task import TaskStatus
+from bflnode.consensus.chain.task import TaskStatus
+from bflnode.consensus.economy.scheduling import leave_task
+from bflnode.consensus.store.tables import (
+    ATTENDANCE,
+    PARTICIPANTS,
+    SETTLED,
+    TASKS,
+    Attendance,
+    participant_key,
+    settled_key,
+)
+from bflnode.consensus.store.task_tables import MAX_REMEMBERED_TASKS
 from bflnode.node.state.journal import Journal
 from bflnode.node.state.pruning import DOUBT_MS, Pruner
 from bflnode.node.state.served_task import write_choice

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from bflnode.consensus.tables import all_tasks
+from bflnode.consensus.store.tables import all_tasks
 from bflnode.node.api.errors import InspectionError
 from bflnode.node.config.home import Home
 from bflnode.node.queries.reader import open_reader

@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 import trio
 
-from bflnode.consensus.light import Trust
-from bflnode.consensus.rejection import Reason, Rejection
+from bflnode.consensus.codec.rejection import Reason, Rejection
+from bflnode.consensus.lightclient.verifier import Trust
 from bflnode.node.p2p.messages import FinalBlock
 from bflnode.node.state.chain import Chain
 from bflnode.node.sync.absence import DAY_MS, LISTEN_S, Absence

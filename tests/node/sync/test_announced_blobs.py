@@ -3,7 +3,7 @@
 import trio
 import trio.testing
 
-from bflnode.consensus.blob import manifest_of
+from bflnode.consensus.codec.blob import manifest_of
 from bflnode.node.sync import exchange
 from bflnode.storage.blob_store import BlobStore
 from tests.waiting import DEADLINE_S

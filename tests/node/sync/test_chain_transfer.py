@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from bflnode.consensus.block import Block, BlockCommit
+from bflnode.consensus.chain.block import Block, BlockCommit
 from bflnode.node.config.home import Home
 from bflnode.node.sync.chain_transfer import (
     Imported,

@@ -1,6 +1,6 @@
 """Whose word counts: tries, pauses, and what becomes of many liars at once."""
 
-from bflnode.consensus.types import AccountId
+from bflnode.consensus.codec.types import AccountId
 from bflnode.node.p2p.network import PeerId
 from bflnode.node.p2p.peers import Peer
 from bflnode.node.sync import claims as limits

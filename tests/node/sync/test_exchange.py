@@ -5,9 +5,9 @@ from pathlib import Path
 import pytest
 import trio
 
-from bflnode.consensus.blob import CHUNK_BYTES, manifest_of
-from bflnode.consensus.rejection import Reason, Rejection
-from bflnode.consensus.types import BlobId
+from bflnode.consensus.codec.blob import CHUNK_BYTES, manifest_of
+from bflnode.consensus.codec.rejection import Reason, Rejection
+from bflnode.consensus.codec.types import BlobId
 from bflnode.node.config.home import Home
 from bflnode.node.p2p.messages import CHUNKS, MANIFESTS, ChunkRequest, ManifestRequest
 from bflnode.node.p2p.network import PeerId

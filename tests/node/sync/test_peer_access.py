@@ -6,13 +6,13 @@ from pathlib import Path
 
 import pytest
 
-from bflnode.consensus.blob import manifest_of
-from bflnode.consensus.decisions import decision_payload
-from bflnode.consensus.edition import LATEST_EDITION
-from bflnode.consensus.keys import account_text, admission_payload
-from bflnode.consensus.membership import is_removed
-from bflnode.consensus.transaction import Action, ActionKind, Approval, Decide, sign_transaction
-from bflnode.consensus.types import TOKEN
+from bflnode.consensus.chain.edition import LATEST_EDITION
+from bflnode.consensus.chain.transaction import Action, ActionKind, Approval, Decide, sign_transaction
+from bflnode.consensus.codec.blob import manifest_of
+from bflnode.consensus.codec.keys import account_text, admission_payload
+from bflnode.consensus.codec.types import TOKEN
+from bflnode.consensus.governance.decisions import decision_payload
+from bflnode.consensus.store.membership import is_removed
 from bflnode.node.p2p.messages import (
     ABOUT,
     HELLO,

@@ -11,12 +11,12 @@ from types import SimpleNamespace
 import pytest
 import trio
 
-from bflnode.consensus.blob import manifest_of
-from bflnode.consensus.light import Trust, make_light_chain
-from bflnode.consensus.rejection import Reason, Rejection
-from bflnode.consensus.snapshot import Snapshot, write_entries
-from bflnode.consensus.tables import current_validators
-from bflnode.consensus.types import BlobId, BlockId
+from bflnode.consensus.codec.blob import manifest_of
+from bflnode.consensus.codec.rejection import Reason, Rejection
+from bflnode.consensus.codec.types import BlobId, BlockId
+from bflnode.consensus.lightclient.verifier import Trust, make_light_chain
+from bflnode.consensus.store.snapshot import Snapshot, write_entries
+from bflnode.consensus.store.tables import current_validators
 from bflnode.node import clock as node_clock
 from bflnode.node.config.home import Home, HomeError
 from bflnode.node.config.settings import load_configuration
@@ -32,7 +32,7 @@ from bflnode.node.p2p.messages import (
     SnapshotOffers,
 )
 from bflnode.node.p2p.network import NetworkConfig, PeerId, open_network
-from bflnode.node.p2p.peer_slots import Worth
+from bflnode.node.p2p.protection.peer_slots import Worth
 from bflnode.node.runtime.node import Node
 from bflnode.node.state.stored_chain import open_store
 from bflnode.node.sync import state_sync

@@ -10,8 +10,8 @@ from pathlib import Path
 import pytest
 import trio
 
-from bflnode.consensus.agreement import AgreementStatus, Step
-from bflnode.consensus.rejection import Reason, Rejection
+from bflnode.consensus.codec.rejection import Reason, Rejection
+from bflnode.consensus.tendermint.messages import AgreementStatus, Step
 from bflnode.node.config.home import Home
 from bflnode.node.p2p.messages import (
     BLOCKS,

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 import trio
 
-from bflnode.consensus.blob import CHUNK_BYTES, manifest_of
+from bflnode.consensus.codec.blob import CHUNK_BYTES, manifest_of
 from bflnode.node.p2p.network import PeerId, TransportError
 from bflnode.node.sync.transfer import CHUNKS_IN_FLIGHT, MAX_SOURCES, STEAL_AFTER_S, Outlets, Transfer
 from bflnode.storage.blob_store import BlobStore

@@ -2,9 +2,9 @@
 
 import pytest
 
-from bflnode.consensus.blob import manifest_of
-from bflnode.consensus.economy.terms import unsupported_term
-from bflnode.consensus.edition import rules_of
+from bflnode.consensus.chain.edition import rules_of
+from bflnode.consensus.chain.terms import unsupported_term
+from bflnode.consensus.codec.blob import manifest_of
 from bflnode.fl.sums.methods import update_bytes
 from bflnode.node.tasks.analysis_version import with_analysis_version
 from bflnode.node.tasks.builder import OrderError

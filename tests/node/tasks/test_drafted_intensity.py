@@ -7,17 +7,18 @@ import numpy as np
 import pytest
 from click.testing import CliRunner
 
-from bflnode.fl.datasets import LoadOptions, load, load_shard
-from bflnode.fl.file_tree import silent
-from bflnode.fl.manifest import Preprocessing
-from bflnode.fl.population import load_data
-from bflnode.node.commands.founding import found
+from bflnode.fl.data.manifest import Preprocessing
+from bflnode.fl.loaders.datasets import load, load_shard
+from bflnode.fl.loaders.options import LoadOptions
+from bflnode.fl.simulation.population import load_data
+from bflnode.fl.support.progress import silent
+from bflnode.node.commands.operations.founding import found
 from bflnode.node.config.home import Home
 from bflnode.node.founding.sites import Wish, data_of_all
 from bflnode.node.testnets import folder, homes
 from bflnode.node.testnets.models import founding_model
+from tests.fl.images.test_folder import write_tree
 from tests.fl.scans import dicom, scan
-from tests.fl.test_image_folder import write_tree
 
 RAMP = np.arange(64, dtype=np.uint16).reshape(8, 8)
 

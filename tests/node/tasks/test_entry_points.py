@@ -11,15 +11,15 @@ import numpy as np
 import pytest
 import tomli_w
 
-from bflnode.consensus.economy.terms import Compression, Election, Pay
-from bflnode.consensus.keys import account_text
-from bflnode.consensus.specification import Combination, ProbeMode, Rule, Similarity, Weighting
-from bflnode.fl.architectures import architecture
-from bflnode.fl.manifest import Preprocessing, TaskManifest
-from bflnode.fl.population import make_population
-from bflnode.fl.prototypes import serialize_samples
-from bflnode.fl.samples import LabelledData, Shard, save_shard
-from bflnode.fl.tables.schema import Schema
+from bflnode.consensus.chain.specification import Combination, ProbeMode, Rule, Similarity, Weighting
+from bflnode.consensus.chain.terms import Compression, Election, Pay
+from bflnode.consensus.codec.keys import account_text
+from bflnode.fl.aggregate.prototypes import serialize_samples
+from bflnode.fl.data.manifest import Preprocessing, TaskManifest
+from bflnode.fl.data.samples import LabelledData, Shard, save_shard
+from bflnode.fl.models.architectures import architecture
+from bflnode.fl.simulation.population import make_population
+from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.node.config.home import HomeError
 from bflnode.node.config.settings import load_configuration
 from bflnode.node.experiments.file import parse_experiment

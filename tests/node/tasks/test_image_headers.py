@@ -5,14 +5,15 @@ from pathlib import Path
 
 import numpy as np
 
-from bflnode.fl.datasets import LoadOptions, load, load_shard, save_shard
-from bflnode.fl.manifest import Preprocessing
-from bflnode.fl.splitting import split_by_key
+from bflnode.fl.data.manifest import Preprocessing
+from bflnode.fl.data.splitting import split_by_key
+from bflnode.fl.loaders.datasets import load, load_shard, save_shard
+from bflnode.fl.loaders.options import LoadOptions
 from bflnode.node.keys.sealing import open_sealed
 from bflnode.node.tasks.publish import draft
 from bflnode.node.tasks.task_file import TaskSettings
+from tests.fl.images.test_folder import write_tree
 from tests.fl.scans import dicom
-from tests.fl.test_image_folder import write_tree
 
 
 def export(folder: Path, secret: str) -> Path:

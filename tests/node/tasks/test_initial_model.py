@@ -9,12 +9,12 @@ import numpy as np
 import pytest
 import tomli_w
 
-from bflnode.fl.architectures import architecture
-from bflnode.fl.manifest import EncoderSpec, Preprocessing, TaskManifest
-from bflnode.fl.model_file import ModelDescription, read_model
-from bflnode.fl.tables.schema import Schema
-from bflnode.fl.weights import parse, serialize
-from bflnode.node.commands.task_plan import draft_for_chain
+from bflnode.fl.data.manifest import EncoderSpec, Preprocessing, TaskManifest
+from bflnode.fl.models.architectures import architecture
+from bflnode.fl.models.model_file import ModelDescription, read_model
+from bflnode.fl.tables.schemas.schema import Schema
+from bflnode.fl.tensors.weights import parse, serialize
+from bflnode.node.commands.training.task_plan import draft_for_chain
 from bflnode.node.config.home import HomeError, make_home
 from bflnode.node.data.model_files import content_id, with_description
 from bflnode.node.experiments.round import model_id

@@ -9,13 +9,13 @@ import numpy as np
 import pytest
 import tomli_w
 
-from bflnode.consensus.specification import Rule, Similarity, Weighting
+from bflnode.consensus.chain.specification import Rule, Similarity, Weighting
+from bflnode.fl.aggregate.prototypes import SampleLimits, parse_samples
 from bflnode.fl.encoders import fetching
 from bflnode.fl.encoders.checkpoint import read_checkpoint
-from bflnode.fl.model_file import ModelDescription, described_header, header_size
-from bflnode.fl.prototypes import SampleLimits, parse_samples
+from bflnode.fl.models.model_file import ModelDescription, described_header, header_size
 from bflnode.fl.recipes.validation import validation_arrays
-from bflnode.fl.weights import serialize
+from bflnode.fl.tensors.weights import serialize
 from bflnode.node.config.home import Home, HomeError
 from bflnode.node.config.settings import Tasks
 from bflnode.node.data.datasets import recipe_input, summary

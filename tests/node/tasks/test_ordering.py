@@ -6,9 +6,9 @@ from pathlib import Path
 
 import numpy as np
 
-from bflnode.consensus.economy.contracts import PUBLISHING_PRICE
-from bflnode.consensus.tables import ACCOUNTS, all_tasks
-from bflnode.consensus.task import Task, TaskStatus
+from bflnode.consensus.chain.task import Task, TaskStatus
+from bflnode.consensus.rounds.publication import PUBLISHING_PRICE
+from bflnode.consensus.store.tables import ACCOUNTS, all_tasks
 from bflnode.node.runtime.node import Node
 from tests.fl.recipes.tiny import tiny_recipe
 from tests.node.command_line import complaint

@@ -7,9 +7,9 @@ from pathlib import Path
 
 import pytest
 
-from bflnode.consensus.economy.terms import NO_BLOB
-from bflnode.consensus.types import Hash
-from bflnode.fl.population import make_population
+from bflnode.consensus.chain.terms import NO_BLOB
+from bflnode.consensus.codec.types import Hash
+from bflnode.fl.simulation.population import make_population
 from bflnode.node.experiments.file import parse_experiment
 from bflnode.node.experiments.pool import SamePool
 from bflnode.node.experiments.round import Run

@@ -5,15 +5,15 @@ from typing import Any
 
 import pytest
 
-from bflnode.consensus.duties import AcceptTask, Admit, Register
-from bflnode.consensus.economy.sum_terms import Method, SumTerms
-from bflnode.consensus.economy.tables import BOOK, BookEntry, book_key
-from bflnode.consensus.economy.terms import BFLN_TERMS, Pay, Terms
-from bflnode.consensus.genesis import default_deadlines
-from bflnode.consensus.keys import account_text
-from bflnode.consensus.state import StateView
-from bflnode.consensus.tables import TASKS
-from bflnode.consensus.types import AccountId
+from bflnode.consensus.chain.genesis import default_deadlines
+from bflnode.consensus.chain.sum_terms import Method, SumTerms
+from bflnode.consensus.chain.terms import BFLN_TERMS, Pay, Terms
+from bflnode.consensus.codec.keys import account_text
+from bflnode.consensus.codec.types import AccountId
+from bflnode.consensus.rounds.duties import AcceptTask, Admit, Register
+from bflnode.consensus.store.tables import TASKS
+from bflnode.consensus.store.task_tables import BOOK, BookEntry, book_key
+from bflnode.consensus.store.tree import StateView
 from bflnode.node.config.settings import Tasks
 from bflnode.node.tasks.policy import TaskPolicy, longest_round_ms
 from tests.consensus.harness import Harness

@@ -11,16 +11,16 @@ from hypothesis import given
 from hypothesis import strategies as st
 from PIL import Image
 
-from bflnode.consensus.economy.terms import Election, Pay, contract_faults, seal_of
-from bflnode.consensus.keys import SecretKey, account_text
-from bflnode.consensus.specification import Rule, Similarity
-from bflnode.consensus.transaction import MAX_TRANSACTION_BYTES, TaskPublish
-from bflnode.consensus.types import TOKEN, BlobId
-from bflnode.fl.architectures import architecture
-from bflnode.fl.model_file import ModelDescription
-from bflnode.fl.prototypes import SampleLimits, parse_samples
-from bflnode.fl.samples import LabelledData, Shard, save_shard
-from bflnode.fl.weights import parse
+from bflnode.consensus.chain.specification import Rule, Similarity
+from bflnode.consensus.chain.terms import Election, Pay, contract_faults, seal_of
+from bflnode.consensus.chain.transaction import MAX_TRANSACTION_BYTES, TaskPublish
+from bflnode.consensus.codec.keys import SecretKey, account_text
+from bflnode.consensus.codec.types import TOKEN, BlobId
+from bflnode.fl.aggregate.prototypes import SampleLimits, parse_samples
+from bflnode.fl.data.samples import LabelledData, Shard, save_shard
+from bflnode.fl.models.architectures import architecture
+from bflnode.fl.models.model_file import ModelDescription
+from bflnode.fl.tensors.weights import parse
 from bflnode.node.config.home import HomeError
 from bflnode.node.config.toml_file import parse_toml
 from bflnode.node.data.model_files import content_id, with_description

@@ -4,9 +4,9 @@ from dataclasses import replace
 
 import pytest
 
-from bflnode.consensus.economy.terms import BFLN_TERMS, NO_BLOB, SHAPLEY_TERMS, Compression, contract_faults
-from bflnode.consensus.edition import rules_of
-from bflnode.consensus.genesis import default_deadlines
+from bflnode.consensus.chain.edition import rules_of
+from bflnode.consensus.chain.genesis import default_deadlines
+from bflnode.consensus.chain.terms import BFLN_TERMS, NO_BLOB, SHAPLEY_TERMS, Compression, contract_faults
 from bflnode.node.config.settings import Tasks
 from bflnode.node.duties.acceptance import check_model
 from bflnode.node.founding.genesis import found

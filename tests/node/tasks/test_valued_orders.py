@@ -9,13 +9,13 @@ from types import MethodType
 import pytest
 import trio
 
-from bflnode.consensus.duties import ValueModels
+from bflnode.consensus.chain.task import SettledRound, TaskStatus
+from bflnode.consensus.chain.transaction import TaskPublish, TaskValue
+from bflnode.consensus.codec.types import Hash
 from bflnode.consensus.economy.contribution import TOLERANCE, packed, unpacked
-from bflnode.consensus.economy.tables import VALUATIONS, WORTH, Valuation, Worth
-from bflnode.consensus.tables import TASKS, all_tasks
-from bflnode.consensus.task import SettledRound, TaskStatus
-from bflnode.consensus.transaction import TaskPublish, TaskValue
-from bflnode.consensus.types import Hash
+from bflnode.consensus.rounds.duties import ValueModels
+from bflnode.consensus.store.tables import TASKS, all_tasks
+from bflnode.consensus.store.task_tables import VALUATIONS, WORTH, Valuation, Worth
 from bflnode.node.duties.valuation import Valuer
 from bflnode.node.keys.sealing import seal
 from bflnode.node.runtime.node import Node

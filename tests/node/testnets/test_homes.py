@@ -11,21 +11,21 @@ import numpy as np
 import pytest
 from PIL import Image
 
-from bflnode.consensus.keys import admission_payload, verify
-from bflnode.consensus.task import Combination, ProbeMode, Rule, Similarity, Weighting
-from bflnode.consensus.types import TOKEN
-from bflnode.fl import datasets
-from bflnode.fl.architectures import UnknownArchitecture, architecture
-from bflnode.fl.samples import DatasetError, load_shard
-from bflnode.node.commands.testnet import DATASETS
+from bflnode.consensus.chain.specification import Combination, ProbeMode, Rule, Similarity, Weighting
+from bflnode.consensus.codec.keys import admission_payload, verify
+from bflnode.consensus.codec.types import TOKEN
+from bflnode.fl.data.samples import DatasetError, load_shard
+from bflnode.fl.loaders import datasets
+from bflnode.fl.models.architectures import UnknownArchitecture, architecture
+from bflnode.node.commands.operations.testnet import DATASETS
 from bflnode.node.config.home import Home, HomeError
 from bflnode.node.config.settings import load_configuration
-from bflnode.node.p2p.listening import check_port_is_free
-from bflnode.node.p2p.peer_identity import peer_id_text
+from bflnode.node.p2p.transport.listening import check_port_is_free
+from bflnode.node.p2p.transport.peer_identity import peer_id_text
 from bflnode.node.testnets import folder as testnet_folder
 from bflnode.node.testnets import homes as testnet_homes
-from bflnode.node.testnets.folder import free_ports
-from bflnode.node.testnets.homes import SPARE_SHARDS, add_node, load_testnet, make_testnet
+from bflnode.node.testnets.folder import free_ports, load_testnet
+from bflnode.node.testnets.homes import SPARE_SHARDS, add_node, make_testnet
 from bflnode.storage.blob_store import BlobStore
 
 NODES = 4

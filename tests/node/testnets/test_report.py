@@ -8,16 +8,17 @@ from pathlib import Path
 
 import pytest
 
+from bflnode.consensus.chain.genesis import format_genesis
+from bflnode.consensus.chain.specification import TaskSpecification
+from bflnode.consensus.chain.task import SettledRound
+from bflnode.consensus.chain.transaction import Slot
+from bflnode.consensus.codec.types import TOKEN, BlobId
 from bflnode.consensus.economy.contribution import packed, unpacked
-from bflnode.consensus.economy.tables import VALUATIONS
-from bflnode.consensus.genesis import format_genesis
 from bflnode.consensus.ledger import genesis_state
-from bflnode.consensus.state import StateView
-from bflnode.consensus.tables import ACCOUNTS, SETTLED, TASKS, Account
-from bflnode.consensus.task import SettledRound, TaskSpecification
-from bflnode.consensus.transaction import Slot
-from bflnode.consensus.types import TOKEN, BlobId
-from bflnode.node.commands.report_text import print_report
+from bflnode.consensus.store.tables import ACCOUNTS, SETTLED, TASKS, Account
+from bflnode.consensus.store.task_tables import VALUATIONS
+from bflnode.consensus.store.tree import StateView
+from bflnode.node.commands.operations.report_text import print_report
 from bflnode.node.config.home import make_home
 from bflnode.node.state.journal import Journal
 from bflnode.node.testnets import homes as testnet_homes

@@ -8,9 +8,9 @@ import numpy as np
 import pytest
 from PIL import Image
 
-from bflnode.consensus.economy.terms import Election
-from bflnode.fl.architectures import architecture
-from bflnode.fl.samples import DatasetError, LabelledData, Shard, load_shard, save_shard
+from bflnode.consensus.chain.terms import Election
+from bflnode.fl.data.samples import DatasetError, LabelledData, Shard, load_shard, save_shard
+from bflnode.fl.models.architectures import architecture
 from bflnode.node.config.home import HomeError
 from bflnode.node.config.settings import load_configuration
 from bflnode.node.founding.sites import sites_in

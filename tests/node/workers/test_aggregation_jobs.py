@@ -4,9 +4,10 @@ from dataclasses import replace
 
 import pytest
 
-from bflnode.consensus.task import Combination, Rule, Similarity, Weighting
-from bflnode.fl import robust, rules
-from bflnode.fl.methods.prior_rows import SIMILARITIES
+from bflnode.consensus.chain.specification import Combination, Rule, Similarity, Weighting
+from bflnode.fl.aggregate import robust
+from bflnode.fl.aggregate import strategies as rules
+from bflnode.fl.methods.paa import SIMILARITIES
 from bflnode.node.workers.aggregation_jobs import (
     AggregationFiles,
     aggregate_job,

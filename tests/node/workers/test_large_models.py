@@ -7,19 +7,20 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from bflnode.consensus.transaction import SumOutcome
-from bflnode.fl import coalitions, parts
-from bflnode.fl.compression import DecodedModel, compress
-from bflnode.fl.prototypes import serialize_samples
-from bflnode.fl.robust import RULES
-from bflnode.fl.rules import Contribution, outputs
+from bflnode.consensus.chain.transaction import SumOutcome
+from bflnode.fl.aggregate import coalitions
+from bflnode.fl.aggregate.prototypes import serialize_samples
+from bflnode.fl.aggregate.robust import RULES
+from bflnode.fl.aggregate.strategies import Contribution, outputs
+from bflnode.fl.models.task_model import compressed_format, task_model
 from bflnode.fl.sums.engine import RoundStart, Statistic
 from bflnode.fl.sums.methods import reducer_for
 from bflnode.fl.sums.ring import encode, total
 from bflnode.fl.sums.site_vector import serialize_statistic
 from bflnode.fl.sums.task import SumTask
-from bflnode.fl.task_model import compressed_format, task_model
-from bflnode.fl.weights import parse, serialize
+from bflnode.fl.tensors import parts
+from bflnode.fl.tensors.compression import DecodedModel, compress
+from bflnode.fl.tensors.weights import parse, serialize
 from bflnode.node.workers import valuation_jobs
 from bflnode.node.workers.worker_jobs import rule_of, run_job
 from bflnode.node.workers.worker_protocol import (

@@ -11,19 +11,12 @@ from pathlib import Path
 
 import pytest
 
-from bflnode.fl.architectures import architecture
-from bflnode.fl.datasets import load_digits
-from bflnode.fl.samples import save_shard
-from bflnode.node.workers.launcher import (
-    LAUNCHER_VARIABLE,
-    WORKER_ENTRY,
-    LauncherClient,
-    LauncherError,
-    StartProcess,
-    listen,
-    refuse_threads,
-    start_launcher,
-)
+from bflnode.fl.data.samples import save_shard
+from bflnode.fl.loaders.datasets import load_digits
+from bflnode.fl.models.architectures import architecture
+from bflnode.node.workers.launcher import LauncherError, StartProcess, listen, refuse_threads
+from bflnode.node.workers.launcher_client import LAUNCHER_VARIABLE, LauncherClient, start_launcher
+from bflnode.node.workers.launcher_messages import WORKER_ENTRY
 from bflnode.node.workers.trainer import open_trainer
 from bflnode.node.workers.worker_protocol import InitialModelJob, TrainJob
 from bflnode.node.workers.worker_start import worker_starter

@@ -7,11 +7,11 @@ import numpy as np
 import pytest
 import torch
 
+from bflnode.fl.models.task_model import RecipeModel
 from bflnode.fl.recipes.check import check_recipe
 from bflnode.fl.recipes.learner import RecipeConfig, recipe_learner, trial
 from bflnode.fl.recipes.runner.generators import MT_WORDS, TORCH_STATE_OFFSET, seed_secretly
-from bflnode.fl.task_model import RecipeModel
-from bflnode.fl.weights import parse, serialize
+from bflnode.fl.tensors.weights import parse, serialize
 from bflnode.node.workers.learners import ExternalLearner
 from bflnode.node.workers.worker_protocol import RecipeRun, TrainJob
 from tests.fl.recipes.tiny import tiny_recipe, tiny_spec

@@ -5,12 +5,12 @@ import math
 import pytest
 
 from bflnode.consensus.economy.contribution import coalitions, is_complete, packed, worth
-from bflnode.fl.prototypes import serialize_samples
+from bflnode.fl.aggregate.prototypes import serialize_samples
 from bflnode.fl.sums.engine import RoundStart
 from bflnode.fl.sums.newton import newton_engine
 from bflnode.fl.sums.noise import noisy_words
 from bflnode.fl.sums.task import NEWTON, SumTask
-from bflnode.fl.weights import serialize
+from bflnode.fl.tensors.weights import serialize
 from bflnode.node.workers.worker_jobs import run_job
 from bflnode.node.workers.worker_protocol import CoalitionsJob, SumRound, ValuedClient
 from tests.fl.sums.linear_data import sample, schema_of, sites_of, true_model

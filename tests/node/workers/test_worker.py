@@ -13,14 +13,14 @@ import numpy as np
 import pytest
 import trio
 
-from bflnode.fl.aggregation import mean
-from bflnode.fl.architectures import architecture
-from bflnode.fl.datasets import load_digits
-from bflnode.fl.momentum import looked_ahead
-from bflnode.fl.prototypes import matrix_of_triangle, serialize_samples
-from bflnode.fl.samples import Shard, save_shard
-from bflnode.fl.training import trainable
-from bflnode.fl.weights import parse, serialize
+from bflnode.fl.aggregate.prototypes import matrix_of_triangle, serialize_samples
+from bflnode.fl.data.samples import Shard, save_shard
+from bflnode.fl.loaders.datasets import load_digits
+from bflnode.fl.models.architectures import architecture
+from bflnode.fl.tensors.arithmetic import mean
+from bflnode.fl.tensors.weights import parse, serialize
+from bflnode.fl.train.local import trainable
+from bflnode.fl.train.momentum import looked_ahead
 from bflnode.node.workers import trainer as trainer_module
 from bflnode.node.workers.trainer import JobError, Trainer, TrainerError, WorkerProcess, open_trainer
 from bflnode.node.workers.worker_protocol import (

@@ -5,11 +5,11 @@ from pathlib import Path
 
 import numpy as np
 
-from bflnode.consensus.hashing import tagged_hash
-from bflnode.fl.architectures import architecture
-from bflnode.fl.privacy import CLIP
-from bflnode.fl.samples import LabelledData, Shard, numbered_classes, save_shard
-from bflnode.fl.weights import parse
+from bflnode.consensus.codec.hashing import tagged_hash
+from bflnode.fl.data.samples import LabelledData, Shard, numbered_classes, save_shard
+from bflnode.fl.dp.accounting import CLIP
+from bflnode.fl.models.architectures import architecture
+from bflnode.fl.tensors.weights import parse
 from bflnode.node.duties.client import private_noise
 from bflnode.node.workers.worker_jobs import run_job
 from bflnode.node.workers.worker_protocol import EvaluateJob, EvaluateResult, Job, Result, TrainJob, TrainResult

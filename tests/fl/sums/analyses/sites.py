@@ -2,15 +2,15 @@
 
 import numpy as np
 
-from bflnode.fl.samples import LabelledData, Shard
+from bflnode.fl.data.samples import LabelledData, Shard
 from bflnode.fl.sums.analyses import analysis_engine
 from bflnode.fl.sums.analyses.limits import ROUNDS
 from bflnode.fl.sums.analyses.report import findings
 from bflnode.fl.sums.engine import RoundStart
 from bflnode.fl.sums.ring import encode, total
 from bflnode.fl.sums.task import SumTask
-from bflnode.fl.tables.columns import CategoryColumn, NumberColumn, TargetClass
-from bflnode.fl.tables.schema import Schema
+from bflnode.fl.tables.schemas.columns import CategoryColumn, NumberColumn, TargetClass
+from bflnode.fl.tables.schemas.schema import Schema
 
 
 class Study:

@@ -5,15 +5,16 @@ from dataclasses import replace
 import numpy as np
 import pytest
 
-from bflnode.fl.architectures import architecture
-from bflnode.fl.datasets import LoadOptions, load
-from bflnode.fl.samples import load_shard, save_shard
-from bflnode.fl.splitting import split_by_key
+from bflnode.fl.data.samples import load_shard, save_shard
+from bflnode.fl.data.splitting import split_by_key
+from bflnode.fl.loaders.datasets import load
+from bflnode.fl.loaders.options import LoadOptions
+from bflnode.fl.models.architectures import architecture
 from bflnode.fl.sums.analyses.state import State
-from bflnode.fl.tables.columns import CategoryColumn, NumberColumn, TargetClass
 from bflnode.fl.tables.loading import TableOptions
-from bflnode.fl.tables.schema import Schema
-from bflnode.fl.weights import parse
+from bflnode.fl.tables.schemas.columns import CategoryColumn, NumberColumn, TargetClass
+from bflnode.fl.tables.schemas.schema import Schema
+from bflnode.fl.tensors.weights import parse
 from tests.fl.sums.analyses.sites import Study
 
 USUAL = {"Cardiac": 100, "Renal": 80, "Other": 20}

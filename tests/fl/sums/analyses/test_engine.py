@@ -5,7 +5,7 @@ from dataclasses import replace
 import numpy as np
 import pytest
 
-from bflnode.fl.samples import DatasetError
+from bflnode.fl.data.samples import DatasetError
 from bflnode.fl.sums.analyses import analysis_engine
 from bflnode.fl.sums.analyses.footprint import conflicts, footprint
 from bflnode.fl.sums.analyses.state import State

@@ -5,10 +5,10 @@ from dataclasses import replace
 import numpy as np
 import pytest
 
-from bflnode.fl.architectures import architecture
-from bflnode.fl.samples import concatenated
-from bflnode.fl.training import evaluate
-from bflnode.fl.weights import parse
+from bflnode.fl.data.samples import concatenated
+from bflnode.fl.models.architectures import architecture
+from bflnode.fl.tensors.weights import parse
+from bflnode.fl.train.local import evaluate
 from tests.fl.sums.analyses.sites import Study, patients
 
 COLUMNS, DIED, SITE, DAYS = patients(1503)

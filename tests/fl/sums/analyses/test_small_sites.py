@@ -5,8 +5,8 @@ from dataclasses import replace
 import numpy as np
 import pytest
 
-from bflnode.fl.datasets import split_off_tests
-from bflnode.fl.splitting import all_records, held_out, split_by_key
+from bflnode.fl.data.splitting import all_records, held_out, split_by_key
+from bflnode.fl.loaders.options import split_off_tests
 from tests.fl.sums.analyses.sites import Study, patients, values_of
 
 

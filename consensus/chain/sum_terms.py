@@ -1,0 +1,79 @@
+"""The terms of a task whose clients send vectors that are summed, instead of models that are compared.
+
+The rules of such a task's learning rounds are in `consensus.rounds.sums`, its arithmetic is in `fl.sums`.
+"""
+
+from dataclasses import dataclass
+from enum import IntEnum
+from typing import Annotated
+
+from bflnode.consensus.codec.blob import MAX_BLOB_BYTES
+from bflnode.consensus.codec.records import Record
+from bflnode.consensus.codec.types import AtMost, Between
+
+MAX_COHORT = 64
+"""Clients of a masked round. Each derives a mask for every other one, and one drop-out repeats the attempt."""
+
+MAX_SELECTED_COLUMNS = 256
+"""Columns that an analysis can select by position; they are part of the task's record."""
+
+MAX_SUM_TERMS_BYTES = 1024
+"""Three bytes for each selected column, and the other fields."""
+
+FIRST_VERSION, LATEST_VERSION = 1, 2
+"""Versions of the statistics of analyses. A corrected statistic gets a new one, so that old tasks re-execute."""
+
+MAX_REPORT_TIMES = 24
+"""As many as a survival curve has intervals. With 256 columns, they still fit into `MAX_SUM_TERMS_BYTES`."""
+
+MAX_REPORT_TIME_MILLI = 10**13
+"""Three centuries, if follow-up is measured in seconds."""
+
+
+class Method(IntEnum):
+    """The algorithm that computes the vectors and processes their sum."""
+
+    MEAN = 0
+    """Model updates after local training, for FedAvg under secure aggregation."""
+    NEWTON = 1
+    """Gradients and curvature of a linear prediction model."""
+    DESCRIBE = 2
+    LINEAR = 3
+    LOGISTIC = 4
+    COX = 5
+    EVALUATE = 6
+
+
+@dataclass(frozen=True, slots=True)
+class SumTerms(Record):
+    """The method, vector size and privacy settings of a task on sums."""
+
+    method: Method
+    update_bytes: Annotated[int, Between(1, MAX_BLOB_BYTES)]
+    """Size of a client's vector."""
+    is_masked: bool = False
+    """Secure aggregation: only the sum of the vectors is readable."""
+    colluders: Annotated[int, Between(0, MAX_COHORT - 2)] = 1
+    """Clients that may pool their secrets without learning a single vector."""
+    shares_noise: bool = False
+    """Clients whose own policy allows it add only their share of the noise."""
+    has_site_effects: bool = True
+    """An analysis fits an intercept, or a baseline hazard, for each site."""
+    columns: Annotated[tuple[Annotated[int, Between(0, 65_535)], ...], AtMost(MAX_SELECTED_COLUMNS)] = ()
+    """Positions of the schema's columns that an analysis uses, ascending; empty for all."""
+    version: Annotated[int, Between(FIRST_VERSION, LATEST_VERSION)] = FIRST_VERSION
+    """The version of an analysis' statistics, which all sites and validators compute."""
+    report_times_milli: Annotated[
+        tuple[Annotated[int, Between(1, MAX_REPORT_TIME_MILLI)], ...], AtMost(MAX_REPORT_TIMES)
+    ] = ()
+    """When survival is reported, in thousandths of the follow-up time's unit, ascending; empty for an even grid."""
+
+    @property
+    def is_analysis(self) -> bool:
+        """Whether the result is a table of exact statistics instead of a model."""
+        return self.method not in (Method.MEAN, Method.NEWTON)
+
+    @property
+    def min_cohort(self) -> int:
+        """The fewest clients of a masked round: two must remain when the colluders subtract their own vectors."""
+        return self.colluders + 2

@@ -1,0 +1,386 @@
+"""What requester and participants of a task agree on beside its specification: who aggregates, and how it is paid.
+
+A task without terms is one of the released kind: its packing queue chooses aggregators, BFLN's formula pays.
+What belongs here: the record, its choices, and the rules that span its fields.
+"""
+
+from collections.abc import Iterator
+from dataclasses import dataclass, replace
+from enum import IntEnum
+from typing import Annotated
+
+from bflnode.consensus.codec.blob import MAX_BLOB_BYTES
+from bflnode.consensus.codec.hashing import tagged_hash
+from bflnode.consensus.codec.records import Record
+from bflnode.consensus.codec.types import AccountId, AtMost, Between, BlobId, Hash
+
+from .edition import Rules
+from .specification import (
+    MAX_PHASE_MS,
+    Combination,
+    FieldFault,
+    PhaseMilliseconds,
+    ProbeMode,
+    Rule,
+    Similarity,
+    TaskSpecification,
+    specification_faults,
+)
+from .sum_terms import FIRST_VERSION, MAX_COHORT, MAX_SUM_TERMS_BYTES, Method, SumTerms
+
+WHOLE = 10_000
+"""A whole in basis points, the unit in which a reward is split."""
+
+MAX_CENTRES = 4
+"""Computing centres that a requester may name; three validators stand in for them."""
+
+MAX_LOSSES_BYTES = 60_000
+"""All losses of a task are in one transaction: 20 rounds of 256 clients take 41 kB."""
+
+LOSS_BYTES = 4
+"""A loss in micro-nats: up to 4,294 nats; what is above counts as that."""
+
+MAX_NAMED_CLASSES = 100
+"""Classes that can have names: these are in a task's record, which blocks write again and again."""
+
+MAX_CLASS_NAME = 40
+"""Characters of a class' name."""
+
+LEAST_REVEAL_MS = 10_000
+"""Least time for REVEAL: who comes later isn't paid, although others may know its model by then."""
+
+LEAST_AVAILABLE_MS = 20_000
+"""Least time for AVAILABLE, beside that of fetching a model: whose model isn't found in it isn't paid either."""
+
+FETCHED_BYTES_PER_MS = 10_000
+"""How quickly a model is fetched at best."""
+
+NO_BLOB = BlobId(bytes(32))
+"""Where a task has no such file."""
+
+INITIAL_MODEL = "initial model"
+
+RECIPE_PREFIX = "recipe/"
+"""The start of an architecture id that names a recipe."""
+
+MAX_EPSILON_MILLI = 100_000
+"""Privacy that bounds nothing any more."""
+
+DEFAULT_APPROVAL_MS = 7 * 86_400_000
+"""How long a task waits for its minimum of participants: people who approve by hand need several working days."""
+
+BasisPoints = Annotated[int, Between(0, WHOLE)]
+
+FIRST_INPUT_VERSION, CORRECTED_INPUT_VERSION = 1, 2
+"""Versions of the image readers: those of 0.3.0, and those with corrected DICOM polarity, padding and lookup tables."""
+
+
+class Election(IntEnum):
+    """Who may hand in a learning round's aggregation, and when."""
+
+    CACC = 0
+    """BFLN's: the packing queue of cluster centroids, then validators by stake."""
+    RACE = 1
+    """Wang et al.'s: all validators, places drawn by stake and reputation."""
+    STAKE = 2
+    """Validators drawn by stake alone: what the others are compared with."""
+
+
+class Pay(IntEnum):
+    """How a learning round's reward is divided."""
+
+    BFLN = 0
+    """By the size of clusters, at the end of each round."""
+    SHAPLEY = 1
+    """By reputation at the end of each round, and by what models were worth at the end of the task."""
+
+
+class Compression(IntEnum):
+    """The format of the file that a client reveals."""
+
+    NONE = 0
+    """Its whole model."""
+    INT8 = 1
+    """8-bit differences from its base model."""
+
+
+@dataclass(frozen=True, slots=True)
+class Terms(Record):
+    """What makes a task a contract."""
+
+    election: Election
+    head_start_ms: Annotated[int, Between(0, MAX_PHASE_MS)]
+    """How long after the aggregator before it each further one may hand in its result."""
+    pay: Pay
+    value: BasisPoints
+    """Part of the reward that is paid by Shapley values; this and the next three are a whole, or 0 with `Pay.BFLN`."""
+    reputation: BasisPoints
+    aggregator: BasisPoints
+    centre: BasisPoints
+    """The computing centre's part, for valuing the models."""
+    valued_rounds: Annotated[int, Between(0, 1_000_000)]
+    """So many first learning rounds are valued; 0 is all."""
+    seal: Hash
+    """Of the key that opens the validation set (`seal_of`); zero where nothing is valued."""
+    centres: Annotated[tuple[AccountId, ...], AtMost(MAX_CENTRES)]
+    """Who values, in this order, before validators drawn by stake."""
+    unseal_ms: PhaseMilliseconds
+    """How long the key is waited for once learning has ended."""
+    value_ms: PhaseMilliseconds
+    """How long each computing centre has."""
+    judge_ms: PhaseMilliseconds
+    """How long the committee has to check its values."""
+    class_names: Annotated[tuple[Annotated[str, AtMost(MAX_CLASS_NAME)], ...], AtMost(MAX_NAMED_CLASSES)] = ()
+    """What the classes are, in the order of their labels: who has data knows by them whether, and how, it fits. Empty
+    where the requester names none."""
+    schema: BlobId = NO_BLOB
+    """Where samples are rows of a table: the file that says how columns become inputs, the same for everybody."""
+    epsilon_milli: Annotated[int, Between(0, MAX_EPSILON_MILLI)] = 0
+    """What all learning rounds together may tell of a single sample: epsilon of differential privacy in thousandths. 0
+    is ordinary training. Advice, as all settings of training are."""
+    has_fixed_delta: bool = False
+    """Whether epsilon holds at delta 1e-5 or less. The chain sets it, not the requester: see `terms_in_force`."""
+    approval_ms: Annotated[int, Between(0, MAX_PHASE_MS)] = 0
+    """How long the first learning round waits for `clients_min` before the task is cancelled; 0 for the default."""
+    manifest: BlobId = NO_BLOB
+    """The file that names the task's encoder or recipe, its classes and its preprocessing. Consensus never reads it."""
+    sums: Annotated[SumTerms | None, AtMost(MAX_SUM_TERMS_BYTES)] = None
+    """Set where clients send vectors that are summed, instead of models. Encoded as bytes: in a proposal, terms are
+    one level above `encoding.MAX_DEPTH`."""
+    waits_for_all: bool = False
+    """Whether COMMIT and REVEAL wait for every client until their deadline, however fast the others are."""
+    compression: Compression = Compression.NONE
+    compressed_bytes: Annotated[int, Between(0, MAX_BLOB_BYTES)] = 0
+    """The exact size of a compressed update; 0 without compression."""
+    input_version: Annotated[int, Between(0, 255)] = 0
+    """The version of the image readers that all sites use; 0 is the first. The chain sets it: see `terms_in_force`."""
+
+    @property
+    def is_of_tables(self) -> bool:
+        """Whether they say what a chain takes where `Rules.has_tables` holds."""
+        return self.schema != NO_BLOB or self.epsilon_milli > 0
+
+
+BFLN_TERMS = Terms(
+    election=Election.CACC,
+    head_start_ms=2_000,
+    pay=Pay.BFLN,
+    value=0,
+    reputation=0,
+    aggregator=0,
+    centre=0,
+    valued_rounds=0,
+    seal=Hash(bytes(32)),
+    centres=(),
+    unseal_ms=86_400_000,
+    value_ms=600_000,
+    judge_ms=600_000,
+)
+"""Pay by cluster size, elected by clusters."""
+
+SHAPLEY_TERMS = replace(BFLN_TERMS, pay=Pay.SHAPLEY, value=6_500, reputation=2_500, aggregator=500, centre=500)
+"""Pay by what models were worth, with the usual split. The seal of a validation set is still to be filled in."""
+
+
+def terms_in_force(terms: Terms | None, rules: Rules) -> Terms | None:
+    """The terms that the chain stores for a task that is published, or is in the genesis, under these rules.
+
+    Use it for terms from a genesis or a draft. The terms of a task in the state are already in force, and an upgrade
+    does not change them.
+    """
+    if terms is None:
+        return None
+    return replace(
+        terms,
+        has_fixed_delta=rules.has_fixed_delta and terms.epsilon_milli > 0,
+        input_version=CORRECTED_INPUT_VERSION if rules.has_input_versions and terms.schema == NO_BLOB else 0,
+    )
+
+
+def approval_time_ms(specification: TaskSpecification, terms: Terms | None, rules: Rules) -> int:
+    """The `Task.approval_ms` of a task that is published, or is in the genesis, under these rules."""
+    if terms is None or not rules.waits_for_approvals:
+        return 0
+    return terms.approval_ms or max(DEFAULT_APPROVAL_MS, 2 * specification.deadlines.registration_ms)
+
+
+def unsupported_term(terms: Terms | None, rules: Rules) -> str:
+    """The name of a field that is set although the rules do not have it; empty if there is none."""
+    supported = {
+        "has_fixed_delta": rules.has_fixed_delta,
+        "approval_ms": rules.waits_for_approvals,
+        "manifest": rules.has_manifests,
+        "sums": rules.has_sums,
+        "waits_for_all": rules.skips_leavers,
+        "compression": rules.has_compression,
+        "compressed_bytes": rules.has_compression,
+        "input_version": rules.has_input_versions,
+    }
+    unknown = (name for name, is_known in supported.items() if not is_known)
+    if name := next((name for name in unknown if terms and getattr(terms, name) != getattr(BFLN_TERMS, name)), ""):
+        return name
+    sums = sums_of(terms)
+    is_versioned = sums is not None and (sums.version != FIRST_VERSION or bool(sums.report_times_milli))
+    return "sums.version" if is_versioned and not rules.has_analysis_versions else ""
+
+
+def input_version(terms: Terms | None) -> int:
+    """The version of the image readers of a task whose terms are in force."""
+    return FIRST_INPUT_VERSION if terms is None else terms.input_version or FIRST_INPUT_VERSION
+
+
+def manifest_id(terms: Terms | None) -> BlobId:
+    """The id of a task's manifest; `NO_BLOB` if it has none."""
+    return NO_BLOB if terms is None else terms.manifest
+
+
+def sums_of(terms: Terms | None) -> SumTerms | None:
+    """How a task sums its clients' vectors; None if they send models."""
+    return None if terms is None else terms.sums
+
+
+def is_masked(terms: Terms | None) -> bool:
+    """Whether a task uses secure aggregation."""
+    return terms is not None and terms.sums is not None and terms.sums.is_masked
+
+
+def is_analysis(terms: Terms | None) -> bool:
+    """Whether a task computes exact statistics instead of a model."""
+    return terms is not None and terms.sums is not None and terms.sums.is_analysis
+
+
+def sends_statistics(terms: Terms | None) -> bool:
+    """Whether a task's clients compute sums over their rows, instead of training a model."""
+    sums = sums_of(terms)
+    return sums is not None and sums.method is not Method.MEAN
+
+
+def compresses(terms: Terms | None) -> bool:
+    """Whether a task's clients send compressed updates."""
+    return terms is not None and terms.compression is not Compression.NONE
+
+
+def valued_round_count(specification: TaskSpecification, terms: Terms | None) -> int:
+    """How many rounds, from the first, a task's contribution evaluation covers; 0 if it has none."""
+    if terms is None or terms.pay is not Pay.SHAPLEY:
+        return 0
+    return min(specification.rounds, terms.valued_rounds or specification.rounds)
+
+
+def update_bytes(specification: TaskSpecification, terms: Terms | None) -> int:
+    """The size of what a client reveals: its model, its compressed update or its vector."""
+    if terms is None:
+        return specification.model_bytes
+    return (terms.compressed_bytes or specification.model_bytes) if terms.sums is None else terms.sums.update_bytes
+
+
+def is_valued_by_recipe(specification: TaskSpecification, terms: Terms | None) -> bool:
+    """Whether contribution evaluation needs code that only the accounts that accept the task are known to have."""
+    is_recipe = manifest_id(terms) != NO_BLOB and specification.architecture.startswith(RECIPE_PREFIX)
+    return is_recipe and terms is not None and terms.pay is Pay.SHAPLEY
+
+
+def task_files(specification: TaskSpecification, terms: Terms | None) -> dict[str, BlobId]:
+    """The files that a task has from its beginning, by their names for people."""
+    files = {
+        INITIAL_MODEL: specification.initial_model,
+        "probe set": specification.probe_set,
+        "validation set": specification.validation_set,
+        "schema": NO_BLOB if terms is None else terms.schema,
+        "manifest": manifest_id(terms),
+    }
+    return {name: blob for name, blob in files.items() if blob != NO_BLOB}
+
+
+def seal_of(key: Hash) -> Hash:
+    """What terms say of the key that opens a validation set."""
+    return tagged_hash("seal", key)
+
+
+def name_faults(specification: TaskSpecification, terms: Terms | None, rules: Rules) -> Iterator[FieldFault]:
+    """The names of a task that contain control characters, where the rules forbid them."""
+    names = {
+        "specification.name": specification.name,
+        "specification.architecture": specification.architecture,
+        "terms.class_names": "".join(terms.class_names) if terms else "",
+    }
+    for field, name in names.items():
+        if rules.has_plain_names and not name.isprintable():
+            yield FieldFault(field, "has a control character", "use printable characters only")
+
+
+def contract_faults(specification: TaskSpecification, terms: Terms) -> Iterator[FieldFault]:
+    """Rules of a contract that span fields and are broken."""
+    yield from specification_faults(specification)
+    split = terms.value + terms.reputation + terms.aggregator + terms.centre
+    whole = WHOLE if terms.pay is Pay.SHAPLEY else 0
+    if split != whole:
+        yield FieldFault("terms.value", f"the four parts of the reward add up to {split}", f"make it {whole}")
+    names = terms.class_names
+    if names and (len(set(names)) != specification.classes or len(names) != specification.classes or "" in names):
+        fault = f"has {len(set(names) - {''})} different names for {specification.classes} classes"
+        yield FieldFault("terms.class_names", fault, "give each class a unique name, or omit all names")
+    if specification.probe_mode is not ProbeMode.PUBLIC:
+        fault = "is aggregator: an aggregator that keeps its probe could void rounds whose models are known"
+        yield FieldFault("specification.probe_mode", fault, "use public")
+    deadlines = specification.deadlines
+    if 0 < terms.approval_ms < deadlines.registration_ms:
+        fault = f"is {terms.approval_ms}, less than registration_ms"
+        yield FieldFault("terms.approval_ms", fault, f"make it {deadlines.registration_ms} or more")
+    available_ms = LEAST_AVAILABLE_MS + update_bytes(specification, terms) // FETCHED_BYTES_PER_MS
+    for phase, least_ms in (("reveal_ms", LEAST_REVEAL_MS), ("available_ms", available_ms)):
+        if getattr(deadlines, phase) < least_ms:
+            fault = f"is {getattr(deadlines, phase)}: models would be revealed too late for their clients to be paid"
+            yield FieldFault(f"specification.deadlines.{phase}", fault, f"make it {least_ms} or more")
+    if terms.pay is Pay.SHAPLEY:
+        if bytes(32) in (specification.validation_set, terms.seal):
+            fault = "is missing, or not sealed"
+            yield FieldFault("specification.validation_set", fault, "specify one: it is used to evaluate contributions")
+        rounds = valued_round_count(specification, terms)
+        size = LOSS_BYTES * rounds * (2 + 2 * specification.clients_max)
+        if size > MAX_LOSSES_BYTES:
+            fault = f"the losses of {rounds} rounds may take {size} bytes, more than {MAX_LOSSES_BYTES}"
+            yield FieldFault("terms.valued_rounds", fault, "evaluate fewer rounds, or allow fewer clients")
+    if compresses(terms) != (terms.compressed_bytes > 0):
+        fault = f"is {terms.compressed_bytes} with the compression {terms.compression.name.lower()}"
+        yield FieldFault("terms.compressed_bytes", fault, "give the size of a compressed update, and otherwise 0")
+    if terms.sums is not None:
+        yield from _sum_faults(specification, terms, terms.sums)
+
+
+def _sum_faults(specification: TaskSpecification, terms: Terms, sums: SumTerms) -> Iterator[FieldFault]:
+    """Settings that contradict a sum, or its masks."""
+    needs_single_updates = {
+        "specification.clusters": (specification.clusters != 1, "1"),
+        "specification.rule": (specification.rule is not Rule.PAA, "paa"),
+        "specification.combination": (specification.combination is not Combination.MEAN, "mean"),
+        "specification.similarity": (specification.similarity is not Similarity.UPDATES, "updates"),
+        "terms.election": (terms.election is Election.CACC, "stake or race"),
+        "terms.compression": (compresses(terms), "none"),
+        "terms.pay": (sums.is_masked and terms.pay is Pay.SHAPLEY, "bfln"),
+    }
+    for field, (is_set, instead) in needs_single_updates.items():
+        if is_set:
+            yield FieldFault(field, "needs each client's model, but this task has only a sum", f"use {instead}")
+    if sums.method is not Method.NEWTON and not sums.is_masked:
+        yield FieldFault("terms.sums.is_masked", "is false, which only Newton's method allows", "make it true")
+    if sums.is_analysis and terms.epsilon_milli:
+        yield FieldFault("terms.epsilon_milli", "is set, but an analysis uses exact sums", "make it 0")
+    if sums.shares_noise and not (sums.is_masked and sums.method is Method.NEWTON and terms.epsilon_milli):
+        yield FieldFault("terms.sums.shares_noise", "needs masks, Newton's method and an epsilon", "make it false")
+    if sums.method not in (Method.MEAN, Method.EVALUATE) and terms.schema == NO_BLOB:
+        yield FieldFault("terms.schema", "is missing, but the method works on tables", "specify one")
+    if sums.columns != tuple(sorted(set(sums.columns))) or (sums.columns and not sums.is_analysis):
+        yield FieldFault("terms.sums.columns", "are not the ascending columns of an analysis", "sort or omit them")
+    if sums.version != FIRST_VERSION and not sums.is_analysis:
+        yield FieldFault("terms.sums.version", "is set, but only analyses have versions", "omit it")
+    times = sums.report_times_milli
+    has_curves = sums.version != FIRST_VERSION and sums.method in (Method.DESCRIBE, Method.COX)
+    if times != tuple(sorted(set(times))) or (times and not has_curves):
+        yield FieldFault("terms.sums.report_times_milli", "are not the ascending times of a curve", "sort or omit them")
+    if sums.is_masked and specification.clients_min < sums.min_cohort:
+        fault = f"is {specification.clients_min}, too few to hide an update from {sums.colluders} of them"
+        yield FieldFault("specification.clients_min", fault, f"make it {sums.min_cohort} or more")
+    if sums.is_masked and specification.clients_max > MAX_COHORT:
+        fault = f"is {specification.clients_max}, too many for secure aggregation"
+        yield FieldFault("specification.clients_max", fault, f"make it {MAX_COHORT} or less")

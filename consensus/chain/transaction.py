@@ -1,0 +1,591 @@
+"""Transactions: what accounts ask the ledger to do.
+
+    transaction = [payload, signature]
+    payload     = [version, kind, sender, nonce, fee, valid_until_ms, body]
+
+Formats, ids and signatures live here; whether a transaction is allowed is decided in `transaction_effects`.
+"""
+
+from dataclasses import dataclass, replace
+from enum import IntEnum
+from functools import cached_property
+from typing import Annotated, Self, TypeAlias
+
+from bflnode.consensus.codec.encoding import Value, encode
+from bflnode.consensus.codec.hashing import tagged_hash
+from bflnode.consensus.codec.keys import AccountKey, verify
+from bflnode.consensus.codec.records import Record
+from bflnode.consensus.codec.rejection import Reason, Rejection
+from bflnode.consensus.codec.types import (
+    MAX_CLASSES,
+    MAX_CLIENTS,
+    MAX_INTEGER,
+    MAX_VALIDATORS,
+    AccountId,
+    Amount,
+    AtMost,
+    Between,
+    BlobId,
+    BlockId,
+    ChainId,
+    Hash,
+    Milliseconds,
+    Signature,
+    TransactionId,
+    Unsigned,
+)
+
+from .specification import TaskSpecification
+from .terms import MAX_LOSSES_BYTES, Terms
+
+TRANSACTION_VERSION = 1
+
+MAX_TRANSACTION_BYTES = 64 * 1024
+"""Largest transaction but AGGREGATE: everything else is a few hundred bytes; a gossip message must stay below 64 kB."""
+
+MAX_AGGREGATE_BYTES = 128 * 1024
+"""Largest AGGREGATE: the matrix of 256 clients is 65,280 bytes, their output ids at most 8,704 more."""
+
+MAX_SAMPLES = 2**40
+"""Samples that a client may claim: what averaging by samples can weigh without losing a bit (`tensors.arithmetic`)."""
+
+MAX_BITMAP_BYTES = MAX_CLIENTS // 8
+
+MAX_TRIANGLE_BYTES = MAX_CLIENTS * (MAX_CLIENTS - 1)
+"""Strict upper triangle of the largest similarity matrix, two bytes an entry."""
+
+
+class Kind(IntEnum):
+    """Type of a transaction; the number is its wire format."""
+
+    TRANSFER = 1
+    ADMIT = 2
+    TASK_REGISTER = 3
+    TASK_LEAVE = 4
+    PROBE = 5
+    COMMIT = 6
+    REVEAL = 7
+    AVAILABLE = 8
+    AGGREGATE = 9
+    ATTEST = 10
+    BOND = 11
+    UNBOND = 12
+    UNJAIL = 13
+    EVIDENCE = 14
+    UPGRADE = 15
+    TASK_PUBLISH = 16
+    TASK_ACCEPT = 17
+    TASK_CANCEL = 18
+    TASK_UNSEAL = 19
+    TASK_VALUE = 20
+    TASK_JUDGE = 21
+    MASKED_COMMIT = 22
+    SUM_AGGREGATE = 23
+    DECIDE = 24
+
+
+class Fault(IntEnum):
+    """Why a committee member attests an aggregation as bad (0: it is good)."""
+
+    NONE = 0
+    OUTPUT_MISMATCH = 1
+    """L2: re-aggregation gives other bytes; an exact fault."""
+    MATRIX_MISMATCH = 2
+    """L3: a similarity is further from the recomputed one than the tolerance."""
+    PROBE_UNAVAILABLE = 3
+    """The aggregator's published samples could not be fetched or are not of one category."""
+
+
+@dataclass(frozen=True, slots=True)
+class Transfer(Record):
+    """Move tokens to another account."""
+
+    to: AccountId
+    amount: Amount
+
+
+@dataclass(frozen=True, slots=True)
+class AdmitBody(Record):
+    """Open the sender's account with the initial stake out of the admission pool.
+
+    `credential` is the genesis admission key's signature over the sender's key (see `keys.admission_payload`).
+    """
+
+    credential: Signature
+
+
+@dataclass(frozen=True, slots=True)
+class TaskRegister(Record):
+    """Take part in a task from its next learning round on (Wang et al.: identity and data summary).
+
+    `histogram` counts the samples of each class, `data_commitment` is a salted hash of the data.
+    """
+
+    task: Hash
+    samples: Annotated[int, Between(0, MAX_SAMPLES)]
+    histogram: Annotated[tuple[Unsigned, ...], AtMost(MAX_CLASSES)]
+    data_commitment: Hash
+
+
+@dataclass(frozen=True, slots=True)
+class TaskLeave(Record):
+    """Stop taking part in a task after the current learning round."""
+
+    task: Hash
+
+
+@dataclass(frozen=True, slots=True)
+class Bond(Record):
+    """Move free tokens into the sender's stake."""
+
+    amount: Annotated[int, Between(1, MAX_INTEGER)]
+
+
+@dataclass(frozen=True, slots=True)
+class Unbond(Record):
+    """Take tokens out of the sender's stake; they are free after the unbonding time."""
+
+    amount: Annotated[int, Between(1, MAX_INTEGER)]
+
+
+@dataclass(frozen=True, slots=True)
+class Unjail(Record):
+    """End the sender's time in jail once it may."""
+
+
+class SignedKind(IntEnum):
+    """What a validator signs in agreement, at most once for each height and round; votes are numbered as in them."""
+
+    PROPOSAL = 0
+    PREVOTE = 1
+    PRECOMMIT = 2
+
+
+@dataclass(frozen=True, slots=True)
+class Statement(Record):
+    """What differs between two messages signed for one slot; `valid_round` is a proposal's, -1 in votes."""
+
+    block_id: BlockId
+    valid_round: Annotated[int, Between(-1, MAX_INTEGER)]
+    signature: Signature
+
+
+@dataclass(frozen=True, slots=True)
+class Evidence(Record):
+    """Two statements that one key signed for one height, round and kind; `first` is the lower one.
+
+    What makes it a proof is said in `evidence`.
+    """
+
+    offender: AccountId
+    kind: SignedKind
+    height: Unsigned
+    round: Unsigned
+    first: Statement
+    second: Statement
+
+
+@dataclass(frozen=True, slots=True)
+class Approval(Record):
+    """An account's signature of `upgrade.upgrade_payload` or `decisions.decision_payload`."""
+
+    account: AccountId
+    signature: Signature
+
+
+@dataclass(frozen=True, slots=True)
+class Upgrade(Record):
+    """Have the chain follow the rules of a later edition from the next block on.
+
+    Attributes:
+        edition: which.
+        last_height: the last block that may have it, so that approvals don't count for ever.
+        approvals: ascending by account.
+    """
+
+    edition: Unsigned
+    last_height: Unsigned
+    approvals: Annotated[tuple[Approval, ...], AtMost(MAX_VALIDATORS)]
+
+
+MAX_ACTIONS = 32
+"""Actions of one decision: a person reads all of them before signing."""
+
+MAX_MEMBER_NAME = 64
+
+NO_ACCOUNT = AccountId(bytes(32))
+NO_TASK = Hash(bytes(32))
+
+
+class ActionKind(IntEnum):
+    """The changes that a decision can make, with the fields of `Action` that each uses."""
+
+    ADD_MEMBER = 1
+    """Open `account` if necessary, call it `name`, and set its bonded stake to `amount`, which may be 0."""
+    REMOVE_MEMBER = 2
+    """Bar `account` permanently; its tokens go to the admission pool."""
+    REPLACE_KEY = 3
+    """Bar `account` permanently; the unused key `heir` takes its place."""
+    GRANT = 4
+    """Pay `amount` to `account`."""
+    STOP_TASK = 5
+    """Cancel `task`."""
+    RETIRE_ADMISSION = 6
+    """Refuse ADMIT and BOND from now on."""
+
+
+@dataclass(frozen=True, slots=True)
+class Action(Record):
+    """One change of a decision. Unused fields keep their defaults: optional ones would exceed `encoding.MAX_DEPTH`."""
+
+    kind: ActionKind
+    account: AccountId = NO_ACCOUNT
+    amount: Amount = 0
+    name: Annotated[str, AtMost(MAX_MEMBER_NAME)] = ""
+    heir: AccountId = NO_ACCOUNT
+    task: Hash = NO_TASK
+
+
+@dataclass(frozen=True, slots=True)
+class Decide(Record):
+    """Apply all actions, or none; see `decisions`.
+
+    Attributes:
+        number: the chain's next decision number, from 1.
+        last_height: the last block that may include the decision.
+        actions: the changes.
+        approvals: signatures of `decisions.decision_payload`, ascending by account.
+    """
+
+    number: Unsigned
+    last_height: Unsigned
+    actions: Annotated[tuple[Action, ...], AtMost(MAX_ACTIONS)]
+    approvals: Annotated[tuple[Approval, ...], AtMost(2 * MAX_VALIDATORS)] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class TaskPublish(Record):
+    """Order a model: the sender pays all rounds at once, and gets back what isn't earned."""
+
+    specification: TaskSpecification
+    terms: Terms
+
+
+@dataclass(frozen=True, slots=True)
+class TaskAccept(Record):
+    """A validator's word that it has a proposed task's files and can judge its models."""
+
+    task: Hash
+
+
+@dataclass(frozen=True, slots=True)
+class TaskCancel(Record):
+    """End the sender's own task with the learning round that runs."""
+
+    task: Hash
+
+
+@dataclass(frozen=True, slots=True)
+class TaskUnseal(Record):
+    """The key of a task's validation set, from whoever has it."""
+
+    task: Hash
+    key: Hash
+
+
+@dataclass(frozen=True, slots=True)
+class TaskValue(Record):
+    """A computing centre's losses of a task's models, 4 bytes each, big-endian; `contribution` has their order.
+
+    None at all say that the validation set can't be used.
+    """
+
+    task: Hash
+    losses: Annotated[bytes, AtMost(MAX_LOSSES_BYTES)]
+
+
+@dataclass(frozen=True, slots=True)
+class TaskJudge(Record):
+    """A committee member's verdict on the losses of a TASK_VALUE."""
+
+    task: Hash
+    value: TransactionId
+    is_good: bool
+
+
+@dataclass(frozen=True, slots=True)
+class Slot(Record):
+    """Which learning round a round transaction belongs to."""
+
+    task: Hash
+    number: Unsigned
+    attempt: Annotated[int, Between(0, 255)]
+
+
+@dataclass(frozen=True, slots=True)
+class Probe(Record):
+    """An aggregator's promise which samples it will probe models with; see `probe_commitment`."""
+
+    slot: Slot
+    commitment: Hash
+
+
+@dataclass(frozen=True, slots=True)
+class Commit(Record):
+    """A client's salted commitment to the model it trained; see `commitment`."""
+
+    slot: Slot
+    commitment: Hash
+
+
+@dataclass(frozen=True, slots=True)
+class MaskedCommit(Commit):
+    """The COMMIT of a masked task, with a fresh X25519 public key.
+
+    The masked vector depends on the other keys, so the commitment is to the salt and, in place of a model, this key.
+    """
+
+    key: Hash
+
+
+@dataclass(frozen=True, slots=True)
+class Reveal(Record):
+    """Opens a COMMIT: the model's id, its size in bytes and the salt."""
+
+    slot: Slot
+    model: BlobId
+    size: Unsigned
+    salt: Hash
+
+
+@dataclass(frozen=True, slots=True)
+class Available(Record):
+    """A committee member's vote on which revealed models it holds: bit i (LSB first) is client i of the snapshot."""
+
+    slot: Slot
+    bitmap: Annotated[bytes, AtMost(MAX_BITMAP_BYTES)]
+
+
+@dataclass(frozen=True, slots=True)
+class ProbeOpening(Record):
+    """Opens a PROBE: the blob of published samples and the salt."""
+
+    samples: BlobId
+    salt: Hash
+
+
+@dataclass(frozen=True, slots=True)
+class AggregateBody(Record):
+    """The aggregator's result.
+
+    `triangle` is the strict upper triangle of the similarity matrix, row by row, int16 big-endian, in units of 1e-4,
+    clients in key order; clusters, centroids, queue and payouts are recomputed from it by everybody. `outputs` has one
+    model id for each cluster, in the order of labels.
+    """
+
+    slot: Slot
+    triangle: Annotated[bytes, AtMost(MAX_TRIANGLE_BYTES)]
+    outputs: Annotated[tuple[BlobId, ...], AtMost(MAX_CLIENTS)]
+    opening: ProbeOpening | None
+
+
+class SumOutcome(IntEnum):
+    """What a round's sum means for its task."""
+
+    CONTINUES = 0
+    FINISHED = 1
+    """The analysis has its result, or has found that there is none."""
+    SPOILT = 2
+    """Some client sent garbage: the round is used up, and changes nothing."""
+
+
+@dataclass(frozen=True, slots=True)
+class SumAggregate(AggregateBody):
+    """The AGGREGATE of a task on sums: no similarities, and `sums.sum_outputs` as outputs."""
+
+    outcome: SumOutcome
+
+
+@dataclass(frozen=True, slots=True)
+class Attest(Record):
+    """A committee member's verdict on an AGGREGATE: good if `fault` is NONE.
+
+    `flags` marks, as bit i for included client i, the models whose similarities were out of tolerance.
+    """
+
+    slot: Slot
+    aggregate: TransactionId
+    fault: Fault
+    flags: Annotated[bytes, AtMost(MAX_BITMAP_BYTES)]
+
+
+StakeBody: TypeAlias = Bond | Unbond | Unjail
+RoundBody: TypeAlias = Probe | Commit | Reveal | Available | AggregateBody | Attest
+ContractBody: TypeAlias = TaskPublish | TaskAccept | TaskCancel | TaskUnseal | TaskValue | TaskJudge
+Body: TypeAlias = (
+    Transfer | AdmitBody | TaskRegister | TaskLeave | StakeBody | Evidence | RoundBody | Upgrade | ContractBody | Decide
+)
+
+BODIES: dict[Kind, type[Body]] = {
+    Kind.TRANSFER: Transfer,
+    Kind.ADMIT: AdmitBody,
+    Kind.TASK_REGISTER: TaskRegister,
+    Kind.TASK_LEAVE: TaskLeave,
+    Kind.PROBE: Probe,
+    Kind.COMMIT: Commit,
+    Kind.REVEAL: Reveal,
+    Kind.AVAILABLE: Available,
+    Kind.AGGREGATE: AggregateBody,
+    Kind.ATTEST: Attest,
+    Kind.BOND: Bond,
+    Kind.UNBOND: Unbond,
+    Kind.UNJAIL: Unjail,
+    Kind.EVIDENCE: Evidence,
+    Kind.UPGRADE: Upgrade,
+    Kind.TASK_PUBLISH: TaskPublish,
+    Kind.TASK_ACCEPT: TaskAccept,
+    Kind.TASK_CANCEL: TaskCancel,
+    Kind.TASK_UNSEAL: TaskUnseal,
+    Kind.TASK_VALUE: TaskValue,
+    Kind.TASK_JUDGE: TaskJudge,
+    Kind.MASKED_COMMIT: MaskedCommit,
+    Kind.SUM_AGGREGATE: SumAggregate,
+    Kind.DECIDE: Decide,
+}
+KINDS = {body: kind for kind, body in BODIES.items()}
+ROUND_KINDS = frozenset(
+    {
+        Kind.PROBE,
+        Kind.COMMIT,
+        Kind.REVEAL,
+        Kind.AVAILABLE,
+        Kind.AGGREGATE,
+        Kind.ATTEST,
+        Kind.MASKED_COMMIT,
+        Kind.SUM_AGGREGATE,
+    }
+)
+"""Kinds that belong to a learning round."""
+
+CONTRACT_KINDS = frozenset(
+    {Kind.TASK_PUBLISH, Kind.TASK_ACCEPT, Kind.TASK_CANCEL, Kind.TASK_UNSEAL, Kind.TASK_VALUE, Kind.TASK_JUDGE}
+)
+"""Kinds of contracts, which a chain takes where `Rules.has_contracts` holds."""
+
+FREE_KINDS = (ROUND_KINDS | CONTRACT_KINDS | {Kind.ADMIT, Kind.EVIDENCE, Kind.UPGRADE, Kind.DECIDE}) - {
+    Kind.TASK_PUBLISH,
+    Kind.TASK_CANCEL,
+}
+"""Kinds without nonce, fee and expiry: state bounds and de-duplicates them."""
+
+OFFERED_KINDS = frozenset({Kind.UPGRADE})
+"""Kinds that are never pushed or gossiped, since a node that doesn't know them bans who sends them. Leaders are offered
+them by a request that such a node doesn't know either."""
+
+
+@dataclass(frozen=True, slots=True)
+class _Payload(Record):
+    """The signed part, with the body still a bare value: its format depends on `kind`."""
+
+    version: Annotated[int, Between(TRANSACTION_VERSION, TRANSACTION_VERSION)]
+    kind: Kind
+    sender: AccountId
+    nonce: Unsigned
+    fee: Amount
+    valid_until_ms: Milliseconds
+
+
+@dataclass(frozen=True)
+class Transaction(Record):
+    """A signed transaction.
+
+    `nonce`, `fee` and `valid_until_ms` are 0 in the kinds of FREE_KINDS. `valid_until_ms` is compared with header time;
+    0 means that it never expires.
+    """
+
+    sender: AccountId
+    nonce: int
+    fee: int
+    valid_until_ms: int
+    body: Body
+    signature: Signature
+
+    @property
+    def kind(self) -> Kind:
+        """The type of the body."""
+        return KINDS[type(self.body)]
+
+    @property
+    def has_nonce(self) -> bool:
+        """Whether it uses up a nonce of its sender."""
+        return self.kind not in FREE_KINDS
+
+    @cached_property
+    def payload(self) -> bytes:
+        """Canonical bytes of the signed part."""
+        return encode(self._payload_value())
+
+    @cached_property
+    def id(self) -> TransactionId:
+        """Tagged hash of the payload, without the signature: signed again, it is still the same transaction."""
+        return TransactionId(tagged_hash("txid", self.payload))
+
+    @cached_property
+    def encoded(self) -> bytes:
+        """Canonical bytes of the whole transaction."""
+        return self.to_bytes()
+
+    def _payload_value(self) -> tuple[Value, ...]:
+        head = _Payload(TRANSACTION_VERSION, self.kind, self.sender, self.nonce, self.fee, self.valid_until_ms)
+        value = head.to_value()
+        assert isinstance(value, tuple)
+        return (*value, self.body.to_value())
+
+    def to_value(self) -> Value:
+        """The transaction as `[payload, signature]`."""
+        return (self._payload_value(), self.signature)
+
+    @classmethod
+    def from_value(cls, value: Value, name: str = "Transaction") -> Self:
+        """Read a transaction; its signature is checked by `verify_signature`.
+
+        Raises:
+            Rejection: MALFORMED.
+        """
+        if type(value) is not tuple or len(value) != 2 or type(value[0]) is not tuple or len(value[0]) != 7:
+            raise Rejection(Reason.MALFORMED, field=name, expected="[payload of 7 items, signature]")
+        payload, signature = value
+        assert isinstance(payload, tuple)
+        head = _Payload.from_value(payload[:6], name)
+        if type(signature) is not bytes or len(signature) != 64:
+            raise Rejection(Reason.MALFORMED, field=f"{name}.signature", expected="64 bytes")
+        body = BODIES[head.kind].from_value(payload[6], f"{name}.{head.kind.name}")
+        if head.kind in FREE_KINDS and (head.nonce, head.fee, head.valid_until_ms) != (0, 0, 0):
+            raise Rejection(Reason.MALFORMED, field=name, fault=f"{head.kind.name} has no nonce, fee or expiry")
+        return cls(head.sender, head.nonce, head.fee, head.valid_until_ms, body, Signature(signature))
+
+    def verify_signature(self, chain_id: ChainId) -> None:
+        """Check the signature of the sender.
+
+        Raises:
+            Rejection: BAD_SIGNATURE.
+        """
+        verify(self.sender, "tx", chain_id, self.payload, self.signature)
+
+
+def sign_transaction(
+    key: AccountKey, chain_id: ChainId, body: Body, *, nonce: int = 0, fee: int = 0, valid_until_ms: int = 0
+) -> Transaction:
+    """Make and sign a transaction of `key`'s account."""
+    unsigned = Transaction(key.account, nonce, fee, valid_until_ms, body, Signature(bytes(64)))
+    return replace(unsigned, signature=key.sign("tx", chain_id, unsigned.payload))
+
+
+def model_commitment(chain_id: ChainId, slot: Slot, sender: AccountId, model: BlobId, salt: Hash) -> Hash:
+    """What a COMMIT carries: binds the model to chain, task, learning round, attempt and sender."""
+    return tagged_hash("commit", encode((chain_id, slot.to_value(), sender, model, salt)))
+
+
+def probe_commitment(chain_id: ChainId, slot: Slot, sender: AccountId, samples: BlobId, salt: Hash) -> Hash:
+    """What a PROBE carries: binds the samples to chain, task, learning round, attempt and sender."""
+    return tagged_hash("probe-commit", encode((chain_id, slot.to_value(), sender, samples, salt)))

@@ -1,0 +1,1 @@
+"""Canonical encoding, hashing, signatures and Merkle trees. Start at `records.Record`."""

@@ -1,0 +1,143 @@
+"""What a requester's tasks have shown of an account, and what follows from it for its next ones.
+
+Each requester has a book of its own: trust can't be earned in one's own tasks and spent in another's, nor spoilt by a
+hostile requester. In thousandths of a point an account's standing is Z = T + W(t), as in Wang et al.:
+
+    T    = 1000 (good - 3 bad)      of the tasks that went well and badly
+    W(t) = 2000 >> t                what is advanced to who has taken part in t of the requester's tasks
+
+A book changes when a task is over and never within one: nobody earns trust by the rounds in which it cheats.
+"""
+
+from collections.abc import Mapping
+from dataclasses import replace
+from enum import Enum
+
+from bflnode.consensus.chain.task import Participant, Task
+from bflnode.consensus.codec.types import AccountId
+from bflnode.consensus.store.membership import current_key, lineage
+from bflnode.consensus.store.tables import PARTICIPANTS, SETTLED, settled_key
+from bflnode.consensus.store.task_tables import BOOK, MAX_GOOD, REQUESTERS, BookEntry, book_key
+from bflnode.consensus.store.tree import StateReader
+from bflnode.consensus.store.workspace import Workspace
+
+from .scheduling import requester_of
+
+POINT = 1000
+"""A point, in the unit of standings."""
+
+BAD_WEIGHT = 3
+"""Good tasks that a bad one outweighs."""
+
+ADVANCE = 2 * POINT
+"""The standing of who is new; halved with each task that it takes part in."""
+
+BAR = -5 * POINT
+"""Whoever has earned less can't register: who took part in two bad tasks and no good one."""
+
+NEW = BookEntry(good=0, bad=0, tasks=0, noted=0)
+"""The entry of who has taken part in none of a requester's tasks."""
+
+
+class Shown(Enum):
+    """What a task has shown of a client."""
+
+    GOOD = "good"
+    BAD = "bad"
+    NOTHING = "nothing"
+
+
+def standing(reader: StateReader, requester: AccountId, account: AccountId) -> int:
+    """Z, an account's standing with a requester in thousandths of a point; it may be negative."""
+    entry = present_entry(reader, requester, account)
+    return earned(entry) + advanced(entry)
+
+
+def is_barred(reader: StateReader, requester: AccountId, account: AccountId) -> bool:
+    """Whether an account can't register for a requester's tasks."""
+    return earned(present_entry(reader, requester, account)) < BAR
+
+
+def earned(entry: BookEntry) -> int:
+    """T, what tasks have shown, in thousandths of a point."""
+    return POINT * (entry.good - BAD_WEIGHT * entry.bad)
+
+
+def advanced(entry: BookEntry) -> int:
+    """W(t), what is advanced, in thousandths of a point."""
+    return ADVANCE >> entry.tasks
+
+
+def present_entry(reader: StateReader, requester: AccountId, account: AccountId) -> BookEntry:
+    """An account's entry as it counts now."""
+    requester, account = current_key(reader, requester), current_key(reader, account)
+    entry = BOOK.get(reader, book_key(requester, account)) or NEW
+    return entry_at(entry, requester_of(reader, requester).ended)
+
+
+def entry_at(entry: BookEntry, ended: int) -> BookEntry:
+    """An entry once so many tasks have ended: a bad one is forgotten with each that ended without the account."""
+    return replace(entry, bad=max(0, entry.bad - (ended - entry.noted)), noted=ended)
+
+
+def entry_after(entry: BookEntry, shown: Shown, ended: int) -> BookEntry:
+    """An entry once the account has taken part in the requester's task that was the `ended`th to end."""
+    before = entry_at(entry, ended - 1)
+    good = min(before.good + (shown is Shown.GOOD), MAX_GOOD)
+    return BookEntry(good, before.bad + (shown is Shown.BAD), before.tasks + 1, ended)
+
+
+def settled_rounds(reader: StateReader, task: Task) -> int:
+    """How many learning rounds of a task have been aggregated and paid: the first ones, without a gap."""
+    last = SETTLED.get(reader, settled_key(task.id, task.round))
+    return task.round if last is not None and last.aggregation is not None else task.round - 1
+
+
+def note_task(work: Workspace, task: Task, worths: Mapping[AccountId, int] | None = None) -> None:
+    """Write what a contract has shown of its clients. Called once, when it is over.
+
+    A task in which nobody has committed to a model shows nothing, and lets nothing be forgotten.
+
+    Args:
+        work: of the block that ends the task.
+        task: with terms.
+        worths: as in `shown_by`.
+    """
+    shown = shown_by(work.view, task, worths)
+    if not shown:
+        return
+    requester = requester_of(work.view, task.requester)
+    ended = requester.ended + 1
+    for account, what in shown.items():
+        key = book_key(task.requester, account)
+        BOOK.put(work.view, key, entry_after(BOOK.get(work.view, key) or NEW, what, ended))
+    REQUESTERS.put(work.view, task.requester, replace(requester, ended=ended))
+
+
+def shown_by(reader: StateReader, task: Task, worths: Mapping[AccountId, int] | None) -> dict[AccountId, Shown]:
+    """What a contract that is over has shown of each client that has committed to a model.
+
+    Args:
+        reader: the state when the task ended, or any later one.
+        task: with terms.
+        worths: what the models of each client were worth, None where that isn't known. Who was worth nothing earns no
+            point, and loses none: honest clients with odd data can't be told from hostile ones by it.
+    """
+    rounds = settled_rounds(reader, task)
+    entries = (entry for _, entry in PARTICIPANTS.scan(reader, task.id) if entry.included or entry.reputation)
+    merged: dict[AccountId, Participant] = {}
+    for entry in entries:  # a replaced key and its heir are one client
+        key = current_key(reader, entry.account)
+        own = merged.get(key, replace(entry, account=key, included=0, reputation=0))
+        merged[key] = replace(own, included=own.included + entry.included, reputation=own.reputation + entry.reputation)
+    if worths is not None:
+        worths = {key: sum(worths.get(earlier, 0) for earlier in lineage(reader, key)) for key in merged}
+    return {key: _shown_of(entry, rounds, worths) for key, entry in merged.items()}
+
+
+def _shown_of(participant: Participant, rounds: int, worths: Mapping[AccountId, int] | None) -> Shown:
+    """A client is good that was part of at least half of the results, and worth something."""
+    if participant.reputation < 0:
+        return Shown.BAD
+    is_worthy = worths is None or worths.get(participant.account, 0) > 0
+    return Shown.GOOD if 0 < rounds <= 2 * participant.included and is_worthy else Shown.NOTHING

@@ -1,0 +1,260 @@
+"""DECIDE: holders of more than two thirds of the bonded stake change the consortium.
+
+All actions are checked against the state before the decision, and only then applied. So they apply together or not at
+all, and their order does not matter. The consequences of a removal are in `succession`, the tables in `membership`.
+"""
+
+from collections.abc import Collection, Mapping, Sequence
+from dataclasses import replace
+from itertools import pairwise
+from typing import assert_never
+
+from bflnode.consensus.chain.quorum import is_quorum
+from bflnode.consensus.chain.transaction import Action, ActionKind, Decide
+from bflnode.consensus.codec.keys import verify
+from bflnode.consensus.codec.rejection import Reason, Rejection
+from bflnode.consensus.codec.types import MAX_SUPPLY, AccountId, Amount, TransactionId
+from bflnode.consensus.store.membership import (
+    DECISIONS,
+    GOVERNANCE,
+    AppliedDecision,
+    add_to_pool,
+    governance,
+    is_removed,
+    pool_amount,
+)
+from bflnode.consensus.store.tables import (
+    ACCOUNTS,
+    NO_STAKE,
+    STAKES,
+    SUPPLY,
+    TASKS,
+    Account,
+    Stake,
+    Tokens,
+    current_attendance,
+    stake_of,
+)
+from bflnode.consensus.store.tree import StateReader
+from bflnode.consensus.store.workspace import EventKind, Workspace
+from bflnode.consensus.validators.staking import choose_validators, refresh_validators, set_stake
+
+from .succession import STOPPABLE, remove_account, stop_task
+
+_FIELDS: Mapping[ActionKind, tuple[str, ...]] = {
+    ActionKind.ADD_MEMBER: ("account", "amount", "name"),
+    ActionKind.REMOVE_MEMBER: ("account",),
+    ActionKind.REPLACE_KEY: ("account", "heir"),
+    ActionKind.GRANT: ("account", "amount"),
+    ActionKind.STOP_TASK: ("task",),
+    ActionKind.RETIRE_ADMISSION: (),
+}
+
+_REMOVALS = (ActionKind.REMOVE_MEMBER, ActionKind.REPLACE_KEY)
+
+
+def decision_payload(body: Decide) -> bytes:
+    """The bytes that an approver signs (kind "decide"): the decision without approvals."""
+    return replace(body, approvals=()).to_bytes()
+
+
+def electorate(reader: StateReader) -> dict[AccountId, Amount]:
+    """The bonded stake that votes on decisions. Jailed stake counts, so an outage does not shrink the electorate."""
+    stakes = STAKES.scan(reader)
+    return {AccountId(key): stake.bonded for key, stake in stakes if stake.bonded and not stake.is_tombstoned}
+
+
+def decide(work: Workspace, body: Decide, transaction: TransactionId) -> None:
+    """Apply a decision.
+
+    Raises:
+        Rejection: as `check_draft` and `check_presence`; MALFORMED (order of approvals), NO_QUORUM, BAD_SIGNATURE.
+    """
+    check_draft(work, body)
+    approvers, stakes = [approval.account for approval in body.approvals], electorate(work.view)
+    if any(second <= first for first, second in pairwise(approvers)):
+        raise Rejection(Reason.MALFORMED, fault="the accounts of approvals are not in ascending order")
+    weight = sum(stakes.get(account, 0) for account in approvers)
+    if not is_quorum(weight, sum(stakes.values())):
+        raise Rejection(Reason.NO_QUORUM, stake=weight, total=sum(stakes.values()))
+    payload = decision_payload(body)
+    for approval in body.approvals:
+        verify(approval.account, "decide", work.genesis.chain_id, payload, approval.signature)
+    check_presence(work, body, approvers)
+
+    _fund(work, body.actions)
+    for action in sorted(body.actions, key=lambda action: action.kind):
+        _apply(work, action)
+    refresh_validators(work)
+    GOVERNANCE.put(work.view, replace(governance(work.view), decisions=body.number))
+    applied = AppliedDecision(body.number, work.context.height, work.context.time_ms, transaction, body.actions)
+    DECISIONS.put(work.view, body.number.to_bytes(8, "big"), applied)
+    work.note(EventKind.DECIDED, detail=f"decision {body.number}")
+
+
+def check_draft(work: Workspace, body: Decide) -> None:
+    """Check everything that does not depend on approvals; raises `Rejection` with a `fault` in plain words."""
+    _require(work.rules.has_decisions, Reason.UNSUPPORTED, "decisions need edition 4: run `bflnode chain upgrade`")
+    expected = governance(work.view).decisions + 1
+    fault = f"it has number {body.number}, but the chain's next decision is {expected}: see `bflnode decision list`"
+    _require(body.number == expected, Reason.DUPLICATE if body.number < expected else Reason.WRONG_NONCE, fault)
+    fault = f"it expired at block {body.last_height}: draft it again"
+    _require(work.context.height <= body.last_height, Reason.EXPIRED, fault)
+    check_form(body.actions)
+    for action in body.actions:
+        _check_action(work, action, body.actions)
+    fault = "it changes the stake of several members: draft one decision for each"
+    _require(sum(_changes_seat(work.view, action) for action in body.actions) <= 1, Reason.LIMIT, fault)
+    fault = "it would exceed the maximum token supply: lower the amounts"
+    _require(_supply(work.view) + minted_by(work.view, body.actions) <= MAX_SUPPLY, Reason.LIMIT, fault)
+    left = choose_validators(stakes_after(work.view, body.actions).items(), work.genesis.parameters)
+    _require(len(left) > 0, Reason.LAST_VALIDATOR, "it would leave no validator: add another member first")
+
+
+def check_form(actions: Sequence[Action]) -> None:
+    """Check the rules that need no state; raises `Rejection`: MALFORMED."""
+    _require(bool(actions), Reason.MALFORMED, "it has no action: add at least one")
+    for action in actions:
+        plain = Action(action.kind, **{name: getattr(action, name) for name in _FIELDS[action.kind]})
+        _require(action == plain, Reason.MALFORMED, f"{action.kind.name} has a field of another action: remove it")
+        for name in _FIELDS[action.kind]:
+            _require(getattr(action, name) != bytes(32), Reason.MALFORMED, f"{action.kind.name} has no {name}: add it")
+        _require(action.name.isprintable(), Reason.MALFORMED, "a name has control characters: remove them")
+    keys = [action.account for action in actions if action.kind in (ActionKind.ADD_MEMBER, *_REMOVALS)]
+    keys += [action.heir for action in actions if action.kind is ActionKind.REPLACE_KEY]
+    fault = "it adds, removes or replaces one key twice: draft two decisions"
+    _require(len(set(keys)) == len(keys), Reason.MALFORMED, fault)
+
+
+def check_presence(work: Workspace, body: Decide, approvers: Collection[AccountId]) -> None:
+    """Check that the validators that are present keep a quorum; raises `Rejection`: VALIDATORS_AWAY.
+
+    A validator is present if the last commit has its vote, or if it has approved and is not known to be away. A new
+    key therefore counts once it has signed too: otherwise three equal validators could never replace a key.
+    """
+    if not any(_changes_seat(work.view, action) for action in body.actions):
+        return
+    parameters = work.genesis.parameters
+    away_ms = {member.account: member.away_ms for member in current_attendance(work.view).members}
+    present = {account for account, time_ms in away_ms.items() if not time_ms}
+    present |= {account for account in approvers if away_ms.get(account, 0) <= parameters.max_step_ms}
+    after = choose_validators(stakes_after(work.view, body.actions).items(), parameters)
+    absent = ", ".join(_short(account) for account in after.accounts if account not in present)
+    fault = f"the chain would halt without the votes of {absent}: they must approve it too, and run their nodes"
+    _require(after.is_quorum(after.weight_of(present)), Reason.VALIDATORS_AWAY, fault)
+
+
+def stakes_after(reader: StateReader, actions: Sequence[Action]) -> dict[bytes, Stake]:
+    """All stakes with the bonded amounts that the actions would leave."""
+    stakes = dict(STAKES.scan(reader))
+    for action in actions:
+        if action.kind is ActionKind.ADD_MEMBER:
+            stakes[action.account] = replace(stake_of(reader, action.account), bonded=action.amount)
+        elif action.kind is ActionKind.REPLACE_KEY:
+            stakes[action.heir] = replace(stakes.pop(action.account, NO_STAKE), is_tombstoned=False)
+        elif action.kind is ActionKind.REMOVE_MEMBER:
+            stakes.pop(action.account, None)
+    return stakes
+
+
+def minted_by(reader: StateReader, actions: Sequence[Action]) -> Amount:
+    """The micro-tokens that the actions create. The pool pays first, once credentials no longer need it."""
+    return max(0, _cost(reader, actions) - (pool_amount(reader) if _is_retired(reader, actions) else 0))
+
+
+def _check_action(work: Workspace, action: Action, actions: Sequence[Action]) -> None:
+    view, who = work.view, f"account {_short(action.account)}"
+    exists, unknown = ACCOUNTS.get(view, action.account) is not None, f"{who} is not a member"
+    _require(not is_removed(view, action.account), Reason.BARRED, f"{who} was removed permanently: use a new key")
+    match action.kind:
+        case ActionKind.ADD_MEMBER:
+            is_barred = action.amount > 0 and stake_of(view, action.account).is_tombstoned
+            _require(not is_barred, Reason.TOMBSTONED, f"{who} is tombstoned: replace its key")
+            minimum = work.genesis.parameters.minimum_stake
+            fault = f"the stake is below the minimum of {minimum} micro-tokens: raise it, or make it 0"
+            _require(not 0 < action.amount < minimum, Reason.INSUFFICIENT_STAKE, fault)
+        case ActionKind.REMOVE_MEMBER | ActionKind.REPLACE_KEY:
+            _require(exists, Reason.UNKNOWN_ACCOUNT, f"{unknown}: see `bflnode account --all`")
+            is_used = ACCOUNTS.get(view, action.heir) is not None or is_removed(view, action.heir)
+            fault = f"key {_short(action.heir)} has been used before: make a new one with `bflnode keys new`"
+            _require(action.kind is ActionKind.REMOVE_MEMBER or not is_used, Reason.ACCOUNT_EXISTS, fault)
+        case ActionKind.GRANT:
+            fault = "granted tokens could be bonded to buy votes: add --retire-admission"
+            _require(_is_retired(view, actions), Reason.UNSUPPORTED, fault)
+            kinds = {other.kind for other in actions if other.account == action.account}
+            is_opened = ActionKind.ADD_MEMBER in kinds or any(other.heir == action.account for other in actions)
+            is_member = (exists or is_opened) and kinds.isdisjoint(_REMOVALS)
+            _require(is_member, Reason.UNKNOWN_ACCOUNT, f"{unknown}: add it with --add-member")
+        case ActionKind.STOP_TASK:
+            task, what = TASKS.get(view, action.task), f"task {_short(action.task)}"
+            _require(task is not None, Reason.UNKNOWN_TASK, f"there is no {what}: see `bflnode task list`")
+            _require(task is not None and task.status in STOPPABLE, Reason.NOT_OPEN, f"{what} has ended: leave it out")
+        case ActionKind.RETIRE_ADMISSION:
+            pass
+        case _:
+            assert_never(action.kind)
+
+
+def _fund(work: Workspace, actions: Sequence[Action]) -> None:
+    """Withdraw or mint all tokens that the actions pay out."""
+    minted, totals = minted_by(work.view, actions), governance(work.view)
+    add_to_pool(work.view, minted - _cost(work.view, actions))
+    SUPPLY.put(work.view, Tokens(_supply(work.view) + minted))
+    GOVERNANCE.put(work.view, replace(totals, minted=totals.minted + minted))
+
+
+def _apply(work: Workspace, action: Action) -> None:
+    match action.kind:
+        case ActionKind.ADD_MEMBER:
+            _open_account(work, action.account)
+            set_stake(work, action.account, action.amount)
+        case ActionKind.REMOVE_MEMBER:
+            remove_account(work, action.account, None)
+        case ActionKind.REPLACE_KEY:
+            _open_account(work, action.heir)
+            remove_account(work, action.account, action.heir)
+        case ActionKind.GRANT:
+            work.credit(action.account, action.amount)
+        case ActionKind.STOP_TASK:
+            stop_task(work, action.task)
+        case ActionKind.RETIRE_ADMISSION:
+            GOVERNANCE.put(work.view, replace(governance(work.view), is_retired=True))
+        case _:
+            assert_never(action.kind)
+
+
+def _open_account(work: Workspace, account: AccountId) -> None:
+    if ACCOUNTS.get(work.view, account) is None:
+        totals = governance(work.view)
+        ACCOUNTS.put(work.view, account, Account(0, 0))
+        GOVERNANCE.put(work.view, replace(totals, opened=totals.opened + 1))
+
+
+def _changes_seat(reader: StateReader, action: Action) -> bool:
+    is_of_member = action.kind in (ActionKind.ADD_MEMBER, *_REMOVALS)
+    return is_of_member and stake_of(reader, action.account).bonded != action.amount
+
+
+def _cost(reader: StateReader, actions: Sequence[Action]) -> Amount:
+    members = (action for action in actions if action.kind is ActionKind.ADD_MEMBER)
+    staked = sum(max(0, action.amount - stake_of(reader, action.account).total) for action in members)
+    return staked + sum(action.amount for action in actions if action.kind is ActionKind.GRANT)
+
+
+def _is_retired(reader: StateReader, actions: Sequence[Action]) -> bool:
+    return governance(reader).is_retired or any(action.kind is ActionKind.RETIRE_ADMISSION for action in actions)
+
+
+def _supply(reader: StateReader) -> Amount:
+    supply = SUPPLY.get(reader)
+    assert supply is not None, "every state has a supply"
+    return supply.amount
+
+
+def _short(identifier: bytes) -> str:
+    return identifier.hex()[:12]
+
+
+def _require(holds: bool, reason: Reason, fault: str) -> None:
+    if not holds:
+        raise Rejection(reason, fault=fault)

@@ -1,0 +1,73 @@
+"""How a running chain comes to the corrected rules of a later edition: validators with more than 2/3 of the stake sign.
+
+What belongs here: when an UPGRADE is valid, and what it changes. Which edition has which rules is in `edition`; a block
+follows its parent's state, so the new rules hold from the next block on.
+"""
+
+from collections.abc import Iterable
+from itertools import pairwise
+
+from bflnode.consensus.chain.edition import LATEST_EDITION, rules_of
+from bflnode.consensus.chain.transaction import Approval, Upgrade
+from bflnode.consensus.codec.encoding import encode
+from bflnode.consensus.codec.keys import verify
+from bflnode.consensus.codec.rejection import Reason, Rejection
+from bflnode.consensus.codec.types import ChainId
+from bflnode.consensus.economy.scheduling import index_tasks
+from bflnode.consensus.store.tables import EDITION, Edition, current_edition, current_validators
+from bflnode.consensus.store.tree import StateView
+from bflnode.consensus.store.workspace import EventKind, Workspace
+
+_REINDEXING_EDITION = 3
+"""An upgrade to exactly this edition rebuilds an existing task index, resetting its time and the order of ended tasks.
+Existing chains have the result in their state roots, so replay must repeat it."""
+
+
+def upgrade(work: Workspace, body: Upgrade) -> None:
+    """Give the chain a later edition.
+
+    Raises:
+        Rejection: DUPLICATE (it has that edition, or a later one), UNSUPPORTED (this version doesn't know it), EXPIRED,
+            MALFORMED (accounts don't ascend), NO_QUORUM, BAD_SIGNATURE.
+    """
+    present, validators = current_edition(work.view), current_validators(work.view)
+    if body.edition <= present:
+        raise Rejection(Reason.DUPLICATE, edition=body.edition, present=present)
+    if body.edition > LATEST_EDITION:
+        advice = "update bflnode to follow this chain"
+        raise Rejection(Reason.UNSUPPORTED, edition=body.edition, known=LATEST_EDITION, advice=advice)
+    if work.context.height > body.last_height:
+        raise Rejection(Reason.EXPIRED, last_height=body.last_height, height=work.context.height)
+    accounts = [approval.account for approval in body.approvals]
+    if any(second <= first for first, second in pairwise(accounts)):
+        raise Rejection(Reason.MALFORMED, fault="the accounts of approvals are not in ascending order")
+    weight = validators.weight_of(accounts)
+    if not validators.is_quorum(weight):
+        raise Rejection(Reason.NO_QUORUM, stake=weight, total=validators.total)
+    verify_approvals(work.genesis.chain_id, body.edition, body.last_height, body.approvals)
+    EDITION.put(work.view, Edition(body.edition))
+    _migrate(work.view, present, body.edition)
+    work.note(EventKind.UPGRADED, detail=f"edition {body.edition}")
+
+
+def _migrate(view: StateView, present: int, edition: int) -> None:
+    """Prepare the state for each rule that the upgrade turns on."""
+    before, after = rules_of(present), rules_of(edition)
+    if (after.has_contracts and not before.has_contracts) or edition == _REINDEXING_EDITION:
+        index_tasks(view)
+
+
+def verify_approvals(chain_id: ChainId, edition: int, last_height: int, approvals: Iterable[Approval]) -> None:
+    """Check the signatures of approvals.
+
+    Raises:
+        Rejection: BAD_SIGNATURE.
+    """
+    payload = upgrade_payload(edition, last_height)
+    for approval in approvals:
+        verify(approval.account, "upgrade", chain_id, payload, approval.signature)
+
+
+def upgrade_payload(edition: int, last_height: int) -> bytes:
+    """What a validator signs (kind "upgrade") to approve."""
+    return encode((edition, last_height))

@@ -1,0 +1,1 @@
+"""Light-client verification and proof files. Start at `verifier`."""

@@ -1,0 +1,95 @@
+"""Whether an AGGREGATE may be taken, and what every node derives from its matrix: clusters and their centroids.
+
+Whether its similarities and outputs are right is for the committee to say, which has the models.
+"""
+
+from functools import lru_cache
+
+from bflnode.consensus.chain.specification import ProbeMode
+from bflnode.consensus.chain.task import Aggregation, LearningRound
+from bflnode.consensus.chain.terms import sums_of
+from bflnode.consensus.chain.transaction import AggregateBody, ProbeOpening, SumAggregate, probe_commitment
+from bflnode.consensus.codec.rejection import Premature, Reason, Rejection
+from bflnode.consensus.codec.types import AccountId, TransactionId
+from bflnode.consensus.store.workspace import Workspace
+from bflnode.consensus.validators.leaders import head_start_ms
+
+from .aggregators import require_place
+from .clustering import centroids, cluster, matrix_from_triangle
+from .sums import accept_sum
+
+
+def accept_aggregation(
+    work: Workspace, current: LearningRound, sender: AccountId, body: AggregateBody, transaction: TransactionId
+) -> Aggregation:
+    """Check an AGGREGATE as far as integers and hashes tell, and derive what follows from its matrix.
+
+    Raises:
+        Premature: the sender's turn hasn't come.
+        Rejection: NOT_AGGREGATOR, DUPLICATE, UNSUPPORTED, COMMITMENT_MISMATCH, WRONG_OUTPUTS.
+    """
+    task = work.task(current.slot.task)
+    specification, common_models = task.specification, 0 if task.terms is None else 1
+    start_ms = head_start_ms(work.rules, task)
+    if start_ms is None:
+        _require_acting(current, sender)
+    else:
+        require_place(work, current, sender, start_ms)
+    _check_opening(work, current, specification.probe_mode, body.opening)
+    if sums_of(task.terms) is not None or isinstance(body, SumAggregate):
+        return accept_sum(task, current, sender, body, transaction)
+    labels, representatives = clustered(body.triangle, len(current.included), specification.clusters)
+    if len(body.outputs) != len(representatives) + common_models:
+        raise Rejection(Reason.WRONG_OUTPUTS, outputs=len(body.outputs), clusters=len(representatives))
+    return Aggregation(
+        transaction=transaction,
+        aggregator=sender,
+        triangle=body.triangle,
+        outputs=body.outputs,
+        opening=body.opening,
+        labels=labels,
+        centroids=representatives,
+    )
+
+
+def line_position(current: LearningRound, sender: AccountId) -> int:
+    """Place of an account in the line of aggregators.
+
+    Raises:
+        Rejection: NOT_AGGREGATOR.
+    """
+    for position, member in enumerate(current.line):
+        if member.account == sender:
+            return position
+    raise Rejection(Reason.NOT_AGGREGATOR, sender=sender, acting=current.aggregator)
+
+
+def _require_acting(current: LearningRound, sender: AccountId) -> None:
+    """Check that it is an account's turn to aggregate, and that it hasn't done so."""
+    position = line_position(current, sender)
+    if position != current.acting:
+        kind = Premature if position > current.acting else Rejection
+        raise kind(Reason.NOT_AGGREGATOR, sender=sender, acting=current.aggregator)
+    if current.aggregation is not None:
+        raise Rejection(Reason.DUPLICATE, sender=sender)
+
+
+def _check_opening(work: Workspace, current: LearningRound, mode: ProbeMode, opening: ProbeOpening | None) -> None:
+    if mode is ProbeMode.PUBLIC:
+        if opening is not None:
+            raise Rejection(Reason.UNSUPPORTED, fault="the task's probe is public")
+        return
+    member = current.line[current.acting]
+    if opening is None:
+        raise Rejection(Reason.COMMITMENT_MISMATCH, sender=member.account, fault="PROBE isn't opened")
+    commitment = probe_commitment(work.genesis.chain_id, current.slot, member.account, opening.samples, opening.salt)
+    if commitment != member.probe:
+        raise Rejection(Reason.COMMITMENT_MISMATCH, sender=member.account, samples=opening.samples)
+
+
+@lru_cache(maxsize=4)
+def clustered(triangle: bytes, clients: int, clusters: int) -> tuple[tuple[int, ...], tuple[int, ...]]:
+    """Labels and centroids of a matrix. Remembered: one AGGREGATE is checked, proposed, validated and applied."""
+    matrix = matrix_from_triangle(triangle, clients)
+    labels = cluster(matrix, clusters)
+    return labels, centroids(matrix, labels)

@@ -1,0 +1,125 @@
+"""Who may hand in a learning round's aggregation, and when: places in an order, a head start apart.
+
+Nobody has to notice that an aggregator is gone: the next place may begin a head start later, and the first result in a
+block counts. Under BFLN's consensus the packing queue has the first places; in a race all are drawn, by stake and by
+what the requester's tasks have shown. A contract has a queue of its own, which chooses aggregators alone: else a few
+could lead all blocks by a task for themselves.
+"""
+
+from collections.abc import Iterable
+from dataclasses import replace
+
+from bflnode.consensus.chain.block import Validator
+from bflnode.consensus.chain.quorum import ValidatorSet
+from bflnode.consensus.chain.task import MAX_PLACES, LearningRound, Phase, Task
+from bflnode.consensus.chain.terms import Election
+from bflnode.consensus.codec.rejection import Premature, Reason, Rejection
+from bflnode.consensus.codec.types import AccountId
+from bflnode.consensus.economy.reputation import POINT, standing
+from bflnode.consensus.store.tables import (
+    QUEUE,
+    TASKS,
+    Queue,
+    current_queue,
+    current_rules,
+    current_validators,
+    task_beacon,
+)
+from bflnode.consensus.store.task_tables import TASK_QUEUES
+from bflnode.consensus.store.tree import StateReader
+from bflnode.consensus.store.workspace import Workspace
+from bflnode.consensus.validators.leaders import acting_aggregators, aggregator_line, head_start_ms
+
+
+def packing_queue(reader: StateReader, task: Task) -> tuple[AccountId, ...]:
+    """The queue that a task's aggregators come from first."""
+    if task.terms is None:
+        return current_queue(reader)
+    queue = TASK_QUEUES.get(reader, task.id)
+    return () if queue is None else queue.accounts
+
+
+def put_packing_queue(work: Workspace, task: Task, accounts: Iterable[AccountId]) -> None:
+    """Record the queue that a task's aggregators come from first. `staking` keeps the common one to validators."""
+    queue = tuple(dict.fromkeys(accounts))
+    if task.terms is None:
+        QUEUE.put(work.view, Queue(queue))
+    else:
+        validators = current_validators(work.view)
+        TASK_QUEUES.put(work.view, task.id, Queue(tuple(account for account in queue if account in validators)))
+
+
+def miss_turn(work: Workspace, task: Task, accounts: Iterable[AccountId]) -> None:
+    """Take aggregators that had their turn, and handed in nothing that counts, out of the packing queue."""
+    queue, gone = packing_queue(work.view, task), set(accounts)
+    if gone.intersection(queue):
+        put_packing_queue(work, task, (account for account in queue if account not in gone))
+
+
+def draw_places(work: Workspace, task: Task, *, without: AccountId | None = None) -> tuple[AccountId, ...]:
+    """The aggregators of a task's next attempt, the first one first.
+
+    Args:
+        work: what the block is executed on.
+        task: the task, with that attempt.
+        without: who gets no place.
+    """
+    members = tuple(entry for entry in current_validators(work.view).validators if entry.account != without)
+    validators, beacon = ValidatorSet(members), task_beacon(work.view, task)
+    ended = work.ended_committees.get(task.id, ()) if work.rules.runs_concurrently else work.ended_committee
+    earlier = ended if work.rules.draws_line_by_scale else None
+    if task.terms is None or task.terms.election is Election.CACC:
+        return aggregator_line(packing_queue(work.view, task), validators, beacon, task.slot, earlier)
+    if task.terms.election is Election.STAKE:
+        return aggregator_line((), validators, beacon, task.slot, earlier)
+    weights = ValidatorSet(_weighed(work, task, validators.validators))
+    weighed = _weighed(work, task, earlier or ())
+    return aggregator_line((), weights, beacon, task.slot, weighed, length=MAX_PLACES)
+
+
+def require_place(work: Workspace, current: LearningRound, sender: AccountId, start_ms: int) -> None:
+    """Check that an account may hand in its aggregation now, where places are `start_ms` apart.
+
+    Of several in one block the first place counts, whoever proposes the block. Head starts are over by the time of the
+    block before: else a proposer could set its clock ahead and take a later place's result, its own, at once.
+
+    Raises:
+        Premature: its head start isn't over.
+        Rejection: NOT_AGGREGATOR, DUPLICATE.
+    """
+    places = current.places
+    if sender not in places:
+        raise Rejection(Reason.NOT_AGGREGATOR, sender=sender, first=places[0])
+    place = places.index(sender)
+    if current.aggregation is not None and place >= places.index(current.aggregation.aggregator):
+        raise Rejection(Reason.DUPLICATE, sender=sender)
+    parent_ms = (
+        work.parent_clocks_ms.get(current.slot.task, 0) if work.rules.runs_concurrently else work.parent_clock_ms
+    )
+    wait_ms = current.opened_ms + place * start_ms - max(parent_ms, current.opened_ms)
+    if wait_ms > 0:
+        raise Premature(Reason.NOT_AGGREGATOR, sender=sender, place=place, wait_ms=wait_ms)
+
+
+def next_end_ms(reader: StateReader, current: LearningRound) -> int:
+    """When a learning round needs a block, on its clock: at its phase's deadline, or when the next place may begin."""
+    task, rules = TASKS.get(reader, current.slot.task), current_rules(reader)
+    start_ms = None if task is None else head_start_ms(rules, task)
+    if task is None or start_ms is None or current.phase is not Phase.AGGREGATE:
+        return current.deadline_ms
+    started = len(acting_aggregators(rules, task, current))
+    if started == len(current.places):
+        return current.deadline_ms
+    return min(current.deadline_ms, current.opened_ms + started * start_ms)
+
+
+def _weighed(work: Workspace, task: Task, validators: tuple[Validator, ...]) -> tuple[Validator, ...]:
+    """Validators with their stake times what the requester's tasks have shown of them.
+
+    Heads don't count: ten accounts with little stake would have most of the first places.
+    """
+
+    def weight(entry: Validator) -> int:
+        return entry.stake * (POINT + max(0, standing(work.view, task.requester, entry.account))) // POINT
+
+    return tuple(replace(entry, stake=weight(entry)) for entry in validators)

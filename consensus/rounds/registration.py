@@ -1,0 +1,356 @@
+"""Who takes part in a task, and how a task starts, waits and ends: everything around its learning rounds.
+
+What happens inside a learning round is in `learning_round`, how one ends in `settlement`.
+"""
+
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
+
+from bflnode.consensus.chain.edition import Rules
+from bflnode.consensus.chain.genesis import Parameters
+from bflnode.consensus.chain.task import (
+    MOST_MEDIAN_SAMPLES,
+    PATIENCE,
+    Exclusion,
+    LearningRound,
+    Participant,
+    Phase,
+    RoundClient,
+    Task,
+    TaskStatus,
+    class_bitmap,
+)
+from bflnode.consensus.chain.terms import NO_BLOB, sums_of
+from bflnode.consensus.chain.transaction import TaskLeave, TaskRegister
+from bflnode.consensus.codec.rejection import Reason, Rejection
+from bflnode.consensus.codec.types import AccountId, BlobId, Hash
+from bflnode.consensus.economy import valuation
+from bflnode.consensus.economy.reputation import is_barred, note_task
+from bflnode.consensus.economy.scheduling import begin_turn, by_turn, has_place, leave_task, open_tasks
+from bflnode.consensus.store.tables import (
+    PARTICIPANTS,
+    TASKS,
+    SeenModel,
+    current_rules,
+    current_validators,
+    participant_key,
+)
+from bflnode.consensus.store.tree import StateReader
+from bflnode.consensus.store.workspace import EventKind, Workspace
+
+from .aggregators import draw_places
+from .copies import ordering_height, remember_model
+from .sums import previous_round, state_after
+
+BROKEN_TO_LEAVE = -3
+"""Reputation in a contract at which a client has to leave it, and can't come back."""
+
+LEAST_STEPS = 10
+"""Clocks of waiting contracts move in steps of at least `max_step_ms` by this: else each block would write them all."""
+
+LONG_WAIT_STEPS = 100
+"""A step above `max_step_ms` is at most the whole wait divided by this, so a halt cannot use up a short wait."""
+
+NO_HASH = Hash(bytes(32))
+"""Stands for a hash that isn't known yet."""
+
+
+def register(work: Workspace, sender: AccountId, body: TaskRegister) -> None:
+    """Enter or re-enter a client; it takes part from the next learning round on.
+
+    Raises:
+        Rejection: UNKNOWN_TASK, NOT_OPEN (done or cancelled), MALFORMED (histogram against samples or classes),
+            DUPLICATE (takes part already), BARRED (from this contract, or all of its requester's), LIMIT (`clients_max`
+            take part).
+    """
+    task = TASKS.get(work.view, body.task)
+    if task is None:
+        raise Rejection(Reason.UNKNOWN_TASK, task=body.task)
+    if task.status not in (TaskStatus.REGISTRATION, TaskStatus.RUNNING):
+        raise Rejection(Reason.NOT_OPEN, task=body.task, status=task.status.name)
+    classes = task.specification.classes
+    if body.samples == 0 or len(body.histogram) != classes or sum(body.histogram) != body.samples:
+        raise Rejection(
+            Reason.MALFORMED, samples=body.samples, classes=classes, histogram="must count every sample by class"
+        )
+    key = participant_key(task.id, sender)
+    known = PARTICIPANTS.get(work.view, key)
+    if known is not None and not known.is_leaving:
+        raise Rejection(Reason.DUPLICATE, task=body.task, participant=sender)
+    if task.terms is not None and (has_broken_too_often(known) or is_barred(work.view, task.requester, sender)):
+        raise Rejection(Reason.BARRED, task=body.task, participant=sender, requester=task.requester)
+    is_same = known is not None and (known.data_commitment, known.samples) == (body.data_commitment, body.samples)
+    if task.cohort and not (sender in task.cohort and is_same):
+        raise Rejection(Reason.BARRED, task=body.task, participant=sender, fault="cohort and data are pinned")
+    if task.clients >= task.specification.clients_max:
+        raise Rejection(Reason.LIMIT, task=body.task, clients=task.clients)
+    participant = Participant(
+        account=sender,
+        samples=body.samples,
+        histogram=body.histogram,
+        data_commitment=body.data_commitment,
+        base=newcomers_base(work.view, task),
+        misses=0,
+        is_leaving=False,
+        reputation=0 if known is None else known.reputation,
+        included=0 if known is None else known.included,
+    )
+    PARTICIPANTS.put(work.view, key, participant)
+    work.put_task(replace(task, clients=task.clients + 1))
+
+
+def leave(work: Workspace, sender: AccountId, body: TaskLeave) -> None:
+    """Take a client out from the next learning round on; with `Rules.skips_leavers` at once unless it has committed.
+
+    Raises:
+        Rejection: UNKNOWN_TASK, NOT_PARTICIPANT.
+    """
+    task = TASKS.get(work.view, body.task)
+    if task is None:
+        raise Rejection(Reason.UNKNOWN_TASK, task=body.task)
+    key = participant_key(task.id, sender)
+    participant = PARTICIPANTS.get(work.view, key)
+    if participant is None or participant.is_leaving:
+        raise Rejection(Reason.NOT_PARTICIPANT, task=body.task, sender=sender)
+    PARTICIPANTS.put(work.view, key, replace(participant, is_leaving=True))
+    left = replace(task, clients=task.clients - 1)
+    # Its time was over long ago, maybe, while it only waited for its turn.
+    lacks_client = work.rules.has_contracts and _has_enough(task) and not _has_enough(left)
+    work.put_task(waiting_from_now(work, left) if lacks_client else left)
+    current = work.round_of(task.id)
+    if work.rules.skips_leavers and current is not None:
+        clients = (
+            replace(one, exclusion=Exclusion.NO_COMMIT) if one.account == sender and one.committed is None else one
+            for one in current.clients
+        )
+        work.put_round(replace(current, clients=tuple(clients)))
+
+
+def largest_cluster(labels: Sequence[int]) -> int:
+    """The label of the largest cluster; of equal ones the cluster of the client with the lowest key.
+
+    Labels are numbered by first appearance in the order of keys, so that is the lowest label.
+    """
+    sizes = Counter(labels)
+    return min(sizes, key=lambda label: (-sizes[label], label))
+
+
+def newcomers_base(reader: StateReader, task: Task) -> BlobId:
+    """What a late joiner or returning client trains from: the largest cluster's output of the last settled round."""
+    last = previous_round(reader, task)
+    if last is None:
+        return task.specification.initial_model
+    if last.aggregation is None:  # only a masked task continues after that, and its clients share one base
+        return last.clients[0].base
+    return last.aggregation.outputs[largest_cluster(last.aggregation.labels)]
+
+
+def has_broken_too_often(participant: Participant | None) -> bool:
+    """Whether a client of a contract has left too many commitments unkept to go on in it."""
+    return participant is not None and participant.reputation <= BROKEN_TO_LEAVE
+
+
+def tick(work: Workspace) -> None:
+    """Move the clocks of tasks that wait for participants, or to be accepted.
+
+    On a chain without contracts they stand still while a task runs: the others can't start. On one with contracts that
+    of a task that waits for its turn alone does.
+    """
+    if work.round is not None and not work.rules.has_contracts:
+        return
+    now_ms = work.context.time_ms
+    for task in _waiting(work.view):
+        max_step_ms = _max_step_ms(work.genesis.parameters, work.rules, task)
+        step_ms = min(now_ms - task.header_ms, max_step_ms)
+        is_due = task.clock_ms + step_ms >= task.registration_deadline_ms
+        can_wait = _has_enough(task) or not (is_due or step_ms >= max_step_ms // LEAST_STEPS)
+        if not (work.rules.has_contracts and can_wait):
+            work.put_task(replace(task, header_ms=now_ms, clock_ms=task.clock_ms + step_ms))
+
+
+def expire_registrations(work: Workspace) -> bool:
+    """Extend or cancel the waiting tasks whose time is over; say whether there were any.
+
+    Where tasks take turns, one that waits for its turn alone has time.
+    """
+    overdue = [task for task in _waiting(work.view) if task.clock_ms >= task.registration_deadline_ms]
+    if work.rules.has_contracts:
+        overdue = [task for task in overdue if not _has_enough(task)]
+    for task in overdue:
+        if task.is_extended or task.status is TaskStatus.PROPOSED:
+            end_task(work, task, TaskStatus.CANCELLED)
+        else:
+            work.put_task(replace(task, is_extended=True))
+            work.note(EventKind.PHASE_EXTENDED, task.slot, "registration")
+    return bool(overdue)
+
+
+def open_next(work: Workspace) -> bool:
+    """Start the first waiting task that has enough participants, by turns or numbers; say whether there was one.
+
+    Where there is none, clocks that stood still while another task ran go on from now.
+    """
+    waiting = _waiting(work.view)
+    for task in by_turn(work.view, waiting) if work.rules.has_contracts else waiting:
+        if _has_enough(task) and has_place(work, task):
+            if work.rules.has_contracts:
+                begin_turn(work, task)
+            open_round(work, task)
+            return True
+    for task in waiting:
+        if task.header_ms != work.context.time_ms and not work.rules.has_contracts:
+            work.put_task(replace(task, header_ms=work.context.time_ms))
+    return False
+
+
+def waits(reader: StateReader) -> tuple[tuple[int, int], ...]:
+    """For each task that waits for somebody the header time of its clock, and how far off its deadline was then."""
+    return tuple(
+        (task.header_ms, task.registration_deadline_ms - task.clock_ms)
+        for task in _waiting(reader)
+        if not _has_enough(task)
+    )
+
+
+def block_times_ms(parameters: Parameters, reader: StateReader) -> Iterator[int]:
+    """For each task that waits for somebody, the header time at which its deadline or its clock needs a block."""
+    rules = current_rules(reader)
+    for task in _waiting(reader):
+        if not _has_enough(task):
+            left_ms = task.registration_deadline_ms - task.clock_ms
+            yield task.header_ms + max(1, min(left_ms, _max_step_ms(parameters, rules, task)))
+
+
+def _max_step_ms(parameters: Parameters, rules: Rules, task: Task) -> int:
+    """How far one block may move a waiting task's clock. In a long wait, heartbeat blocks alone keep it on time."""
+    if not rules.waits_for_approvals:
+        return parameters.max_step_ms
+    whole_ms = task.registration_deadline_ms - task.opened_ms
+    return max(parameters.max_step_ms, min(2 * parameters.heartbeat_ms, whole_ms // LONG_WAIT_STEPS))
+
+
+def _waiting(reader: StateReader) -> list[Task]:
+    return [task for task in open_tasks(reader) if task.status in (TaskStatus.REGISTRATION, TaskStatus.PROPOSED)]
+
+
+def _has_enough(task: Task) -> bool:
+    """Whether a waiting task has been accepted and has the participants it wants.
+
+    Before its first learning round that is all that it expects; from the extension of its registration on, and later,
+    the fewest it insists on.
+    """
+    if task.status is TaskStatus.PROPOSED:
+        return False
+    specification = task.specification
+    is_first = (task.round, task.slot.attempt) == (1, 0)
+    wanted = specification.clients_start if is_first and not task.is_extended else task.fewest_clients
+    return task.clients >= wanted
+
+
+def open_round(work: Workspace, task: Task) -> None:
+    """OPEN: snapshot the participants, the committee and the line of aggregators, and ask for commits.
+
+    With an escrow below the reward the task is done; with too few participants it waits for more.
+    """
+    if task.escrow - task.reserved < task.specification.reward:
+        end_task(work, task, TaskStatus.DONE)
+        return
+    participants = [entry for _, entry in PARTICIPANTS.scan(work.view, task.id) if not entry.is_leaving]
+    assert len(participants) == task.clients, (len(participants), task.clients)
+    if task.clients < task.fewest_clients:
+        wait_for_turn(work, task)
+        return
+    if len(reliable := [one for one in participants if one.account not in task.sitting_out]) >= task.fewest_clients:
+        participants = reliable
+    for participant in participants:
+        remember_model(work, task.id, participant.base, SeenModel(None, task.round, ordering_height(work)))
+    now_ms = work.context.time_ms
+    opened = LearningRound(
+        slot=task.slot,
+        phase=Phase.COMMIT,
+        header_ms=now_ms,
+        clock_ms=now_ms,
+        opened_ms=now_ms,
+        deadline_ms=now_ms + task.specification.deadlines.commit_ms,
+        is_extended=False,
+        is_in_grace=False,
+        clients=_round_clients(work, task, participants),
+        committee=current_validators(work.view).validators,
+        line=(),
+        acting=0,
+        availability=(),
+        included=(),
+        probe_seed=NO_HASH,
+        aggregation=None,
+        attestations=(),
+        opened_height=work.context.height,
+        opened_header_ms=now_ms,
+        state=NO_BLOB if sums_of(task.terms) is None else state_after(previous_round(work.view, task)),
+    ).with_places(draw_places(work, task))
+    work.put_task(replace(task, status=TaskStatus.RUNNING))
+    work.put_round(opened)
+    work.note(EventKind.ROUND_OPENED, task.slot, f"{len(participants)} clients", account=opened.aggregator)
+
+
+def end_task(work: Workspace, task: Task, status: TaskStatus) -> None:
+    """End a task and refund what is left of its escrow.
+
+    What learning rounds have earned by the worth of models is paid once that is known.
+    """
+    assert work.round_of(task.id) is None, "its learning round has ended"
+    refund = task.escrow - task.reserved
+    work.credit(task.requester, refund)
+    is_cancelled = task.terms is not None and status is TaskStatus.CANCELLED
+    work.put_task(replace(task, status=status, escrow=task.reserved, is_cancelled=is_cancelled))
+    kind = EventKind.TASK_DONE if status is TaskStatus.DONE else EventKind.TASK_CANCELLED
+    work.note(kind, task.slot, f"{refund} micro-tokens refunded", account=task.requester)
+    if task.reserved:
+        valuation.begin(work, work.task(task.id))
+        return
+    leave_task(work, task)
+    if task.terms is not None:
+        note_task(work, work.task(task.id))
+
+
+def wait_for_turn(work: Workspace, task: Task) -> None:
+    """Have a task wait for its next learning round: for participants, or for its turn, which may be at once."""
+    work.put_task(waiting_from_now(work, replace(task, status=TaskStatus.REGISTRATION, is_extended=False)))
+    if task.clients < task.fewest_clients:
+        detail = f"{task.clients} of {task.fewest_clients} participants"
+        work.note(EventKind.TASK_WAITING, task.slot, detail)
+
+
+def waiting_from_now(work: Workspace, task: Task) -> Task:
+    """A task that has its whole time to wait ahead."""
+    now_ms = work.context.time_ms
+    return replace(task, header_ms=now_ms, clock_ms=now_ms, opened_ms=now_ms)
+
+
+def _round_clients(work: Workspace, task: Task, participants: Sequence[Participant]) -> tuple[RoundClient, ...]:
+    """The snapshot of the clients, with what their claims count, and how long each is waited for."""
+    claimed = sorted(participant.samples for participant in participants)
+    most = MOST_MEDIAN_SAMPLES * claimed[(len(claimed) - 1) // 2] if work.rules.bounds_samples else claimed[-1]
+    return tuple(
+        RoundClient(
+            account=participant.account,
+            samples=min(participant.samples, most),
+            classes=class_bitmap(participant.histogram),
+            base=participant.base,
+            committed=None,
+            revealed=None,
+            exclusion=Exclusion.NONE,
+            patience_ms=_patience_ms(participant, task) if work.rules.waits_by_heads else 0,
+        )
+        for participant in participants
+    )
+
+
+def _patience_ms(participant: Participant, task: Task) -> int:
+    """A multiple of what the client needed last. Who has just registered has the whole phase, until it misses one.
+
+    That holds for who registers again as well: one that got slower than it is waited for would never be back.
+    """
+    if participant.pace_ms:
+        return PATIENCE * participant.pace_ms
+    return 0 if participant.misses else task.specification.deadlines.commit_ms

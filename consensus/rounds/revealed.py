@@ -1,0 +1,68 @@
+"""What becomes of a contract's attempt that fails once its models are known: no such learning round ends unpaid.
+
+Nobody commits again, since known models could be copied. A further attempt begins at AVAILABLE, with the same models, a
+new committee and new aggregators. After the last one everybody whose model was there in any attempt is paid alike: else
+a requester could have the models, and its tokens back, by a few silent friends.
+"""
+
+from dataclasses import replace
+
+from bflnode.consensus.chain.task import Exclusion, LearningRound, Phase, Task
+from bflnode.consensus.store.tables import current_validators
+from bflnode.consensus.store.workspace import EventKind, Workspace
+
+from .aggregators import draw_places
+from .availability import available_models
+
+
+def note_available(current: LearningRound) -> LearningRound:
+    """Remember whose models this attempt found."""
+    found = available_models(current) | frozenset(current.included)
+    clients = (
+        replace(client, was_available=client.was_available or position in found)
+        for position, client in enumerate(current.clients)
+    )
+    return replace(current, clients=tuple(clients))
+
+
+def aggregate_again(work: Workspace, current: LearningRound, task: Task) -> None:
+    """Open the next attempt with the models that are known.
+
+    Args:
+        work: what the block is executed on.
+        current: the attempt that failed.
+        task: the contract, with the number of the next attempt.
+    """
+    work.drop_round(task.id)
+    work.put_task(task)
+    again = replace(
+        current.with_places(draw_places(work, task)),
+        slot=task.slot,
+        phase=Phase.AVAILABLE,
+        opened_ms=current.clock_ms,
+        deadline_ms=current.clock_ms + task.specification.deadlines.available_ms,
+        is_extended=False,
+        is_in_grace=False,
+        clients=tuple(
+            replace(client, exclusion=Exclusion.NONE) if client.exclusion is Exclusion.UNAVAILABLE else client
+            for client in current.clients
+        ),
+        committee=current_validators(work.view).validators,
+        availability=(),
+        included=(),
+        aggregation=None,
+        attestations=(),
+    )
+    work.put_round(again)
+    work.note(EventKind.PHASE_CHANGED, again.slot, again.phase.name)
+
+
+def paid_without_aggregation(current: LearningRound) -> tuple[int, ...]:
+    """Positions of the clients that are paid alike: whose models were there once, else who revealed one of its own.
+
+    A committee that finds none may have had no time: the requester chooses how long AVAILABLE takes, and could fetch
+    the models afterwards. Who reveals a random id gets no more for it than for noise.
+    """
+    revealed = {Exclusion.NONE, Exclusion.UNAVAILABLE}
+    own = [index for index, client in enumerate(current.clients) if client.revealed and client.exclusion in revealed]
+    return tuple(index for index in own if current.clients[index].was_available) or tuple(own)

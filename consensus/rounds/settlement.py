@@ -1,0 +1,291 @@
+"""How a learning round ends: settled and paid, or void and tried again.
+
+The arithmetic of payouts is in `rewards`; when a round ends is decided in `learning_round`.
+"""
+
+from collections import Counter
+from dataclasses import replace
+
+from bflnode.consensus.chain.task import (
+    MAX_ATTEMPTS,
+    MISSES_BEFORE_LEAVING,
+    Aggregation,
+    Exclusion,
+    LearningRound,
+    Participant,
+    Phase,
+    SettledClient,
+    SettledRound,
+    Task,
+    TaskStatus,
+)
+from bflnode.consensus.chain.terms import is_masked
+from bflnode.consensus.chain.transaction import SumOutcome
+from bflnode.consensus.codec.hashing import tagged_hash
+from bflnode.consensus.codec.types import AccountId, Hash
+from bflnode.consensus.economy.division import Division, Share, divide, divide_alike, is_by_worth
+from bflnode.consensus.economy.reputation import standing
+from bflnode.consensus.economy.scheduling import charge_turn
+from bflnode.consensus.store.tables import (
+    BEACON,
+    MODELS,
+    PARTICIPANTS,
+    SETTLED,
+    Beacon,
+    SeenModel,
+    current_validators,
+    model_key,
+    participant_key,
+    settled_key,
+    task_beacon,
+)
+from bflnode.consensus.store.workspace import EventKind, Workspace
+
+from .aggregators import packing_queue, put_packing_queue
+from .copies import ordering_height, remember_model
+from .registration import end_task, has_broken_too_often, largest_cluster, open_round, wait_for_turn
+from .revealed import aggregate_again, note_available, paid_without_aggregation
+from .sums import has_failed, previous_round, retry_without_dropouts, without_clients
+
+FAULTS = frozenset({Exclusion.NO_REVEAL, Exclusion.COPY, Exclusion.UNAVAILABLE})
+"""What costs a client a point of reputation: it committed to a model and didn't deliver one of its own."""
+
+
+def salts_hash(tag: str, beacon: Hash, current: LearningRound) -> Hash:
+    """A hash over the last beacon and the salts revealed in a learning round, in key order of the clients."""
+    salts = (client.revealed.salt for client in current.clients if client.revealed is not None)
+    return tagged_hash(tag, beacon, *salts)
+
+
+def void(work: Workspace, current: LearningRound, why: str) -> None:
+    """End an attempt without a result: begin the next one; after the last, cancel the task.
+
+    Nobody is paid for it, but in a contract whose models are known.
+    """
+    slot = current.slot
+    work.note(EventKind.ROUND_VOID, slot, why)
+    task = work.task(slot.task)
+    if task.terms is not None and current.phase > Phase.REVEAL:
+        _void_revealed(work, current, task)
+        return
+    _end_turn(work, current)
+    _score(work, current, ())
+    if work.rules.skips_leavers:
+        task = _count_misses(work, current, task)
+    again = retry_without_dropouts(task, current) or replace(task, attempt=task.attempt + 1, sitting_out=())
+    if again.attempt < MAX_ATTEMPTS and not task.is_cancelled:
+        (wait_for_turn if work.rules.has_contracts else open_round)(work, again)
+        return
+    _archive(work, current, None)
+    end_task(work, task, TaskStatus.CANCELLED)
+
+
+def _void_revealed(work: Workspace, current: LearningRound, task: Task) -> None:
+    """End an attempt of a contract whose models are known; see `economy.revealed`."""
+    assert task.terms is not None, "of other tasks it is a void attempt like any"
+    tried = note_available(current)
+    if task.attempt + 1 < MAX_ATTEMPTS:
+        aggregate_again(work, tried, replace(task, attempt=task.attempt + 1))
+        return
+    tried, paid = replace(tried, aggregation=None), paid_without_aggregation(tried)
+    task = _pay(work, tried, task, divide_alike(task.specification, task.terms, paid))
+    _score(work, tried, paid)
+    _end_turn(work, tried)
+    if not is_masked(task.terms):
+        end_task(work, task, TaskStatus.CANCELLED)
+        return
+    missing = {one.account for position, one in enumerate(tried.clients) if one.revealed and position not in paid}
+    _continue_task(work, without_clients(work, task, missing, "its masked update never arrived"), SumOutcome.SPOILT)
+
+
+def settle(work: Workspace, current: LearningRound) -> None:
+    """SETTLE: pay from the escrow, update participants, queue, beacon and archive, and open the next learning round."""
+    aggregation = current.aggregation
+    assert aggregation is not None, "only an attested aggregation is settled"
+    task = work.task(current.slot.task)
+    task = _pay(work, current, task, _divide(work, current, aggregation, task))
+
+    _score(work, current, current.included)
+    task = _update_participants(work, current, aggregation, task)
+    for output in aggregation.outputs:
+        remember_model(work, task.id, output, SeenModel(None, current.slot.number, ordering_height(work)))
+    _forget_models(work, current)
+    _update_queue(work, current, aggregation, task)
+    beacon = salts_hash("beacon", task_beacon(work.view, task), current)
+    BEACON.put(work.view, Beacon(beacon))
+    if work.rules.runs_concurrently:
+        task = replace(task, beacon=beacon)
+
+    work.note(EventKind.ROUND_SETTLED, current.slot, f"{len(current.included)} models", account=aggregation.aggregator)
+    _end_turn(work, current)
+    _continue_task(work, task, aggregation.outcome)
+
+
+def _continue_task(work: Workspace, task: Task, outcome: SumOutcome) -> None:
+    """Go on after an archived learning round. Two in a row without a result cancel the task, as does its only one."""
+    following, is_last = task.in_next_round(), task.round == task.specification.rounds
+    if outcome is SumOutcome.SPOILT and (task.specification.rounds == 1 or has_failed(previous_round(work.view, task))):
+        end_task(work, task, TaskStatus.CANCELLED)
+    elif is_last or outcome is SumOutcome.FINISHED:
+        end_task(work, task, TaskStatus.DONE)
+    elif task.is_cancelled:
+        end_task(work, task, TaskStatus.CANCELLED)
+    elif work.rules.has_contracts:
+        wait_for_turn(work, following)
+    else:
+        open_round(work, following)
+
+
+def _end_turn(work: Workspace, current: LearningRound) -> None:
+    """End the running learning round; where tasks take turns its requester has used its time."""
+    if work.rules.has_contracts:
+        charge_turn(work, current)
+    work.drop_round(current.slot.task)
+
+
+def _divide(work: Workspace, current: LearningRound, aggregation: Aggregation, task: Task) -> Division:
+    """The reward's division by the task's terms."""
+    standings = [0] * len(current.included)
+    if is_by_worth(task.terms):
+        accounts = [current.clients[position].account for position in current.included]
+        standings = [standing(work.view, task.requester, account) for account in accounts]
+    return divide(task.specification, task.terms, current.included, aggregation.labels, standings)
+
+
+def _pay(work: Workspace, current: LearningRound, task: Task, division: Division) -> Task:
+    """Archive the learning round, pay what isn't reserved, and return the task with what is left."""
+    _archive(work, current, division)
+    for position, share in division.shares.items():
+        work.credit(current.clients[position].account, share.gross - share.fee)
+    if current.aggregation is not None:
+        work.credit(current.aggregation.aggregator, division.aggregator)
+    return replace(task, escrow=task.escrow - division.paid, reserved=task.reserved + division.reserved)
+
+
+def _score(work: Workspace, current: LearningRound, paid: tuple[int, ...]) -> None:
+    """Reputation from facts on chain: a point for a model that was paid, minus one for a commitment not kept."""
+    is_counted = current.aggregation is not None and work.task(current.slot.task).terms is not None
+    for position, client in enumerate(current.clients):
+        points = 1 if position in paid else -1 if client.exclusion in FAULTS else 0
+        if points:
+            key = participant_key(current.slot.task, client.account)
+            participant = PARTICIPANTS.get(work.view, key)
+            assert participant is not None, "participants are kept"
+            included = participant.included + (is_counted and position in paid)
+            scored = replace(participant, reputation=participant.reputation + points, included=included)
+            PARTICIPANTS.put(work.view, key, scored)
+
+
+def _update_participants(work: Workspace, current: LearningRound, aggregation: Aggregation, task: Task) -> Task:
+    """Give everybody its next base model, and take out who missed too many rounds in a row."""
+    bases = {
+        current.clients[position].account: aggregation.outputs[label]
+        for position, label in zip(current.included, aggregation.labels, strict=True)
+    }
+    newcomers = aggregation.outputs[largest_cluster(aggregation.labels)]
+    for key, participant in PARTICIPANTS.scan(work.view, task.id):
+        PARTICIPANTS.put(work.view, key, replace(participant, base=bases.get(participant.account, newcomers)))
+    return _count_misses(work, current, task)
+
+
+def _count_misses(work: Workspace, current: LearningRound, task: Task) -> Task:
+    """Take out who has missed too many attempts in a row, or has broken too many commitments."""
+    missed = {client.account: client.exclusion is Exclusion.NO_COMMIT for client in current.clients}
+    left = 0
+    for key, participant in PARTICIPANTS.scan(work.view, task.id):
+        updated = participant
+        # A third miss would make a client that has left by itself register again.
+        if participant.account in missed and not (work.rules.skips_leavers and participant.is_leaving):
+            updated = _count_miss(participant, missed[participant.account])
+        if task.terms is not None and has_broken_too_often(updated):
+            updated = replace(updated, is_leaving=True)
+        if updated.is_leaving and not participant.is_leaving:
+            left += 1
+            why = "no COMMIT three times in a row" if updated.misses else "commitments that it didn't keep"
+            work.note(EventKind.CLIENT_LEFT, current.slot, why, account=updated.account)
+        if updated != participant:
+            PARTICIPANTS.put(work.view, key, updated)
+    return replace(task, clients=task.clients - left)
+
+
+def _count_miss(participant: Participant, has_missed: bool) -> Participant:
+    misses = participant.misses + 1 if has_missed else 0
+    if misses < MISSES_BEFORE_LEAVING or participant.is_leaving:
+        return replace(participant, misses=min(misses, MISSES_BEFORE_LEAVING))
+    return replace(participant, misses=misses, is_leaving=True)
+
+
+def _forget_models(work: Workspace, current: LearningRound) -> None:
+    """Forget the models that from the next learning round on tell no copy any more.
+
+    They are those of one settled round, so a settlement does a bounded amount of work. What only its void attempts saw
+    stays.
+    """
+    task, memory = current.slot.task, work.genesis.parameters.copy_memory_rounds
+    last = current.slot.number - memory
+    settled = SETTLED.get(work.view, settled_key(task, last)) if last > 0 else None
+    if settled is None:
+        return
+    models = {client.base for client in settled.clients}
+    models |= {client.revealed.model for client in settled.clients if client.revealed is not None}
+    models |= set(settled.aggregation.outputs if settled.aggregation is not None else ())
+    for model in sorted(models):
+        seen = MODELS.get(work.view, model_key(task, model))
+        if seen is not None and seen.number <= last:
+            MODELS.delete(work.view, model_key(task, model))
+
+
+def _update_queue(work: Workspace, current: LearningRound, aggregation: Aggregation, task: Task) -> None:
+    """Pop the aggregator; append this round's bonded centroids, larger cluster first, then by key, each once."""
+    queue = [account for account in packing_queue(work.view, task) if account != aggregation.aggregator]
+    validators = current_validators(work.view)
+    sizes = Counter(aggregation.labels)
+    ranked: list[tuple[int, AccountId]] = []
+    for label, centroid in enumerate(aggregation.centroids):
+        account = current.clients[current.included[centroid]].account
+        if account in validators:
+            ranked.append((-sizes[label], account))
+    put_packing_queue(work, task, (*queue, *(account for _, account in sorted(ranked))))
+
+
+def _archive(work: Workspace, current: LearningRound, division: Division | None) -> None:
+    """Keep for ever what the round did; called before anything is paid. Without a division every attempt was void."""
+    shares = {} if division is None else division.shares
+    clients = []
+    for position, client in enumerate(current.clients):
+        share = shares.get(position, Share(-1, 0))
+        clients.append(
+            SettledClient(
+                account=client.account,
+                exclusion=client.exclusion,
+                samples=client.samples,
+                classes=client.classes,
+                base=client.base,
+                committed=client.committed,
+                revealed=client.revealed,
+                cluster=share.cluster,
+                gross=share.gross,
+                fee=share.fee,
+                balance_before=work.balance(client.account),
+                standing=share.standing,
+            )
+        )
+    aggregation = None if division is None else current.aggregation
+    is_paid = aggregation is not None or any(share.gross for share in shares.values())
+    settled = SettledRound(
+        slot=current.slot,
+        height=work.context.height,
+        opened_height=current.opened_height,
+        opened_header_ms=current.opened_header_ms,
+        settled_header_ms=work.context.time_ms,
+        clients=tuple(clients),
+        included=current.included,
+        probe_seed=current.probe_seed,
+        aggregation=aggregation,
+        attestations=() if aggregation is None else current.attestations,
+        reward=work.task(current.slot.task).specification.reward if is_paid else 0,
+        aggregator_income=0 if division is None else division.aggregator,
+        aggregator_balance_before=0 if aggregation is None else work.balance(aggregation.aggregator),
+        state=current.state,
+    )
+    SETTLED.put(work.view, settled_key(current.slot.task, current.slot.number), settled)

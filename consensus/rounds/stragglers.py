@@ -1,0 +1,117 @@
+"""How long a phase of a learning round stays open: its whole time, or less once there are enough without stragglers.
+
+That a phase ends at its deadline, and at once when nobody is missing, is said in `learning_round`.
+"""
+
+from collections.abc import Callable
+from dataclasses import replace
+
+from bflnode.consensus.chain.quorum import is_quorum
+from bflnode.consensus.chain.task import PATIENCE, PATIENCE_WITH_MANY, SLOWEST, LearningRound, Phase, RoundClient
+from bflnode.consensus.chain.terms import is_masked
+from bflnode.consensus.store.clock import _leeway_ms, passed_ms
+from bflnode.consensus.store.workspace import EventKind, Workspace
+
+from .copies import find_copies
+
+
+def step_ms(work: Workspace, current: LearningRound) -> int:
+    """How far this block moves the round's clock."""
+    return passed_ms(work, current.header_ms, current.deadline_ms - current.clock_ms)
+
+
+def restart(work: Workspace, current: LearningRound) -> None:
+    """Give the phase its whole time from now on."""
+    work.put_round(
+        replace(
+            current,
+            opened_ms=current.clock_ms,
+            deadline_ms=current.clock_ms + _whole_ms(work, current),
+            is_extended=False,
+            is_in_grace=False,
+        )
+    )
+
+
+def extend(work: Workspace, current: LearningRound) -> None:
+    """Give the phase its time once more."""
+    work.put_round(replace(current, deadline_ms=current.clock_ms + _whole_ms(work, current), is_extended=True))
+    work.note(EventKind.PHASE_EXTENDED, current.slot, current.phase.name)
+
+
+def _whole_ms(work: Workspace, current: LearningRound) -> int:
+    """How long the phase lasts if nothing ends it sooner."""
+    deadlines = work.task(current.slot.task).specification.deadlines
+    return {
+        Phase.COMMIT: deadlines.commit_ms,
+        Phase.REVEAL: deadlines.reveal_ms,
+        Phase.AVAILABLE: deadlines.available_ms,
+        Phase.AGGREGATE: deadlines.aggregate_ms,
+        Phase.ATTEST: deadlines.attest_ms,
+    }[current.phase]
+
+
+def have_most_acted(work: Workspace, current: LearningRound, has_acted: Callable[[RoundClient], bool]) -> bool:
+    """Whether more than 2/3 of the clients that the phase waits for have acted, and enough for the next phase."""
+    awaited = [client for client in current.clients if client.is_candidate]
+    acted = [client for client in awaited if has_acted(client)]
+    if not work.rules.waits_by_heads:
+        return is_quorum(sum(client.samples for client in acted), sum(client.samples for client in awaited))
+    own = len(acted) - len(find_copies(work, current))
+    return is_quorum(len(acted), len(awaited)) and own >= fewest_clients(work, current)
+
+
+def have_enough_committed(work: Workspace, current: LearningRound) -> bool:
+    """Whether a learning round could go on without all whose COMMIT is missing, however many they are."""
+    committed = sum(client.committed is not None for client in current.clients)
+    return work.rules.waits_by_heads and committed >= fewest_clients(work, current)
+
+
+def fewest_clients(work: Workspace, current: LearningRound) -> int:
+    """How many clients the phase that runs has to leave.
+
+    A contract asks for its requester's number while models are secret. Afterwards one is enough: else a silent friend
+    of the requester could void rounds whose models it has. Masks cancel only over all who committed.
+    """
+    task = work.task(current.slot.task)
+    if is_masked(task.terms) and current.phase is not Phase.COMMIT:
+        return sum(client.committed is not None for client in current.clients)
+    return task.fewest_clients if task.terms is None or current.phase is Phase.COMMIT else 1
+
+
+def shorten(work: Workspace, current: LearningRound) -> None:
+    """Bring the deadline forward to the end of a grace period, or of the time that who is missing usually needs."""
+    if current.is_in_grace and not work.rules.waits_by_heads:
+        return
+    terms = work.task(current.slot.task).terms
+    if terms is not None and terms.waits_for_all and current.phase <= Phase.REVEAL:
+        return
+    end_ms = current.clock_ms + _grace_ms(work, current)
+    if work.rules.waits_by_heads:
+        end_ms = max(end_ms, _awaited_until_ms(work, current))
+        if end_ms >= current.deadline_ms:
+            return
+    work.put_round(replace(current, is_in_grace=True, deadline_ms=min(current.deadline_ms, end_ms)))
+    if not current.is_in_grace:
+        work.note(EventKind.GRACE_STARTED, current.slot, current.phase.name)
+
+
+def _grace_ms(work: Workspace, current: LearningRound) -> int:
+    """As long as the task says; on corrected chains no shorter than what header time may be off."""
+    deadlines = work.task(current.slot.task).specification.deadlines
+    elapsed_ms = current.clock_ms - current.opened_ms
+    grace_ms = max(deadlines.grace_floor_ms, elapsed_ms * deadlines.grace_permille // 1000)
+    return max(grace_ms, _leeway_ms(work)) if work.rules.waits_by_heads else grace_ms
+
+
+def _awaited_until_ms(work: Workspace, current: LearningRound) -> int:
+    """When the last client whose COMMIT is missing has had its time, by its own pace and by that of most others."""
+    if current.phase is not Phase.COMMIT:
+        return 0
+    missing = (client for client in current.clients if client.is_candidate and client.committed is None)
+    own_ms = max((client.patience_ms for client in missing), default=0)
+    elapsed_ms = current.clock_ms - current.opened_header_ms
+    if have_most_acted(work, current, lambda client: client.committed is not None):
+        most_ms = max(SLOWEST * elapsed_ms, work.genesis.parameters.max_step_ms)
+        return current.opened_header_ms + min(own_ms, most_ms)
+    return current.opened_header_ms + own_ms * PATIENCE_WITH_MANY // PATIENCE

@@ -1,0 +1,1 @@
+"""The BFT state machine, after Tendermint. Start at `machine`."""

@@ -1,0 +1,1 @@
+"""Stake, jailing and leader election. Start at `staking`."""

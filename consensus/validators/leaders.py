@@ -1,0 +1,163 @@
+"""Who leads agreement and who aggregates: CACC, BFLN's consensus from clustering and its packing queue.
+
+Pure functions of state that choose among validators. They decide nothing about safety, which rests on two thirds of all
+stake (`quorum`, `machine`): a bad choice here costs time.
+"""
+
+from bflnode.consensus.chain.block import Validator
+from bflnode.consensus.chain.edition import Rules
+from bflnode.consensus.chain.quorum import ValidatorSet
+from bflnode.consensus.chain.specification import ProbeMode
+from bflnode.consensus.chain.task import LINE_LENGTH, LearningRound, Phase, Task
+from bflnode.consensus.chain.transaction import Slot
+from bflnode.consensus.codec.hashing import tagged_hash
+from bflnode.consensus.codec.types import AccountId, Hash
+from bflnode.consensus.store.tables import (
+    TASKS,
+    current_beacon,
+    current_queue,
+    current_round,
+    current_rules,
+    current_validators,
+    is_contract,
+    present_validators,
+    round_of,
+    running_rounds,
+    task_beacon,
+)
+from bflnode.consensus.store.tree import StateReader
+
+GOLDEN_RATIO = 0x9E37_79B9_7F4A_7C15
+"""The golden ratio's fractional part, times 2**64: the most evenly spread of all sequences of multiples."""
+
+HEAD_STARTS = 10
+"""Where no terms say it, a head start is this part of the time for AGGREGATE: twelve seconds of two minutes."""
+
+
+def leader(
+    queue: tuple[AccountId, ...], validators: ValidatorSet, acting: AccountId | None, *, height: int, round_: int
+) -> AccountId:
+    """Who may propose in a round of agreement.
+
+    While a learning round is in AGGREGATE its acting aggregator leads at round 0: the packer is the aggregator. Else
+    even rounds go through the packing queue, odd ones through all validators, so that a queue of dead members costs one
+    time-out per block and not one for each of them; with an empty queue all rounds go through the validators. These
+    have turns by their stake: many validators of little stake can't keep the others waiting.
+
+    Args:
+        queue: the packing queue; members that are no validators are passed over.
+        validators: of this height, at least one.
+        acting: the aggregator that must act now, if any.
+        height: the height to be decided.
+        round_: the round of agreement at that height, from 0.
+    """
+    if round_ == 0 and acting is not None and acting in validators:
+        return acting
+    bonded = tuple(account for account in queue if account in validators)
+    if not bonded:
+        return in_turn(validators, height + round_)
+    turn = height + round_ // 2
+    return bonded[turn % len(bonded)] if round_ % 2 == 0 else in_turn(validators, turn)
+
+
+def in_turn(validators: ValidatorSet, turn: int) -> AccountId:
+    """Who has a turn among all validators: each in proportion to its stake, spread as evenly as can be.
+
+    Turn t takes the stake at the fraction `t * phi` of the total, phi the golden ratio (Weyl's sequence, as in
+    Fibonacci hashing): whoever has less than 38 % of the stake never has two turns in a row.
+    CometBFT's priorities are fairer over short stretches, but are state that every block changes.
+    """
+    fraction = turn * GOLDEN_RATIO % 2**64
+    return validators.owner_of(fraction * validators.total >> 64)
+
+
+def current_leader(reader: StateReader, height: int, round_: int) -> AccountId:
+    """Who may propose in a round of agreement on the block that follows a state.
+
+    While only contracts run, all blocks are led by stake: else a few could lead them by a task of their own. Of
+    aggregators that may act the last one leads: those before it have had their chance. One that isn't in the last
+    commit is probably gone, and would cost a time-out.
+    """
+    running = running_rounds(reader)
+    learning = next((current for current in running if not is_contract(reader, current.slot.task)), None)
+    if running and learning is None:
+        return leader((), current_validators(reader), None, height=height, round_=round_)
+    acting = None
+    if learning is not None and learning.phase is Phase.AGGREGATE:
+        task = TASKS.get(reader, learning.slot.task)
+        assert task is not None, "a learning round has a task"
+        rules = current_rules(reader)
+        acting = acting_aggregators(rules, task, learning)[-1]
+        if rules.gives_head_starts and acting not in present_validators(reader):
+            acting = None
+    return leader(current_queue(reader), current_validators(reader), acting, height=height, round_=round_)
+
+
+def head_start_ms(rules: Rules, task: Task) -> int | None:
+    """How long after the aggregator before it each further one may hand in its result.
+
+    None where only the acting one may: before `Rules.gives_head_starts`, and where each has to promise its own probe.
+    """
+    if task.terms is not None:
+        return task.terms.head_start_ms
+    if rules.gives_head_starts and task.specification.probe_mode is ProbeMode.PUBLIC:
+        return task.specification.deadlines.aggregate_ms // HEAD_STARTS
+    return None
+
+
+def acting_aggregators(rules: Rules, task: Task, current: LearningRound) -> tuple[AccountId, ...]:
+    """Who may hand in an aggregation by the round's clock."""
+    start_ms = head_start_ms(rules, task)
+    if start_ms is None:
+        return (current.aggregator,)
+    elapsed_ms = current.clock_ms - current.opened_ms
+    return tuple(account for place, account in enumerate(current.places) if place * start_ms <= elapsed_ms)
+
+
+def aggregator_line(
+    queue: tuple[AccountId, ...],
+    validators: ValidatorSet,
+    beacon: Hash,
+    slot: Slot,
+    earlier: tuple[Validator, ...] | None = None,
+    *,
+    length: int = LINE_LENGTH,
+) -> tuple[AccountId, ...]:
+    """The aggregators of one attempt, the acting one first, then its replacements: at most `length` validators.
+
+    The packing queue comes first; where it is too short, validators follow that are drawn by the beacon, each with a
+    chance in proportion to its stake, anew for each attempt, so that a retry doesn't meet the same dead ones.
+
+    Args:
+        queue: the packing queue; members that are no validators are passed over.
+        validators: who can be in line.
+        beacon: in force.
+        slot: of the attempt.
+        earlier: the committee of the attempt before, whose stakes count as they were then: who knows the beacon can't
+            choose them any more. The others are drawn only after those. None is the first edition's way: the
+            validators' stakes, and places by the remainder, which a micro-token more or less changes altogether.
+        length: of the line.
+    """
+    line = list(dict.fromkeys(account for account in queue if account in validators))[:length]
+    known = [validator for validator in earlier or () if validator.account in validators]
+    while len(line) < min(length, len(validators)):
+        others = [validator for validator in known if validator.account not in line]
+        left = ValidatorSet(tuple(others or (entry for entry in validators.validators if entry.account not in line)))
+        digest = int.from_bytes(tagged_hash("line", beacon, slot.to_bytes(), len(line).to_bytes(1, "big")), "big")
+        line.append(left.owner_of(digest % left.total if earlier is None else digest * left.total >> 256))
+    return tuple(line)
+
+
+def aggregators(reader: StateReader, slot: Slot) -> tuple[AccountId, ...]:
+    """The line of aggregators of a learning round: the recorded one while it runs, else what it would be now."""
+    current, task = round_of(reader, slot.task) or current_round(reader), TASKS.get(reader, slot.task)
+    if current is not None and current.slot == slot:
+        return tuple(member.account for member in current.line)
+    earlier = () if current is None else current.committee
+    return aggregator_line(
+        current_queue(reader),
+        current_validators(reader),
+        current_beacon(reader) if task is None else task_beacon(reader, task),
+        slot,
+        earlier if current_rules(reader).draws_line_by_scale else None,
+    )

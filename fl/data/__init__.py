@@ -1,0 +1,1 @@
+"""Samples, labels, manifests, splits and partitions. Start at `samples.Shard`."""

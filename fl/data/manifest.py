@@ -1,0 +1,238 @@
+"""A task's manifest: what defines its model and inputs beyond the architecture id.
+
+The manifest is a file of the task, in canonical JSON. It holds hashes, names and bounded numbers, never code or a
+model's configuration. It comes from the requester, so parsing trusts nothing.
+"""
+
+import json
+import math
+import re
+from collections.abc import Callable
+from dataclasses import asdict, dataclass, field, replace
+from typing import Any, Self, TypeVar
+
+from bflnode.fl.tensors.weights import MAX_DIMENSIONS, MAX_FILE_SIZE, MAX_TENSORS, DType, TensorSpec, TensorTable
+
+MAX_MANIFEST_BYTES = 2**20
+"""Room for 1,000 class names or 2,048 tensors."""
+
+MAX_NAME = 200
+"""Characters in any name of a manifest."""
+
+MAX_DIMENSION = 4096
+"""Bound on an encoder's embedding size, image side and sequence length."""
+
+RECIPE_PREFIX = "recipe/"
+
+ID_DIGITS = 56
+"""Hexadecimal digits of a recipe's hash in its architecture id, which has at most 64 characters."""
+
+ANY_VERSION, FIRST_VERSION, LATEST_VERSION = 0, 1, 2
+"""Values of `Preprocessing.version`. The second version corrects DICOM polarity, padding and lookup tables."""
+
+_SHA256 = re.compile(r"[0-9a-f]{64}")
+_REPOSITORY = re.compile(r"\w[\w.-]{0,95}(/\w[\w.-]{0,95})?", re.ASCII)
+_WORD = re.compile(r"\w[\w.-]{0,63}", re.ASCII)
+
+
+class ManifestError(ValueError):
+    """A manifest that is malformed, missing, or inconsistent with its task."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class EncoderSpec:
+    """A frozen pretrained encoder.
+
+    Attributes:
+        name: a built-in name or a repository name, which tells the data owner what to fetch.
+        digest: SHA-256 over its weights, configuration and tokenizer.
+        modality: `image` or `text`.
+        dimension: of an embedding.
+        size: side of the resized image in pixels, or the maximum number of tokens.
+        pooling: how the encoder's outputs become one embedding.
+        norm: Euclidean length to which embeddings are scaled.
+    """
+
+    name: str
+    digest: str
+    modality: str
+    dimension: int
+    size: int
+    pooling: str
+    norm: int = 8
+
+    def __post_init__(self) -> None:
+        _require(_REPOSITORY.fullmatch(self.name), "the encoder's name is not a repository name")
+        _require(_SHA256.fullmatch(self.digest), "the encoder's hash is not a SHA-256")
+        _require(self.modality in ("image", "text"), "the encoder is neither for images nor for text")
+        _require(_WORD.fullmatch(self.pooling), "the encoder's pooling is not a name")
+        is_bounded = all(
+            type(one) is int and 0 < one <= MAX_DIMENSION for one in (self.dimension, self.size, self.norm)
+        )
+        _require(is_bounded, f"the encoder's sizes are not 1 to {MAX_DIMENSION}")
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class RecipeSpec:
+    """Training code that data owners install themselves, and the tensors that it exchanges.
+
+    Attributes:
+        name: for people.
+        digest: SHA-256 over the names and contents of its files.
+        tensors: in the recipe's own order, which matters to code that takes them by position.
+        statistics: names of tensors that are measured instead of learned, such as BatchNorm's, in ascending order.
+    """
+
+    name: str
+    digest: str
+    tensors: tuple[TensorSpec, ...]
+    statistics: tuple[str, ...] = ()
+
+    def __post_init__(self) -> None:
+        _require(_WORD.fullmatch(self.name), "the recipe's name is not 1 to 64 letters, digits, dots and hyphens")
+        _require(_SHA256.fullmatch(self.digest), "the recipe's hash is not a SHA-256")
+        names = tuple(spec.name for spec in self.tensors)
+        _require(len(names) <= MAX_TENSORS, f"the model has more than {MAX_TENSORS} tensors")
+        _require(_are_names(names) and "__metadata__" not in names, "tensors need unique, printable names")
+        for spec in self.tensors:
+            is_shape = len(spec.shape) <= MAX_DIMENSIONS and all(type(side) is int and side >= 0 for side in spec.shape)
+            is_bounded = is_shape and math.prod(max(side, 1) for side in spec.shape) <= MAX_FILE_SIZE
+            _require(is_bounded, f"tensor {spec.name} has an unsupported shape")
+        statistics = set(self.statistics)
+        _require(self.statistics == tuple(sorted(statistics & set(names))), "statistics are not sorted tensor names")
+        learned = (spec for spec in self.tensors if spec.dtype is DType.F32 and spec.name not in statistics)
+        _require(any(spec.elements for spec in learned), "the model has no trainable floating-point tensor")
+
+    @property
+    def architecture_id(self) -> str:
+        """The architecture id of its tasks."""
+        return recipe_architecture(self.digest)
+
+    @property
+    def table(self) -> TensorTable:
+        """The tensors in the order of model files."""
+        return TensorTable(tuple(sorted(self.tensors, key=lambda spec: spec.name)))
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Preprocessing:
+    """How raw images or text become model inputs, at every site and for prediction.
+
+    Attributes:
+        encoder: None where the model takes pixels.
+        intensity: the values that become black and white in images of more than 8 bits; None for the default.
+        version: the input version of the image readers. A task's terms state it, not its manifest. `ANY_VERSION` reads
+            with the latest one, and marks a dataset whose pixels are the same in all versions.
+    """
+
+    encoder: EncoderSpec | None = None
+    intensity: tuple[float, float] | None = None
+    version: int = field(default=ANY_VERSION, compare=False, repr=False)
+
+    def __post_init__(self) -> None:
+        if not ANY_VERSION <= self.version <= LATEST_VERSION:
+            raise ManifestError(f"input version {self.version} needs a newer version of bflnode")
+        if self.intensity is not None:
+            low, high = (float(bound) + 0.0 for bound in self.intensity)  # equal ranges must have equal bytes
+            _require(math.isfinite(high - low) and low < high, "the intensity range needs a low and a higher bound")
+            object.__setattr__(self, "intensity", (low, high))
+
+    def __bool__(self) -> bool:
+        return self.encoder is not None or self.intensity is not None
+
+    def with_version(self, version: int) -> Self:
+        """The same encoder and range with another input version."""
+        return replace(self, version=version)
+
+
+NO_PREPROCESSING = Preprocessing()
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class TaskManifest:
+    """Either a recipe, or a classifier's class names in label order with its preprocessing.
+
+    A dataset fits a classifier's manifest if its own class names and preprocessing give the same bytes.
+    """
+
+    class_names: tuple[str, ...] = ()
+    preprocessing: Preprocessing = NO_PREPROCESSING
+    recipe: RecipeSpec | None = None
+
+    def __post_init__(self) -> None:
+        _require(_are_names(self.class_names), "classes need unique, printable names")
+        _require(not (self.recipe and (self.class_names or self.preprocessing)), "a recipe prepares its own inputs")
+
+    def to_bytes(self) -> bytes:
+        """Canonical JSON. Unset parts are omitted, so that a new optional part changes no existing manifest."""
+        encoder, recipe = self.preprocessing.encoder, self.recipe
+        parts = {
+            "class_names": self.class_names,
+            "encoder": None if encoder is None else asdict(encoder),
+            "intensity": self.preprocessing.intensity,
+            "recipe": None if recipe is None else _recipe_document(recipe),
+        }
+        document = {key: value for key, value in parts.items() if value}
+        return json.dumps(document, sort_keys=True, separators=(",", ":")).encode("ascii")
+
+    @classmethod
+    def from_bytes(cls, content: bytes) -> Self:
+        """Parse canonical JSON.
+
+        Raises:
+            ManifestError: it is not exactly what `to_bytes` writes.
+        """
+        _require(len(content) <= MAX_MANIFEST_BYTES, f"the manifest has more than {MAX_MANIFEST_BYTES} bytes")
+        try:
+            document = json.loads(content)
+            manifest = cls(
+                class_names=tuple(document.get("class_names", ())),
+                preprocessing=Preprocessing(
+                    encoder=_optional(lambda fields: EncoderSpec(**fields), document.get("encoder")),
+                    intensity=document.get("intensity"),
+                ),
+                recipe=_optional(_recipe, document.get("recipe")),
+            )
+        except ManifestError:
+            raise
+        except (ValueError, TypeError, KeyError, AttributeError, OverflowError, RecursionError) as error:
+            raise ManifestError("the manifest is malformed, or needs a newer version of bflnode") from error
+        _require(manifest.to_bytes() == content, "the manifest is not canonical, or needs a newer version of bflnode")
+        return manifest
+
+
+def recipe_architecture(digest: str) -> str:
+    """The architecture id for a recipe's hash."""
+    return RECIPE_PREFIX + digest[:ID_DIGITS]
+
+
+def is_recipe(architecture_id: str) -> bool:
+    """Whether an architecture id names a recipe."""
+    return architecture_id.startswith(RECIPE_PREFIX)
+
+
+def _recipe_document(recipe: RecipeSpec) -> dict[str, Any]:
+    tensors = [(spec.name, spec.dtype.value, spec.shape) for spec in recipe.tensors]
+    return {"name": recipe.name, "digest": recipe.digest, "tensors": tensors, "statistics": recipe.statistics}
+
+
+def _recipe(document: dict[str, Any]) -> RecipeSpec:
+    tensors = tuple(TensorSpec(name, DType(dtype), tuple(shape)) for name, dtype, shape in document["tensors"])
+    statistics = tuple(document["statistics"])
+    return RecipeSpec(name=document["name"], digest=document["digest"], tensors=tensors, statistics=statistics)
+
+
+Part = TypeVar("Part")
+
+
+def _optional(parse: Callable[[Any], Part], value: Any) -> Part | None:
+    return None if value is None else parse(value)
+
+
+def _are_names(names: tuple[str, ...]) -> bool:
+    return all(name.isprintable() and 0 < len(name) <= MAX_NAME for name in names) and len(set(names)) == len(names)
+
+
+def _require(condition: object, fault: str) -> None:
+    if not condition:
+        raise ManifestError(fault)

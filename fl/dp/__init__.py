@@ -1,0 +1,1 @@
+"""Differential privacy: accounting, gradient clipping and DP-SGD. Start at `accounting`."""

@@ -1,0 +1,61 @@
+"""The evidence about who is in a dataset: its identifiers, its records and its table's columns."""
+
+from contextlib import suppress
+from dataclasses import dataclass
+from functools import cached_property
+from pathlib import Path
+
+import numpy as np
+from numpy.typing import NDArray
+
+from bflnode.fl.data.overlap import fingerprints
+from bflnode.fl.data.samples import DatasetError, Shard
+from bflnode.fl.data.splitting import all_records
+from bflnode.fl.tables.schemas.persons import BLANK, hash_identifiers
+from bflnode.fl.tables.values.table import Table
+
+from .linkage import Trace, trace_shard, trace_table
+
+
+@dataclass(frozen=True, eq=False)
+class People:
+    """The evidence about who is in a dataset.
+
+    Attributes:
+        shard: the dataset; None for a folder dataset, and for one that is removed or damaged.
+        table: the file that it is being read from, with all columns; None for stored datasets and other data.
+        path: the source that it is being read from, or the folder of a folder dataset.
+    """
+
+    shard: Shard | None = None
+    table: Table | None = None
+    path: Path | None = None
+
+    @cached_property
+    def traces(self) -> tuple[Trace, ...]:
+        """The dataset's columns, and those of its file."""
+        stored = () if self.shard is None else trace_shard(self.shard)
+        source = () if self.table is None else trace_table(self.table)
+        return tuple(trace for trace in (stored, source) if trace)
+
+    @cached_property
+    def records(self) -> bytes:
+        """Fingerprints for comparisons in memory, which need no secret key."""
+        return b"" if self.shard is None else fingerprints(self.shard, b"")
+
+    @cached_property
+    def units(self) -> NDArray[np.uint64]:
+        """The hashes of the declared identifiers."""
+        units = None if self.shard is None else all_records(self.shard).units
+        return np.empty(0, np.uint64) if units is None else np.unique(units)
+
+    def column_identifiers(self, unit: str) -> NDArray[np.uint64]:
+        """The hashes of a column of the file, declared or not; none if there is no such column."""
+        if unit and self.table is not None:
+            with suppress(DatasetError):
+                return np.setdiff1d(hash_identifiers(self.table.column(unit)), np.array([BLANK], np.uint64))
+        return np.empty(0, np.uint64)
+
+    def has_any(self, identifiers: NDArray[np.uint64]) -> bool:
+        """Whether any of these hashes is one of the declared identifiers."""
+        return bool(np.isin(identifiers, self.units).any())

@@ -1,0 +1,1 @@
+"""Image readers: photographs, DICOM, folders and labels tables. Start at `folder`."""

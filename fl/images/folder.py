@@ -1,0 +1,159 @@
+"""A folder or an archive of images as pixels in memory, for training or for prediction.
+
+`image_listing` finds the images and their labels, and `image_reader` decodes them.
+"""
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path, PurePosixPath
+
+import numpy as np
+from numpy.typing import NDArray
+
+from bflnode.fl.data.manifest import ANY_VERSION
+from bflnode.fl.data.samples import DatasetError, printable
+from bflnode.fl.models.architectures import MAX_SIDE
+from bflnode.fl.support.progress import Progress, silent
+
+from .file import GREY_MODES, IMAGE_FORMATS, IMAGE_SUFFIXES, MAX_IMAGE_PIXELS
+from .file_tree import MAX_ARCHIVE_SIZE, MAX_IMAGE_FILE_SIZE
+from .intensity import Intensity
+from .labels import NO_LABELS, LabelOptions
+from .layout import SPLITS
+from .listing import ImageListing, list_images, list_unlabelled
+from .reader import MAX_THREADS, ImageFolder, ImageReader, Rows, require_channels
+
+__all__ = [
+    "GREY_MODES",
+    "IMAGE_FORMATS",
+    "IMAGE_SUFFIXES",
+    "MAX_ARCHIVE_SIZE",
+    "MAX_DATA_SIZE",
+    "MAX_IMAGES",
+    "MAX_IMAGE_FILE_SIZE",
+    "MAX_IMAGE_PIXELS",
+    "MAX_THREADS",
+    "SPLITS",
+    "ImageFolder",
+    "load_image_folder",
+    "load_images",
+    "load_images_with_notes",
+]
+
+MAX_IMAGES = 2_000_000
+"""ImageNet has 1.3 million."""
+
+MAX_DATA_SIZE = 16 * 2**30
+"""Bytes of all decoded images together, which are held in memory."""
+
+MODEL_SIDE = 64
+"""Pixels of the sides to which images are scaled for a new model, where they have several sizes or large ones."""
+
+
+class _UnfitSizes(DatasetError):
+    """Images have several sizes, or one that is too large for a model."""
+
+
+def load_image_folder(
+    path: Path,
+    *,
+    input_shape: tuple[int, int, int] | None = None,
+    class_names: tuple[str, ...] | None = None,
+    progress: Progress = silent,
+    is_for_new_model: bool = False,
+    intensity: Intensity | None = None,
+    labels: LabelOptions = NO_LABELS,
+    version: int = ANY_VERSION,
+) -> ImageFolder:
+    """Read images as uint8.
+
+    Samples are in the order of their paths, so a folder and an archive of it give the same data. Images that can't be
+    read are left out, and so are copies, which would be in training and test data both; a warning names them.
+
+    Args:
+        path: a folder, or a .zip, .tar, .tar.gz, .tar.bz2 or .tar.xz.
+        input_shape: channels (1 or 3), height, width to convert to; without it all images must be of one size, and
+            they are grey if all of them are. Photographs of 4:3 are squeezed into a square.
+        class_names: all classes in the order of the task, which folders may write in other letter case; without it, the
+            folders' names in ascending order.
+        progress: of long reading.
+        is_for_new_model: without an `input_shape`, scale images of several sizes, or of one that is too large for a
+            model, to `MODEL_SIDE`.
+        intensity: the task's range for grey images of more than 8 bits; None for the default.
+        labels: the labels table and its columns.
+        version: as in `Preprocessing`.
+
+    Raises:
+        DatasetError: names the file, what is wrong and what to do.
+    """
+    if input_shape is not None:
+        require_channels(input_shape[0])
+    with _within_memory(path):
+        listing = list_images(path, class_names, labels)
+        reader = ImageReader(listing, input_shape, intensity, version=version)
+        try:
+            rows = _read(listing, reader, progress, MAX_SIDE if is_for_new_model else MAX_IMAGE_PIXELS)
+        except _UnfitSizes:
+            if not is_for_new_model:
+                raise
+            reader = ImageReader(listing, (0, MODEL_SIDE, MODEL_SIDE), intensity, version=version)
+            rows = _read(listing, reader, progress, MODEL_SIDE)
+        return reader.labelled(rows)
+
+
+def load_images(
+    path: Path, input_shape: tuple[int, int, int], progress: Progress = silent, *, intensity: Intensity | None = None
+) -> tuple[list[str], NDArray[np.uint8]]:
+    """Read a folder, an archive or one image without labels: the sorted paths, and (samples, channels, height, width).
+
+    Images that cannot be read are left out, and a warning names them.
+
+    Raises:
+        DatasetError: there is no readable image.
+    """
+    return load_images_with_notes(path, input_shape, progress, intensity=intensity)[:2]
+
+
+def load_images_with_notes(
+    path: Path,
+    input_shape: tuple[int, int, int],
+    progress: Progress = silent,
+    *,
+    intensity: Intensity | None = None,
+    version: int = ANY_VERSION,
+) -> tuple[list[str], NDArray[np.uint8], dict[int, tuple[str, ...]]]:
+    """Like `load_images`, with an input version, and with the `prediction_notes` of the images."""
+    with _within_memory(path):
+        listing = list_unlabelled(path)
+        reader = ImageReader(listing, input_shape, intensity, version=version)
+        names, pixels = reader.unlabelled(_read(listing, reader, progress, MAX_IMAGE_PIXELS))
+        return names, pixels, reader.notes(names)
+
+
+@contextmanager
+def _within_memory(path: Path) -> Iterator[None]:
+    try:
+        yield
+    except MemoryError as error:
+        raise DatasetError(f"{path} does not fit into memory: use fewer images, or a smaller input size") from error
+
+
+def _read(listing: ImageListing, reader: ImageReader, progress: Progress, largest_side: int) -> Rows:
+    """Decode all images. They must have one size, so the first one shows whether the dataset is too large."""
+    rows: dict[PurePosixPath, NDArray[np.uint8]] = {}
+    for image in reader.images(progress):
+        assert image.pixels is not None, "no image is skipped"
+        height, width = image.pixels.shape[1:]
+        size = next(iter(rows.values()), image.pixels).shape[1:]
+        if (height, width) != size or max(size) > largest_side:
+            raise _UnfitSizes(
+                f"{listing.path}: {printable(str(image.path))} is {width}x{height} pixels, others are "
+                f"{size[1]}x{size[0]}: give --task to scale all images to the input size of that task's model"
+            )
+        if len(listing.entries) > MAX_IMAGES or len(listing.entries) * image.pixels.nbytes > MAX_DATA_SIZE:
+            raise DatasetError(
+                f"{listing.path} has over {MAX_IMAGES} images or {MAX_DATA_SIZE} bytes of pixels: use fewer, or a "
+                "task with a smaller input size"
+            )
+        rows[image.path] = image.pixels
+    return rows

@@ -1,0 +1,1 @@
+"""Turns a path into a dataset, with or without an encoder. Start at `datasets.load`."""

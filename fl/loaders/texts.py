@@ -1,0 +1,188 @@
+"""Labelled texts from two columns of a table. Each row is read from its own cells alone, as privacy requires."""
+
+from collections import Counter
+from collections.abc import Iterable, Iterator
+from dataclasses import dataclass, replace
+from pathlib import Path
+
+import numpy as np
+from numpy.typing import NDArray
+
+from bflnode.fl.data.class_names import number_of
+from bflnode.fl.data.samples import MAX_CLASS_NAME, DatasetError, Labels, printable
+from bflnode.fl.models.architectures import MAX_CLASSES
+from bflnode.fl.tables.checks.checking import Finding
+from bflnode.fl.tables.checks.parsing import close_votes
+from bflnode.fl.tables.checks.questions import log_questions, open_questions
+from bflnode.fl.tables.checks.rules import check_row_rules
+from bflnode.fl.tables.loading import check_privacy_unit, read_mapping_file
+from bflnode.fl.tables.readers.reading import read_table
+from bflnode.fl.tables.schemas.labels import LabelRules, ReadLabels, read_labels
+from bflnode.fl.tables.schemas.mapping import Answers, answers_beside, parse_answers
+from bflnode.fl.tables.schemas.persons import hash_identifiers
+from bflnode.fl.tables.schemas.schema_text import toml_key
+from bflnode.fl.tables.schemas.translation import left_out_rows
+from bflnode.fl.tables.values.table import Column, Table, setting_for
+
+from .options import LoadOptions
+
+MAX_LISTED = 5
+"""Labels that a message names."""
+
+
+@dataclass(frozen=True, slots=True)
+class LabelledTexts:
+    """The rows of a table that have both a text and a label.
+
+    Attributes:
+        texts: exactly as in the file.
+        labels: each row's class name, after the column mapping.
+        table: the same rows with all columns, and their privacy units.
+        mapping: the content of the column mapping file; empty if there is none.
+        findings: warnings for the owner, such as the number of rows that were left out.
+        unlabelled: the number of rows that were left out for lack of a text or a label.
+        left_out: the number of rows that the column mapping file excludes.
+    """
+
+    texts: list[str]
+    labels: list[str]
+    table: Table
+    mapping: bytes
+    findings: tuple[Finding, ...]
+    unlabelled: int = 0
+    left_out: int = 0
+
+    def report(self) -> None:
+        """Log the warnings."""
+        log_questions(self.table, self.findings)
+
+    def numbered(self, class_names: tuple[str, ...], target: str) -> Labels:
+        """The labels as indices into a task's classes, of which the table may hold only some.
+
+        Raises:
+            DatasetError: a label is not one of the classes.
+        """
+        counts = Counter(self.labels)
+        classes_of(counts, self.table.path)
+        numbers = {label: number_of(label, class_names) for label in counts}
+        if unknown := [label for label, _ in counts.most_common() if numbers[label] is None]:
+            named = ", ".join(repr(label) for label in unknown[:MAX_LISTED])
+            raise DatasetError(
+                f"{self.table.path}: {sum(map(counts.__getitem__, unknown))} of {len(self.labels)} rows have labels "
+                f"that are not classes of the task, such as {named}: correct them, or write "
+                f'value.{toml_key(target)}.{toml_key(unknown[0])} = "CLASS" ("" to leave the rows out) in the '
+                "column mapping file"
+            )
+        return np.array([numbers[label] for label in self.labels], dtype=np.int64)
+
+
+def read_texts(path: Path, options: LoadOptions) -> LabelledTexts:
+    """Read the columns `options.text` and `options.table.target`, and apply the column mapping file.
+
+    Raises:
+        DatasetError: a column is missing, no row is usable, or a question about the file must be answered first.
+    """
+    mapping_file = options.table.answers or answers_beside(path)
+    mapping = read_mapping_file(mapping_file, is_needed=options.table.answers is not None)
+    answers = parse_answers(mapping, mapping_file)
+    table = read_table(path, replace(answers.reading, keep_all_rows=True), options.progress)
+    text, target = _columns(table, options, answers)
+    # Questions about a column concern its numbers and dates, which are not parsed here.
+    doubts = tuple(doubt for doubt in table.doubts if doubt.column is None or table.has(f"{doubt.column} (2)"))
+    notes = tuple(note for note in table.notes if " counts as " not in note)  # the label reader has its own
+    table = replace(table, doubts=doubts, notes=notes, parsed={text.name: text, target.name: target})
+    if unit := options.table.unit or answers.unit:
+        column = table.column(unit)
+        if column.name in table.parsed:
+            raise DatasetError(
+                f"{path}: {unit!r} is the text or label: give --unit the column that identifies the person"
+            )
+        units = hash_identifiers(column, answers.reading.missing_in(column.name) or ())
+        table = replace(table, unit=column.name, units=units)
+    texts, excluded = text.verbatim(), left_out_rows(table, answers)
+    is_blank = np.array([not cell.strip() for cell in texts])
+    read = _labels(table.path, target, options, answers, excluded | is_blank)
+    labels = read.names
+    reasons = {
+        "by the column mapping file": excluded,
+        "without a text": is_blank,
+        "without a label": np.array([not label for label in labels]) & ~excluded & ~is_blank,
+    }
+    is_used = ~np.logical_or.reduce(list(reasons.values()))
+    if not is_used.any():
+        raise DatasetError(f"{path} has no row with both a text and a label: check --text and --target")
+    used = table.rows_where(is_used)
+    findings = (
+        *close_votes(table, answers),
+        *check_row_rules(table, answers),
+        *check_privacy_unit(used, None, answers),
+    )
+    if serious := [finding for finding in findings if finding.is_serious]:
+        question = open_questions(replace(table, doubts=()), serious)[0]
+        raise DatasetError(f"{path}: {question} (the column mapping file is {mapping_file})")
+    rows, findings = np.flatnonzero(is_used), (*findings, *_left_out(reasons, used.rows))
+    findings += tuple(Finding("", note) for note in read.notes)
+    return LabelledTexts(
+        [texts[row] for row in rows],
+        [labels[row] for row in rows],
+        used,
+        mapping,
+        findings,
+        unlabelled=int((~is_used & ~excluded).sum()),
+        left_out=int(excluded.sum()),
+    )
+
+
+def classes_of(labels: Iterable[str], path: Path) -> tuple[str, ...]:
+    """The distinct labels of a table, sorted.
+
+    Raises:
+        DatasetError: they cannot be the classes of a task.
+    """
+    names = tuple(sorted(set(labels)))
+    if len(names) > MAX_CLASSES:
+        raise DatasetError(f"{path}: {len(names)} labels are more than {MAX_CLASSES} classes: check --target")
+    for name in names:
+        if len(name) > MAX_CLASS_NAME:
+            raise DatasetError(
+                f"{path}: the label {printable(name)!r} has over {MAX_CLASS_NAME} characters: shorten it, "
+                "or check --target"
+            )
+    return names
+
+
+def _columns(table: Table, options: LoadOptions, answers: Answers) -> tuple[Column, Column]:
+    names = (options.text, options.table.target)
+    if not all(names):
+        found = printable(", ".join(column.name for column in table.columns))
+        raise DatasetError(
+            f"{table.path}: name the text column with --text and the label with --target; it has {found}"
+        )
+    text, target = (table.column(answers.column.get(name) or name) for name in names)
+    if text is target:
+        raise DatasetError(f"{table.path}: {text.name!r} is both the text and the label: correct --text or --target")
+    return text, target
+
+
+def _labels(
+    path: Path, column: Column, options: LoadOptions, answers: Answers, unused: NDArray[np.bool_]
+) -> ReadLabels:
+    """Each row's class name; empty for a missing value and for unused rows."""
+    target, classes = options.table.target, options.class_names or options.task_classes
+    rules = LabelRules(classes, setting_for(target, answers.value) or {}, answers.reading.missing_in(column.name))
+    cells = ["" if is_unused else cell for cell, is_unused in zip(column.verbatim(), unused, strict=True)]
+    read = read_labels(cells, rules)
+    if read.multiple:
+        first = read.multiple[0][:MAX_CLASS_NAME]
+        raise DatasetError(
+            f"{path}: the label {first!r} names several classes: keep one per row, or write "
+            f'value.{toml_key(target)}.{toml_key(first)} = "CLASS" ("" to leave the rows out) in the column '
+            "mapping file"
+        )
+    return read
+
+
+def _left_out(reasons: dict[str, NDArray[np.bool_]], used: int) -> Iterator[Finding]:
+    parts = [f"{mask.sum()} {why} (first: record {mask.argmax() + 1})" for why, mask in reasons.items() if mask.any()]
+    if parts:
+        yield Finding("", f"{used} rows; left out: {', '.join(parts)}")

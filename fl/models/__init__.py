@@ -1,0 +1,1 @@
+"""Built-in architectures and model files. Start at `task_model`."""

@@ -1,0 +1,149 @@
+"""Model files that say how to use them: weights, and in their header what the numbers are for.
+
+    u64 header size | header: JSON, with "__metadata__" before the tensors | data      a safetensors file
+
+The network's own files are canonical (`weights`) and have no description, since their bytes are their name. Here
+belongs getting from one to the other. What is made of them with torch is in `loaded_model`.
+"""
+
+import json
+from dataclasses import dataclass
+from typing import Any
+
+import numpy as np
+import safetensors
+from numpy.typing import NDArray
+
+from bflnode.fl.data.manifest import FIRST_VERSION, TaskManifest
+from bflnode.fl.tensors.weights import HEADER_ALIGNMENT, SIZE_PREFIX, serialize
+
+IMAGES = "float32 (samples, channels, height, width), 0 to 1: bytes are divided by 255"
+ROWS = "float32 (rows, 1, 1, features), made of a table by the schema"
+"""What the two kinds of models take."""
+
+VALUES = "float32 (rows, 1): the predicted value of the target, in its original units"
+"""The output of a regression model."""
+
+_DTYPES = {"F64": "<f8", "F32": "<f4", "F16": "<f2", "BF16": "<u2", "BOOL": "?"} | {
+    f"{kind}{8 * size}": f"<{kind.lower()}{size}" for kind in "IU" for size in (1, 2, 4, 8)
+}
+"""NumPy's types by their names in safetensors. It has no bfloat16, which is the upper half of a float32."""
+
+_METADATA = "__metadata__"
+"""Where safetensors has text by name."""
+
+
+class ModelFileError(ValueError):
+    """A file that can't be used as a model. The message goes on after the file's name."""
+
+
+@dataclass(frozen=True, slots=True)
+class ModelDescription:
+    """What a program needs beside the weights.
+
+    Attributes:
+        id: of the canonical weights, in hexadecimal.
+        architecture: its id, which has the input's shape and the number of classes.
+        class_names: in the order of the logits.
+        schema: canonical text of the schema by which rows of tables become inputs; empty for images.
+        manifest: canonical text of the task's manifest (encoder, intensity range or recipe); empty if it has none.
+        input_version: the version of the image readers that the model was trained with; see `Preprocessing`.
+    """
+
+    id: str
+    architecture: str
+    class_names: tuple[str, ...]
+    schema: str = ""
+    manifest: str = ""
+    input_version: int = FIRST_VERSION
+
+
+def described_header(header: bytes, description: ModelDescription) -> bytes:
+    """What stands in the place of a canonical file's header, size included, so that the file says what it is."""
+    metadata = {
+        "id": description.id,
+        "architecture": description.architecture,
+        "class_names": json.dumps(description.class_names),
+        "inputs": _inputs(description),
+        **({"outputs": VALUES} if description.schema and len(description.class_names) == 1 else {}),
+        **({"schema": description.schema} if description.schema else {}),
+        **({"manifest": description.manifest} if description.manifest else {}),
+        **({"input_version": str(description.input_version)} if description.input_version > FIRST_VERSION else {}),
+    }
+    return _header({_METADATA: metadata, **json.loads(header[SIZE_PREFIX:])})
+
+
+def without_description(content: bytes | memoryview) -> bytes | memoryview:
+    """The canonical file that `described_header` has changed; any other content is returned as it is."""
+    marker = f'{{"{_METADATA}"'.encode()
+    if content[SIZE_PREFIX : SIZE_PREFIX + len(marker)] != marker:
+        return content
+    size = header_size(bytes(content[:SIZE_PREFIX]))
+    try:
+        entries = json.loads(bytes(content[SIZE_PREFIX:size]))
+    except (ValueError, RecursionError):
+        return content
+    del entries[_METADATA]
+    return b"".join([_header(entries), content[size:]])
+
+
+def _header(entries: dict[str, Any]) -> bytes:
+    text = json.dumps(entries, separators=(",", ":")).encode("ascii")
+    text += b" " * (-len(text) % HEADER_ALIGNMENT)
+    return len(text).to_bytes(SIZE_PREFIX, "little") + text
+
+
+def header_size(beginning: bytes) -> int:
+    """Bytes before the data of a file that begins so, the header's size included."""
+    return SIZE_PREFIX + int.from_bytes(beginning[:SIZE_PREFIX], "little")
+
+
+def read_model(content: bytes) -> tuple[bytes, ModelDescription | None]:
+    """The canonical weights in a safetensors file, whatever program saved it, and its description if it has ours.
+
+    Raises:
+        ModelFileError: it is no safetensors file, or has what no model of a network has.
+    """
+    try:
+        weights = serialize(read_tensors(content))
+        metadata = json.loads(content[SIZE_PREFIX : header_size(content)]).get(_METADATA, {})
+        return weights, _description(metadata) if "architecture" in metadata else None
+    except safetensors.SafetensorError as error:
+        raise ModelFileError(f"is not a complete safetensors file ({error}): get it again") from error
+    except (ValueError, KeyError, TypeError) as error:
+        raise ModelFileError(f"is not a bflnode model: {error}") from error
+
+
+def read_tensors(content: bytes) -> dict[str, NDArray[Any]]:
+    """The tensors of a safetensors file. Float16 and bfloat16 become float32, which holds them exactly.
+
+    Raises:
+        safetensors.SafetensorError: the file is malformed.
+        ModelFileError: a tensor has an unsupported type.
+    """
+    tensors = {}
+    for name, stored in safetensors.deserialize(content):  # type: ignore[no-untyped-call]
+        dtype = stored["dtype"]
+        if dtype not in _DTYPES:
+            raise ModelFileError(f"tensor {name!r} has the type {dtype}: save the model in float32")
+        values = np.frombuffer(stored["data"], _DTYPES[dtype])
+        if dtype == "BF16":
+            values = (values.astype(np.uint32) << 16).view(np.float32)
+        tensors[name] = (values.astype(np.float32) if dtype == "F16" else values).reshape(stored["shape"])
+    return tensors
+
+
+def _description(metadata: dict[str, Any]) -> ModelDescription:
+    names = tuple(map(str, json.loads(metadata["class_names"])))
+    schema, manifest = str(metadata.get("schema", "")), str(metadata.get("manifest", ""))
+    version = max(FIRST_VERSION, int(metadata.get("input_version", FIRST_VERSION)))
+    return ModelDescription(metadata["id"], metadata["architecture"], names, schema, manifest, input_version=version)
+
+
+def _inputs(description: ModelDescription) -> str:
+    manifest = TaskManifest.from_bytes(description.manifest.encode()) if description.manifest else TaskManifest()
+    if manifest.recipe is not None:
+        return f"defined by the recipe {manifest.recipe.name}"
+    if (encoder := manifest.preprocessing.encoder) is not None:
+        return f"float32 (samples, 1, 1, {encoder.dimension}): embeddings of {encoder.name}, of length {encoder.norm}"
+    return ROWS if description.schema else IMAGES

@@ -1,0 +1,221 @@
+"""The torch modules behind the architectures, and their tensors in and out as numpy arrays.
+
+Importing this imports torch: only `architectures` does so, when a model is built. Tensor tables, sizes and
+initial weights are in `architectures`, training in `training`.
+"""
+
+import copy
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from functools import lru_cache
+from math import prod
+from typing import TypeVar
+
+import numpy as np
+import torch
+from torch import nn
+
+from bflnode.fl.tensors.weights import Tensor, Tensors
+
+from .dimensions import CNN_CHANNELS, CNN_KERNEL, RESNET_CHANNELS, Dimensions
+
+
+class Classifier(nn.Module):
+    """A representation layer and a decision layer (BFLN 2024, section 3.2).
+
+    Attributes:
+        representation: (batch, channels, height, width) float32 to codes (batch, code length).
+        decision: codes to logits (batch, classes).
+    """
+
+    def __init__(self, representation: nn.Module, decision: nn.Linear) -> None:
+        super().__init__()
+        self.representation = representation
+        self.decision = decision
+
+    def forward(self, inputs: torch.Tensor) -> torch.Tensor:
+        """Logits (batch, classes)."""
+        logits: torch.Tensor = self.decision(self.representation(inputs))
+        return logits
+
+
+class MlpRepresentation(nn.Module):
+    """One hidden layer of rectified units: its activations are the code."""
+
+    def __init__(self, inputs: int, code_length: int) -> None:
+        super().__init__()
+        self.hidden = nn.Linear(inputs, code_length)
+
+    def forward(self, inputs: torch.Tensor) -> torch.Tensor:
+        """Codes (batch, code length)."""
+        return torch.relu(self.hidden(inputs.flatten(1)))
+
+
+class CnnRepresentation(nn.Module):
+    """Two convolutions with pooling, and a code layer of rectified units."""
+
+    def __init__(self, input_shape: tuple[int, int, int], code_length: int) -> None:
+        super().__init__()
+        channels, height, width = input_shape
+        padding = CNN_KERNEL // 2
+        self.first = nn.Conv2d(channels, CNN_CHANNELS[0], CNN_KERNEL, padding=padding)
+        self.second = nn.Conv2d(CNN_CHANNELS[0], CNN_CHANNELS[1], CNN_KERNEL, padding=padding)
+        self.code = nn.Linear(CNN_CHANNELS[1] * (height // 4) * (width // 4), code_length)
+
+    def forward(self, inputs: torch.Tensor) -> torch.Tensor:
+        """Codes (batch, code length)."""
+        hidden = torch.relu(halved(self.first(inputs)))
+        hidden = torch.relu(halved(self.second(hidden)))
+        return torch.relu(self.code(hidden.flatten(1)))
+
+
+def halved(inputs: torch.Tensor) -> torch.Tensor:
+    """The largest of each 2x2 square, as `max_pool2d(inputs, 2)` gives it.
+
+    On a CPU torch's own kernel is fast in the layout for training alone (`laid_out_for_training`), so predictions take
+    maxima.
+
+    Args:
+        inputs: (batch, channels, height, width) float32.
+    """
+    if torch.is_grad_enabled() or inputs.is_cuda or inputs.shape[2] % 2 or inputs.shape[3] % 2:
+        return nn.functional.max_pool2d(inputs, 2)
+    columns = torch.maximum(inputs[:, :, 0::2], inputs[:, :, 1::2])
+    return torch.maximum(columns[..., 0::2], columns[..., 1::2])
+
+
+@contextmanager
+def laid_out_for_training(module: nn.Module) -> Iterator[None]:
+    """Put the channels of a pixel side by side in small convolutional networks, which halves their training on a CPU.
+
+    Afterwards the usual layout is back: last bits depend on it, and nodes compare what models predict. ResNet keeps it
+    throughout, since it would train more slowly.
+    """
+    networks = [
+        part for part in module.modules() if isinstance(part, CnnRepresentation) and not part.code.weight.is_cuda
+    ]
+    for network in networks:
+        network.to(memory_format=torch.channels_last)
+    try:
+        yield
+    finally:
+        for network in networks:
+            network.to(memory_format=torch.contiguous_format)
+
+
+def build_classifier(architecture: Dimensions) -> Classifier:
+    """A module of this architecture; the values of its tensors mean nothing, no random generator is touched."""
+    return _copied(_template(architecture), lambda _, own: torch.empty_like(own))
+
+
+def load_classifier(architecture: Dimensions, tensors: Tensors) -> Classifier:
+    """A module of this architecture with copies of tensors, which are of its table."""
+    return _copied(_template(architecture), lambda name, _: torch.from_numpy(np.array(tensors[name])))
+
+
+Module = TypeVar("Module", bound=nn.Module)
+
+
+def _copied(module: Module, tensor: Callable[[str, torch.Tensor], torch.Tensor], prefix: str = "") -> Module:
+    """A module like this with other tensors, made of names and its own; `copy.deepcopy` takes several times as long."""
+    result = module.__new__(type(module))
+    own = vars(result)
+    for name, value in vars(module).items():
+        own[name] = value.copy() if isinstance(value, (dict, set)) else value
+    for name, parameter in module._parameters.items():
+        if parameter is not None:
+            result._parameters[name] = nn.Parameter(tensor(prefix + name, parameter))
+    for name, buffer in module._buffers.items():
+        if buffer is not None:
+            result._buffers[name] = tensor(prefix + name, buffer)
+    for name, child in module._modules.items():
+        if child is not None:
+            result._modules[name] = _copied(child, tensor, f"{prefix}{name}.")
+    return result
+
+
+@lru_cache(maxsize=8)
+def _template(architecture: Dimensions) -> Classifier:
+    """A module to copy, which takes a fraction of the time of making it.
+
+    `Module.to_empty` does the same for the tensors, and imports sympy for it: 0.7 s.
+    """
+    with torch.device("meta"):
+        decision = nn.Linear(architecture.code_length, architecture.classes)
+        classifier = Classifier(_representation(architecture), decision)
+    for module in classifier.modules():
+        for name, parameter in module.named_parameters(recurse=False):
+            module.register_parameter(name, nn.Parameter(torch.empty(parameter.shape)))
+        for name, buffer in module.named_buffers(recurse=False):
+            module.register_buffer(name, torch.empty(buffer.shape, dtype=buffer.dtype))
+    return classifier
+
+
+def get_tensors(module: nn.Module) -> dict[str, Tensor]:
+    """Copies of all tensors of a module, by name."""
+    return {name: tensor.numpy(force=True).copy() for name, tensor in module.state_dict(keep_vars=True).items()}
+
+
+def set_tensors(classifier: Classifier, tensors: Tensors) -> None:
+    """Copy tensors into a module.
+
+    Raises:
+        ValueError: names or shapes aren't exactly its own.
+    """
+    state: dict[str, torch.Tensor] = classifier.state_dict()
+    if {name: tensor.shape for name, tensor in tensors.items()} != {
+        name: tuple(own.shape) for name, own in state.items()
+    }:
+        raise ValueError(
+            f"a module with the tensors {', '.join(state)} cannot take {', '.join(tensors)} of these shapes"
+        )
+    for name, own in state.items():
+        own.copy_(torch.from_numpy(np.array(tensors[name])))
+
+
+def interpolated(start: nn.Module, end: nn.Module, share: float) -> nn.Module:
+    """A module like `end` with the floats `start + share (end - start)`; 1 is `end` itself, 0 predicts as `start` does.
+
+    A tensor that is the same in both stays: there is nothing between two infinities, as in a label prior. Integers are
+    those of `end`.
+
+    Raises:
+        ValueError: the two have other tensors.
+    """
+    if share == 1:
+        return end
+    result, before = copy.deepcopy(end), start.state_dict()
+    after = result.state_dict()
+    if {name: (own.shape, own.dtype) for name, own in before.items()} != {
+        name: (own.shape, own.dtype) for name, own in after.items()
+    }:
+        raise ValueError("the trained model and its base model have different tensors: use an interpolation of 1")
+    for name, tensor in after.items():
+        if tensor.is_floating_point() and not torch.equal(tensor, before[name]):
+            tensor.lerp_(before[name], 1 - share)
+    return result
+
+
+def _representation(architecture: Dimensions) -> nn.Module:
+    match architecture.name:
+        case "linear":
+            return nn.Flatten()
+        case "mlp":
+            return MlpRepresentation(prod(architecture.input_shape), architecture.code_length)
+        case "cnn":
+            return CnnRepresentation(architecture.input_shape, architecture.code_length)
+        case "resnet18":
+            return _resnet_representation(architecture)
+        case unknown:
+            raise AssertionError(f"architecture {unknown} has a table but no module")
+
+
+def _resnet_representation(architecture: Dimensions) -> nn.Module:
+    """ResNet-18 of torchvision with the code as its classes; its first layer follows the number of channels."""
+    with torch.device("cpu"):  # what modules make when they are imported is no part of a classifier
+        from torchvision.models import resnet18  # brings torch's compiler along, 2 s: only for those who need it
+
+    network: nn.Module = resnet18(weights=None, num_classes=architecture.code_length)
+    channels = architecture.input_shape[0]
+    network.conv1 = nn.Conv2d(channels, RESNET_CHANNELS[0], kernel_size=7, stride=2, padding=3, bias=False)
+    return network

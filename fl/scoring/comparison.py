@@ -1,0 +1,139 @@
+"""Compares the global model, the fine-tuned model and the local-only baseline on the same test rows. No torch."""
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from math import sqrt
+from statistics import fmean
+
+import numpy as np
+from numpy.typing import NDArray
+
+from bflnode.fl.data.samples import LabelledData
+
+from .evaluation import CONFIDENT, evaluate_outputs, log_probabilities, sample_losses
+from .metrics import metrics_of
+
+Outputs = NDArray[np.float64]
+"""Finite logits (rows, classes), or the predicted values (rows, 1) of a numeric target."""
+
+MAX_BINS = 10
+"""Calibration bins are deciles of the prediction, if there are enough rows."""
+
+ROWS_PER_BIN = 20
+"""With fewer rows in a bin, its observed rate is mostly noise."""
+
+NEGLIGIBLE = 0.01
+"""The baseline counts as better if its AUC is higher by more than this, or its loss lower by more than this share."""
+
+
+@dataclass(frozen=True, slots=True)
+class CalibrationBin:
+    """The mean prediction and the mean outcome of rows with similar predictions."""
+
+    predicted: float
+    observed: float
+    rows: int
+
+
+@dataclass(frozen=True, slots=True)
+class Score:
+    """One model's metrics. `loss` is the log loss, or the mean squared error of a numeric target."""
+
+    calibration: tuple[CalibrationBin, ...]
+    loss: float
+    auc: float | None = None
+    accuracy: float | None = None
+    rmse: float | None = None
+    r2: float | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class Comparison:
+    """Three models on the same test rows.
+
+    Attributes:
+        rows: the number of test rows.
+        calibrated: the quantity in the calibration bins, such as `probability of ill`.
+        global_model: the model as the site received it.
+        fine_tuned: the personalised model; None if the task's clients predict with the global model.
+        local_only: a model fitted to the site's training rows alone; None if it was not fitted.
+        better_alone: the metrics by which `local_only` beats both other models.
+        is_significant: whether a paired z-test at the 5 % level tells its loss from that of the better other model.
+    """
+
+    rows: int
+    calibrated: str
+    global_model: Score
+    fine_tuned: Score | None = None
+    local_only: Score | None = None
+    better_alone: tuple[str, ...] = ()
+    is_significant: bool = False
+
+
+def compare(test: LabelledData, shared: Outputs, tuned: Outputs | None, alone: Outputs | None) -> Comparison:
+    """Compare the outputs of the global model, the fine-tuned model and the local-only baseline."""
+    calibrated = f"probability of {test.class_names[1] if test.classes == 2 else 'the predicted class'}"
+    if test.targets is not None:
+        calibrated = f"value of {test.class_names[0]}"
+    scores = _score(shared, test), None if tuned is None else _score(tuned, test)
+    if alone is None:
+        return Comparison(len(test), calibrated, *scores)
+    baseline, federated = _score(alone, test), [score for score in scores if score is not None]
+    better = []
+    if baseline.auc is not None and baseline.auc > max(score.auc or 0 for score in federated) + NEGLIGIBLE:
+        better.append("auc")
+    if baseline.loss < min(score.loss for score in federated) * (1 - NEGLIGIBLE):
+        better.append("loss" if test.targets is None else "rmse")
+    best = tuned if tuned is not None and federated[1].loss < federated[0].loss else shared
+    is_significant = _differs_from_zero(sample_losses(alone, test) - sample_losses(best, test), test)
+    return Comparison(len(test), calibrated, *scores, baseline, tuple(better), is_significant)
+
+
+def mean_comparison(sites: Sequence[Comparison]) -> Comparison | None:
+    """Unweighted means of the sites' metrics, with their calibration bins merged; None without sites."""
+    shared = _mean_score([site.global_model for site in sites])
+    if shared is None:
+        return None
+    tuned, alone = _mean_score([site.fine_tuned for site in sites]), _mean_score([site.local_only for site in sites])
+    return Comparison(sum(site.rows for site in sites), sites[0].calibrated, shared, tuned, alone)
+
+
+def _differs_from_zero(differences: NDArray[np.float64], test: LabelledData) -> bool:
+    if test.units is not None:  # the rows of one person are not independent
+        differences = np.bincount(np.unique(test.units, return_inverse=True)[1], differences).astype(np.float64)
+    count = len(differences)
+    return count >= ROWS_PER_BIN and bool(abs(differences.mean()) * sqrt(count) > CONFIDENT * differences.std(ddof=1))
+
+
+def _score(outputs: Outputs, test: LabelledData) -> Score:
+    if test.targets is not None:
+        predicted, observed = outputs[:, 0], test.targets.astype(np.float64)
+    else:
+        classes = np.ones_like(test.labels) if test.classes == 2 else outputs.argmax(axis=1)
+        predicted = np.exp(log_probabilities(outputs)[np.arange(len(test)), classes])
+        observed = (test.labels == classes).astype(np.float64)
+    return Score(_bins(predicted, observed, np.ones(len(test))), **metrics_of(evaluate_outputs(outputs, test)))
+
+
+def _bins(
+    predicted: NDArray[np.float64], observed: NDArray[np.float64], rows: NDArray[np.float64]
+) -> tuple[CalibrationBin, ...]:
+    """Quantile bins of weighted points. Equal predictions share a bin, so the order of the rows does not matter."""
+    total, ranks = rows.sum(), np.unique(predicted, return_inverse=True)[1]
+    count, tied = min(MAX_BINS, max(1, total // ROWS_PER_BIN)), np.bincount(ranks, rows)
+    index = ((tied.cumsum() - tied / 2) * count // total).astype(np.int64)[ranks]
+    sums = (np.bincount(index, values).tolist() for values in (rows * predicted, rows * observed, rows))
+    return tuple(CalibrationBin(x / size, y / size, int(size)) for x, y, size in zip(*sums, strict=True) if size)
+
+
+def _mean_score(scores: Sequence[Score | None]) -> Score | None:
+    known = [score for score in scores if score is not None]
+    if not known or len(known) < len(scores):  # means over different sites cannot be compared
+        return None
+    points = np.array([(one.predicted, one.observed, one.rows) for score in known for one in score.calibration])
+    means = {
+        name: fmean(values)
+        for name in ("loss", "auc", "accuracy", "rmse", "r2")
+        if (values := [value for score in known if (value := getattr(score, name)) is not None])
+    }
+    return Score(_bins(*points.T), **means)

@@ -1,0 +1,47 @@
+"""A built-in model as a site applies it. Predictions, evaluations and the journal all use this.
+
+Only models that were trained by gradient steps import torch.
+"""
+
+from dataclasses import dataclass
+from functools import partial
+
+from bflnode.fl.data.samples import Inputs, LabelledData
+from bflnode.fl.models.architectures import Architecture
+from bflnode.fl.scoring.comparison import Outputs
+from bflnode.fl.scoring.decision_rule import ModelFunction
+from bflnode.fl.sums.local import fine_tuned
+from bflnode.fl.sums.scoring import linear_outputs
+from bflnode.fl.tensors.weights import parse
+
+
+@dataclass(frozen=True, slots=True)
+class SiteModel:
+    """A task's kind of model, and its way of personalising.
+
+    Attributes:
+        network: the architecture.
+        is_newton: fitted by Newton's method, and personalised by `sums.local.fine_tuned`.
+        is_fitted: otherwise, whether `own_model` personalises it instead of the label prior.
+    """
+
+    network: Architecture
+    is_newton: bool
+    is_fitted: bool
+
+    def function(self, weights: bytes, train: LabelledData | None = None) -> ModelFunction:
+        """The model with these canonical weights, personalised if training data is given."""
+        if self.is_newton:
+            tensors = parse(weights, self.network.table)
+            return partial(linear_outputs, tensors if train is None else fine_tuned(tensors, train))
+        from bflnode.fl.models.inference import logits, repeatable_torch
+        from bflnode.fl.train.local import predicting
+
+        with repeatable_torch(threads=1):
+            module = predicting(self.network, weights, train, is_fitted=self.is_fitted)
+
+        def apply(inputs: Inputs) -> Outputs:
+            with repeatable_torch(threads=1):
+                return logits(module, inputs)
+
+        return apply

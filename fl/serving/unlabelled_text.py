@@ -1,0 +1,63 @@
+"""Texts to classify with an encoder: a table's column, or the lines of a text file."""
+
+from dataclasses import replace
+from pathlib import Path
+
+from bflnode.fl.data.samples import DatasetError, printable
+from bflnode.fl.data.text_flags import TextFlags
+from bflnode.fl.encoders import Encoder
+from bflnode.fl.support.progress import Progress
+from bflnode.fl.support.text_file import TextFileError, read_text
+from bflnode.fl.tables.checks.questions import open_questions
+from bflnode.fl.tables.loading import Rows, read_mapping_file
+from bflnode.fl.tables.readers.reading import read_table
+from bflnode.fl.tables.schemas.mapping import answers_beside, parse_answers
+
+DEFAULT_COLUMN = "text"
+
+MAX_TEXT_FILE_BYTES = 2**26
+"""About a million sentences, whose embeddings take 1.5 GB."""
+
+
+def read_lines(path: Path) -> list[str]:
+    """Every line of a text file, empty ones too, so that line numbers match. Raises `DatasetError`."""
+    try:
+        content = read_text(path, MAX_TEXT_FILE_BYTES)
+    except TextFileError as error:
+        raise DatasetError(f"{path} {error}") from error
+    if not content.strip():
+        raise DatasetError(f"{path} is empty: write one text per line")
+    return [line.removesuffix("\r") for line in content.removesuffix("\n").split("\n")]
+
+
+def read_text_rows(path: Path, column: str, encoder: Encoder, progress: Progress, keep: tuple[str, ...] = ()) -> Rows:
+    """Encode one column of every row: by default the column `text`, or the only one.
+
+    The columns in `keep` are looked up first, so that a misspelt name is reported before the slow part.
+
+    Raises:
+        DatasetError: the table cannot be read, or lacks a column.
+    """
+    return read_flagged_rows(path, column, encoder, progress, keep)[0]
+
+
+def read_flagged_rows(
+    path: Path, column: str, encoder: Encoder, progress: Progress, keep: tuple[str, ...] = ()
+) -> tuple[Rows, TextFlags]:
+    """As `read_text_rows`, with the flags of the truncated and the unreadable texts."""
+    mapping_file = answers_beside(path)
+    answers = parse_answers(read_mapping_file(mapping_file, is_needed=False), mapping_file)
+    table = read_table(path, replace(answers.reading, for_prediction=True), progress)
+    name = column or (table.columns[0].name if len(table.columns) == 1 else DEFAULT_COLUMN)
+    name = answers.column.get(name) or name
+    if not column and not table.has(name):
+        found = printable(", ".join(one.name for one in table.columns))
+        raise DatasetError(f"{path}: name the text column with --text (`text=` in Python); it has {found}")
+    for kept in keep:
+        table.column(kept)
+    texts = table.column(name).verbatim()
+    # Questions about a column concern its numbers and dates, which are not parsed here.
+    table = replace(table, doubts=tuple(doubt for doubt in table.doubts if doubt.column is None))
+    notes = {row: ("the text is empty",) for row, text in enumerate(texts) if not text.strip()}
+    remarks = (*(note for note in table.notes if " counts as " not in note), *open_questions(table))
+    return Rows(table, (), encoder.encode_texts(texts, progress), remarks, notes), encoder.text_flags(texts)

@@ -1,0 +1,1 @@
+"""The simulated clients of experiments, and their attacks. Start at `client_round`."""

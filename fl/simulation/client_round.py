@@ -1,0 +1,307 @@
+"""A client's learning round in an experiment, as a job of a worker: receive, measure, train, measure, send.
+
+Jobs and results are bytes and numbers, so a worker may be this process, another one, or another machine. Importing this
+imports torch. Who gives out jobs is `node`'s business.
+"""
+
+from collections import OrderedDict
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
+from hashlib import sha256
+from itertools import islice
+from time import perf_counter
+
+import numpy as np
+import torch
+from torch import nn
+
+from bflnode.fl.data.manifest import is_recipe
+from bflnode.fl.data.samples import LabelledData
+from bflnode.fl.methods.method import Local, Method, MethodError, Update
+from bflnode.fl.models.architectures import DENSE, architecture
+from bflnode.fl.models.inference import repeatable_torch
+from bflnode.fl.models.networks import interpolated
+from bflnode.fl.scoring.evaluation import Evaluation
+from bflnode.fl.scoring.metrics import Metrics
+from bflnode.fl.tensors.weights import InvalidWeights, Tensor, Tensors, parse, read_table, serialize
+from bflnode.fl.train.fitting import TrainingConfig, TrainingError, together
+from bflnode.fl.train.interpolation import share_of_training
+from bflnode.fl.train.local import choose_device, measure, measure_all
+
+from .population import Population
+
+NUMBERS_TOGETHER = 2**18
+"""In the models of the clients that train at once: 1 MiB, which a processor's cache holds. Twenty models of tables are
+far below; two of Fashion-MNIST gain as much as more of them, which other workers could train."""
+
+NUMBERS_TOGETHER_ON_GPU = 2**24
+"""Likewise where there may be a GPU, which takes as long for the steps of one small model as for those of hundreds."""
+
+NO_TENSORS = serialize({})
+"""What nothing looks like when it is sent or kept."""
+
+MODELS_REMEMBERED = 4096
+"""Accuracies on the global test set that a worker remembers: two numbers for each model of some rounds."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ClientJob:
+    """One client's learning round.
+
+    Attributes:
+        method: what is done.
+        architecture_id: of all models.
+        round: from 1.
+        rounds: of the whole run.
+        owners: whose data is trained on: one client, or all for training in one place.
+        measured: clients on whose test data the models are measured.
+        config: of the training, with the seed of this client and round.
+        received: canonical tensors that the aggregator gave.
+        kept: canonical tensors that the client kept.
+        measures_global: whether the general model is measured on the global test set.
+    """
+
+    method: Method
+    architecture_id: str
+    round: int
+    rounds: int = 1
+    owners: tuple[int, ...]
+    measured: tuple[int, ...]
+    config: TrainingConfig
+    received: bytes
+    kept: bytes
+    measures_global: bool
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ClientResult:
+    """What a client's learning round gave.
+
+    Attributes:
+        sent: canonical tensors for the aggregator.
+        kept: canonical tensors that stay with the client.
+        samples: number of training samples.
+        histogram: of their labels.
+        received_accuracies: on the test data of each measured client, before training.
+        post_accuracies: the same after training, before aggregation.
+        global_accuracy: of the general model before training, on the global test set; None where not asked for.
+        loss: of the last epoch, nats.
+        seconds: of training alone; clients that train at once have equal parts.
+        device: that it ran on.
+        received: all that was measured on each client's test data before training.
+        post: the same after training.
+        metrics: a recipe's, by stage. Its accuracies and loss above are NaN unless it reports them.
+    """
+
+    sent: bytes
+    kept: bytes
+    samples: int
+    histogram: tuple[int, ...]
+    received_accuracies: tuple[float, ...]
+    post_accuracies: tuple[float, ...]
+    global_accuracy: float | None
+    loss: float
+    seconds: float
+    device: str
+    received: tuple[Evaluation, ...] = ()
+    post: tuple[Evaluation, ...] = ()
+    metrics: Mapping[str, Metrics] = field(default_factory=dict)
+
+
+class Player:
+    """Plays the rounds of clients of one population with one thread."""
+
+    def __init__(self, population: Population) -> None:
+        self._population = population
+        self._global_accuracies: OrderedDict[bytes, float] = OrderedDict()
+
+    def play(self, job: ClientJob) -> ClientResult:
+        """Play one client's round: the same result for the same job on one machine.
+
+        Raises:
+            TrainingError: training diverged, the data doesn't fit, or there is no such device.
+            MethodError: settings of the method contradict the job's.
+        """
+        return self.play_all([job])[0]
+
+    def play_all(self, jobs: Sequence[ClientJob]) -> list[ClientResult]:
+        """Play the rounds of clients that train at once; raises what `play` does."""
+        with repeatable_torch(1):
+            same: dict[bytes, _Received] = {}
+            clients = [self._prepare(job, same) for job in jobs]
+            started = perf_counter()
+            updates = _train(jobs, [client.local for client in clients])
+            seconds = (perf_counter() - started) / len(jobs)
+            trained = [
+                _after(client.before if update.start is None else update.start, update.model, job)
+                for job, client, update in zip(jobs, clients, updates, strict=True)
+            ]
+            measured = self._measured([client.before for client in clients] + trained, clients * 2)
+            received, post = measured[: len(jobs)], measured[len(jobs) :]
+            return [self._result(*own, seconds) for own in zip(jobs, clients, updates, received, post, strict=True)]
+
+    def _prepare(self, job: ClientJob, same: "dict[bytes, _Received]") -> "_Prepared":
+        try:
+            received = same.setdefault(job.received, _Received())
+            received.tensors = received.tensors or read_tensors(job.received)
+            shard = self._population.shard(job.owners)
+            is_own = len(job.owners) == 1 and job.measured == job.owners
+            tests = (shard.test,) if is_own else tuple(map(self._population.test, job.measured))
+            local = Local(
+                client=job.owners[0],
+                round=job.round,
+                rounds=job.rounds,
+                architecture=architecture(job.architecture_id),
+                shard=shard,
+                config=job.config,
+                received=received.tensors,
+                kept=read_tensors(job.kept),
+            )
+            before = received.model or job.method.personal_model(local)
+            if type(job.method).personal_model is Method.personal_model:  # nothing of the client's own
+                received.model = before
+            general = self._global_accuracy(job.method.general_model(local)) if job.measures_global else None
+        except InvalidWeights as error:
+            raise TrainingError(
+                f"client {job.owners[0]} cannot read its stored state for round {job.round} ({error}): the file is "
+                "damaged; remove the folder of this run to restart it"
+            ) from error
+        return _Prepared(local, before, general, tests)
+
+    def _result(
+        self,
+        job: ClientJob,
+        client: "_Prepared",
+        update: Update,
+        received: tuple[Evaluation, ...],
+        post: tuple[Evaluation, ...],
+        seconds: float,
+    ) -> ClientResult:
+        train, (sent, kept) = client.local.shard.train, self._travelling(job, update)
+        return ClientResult(
+            sent=sent,
+            kept=kept,
+            samples=len(train),
+            histogram=train.histogram(),
+            received_accuracies=tuple(entry.accuracy for entry in received),
+            post_accuracies=tuple(entry.accuracy for entry in post),
+            global_accuracy=client.general,
+            loss=update.loss,
+            seconds=seconds,
+            device=str(choose_device(job.config.device)),
+            received=received,
+            post=post,
+        )
+
+    def _measured(self, modules: "Sequence[nn.Module]", clients: "Sequence[_Prepared]") -> list[tuple[Evaluation, ...]]:
+        """What each client's module gives on the test data it is measured on."""
+        repeated = [module for module, client in zip(modules, clients, strict=True) for _ in client.tests]
+        found = iter(measure_all(repeated, [test for client in clients for test in client.tests]))
+        return [tuple(islice(found, len(client.tests))) for client in clients]
+
+    def _global_accuracy(self, module: nn.Module) -> float:
+        """Accuracy on the global test set; modules of one class with equal tensors are measured once."""
+        key = _fingerprint(module)
+        if key not in self._global_accuracies:
+            self._global_accuracies[key] = measure(module, self._population.held.global_test).accuracy
+            if len(self._global_accuracies) > MODELS_REMEMBERED:
+                self._global_accuracies.popitem(last=False)
+        return self._global_accuracies[key]
+
+    def _travelling(self, job: ClientJob, update: Update) -> tuple[bytes, bytes]:
+        try:
+            return write_tensors(update.sent), write_tensors(update.kept)
+        except InvalidWeights as error:
+            raise TrainingError(
+                f"client {job.owners[0]} diverged in round {job.round} ({error.detail}): lower the learning rate "
+                f"({job.config.learning_rate}), or check the data and the method's settings"
+            ) from error
+
+
+@dataclass(slots=True)
+class _Received:
+    """What several clients that train at once were given: read once, and one module where that alone predicts."""
+
+    tensors: Tensors = field(default_factory=dict)
+    model: nn.Module | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class _Prepared:
+    """A client before it trains.
+
+    Attributes:
+        local: what it has.
+        before: what predicts for it.
+        general: how well what it has for everybody's data does on that; None where not asked for.
+        tests: what its models are measured on.
+    """
+
+    local: Local
+    before: nn.Module
+    general: float | None
+    tests: tuple[LabelledData, ...]
+
+
+def _train(jobs: Sequence[ClientJob], clients: Sequence[Local]) -> list[Update]:
+    method = jobs[0].method
+    if trains_at_once(method):
+        return together([method.work(client) for client in clients])
+    return [method.train(client) for client in clients]
+
+
+def trains_at_once(method: Method) -> bool:
+    """Whether a method's clients can train at once: it says in `work` what they do, and not in `train`."""
+    return type(method).train is Method.train
+
+
+def in_groups(jobs: Iterable[ClientJob]) -> Iterator[tuple[ClientJob, ...]]:
+    """Divide the jobs of a round, in their order, into those that train at once; workers have no say in that."""
+    waiting = iter(jobs)
+    for first in waiting:
+        if is_recipe(first.architecture_id):
+            yield (first,)
+            continue
+        model = architecture(first.architecture_id)
+        numbers = sum(spec.elements for spec in model.table.tensors)
+        may_have_gpu = first.config.device != "cpu" and torch.cuda.is_available()
+        room = NUMBERS_TOGETHER_ON_GPU if may_have_gpu else NUMBERS_TOGETHER
+        fitting = room // numbers if model.name in DENSE and trains_at_once(first.method) else 1
+        yield (first, *islice(waiting, max(fitting, 1) - 1))
+
+
+def _after(start: nn.Module, trained: nn.Module, job: ClientJob) -> nn.Module:
+    """What predicts after training."""
+    try:
+        return interpolated(start, trained, share_of_training(job.method.interpolation, job.round))
+    except ValueError as error:
+        raise MethodError(f"method {job.method.name}: {error}") from error
+
+
+def read_tensors(data: bytes) -> dict[str, Tensor]:
+    """The tensors in canonical bytes, as read-only views."""
+    return {} if data == NO_TENSORS else parse(data, read_table(data))
+
+
+def write_tensors(tensors: Tensors) -> bytes:
+    """The canonical bytes of tensors.
+
+    Raises:
+        InvalidWeights: a NaN or an infinity.
+    """
+    return serialize(dict(tensors)) if tensors else NO_TENSORS
+
+
+def tensor_bytes(data: bytes) -> int:
+    """How many bytes travel: none where nothing is sent."""
+    return 0 if data == NO_TENSORS else len(data)
+
+
+def _fingerprint(module: nn.Module) -> bytes:
+    state: Mapping[str, object] = module.state_dict()
+    digest = sha256(f"{type(module).__module__}.{type(module).__qualname__}".encode())
+    for name, tensor in state.items():
+        values = np.ascontiguousarray(tensor.detach().cpu().numpy())  # type: ignore[attr-defined]  # a state's tensors
+        digest.update(f"{name} {values.dtype} {values.shape}".encode())
+        digest.update(values.tobytes())
+    return digest.digest()

@@ -1,0 +1,1 @@
+"""Files, archives, optional packages and progress callbacks; nothing here knows about learning."""

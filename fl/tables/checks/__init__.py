@@ -1,0 +1,1 @@
+"""Parses and validates a table against a schema. Start at `checking`."""

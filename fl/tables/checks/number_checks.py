@@ -1,0 +1,178 @@
+"""Check a site's numeric column against the schema: unreadable cells, missing value codes, units and range."""
+
+from collections import Counter
+from collections.abc import Iterator
+
+import numpy as np
+from numpy.typing import NDArray
+
+from bflnode.fl.tables.readers.gaps import CODE_QUESTION, codes_among, missing_line
+from bflnode.fl.tables.schemas.columns import DATE, NumberColumn, text_of
+from bflnode.fl.tables.schemas.derived import operands
+from bflnode.fl.tables.schemas.findings import FEWEST, Finding, are_many, counts_text, mapping_line, rows_text
+from bflnode.fl.tables.schemas.mapping import Answers
+from bflnode.fl.tables.schemas.schema import Schema
+from bflnode.fl.tables.schemas.translation import Translated
+from bflnode.fl.tables.values.spread import STRAY_SPREADS, is_zero_isolated
+from bflnode.fl.tables.values.table import MIN_PERSONS, Table
+from bflnode.fl.tables.values.units import quantity_of, stated_unit, unit_key
+
+from . import guessing
+from .losses import censored_cells, suspect_cells, unread_counts
+
+PLAUSIBLE_CODES = (-99, 999)
+"""A suspected missing value code strictly between these, such as -1 or 99, could be a measurement."""
+
+MIN_UNIT_RATIO = 1.5
+"""Medians that differ by a smaller factor indicate another population rather than another unit."""
+
+CLEAR_UNIT_RATIO = 5.0
+"""If median and spread both differ by this factor, the unit is suspect even though no value is clipped."""
+
+MAX_CLIPPED_SHARE = 0.02
+"""More clipped values than this are reported: they are too many to be outliers."""
+
+UNIT_QUESTION = "If the unit is the schema's"
+"""Part of every finding that doubts the unit of rows to predict."""
+
+
+def is_likely_code(code: float, count: int, rows: int) -> bool:
+    """Whether a suspected missing value code, found in `count` of `rows` rows, is too frequent or absurd to be real."""
+    return count >= MIN_PERSONS and (are_many(count, rows) or not PLAUSIBLE_CODES[0] < code < PLAUSIBLE_CODES[1])
+
+
+def check_numbers(table: Table, found: Translated, schema: Schema, answers: Answers) -> Iterator[Finding]:
+    """Check a numeric column that the table has."""
+    column, own, name = found.column, found.own, found.column.name
+    assert isinstance(column, NumberColumn)
+    assert own is not None
+    if own.is_date != (column.unit == DATE):
+        text = "has dates here and numbers in the schema" if own.is_date else "has dates in the schema and none here"
+        line = mapping_line("column", name, f"years({own.name}, …)" if own.is_date else "…")
+        yield Finding(name, f"{text}. Name another column, or compute it: {line}", is_serious=True)
+        return
+    numbers = np.concatenate([found.values[~np.isnan(found.values)], found.outside])
+    yield from _check_texts(table, found, answers, len(numbers))
+    mapped, zeros = answers.value.get(name, {}), int((numbers == 0).sum())
+    is_isolated, is_frequent = is_zero_isolated(numbers, column.centre), are_many(zeros, len(numbers))
+    is_zero_safe = is_isolated and (is_frequent or bool(quantity_of(name)))
+    is_zero_far = column.centre > STRAY_SPREADS * column.scale and column is not schema.time
+    if zeros and is_zero_far and "0" not in mapped and 0 not in column.suspect and (is_isolated or is_frequent):
+        text = f"is 0 in {rows_text(zeros)}, far from the typical value {text_of(column.centre)}. "
+        lines: tuple[str, ...] = (mapping_line("value", name, "", "0"),)
+        yield Finding(name, f"{text}Is 0 {CODE_QUESTION}", lines, is_frequent, is_zero_safe)
+        numbers = numbers[numbers != 0]
+    is_open = own.numbers is not None and not own.is_date and answers.reading.missing_in(own.name) is None
+    outliers, listed = codes_among(own) if is_open else [], (*column.missing, *column.suspect)
+    new = {code: count for code, count in outliers if code not in listed and text_of(code) not in mapped}
+    codes = new | Counter(map(float, suspect_cells(found, answers).values()))
+    if codes:
+        counts = {text_of(code): count for code, count in codes.items()}
+        text = f"has {counts_text(counts)}, far from all other values. Is that {CODE_QUESTION}"
+        if not new:
+            text += " It counts as a real value unless the column mapping file has this line:"
+        is_likely = any(is_likely_code(code, count, table.rows) for code, count in new.items())
+        is_serious = is_likely if schema.version > 1 else are_many(sum(new.values()), len(numbers))
+        is_safe = all(not PLAUSIBLE_CODES[0] < code < PLAUSIBLE_CODES[1] if code else is_zero_safe for code in codes)
+        lines = (missing_line(own.name, counts),)
+        if operands(own.name):  # `missing` applies only to the file's own columns
+            lines = tuple(mapping_line("value", name, "", code) for code in counts)
+        yield Finding(name, text, lines, is_serious, is_safe)
+    converted = np.array([*codes, *column.suspect]) * answers.factor.get(name, 1.0) + answers.offset.get(name, 0.0)
+    numbers = numbers[~np.isin(numbers, converted)]
+    if not len(numbers):
+        return
+    about_unit, is_training = list[Finding](), answers.column.get(schema.target) != ""
+    if name not in answers.factor and name not in answers.offset:
+        about_unit += _check_unit(column, numbers, stated_unit(table.column(own.name)), schema, is_training=is_training)
+        yield from about_unit
+    elif (finding := _check_conversion(column, numbers, answers)) is not None:
+        yield finding
+        return
+    low, high = column.clipping_range(schema.clip)
+    clipped = int(((numbers < low) | (numbers > high)).sum())
+    if outside := int((~np.isin(found.outside, converted)).sum()):
+        limits = " to ".join(map(text_of, column.limits))
+        text = f"has {outside} of {len(numbers)} numbers outside {limits}: they count as missing"
+        # Predictions have a note on each such row.
+        yield Finding(name, text, is_serious=is_training and are_many(outside, len(numbers)))
+    elif (
+        not about_unit
+        and column not in schema.outcome_columns
+        and clipped >= max(FEWEST, MAX_CLIPPED_SHARE * len(numbers))
+    ):
+        text = f"has {clipped} of {len(numbers)} numbers that are clipped to the range {low:g} to {high:g}"
+        yield Finding(name, f"{text}: check their unit. To tell them apart, the schema needs a larger scale")
+
+
+def _check_texts(table: Table, found: Translated, answers: Answers, numbers: int) -> Iterator[Finding]:
+    assert found.own is not None
+    name = found.column.name
+    if texts := {**found.strange, **unread_counts(table, found.own, answers)}:
+        line = mapping_line("value", name, "…", next(iter(texts)))
+        text = f"has {counts_text(texts)}, which are not numbers: they count as missing. "
+        text += f'Write {line} with a number, or with "" to confirm this'
+        yield Finding(name, text, is_serious=are_many(sum(found.strange.values()), numbers))
+    elif not numbers:
+        yield Finding(name, "is empty here, and counts as missing in all rows")
+    if censored := Counter(censored_cells(table, found, answers).values()):
+        line = mapping_line("value", name, "…", next(iter(censored)))
+        text = f"has {counts_text(censored)}: a censored value counts as its limit. For another number, write {line}"
+        yield Finding(name, text)
+
+
+def _check_unit(
+    column: NumberColumn, numbers: NDArray[np.float64], stated: str, schema: Schema, *, is_training: bool
+) -> Iterator[Finding]:
+    """Rows to predict may all be extreme cases, so only a stated unit or an unmistakable conversion stops them."""
+    name, median = column.name, float(np.median(numbers))
+    text = f"is about {_rounded(median)} here, but the schema expects about {_expected(column)}"
+    declared = guessing.stated_conversion(numbers, column, stated)
+    keep = f"{UNIT_QUESTION}, write {mapping_line('factor', name, 1)}"
+    if unit := declared or guessing.conversion(numbers, column):
+        lines = [mapping_line("factor", name, float(f"{unit.factor:.6g}"))]
+        lines += [mapping_line("offset", name, float(f"{unit.offset:.6g}"))] * bool(unit.offset)
+        is_known = unit.what == quantity_of(name) or (declared is not None and not unit.is_molar)
+        is_confirmed = len(numbers) >= guessing.FEW and guessing.distance(unit.apply(numbers), column) <= guessing.LIKE
+        is_safe = is_known and is_confirmed and unit_key(stated) in ("", unit_key(unit.source))
+        question = "Is it a proportion?" if unit.source == "1" else f"Is it in {unit.source}?"
+        is_large = max(unit.factor, 1 / unit.factor) >= CLEAR_UNIT_RATIO
+        is_clear = declared is not None or bool(unit.offset) or (is_large and (is_known or unit.is_molar))
+        text += f". {question}" + f" {keep}" * (not is_safe or not is_training)
+        yield Finding(name, text, tuple(lines), is_training or is_clear, is_safe)
+    elif guessing.distance(numbers, column) >= guessing.UNLIKE:
+        factor = column.centre / median if median else 0.0
+        ratio = max(factor, 1 / factor) if factor > 0 else 0.0
+        if 0 < ratio < MIN_UNIT_RATIO:
+            return
+        is_far = ratio >= MIN_UNIT_RATIO and abs(median - column.centre) > schema.clip * column.scale
+        is_rescaled = ratio >= CLEAR_UNIT_RATIO and guessing.distance(numbers * factor, column) <= guessing.LIKE
+        estimate = f" (the typical values suggest about {factor:.2g})" if ratio else ""
+        text += f". If it is in another unit, write {mapping_line('factor', name, 1)[:-1]}…{estimate}. {keep}"
+        yield Finding(name, text, is_serious=is_training and len(numbers) >= guessing.FEW and (is_far or is_rescaled))
+    elif stated and column.unit and unit_key(stated) != unit_key(column.unit):
+        text = f"is in {stated} here, but in {column.unit} in the schema: add a factor. {keep}"
+        yield Finding(name, text, is_serious=schema.version > 1)
+
+
+def _check_conversion(column: NumberColumn, numbers: NDArray[np.float64], answers: Answers) -> Finding | None:
+    """Report a mapped conversion if the numbers fit only without it: it is wrong, or was meant for another file."""
+    name = column.name
+    factor, offset = answers.factor.get(name, 1.0), answers.offset.get(name, 0.0)
+    written = (numbers - offset) / factor
+    if not guessing.distance(written, column) < guessing.UNLIKE <= guessing.distance(numbers, column):
+        return None
+    lines = [mapping_line("factor", name, 1)] * (factor != 1) + [mapping_line("offset", name, 0)] * (offset != 0)
+    text = (
+        f"is about {_rounded(float(np.median(written)))} here, and the schema expects about {_expected(column)}: it "
+        f"fits without the unit conversion in the column mapping file. If that is right, write {' and '.join(lines)}"
+    )
+    return Finding(name, text, is_serious=True)
+
+
+def _expected(column: NumberColumn) -> str:
+    return f"{text_of(column.centre)} {column.unit}".rstrip()
+
+
+def _rounded(number: float) -> str:
+    return text_of(float(f"{number:.3g}"))

@@ -1,0 +1,271 @@
+"""Parse a table by its schema, so that no person's rows change how other rows are read.
+
+Differential privacy compares a file with the same file less one person. `reading` infers column types from all rows,
+which suits drafting a schema but would let one row change all others. Here the schema gives the types and each cell is
+parsed alone. Whatever must still be inferred has to survive the removal of any one person; otherwise the table gets a
+serious finding that a line in the answers file settles.
+"""
+
+import math
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import replace
+from typing import Any
+
+import numpy as np
+from numpy.typing import NDArray
+
+from bflnode.fl.data.samples import DatasetError
+from bflnode.fl.tables.readers.kinds import MAX_STRAY
+from bflnode.fl.tables.readers.records import shown, summary_word
+from bflnode.fl.tables.schemas.columns import (
+    DATE,
+    CategoryColumn,
+    NumberColumn,
+    SchemaColumn,
+    TargetClass,
+    comparable,
+    text_of,
+)
+from bflnode.fl.tables.schemas.derived import can_derive, derive
+from bflnode.fl.tables.schemas.findings import Finding, mapping_line
+from bflnode.fl.tables.schemas.mapping import Answers
+from bflnode.fl.tables.schemas.persons import unit_keys
+from bflnode.fl.tables.schemas.schema import Schema
+from bflnode.fl.tables.schemas.schema_text import toml_key, toml_value
+from bflnode.fl.tables.schemas.stored_numbers import as_stored
+from bflnode.fl.tables.schemas.translation import (
+    NOTHING,
+    OTHER,
+    distinct,
+    left_out_rows,
+    matching_cells,
+    own_column,
+    translated_labels,
+)
+from bflnode.fl.tables.values.cells import plain
+from bflnode.fl.tables.values.numerals import limit_of, number_in
+from bflnode.fl.tables.values.raw import IndexedCells, NumericCells, PackedCells
+from bflnode.fl.tables.values.table import Column, Kind, Reading, Table
+
+from .cell_parser import CellParser, Notation, Value, possible_notations
+from .notation import NotationInference
+from .value_labels import resolve_labels
+
+
+def parse_table(table: Table, schema: Schema, answers: Answers) -> tuple[Table, tuple[Finding, ...]]:
+    """Parse the schema's columns, before any row is left out.
+
+    Returns:
+        The table with `Table.parsed`, and the questions that must be answered before training.
+    """
+    table = table.in_units(stored=schema.version == 1)
+    entries: dict[str, SchemaColumn | tuple[TargetClass, ...]] = {column.name: column for column in schema.columns}
+    entries[schema.target] = schema.classes
+    entries |= {column.name: column for column in schema.outcome_columns}
+    inference = NotationInference(table, answers.reading)
+    parsed, questions = _derive_columns(table, schema, answers, inference)
+    parsers, derived = dict[str, CellParser](), {column.name: column for column in parsed.values()}
+    for name, entry in entries.items():
+        if name in parsed:
+            continue
+        try:
+            own = own_column(table, name, answers)
+        except DatasetError:
+            continue  # `checking` reports columns that are not found.
+        if own is None or own.raw is None:
+            continue
+        renamed, missing = answers.value.get(name, {}), answers.reading.missing_in(own.name)
+        parser = parsers[name] = CellParser(entry, renamed, missing)
+        own, about_dates = as_stored(own, entry, [*renamed, *(missing or ())])
+        questions += [replace(finding, column=name) for finding in about_dates]
+        own = resolve_labels(own, entry, parser, missing)
+        if schema.version > 1 and parser.is_number and not parser.is_date:
+            own = _with_limits(own, parser, missing or ())
+        if parser.is_number and not (parser.is_date or renamed or missing) and _is_parsed(own, inference):
+            parsed[name] = own
+        else:
+            parsed[name], found = _parse_column(own, parser, inference)
+            if schema.version == 1 and missing != () and _has_numeric_levels_and_other(entry):
+                parsed[name], about_texts = _without_rare_texts(name, parsed[name], parser, inference.persons)
+                found += about_texts
+            questions += [replace(finding, column=name) for finding in found]
+    table = replace(table, columns=(*table.columns, *derived.values()), parsed=parsed)
+    questions += close_votes(table, answers)
+    if schema.target in parsers:
+        questions += _doubtful_rows(table, schema, answers, parsers)
+    # Several date columns can ask for the same line, which TOML allows only once.
+    return table, tuple({finding.answers or finding: finding for finding in questions}.values())
+
+
+def ensure_parsed(table: Table, schema: Schema, answers: Answers) -> Table:
+    """Parse a table that comes straight from the reader, with the reader's settings unless the mapping has its own."""
+    if table.parsed:
+        return table
+    reading = table.reading if answers.reading == Reading() else answers.reading
+    return parse_table(table, schema, replace(answers, reading=reading))[0]
+
+
+def _derive_columns(
+    table: Table, schema: Schema, answers: Answers, inference: NotationInference
+) -> tuple[dict[str, Column], list[Finding]]:
+    """Evaluate the expressions in the column mapping, and the sources of columns that the table lacks."""
+    derived, questions = dict[str, Column](), list[Finding]()
+
+    def days(own: Column) -> NDArray[np.float64]:
+        if own.raw is not None:
+            parser = CellParser(NumberColumn(name=DATE, unit=DATE), {}, answers.reading.missing_in(own.name))
+            own, found = _parse_column(own, parser, inference)
+            questions.extend(found)
+        cells, codes = own.cells()
+        return np.array([number_in(str(cell)) for cell in cells])[codes]
+
+    for column in (*schema.columns, *schema.outcome_columns):
+        if isinstance(column, NumberColumn) and not table.has(answers.column.get(column.name, column.name)):
+            expression = answers.column.get(column.name, column.source)
+            if can_derive(table, expression):
+                derived[column.name] = derive(table, expression, days, answers.reading)
+    return derived, questions
+
+
+def _with_limits(own: Column, parser: CellParser, missing: Sequence[str]) -> Column:
+    """Replace each censored cell by its limit, unless the column mapping names the cell."""
+    if not isinstance(own.raw, IndexedCells):
+        return own
+    cells = list(own.raw.values)
+    for place, cell in enumerate(cells):
+        limit = limit_of(plain(cell)) if isinstance(cell, str) else ""
+        if limit and parser.known(cell) is None and not matching_cells([cell], missing)[0]:
+            cells[place] = limit
+    return replace(own, raw=IndexedCells(cells, own.raw.codes))
+
+
+def _has_numeric_levels_and_other(entry: SchemaColumn | tuple[TargetClass, ...]) -> bool:
+    if not isinstance(entry, CategoryColumn) or len(entry.levels) < 2:
+        return False
+    words = [level for level in entry.levels if math.isnan(number_in(level)) or text_of(float(level)) != level]
+    return list(map(comparable, words)) == [OTHER]
+
+
+def _without_rare_texts(
+    name: str, own: Column, parser: CellParser, persons: NDArray[Any]
+) -> tuple[Column, list[Finding]]:
+    """Version 1 takes texts among numeric codes for missing values, not for `other`, up to `MAX_STRAY` of the cells."""
+    texts, places = distinct(own)
+    strays = [at for at, text in enumerate(texts) if math.isnan(number_in(text)) and parser.known(text) is None]
+    is_stray, is_filled = np.isin(places, strays), places != NOTHING
+    if not strays:
+        return own, []
+    is_rare = is_stray.sum() <= MAX_STRAY * is_filled.sum()
+    person = np.unique(persons, return_inverse=True)[1]
+    other_strays, other_cells = (mask.sum() - np.bincount(person, mask) for mask in (is_stray, is_filled))
+    questions = []
+    if ((other_strays > 0) & ((other_strays <= MAX_STRAY * other_cells) != is_rare)).any():
+        text = f"has texts such as {shown([texts[strays[0]]])} whose meaning depends on a single other row or person."
+        lines = tuple(mapping_line("value", name, "" if is_rare else OTHER, texts[at]) for at in strays)
+        questions.append(Finding(own.name, f"{text} Are they {'missing' if is_rare else OTHER}?", lines, True))
+    kept = _column(own, [*texts, None]).take(np.where(is_stray & is_rare, NOTHING, places))
+    return kept, questions
+
+
+def _is_parsed(own: Column, inference: NotationInference) -> bool:
+    """Whether the numbers that were read in bulk are those that parsing each cell would give."""
+    if not isinstance(own.raw, PackedCells):
+        return isinstance(own.raw, NumericCells)
+    if own.raw.mark and ((mark := inference.decimal_mark(own)).without or mark.value != own.raw.mark):
+        return False
+    return own.raw.is_simple()
+
+
+def _parse_column(own: Column, parser: CellParser, inference: NotationInference) -> tuple[Column, list[Finding]]:
+    cells, codes = own.cells()
+    inferred = inference.open_settings(own)
+    notation = Notation(**{setting: found.value for setting, found in inferred.items()})
+    values = [parser.parse(cell, notation) for cell in cells]
+    questions = []
+    for setting, found in inferred.items():
+        for option in sorted(set(found.without.values())):
+            other = replace(notation, **{setting: option})
+            differs = np.array([parser.parse(cell, other) != value for cell, value in zip(cells, values, strict=True)])
+            affected = inference.persons[differs[codes]]
+            if any(result == option and (affected != person).any() for person, result in found.without.items()):
+                questions.append(_question(own.name, shown([cells[int(differs.argmax())]]), setting, found.value))
+    if parser.is_number:
+        # Other texts are missing values in any case. They are kept for `checking` if the column is mostly text.
+        values = [
+            None
+            if isinstance(value, str)
+            and parser.known(value) is None
+            and (own.numbers is not None or not math.isnan(number_in(value)))
+            else value
+            for value in values
+        ]
+    return _column(own, values).take(codes), questions
+
+
+def _question(name: str, example: str, setting: str, value: str) -> Finding:
+    question, line = {
+        "decimal": (f"Is the decimal mark {value!r}?", f"decimal_in.{toml_key(name)} = {toml_value(value)}"),
+        "day_first": (f"Does the {'day' if value == 'true' else 'month'} come first?", f"day_first = {value}"),
+        "suffix": (f"Do only numbers in {value!r} count?", f"suffix.{toml_key(name)} = {toml_value(value)}"),
+    }[setting]
+    text = f"has values such as {example} whose meaning depends on a single other row or person. {question}"
+    return Finding(name, text, (line,), is_serious=True)
+
+
+def _column(own: Column, values: Sequence[Value]) -> Column:
+    """Store parsed values; `translation` treats a number and its text alike."""
+    if not any(isinstance(value, str) for value in values):
+        return Column(own.name, Kind.NUMBER, np.array(values, dtype=np.float64), is_date=own.is_date)
+    texts = [text_of(value) if isinstance(value, float) else value for value in values]
+    return Column(own.name, Kind.CATEGORY, texts=np.array(texts, dtype=np.object_), is_date=own.is_date)
+
+
+def close_votes(table: Table, answers: Answers) -> Iterator[Finding]:
+    """Ask about an encoding, separator, quoting or sheet that one person's rows could overturn."""
+    for vote in table.structure.votes:
+        if vote.margin > np.unique(unit_keys(table.units, table.rows), return_counts=True)[1].max():
+            continue
+        if vote.setting == "encoding" and _uses_only_ascii(table, answers):
+            continue
+        text = f"The choice of the {vote.setting} depends on a single row or person. Is it {vote.value!r}?"
+        yield Finding("", text, (f"{vote.setting} = {toml_value(vote.value)}",), is_serious=True)
+
+
+def _uses_only_ascii(table: Table, answers: Answers) -> bool:
+    names = [*(column.name for column in table.parsed.values()), *answers.leave_out, table.unit]
+    return all(str(cell).isascii() for name in names if name for cell in table.column(name).cells()[0])
+
+
+def _doubtful_rows(
+    table: Table, schema: Schema, answers: Answers, parsers: Mapping[str, CellParser]
+) -> Iterator[Finding]:
+    """Ask if the search for titles, totals and footers disagrees with a rule that looks at one row only.
+
+    The rule: a row with a class is a record, unless it starts with a word such as "Total" that is not a level.
+    """
+    structure, target = table.structure, table.parsed[schema.target]
+    if not structure.skipped and not structure.summaries:
+        return
+
+    def is_summary(word: str) -> bool:
+        return bool(word) and all(parser.known(word) is None for parser in parsers.values())
+
+    place = structure.places[target.name]
+    doubtful = []
+    for number, cells in structure.skipped:
+        if place < len(cells) and not is_summary(summary_word(cells)):
+            values = [parsers[schema.target].parse(cells[place], one) for one in possible_notations(cells[place])]
+            alone = replace(table, parsed={schema.target: _column(target, values)})
+            if (translated_labels(alone, schema, answers)[0] != NOTHING).any():
+                doubtful.append((number, cells))
+    is_used = (translated_labels(table, schema, answers)[0] != NOTHING) & ~left_out_rows(table, answers)
+    doubtful += [
+        row for index, row in structure.summaries.items() if is_used[index] and is_summary(summary_word(row[1]))
+    ]
+    if doubtful:
+        number, cells = doubtful[0]
+        text = (
+            f"Row {number} ({shown(cells)}) has a class, but looks like a title, total or footer. Write "
+            "keep_all_rows = true, and remove rows that are not records with leave_out or from the file"
+        )
+        yield Finding("", text, is_serious=True)

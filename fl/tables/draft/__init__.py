@@ -1,0 +1,1 @@
+"""Drafts a schema from one site's table. Start at `drafting`."""

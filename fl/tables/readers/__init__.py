@@ -1,0 +1,1 @@
+"""Turns a file into a table. Start at `reading.read_table`."""

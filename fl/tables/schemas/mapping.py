@@ -1,0 +1,223 @@
+"""What a site says about its own table: answers that stay with it.
+
+They stand in a flat TOML file beside the data, one line each, so that a line can be pasted anywhere:
+
+    decimal = ","                       how the file is to be read: the fields of `Reading`
+    missing.age = ["999"]               by the file's names of columns
+    leave_out.consent = ["no"]          rows that are never used
+    unit = "patient_id"                 the column that identifies the person
+    column.chol = "Cholesterin"         by the schema's names: what the column is called here; "" if it isn't here
+    factor.chol = 38.67                 its values times this are in the schema's unit
+    offset.temperature = -17.78         and this is added
+    value.sex.m = "male"                what a value is called in the schema; "" if it means missing
+
+Here belong the answers, reading and adding to them. What they do to a table is in `translation`.
+"""
+
+from collections.abc import Callable, Iterable, Mapping
+from dataclasses import dataclass, field, replace
+from pathlib import Path
+from typing import Any
+
+from bflnode.fl.data.samples import DatasetError, printable
+from bflnode.fl.support.text_file import TextFileError, atomic_text, decode, parse_toml_text, read_text
+from bflnode.fl.tables.readers.formats import table_name
+from bflnode.fl.tables.values.table import Reading
+
+from .columns import text_of
+
+SUFFIX = ".toml"
+"""Of the file beside the data."""
+
+MAX_BYTES = 2**20
+"""Of a file of answers."""
+
+MAX_NUMBER = 1e100
+"""Of factors and offsets; products of it stay finite."""
+
+_TITLE = "# Column mapping file for {name}. It stays on this machine and is never shared.\n"
+
+
+@dataclass(frozen=True, slots=True)
+class Answers:
+    """What a site says about its own table.
+
+    Attributes:
+        reading: how the file is to be read.
+        column: by a column of the schema, its name here; empty if there is none.
+        factor: by a column of the schema, what takes values to its unit.
+        offset: by a column of the schema, what is added then.
+        value: by a column of the schema, what values from here are called there.
+        leave_out: by a column from here, values whose rows are never used.
+        unit: the column that identifies the person (the privacy unit); empty if each row is its own unit.
+    """
+
+    reading: Reading = field(default_factory=Reading)
+    column: Mapping[str, str] = field(default_factory=dict)
+    factor: Mapping[str, float] = field(default_factory=dict)
+    offset: Mapping[str, float] = field(default_factory=dict)
+    value: Mapping[str, Mapping[str, str]] = field(default_factory=dict)
+    leave_out: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
+    unit: str = ""
+
+    def after(self, earlier: "Answers") -> "Answers":
+        """These, and where they say nothing, what was said about an earlier file of the same site.
+
+        How that one was saved (its encoding, separator, names, sheet) says nothing about this one.
+        """
+        return Answers(
+            reading=replace(self.reading, usual=earlier.reading),
+            column={**earlier.column, **self.column},
+            factor={**earlier.factor, **self.factor},
+            offset={**earlier.offset, **self.offset},
+            value={
+                name: {**earlier.value.get(name, {}), **self.value.get(name, {})}
+                for name in {**earlier.value, **self.value}
+            },
+            leave_out={**earlier.leave_out, **self.leave_out},
+            unit=self.unit or earlier.unit,
+        )
+
+
+NOTHING_ANSWERED = Answers()
+"""The table is as the schema says."""
+
+
+def answers_beside(data: Path) -> Path:
+    """Where the answers about a data file are."""
+    return data.parent / f"{table_name(data)}{SUFFIX}"
+
+
+def add_answers(path: Path, lines: Iterable[str]) -> Answers:
+    """Add lines to a file of answers, or begin one; what stands there stays.
+
+    Raises:
+        DatasetError: a line contradicts what stands there, or the disk is at fault; nothing is written then.
+    """
+    try:
+        before = read_text(path, MAX_BYTES) if path.exists() else _TITLE.format(name=path.stem)
+        separator = "" if before.endswith("\n") or not before else "\n"
+        content = before + separator + "".join(f"{line}\n" for line in lines)
+        answers = parse_answers(content.encode(), path)
+        with atomic_text(path) as file:
+            file.write(content)
+    except OSError as error:
+        raise DatasetError(f"cannot write {path}: {error.strerror}: name another file with --answers") from error
+    except TextFileError as error:
+        raise DatasetError(f"{path} {error}") from error
+    return answers
+
+
+def parse_answers(content: bytes, path: Path) -> Answers:
+    """The answers in a file's content.
+
+    Raises:
+        DatasetError: names the file, the line's key and what to do.
+    """
+    try:
+        document = parse_toml_text(decode(content))
+    except TextFileError as error:
+        raise DatasetError(f"{path} {error}") from error
+    except (ValueError, RecursionError) as error:
+        raise DatasetError(f"{path} is not valid TOML ({printable(str(error))}): correct the syntax") from error
+    how_to_read, about_columns, unit = {}, {}, ""
+    for key, value in document.items():
+        try:
+            if key in _READING:
+                how_to_read[key] = _READING[key](value)
+            elif key in _COLUMNS:
+                about_columns[key] = {name: _COLUMNS[key](one) for name, one in _table(value).items()}
+            elif key == "unit":
+                unit = _text(value)
+            else:
+                raise DatasetError(f"unknown key; valid keys are {', '.join([*_READING, *_COLUMNS, 'unit'])}")
+        except DatasetError as error:
+            raise DatasetError(f"{path}: {printable(key)}: {error}") from error
+    return Answers(Reading(**how_to_read), **about_columns, unit=unit)
+
+
+def _text(value: object) -> str:
+    if isinstance(value, str):
+        return value
+    raise DatasetError(f"{printable(repr(value))} should be text in quotes")
+
+
+def _mark(value: object) -> str:
+    if _text(value) in (".", ",", ""):
+        return _text(value)
+    raise DatasetError(f'{printable(repr(value))} should be "." or ","')
+
+
+def _quoting(value: object) -> str:
+    if value in ("double", "none"):
+        return _text(value)
+    raise DatasetError(f'{printable(repr(value))} should be "double" or "none"')
+
+
+def _value(value: object) -> str:
+    if isinstance(value, str | int | float):
+        return text_of(value)
+    raise DatasetError(f'{printable(repr(value))} should be a value, such as "male" or 1')
+
+
+def _number(value: object) -> float:
+    if isinstance(value, int | float) and not isinstance(value, bool) and abs(value) < MAX_NUMBER:
+        return float(value)
+    raise DatasetError(f"{printable(repr(value))} should be a number")
+
+
+def _factor(value: object) -> float:
+    number = _number(value)
+    if not number:
+        raise DatasetError("a factor of 0 makes all values equal: give another number")
+    return number
+
+
+def _row(value: object) -> int:
+    if isinstance(value, int) and not isinstance(value, bool) and value >= 0:
+        return value
+    raise DatasetError(f"{printable(repr(value))} should be the number of the header row, or 0 if there is no header")
+
+
+def _flag(value: object) -> bool:
+    if isinstance(value, bool):
+        return value
+    raise DatasetError(f"{printable(repr(value))} should be true or false")
+
+
+def _values(value: object) -> tuple[str, ...]:
+    if isinstance(value, list):
+        return tuple(map(_value, value))
+    raise DatasetError(f'{printable(repr(value))} should be a list, such as ["999"]')
+
+
+def _table(value: object) -> dict[str, Any]:
+    if isinstance(value, dict):
+        return value
+    raise DatasetError(f"{printable(repr(value))} lacks the column: write KEY.COLUMN = ...")
+
+
+_READING: Mapping[str, Callable[[object], Any]] = {
+    "encoding": _text,
+    "separator": _text,
+    "quoting": _quoting,
+    "header": _row,
+    "names": _values,
+    "decimal": _mark,
+    "day_first": _flag,
+    "sheet": _text,
+    "missing": lambda value: {name: _values(codes) for name, codes in _table(value).items()},
+    "decimal_in": lambda value: {name: _mark(mark) for name, mark in _table(value).items()},
+    "suffix": lambda value: {name: _text(suffix) for name, suffix in _table(value).items()},
+    "keep_all_rows": _flag,
+}
+"""Fields of `Reading`."""
+
+_COLUMNS: Mapping[str, Callable[[object], Any]] = {
+    "leave_out": _values,
+    "column": _text,
+    "factor": _factor,
+    "offset": _number,
+    "value": lambda value: {own: _value(meant) for own, meant in _table(value).items()},
+}
+"""The other fields of `Answers`, each by column."""

@@ -1,0 +1,1 @@
+"""Weight formats, compression and exact arithmetic. Start at `weights`."""

@@ -1,0 +1,333 @@
+"""Local training of one learning round, and measuring a model: accuracy, loss, predictions.
+
+Here belong a client's part in a round, and evaluation. The optimiser loop is in `fitting`. What is trained
+(architectures), on what (samples) and what happens to the result (aggregation, prototypes) do not. Importing this
+imports torch.
+"""
+
+import copy
+import logging
+from collections.abc import Sequence
+from dataclasses import dataclass
+from functools import cache, partial
+from math import prod
+from time import perf_counter
+from typing import Literal
+
+import numpy as np
+import torch
+from torch import nn
+
+from bflnode.fl.data.samples import Inputs, LabelledData, Shard, as_float
+from bflnode.fl.models.architectures import Architecture
+from bflnode.fl.models.inference import INFERENCE_BATCH, finite, logits, repeatable_torch
+from bflnode.fl.models.networks import Classifier, interpolated, load_classifier
+from bflnode.fl.scoring.decision_rule import Prediction, prediction_of
+from bflnode.fl.scoring.evaluation import MAX_SAMPLE_LOSS, Evaluation, evaluate_outputs, evaluations_of
+from bflnode.fl.tensors.weights import InvalidWeights, Tensor, Tensors, parse, serialize
+
+from .fine_tuning import own_model
+from .fitting import Fit, Losses, ProgressCallback, TrainingConfig, TrainingError, Work, diverged, doubting, together
+from .prior import WithPrior, with_prior
+from .stacked import Stack, dense_parameters
+
+_log = logging.getLogger(__name__)
+
+LARGEST_RECEIVED = 2.0**20
+"""Largest number of a received model that training starts from: far above honest ones, and passes over batches stay
+finite with it in all architectures. From the largest float32 nobody could train: one hostile model in a mean, or in a
+row of its own, would end a task."""
+
+
+@dataclass(frozen=True, slots=True)
+class TrainingResult:
+    """What one learning round of a client gave.
+
+    Attributes:
+        model: canonical weights after training.
+        received_accuracy: of what predicts before training, on the client's test data.
+        post_accuracy: after training, before aggregation, on the client's test data.
+        losses: mean training loss of each epoch in nats.
+        samples: number of training samples.
+        seconds: wall time, evaluations included.
+        received: all that was measured on the client's test data before training.
+        post: the same after it.
+    """
+
+    model: bytes
+    received_accuracy: float
+    post_accuracy: float
+    losses: tuple[float, ...]
+    samples: int
+    seconds: float
+    received: Evaluation | None = None
+    post: Evaluation | None = None
+
+
+def train(
+    architecture: Architecture,
+    base: bytes,
+    shard: Shard,
+    config: TrainingConfig,
+    on_progress: ProgressCallback | None = None,
+    *,
+    before: bytes | None = None,
+    has_prior: bool = False,
+    share: float = 1.0,
+) -> TrainingResult:
+    """Train a model on a client's own data: the same bytes for the same arguments on one machine.
+
+    Args:
+        architecture: of the base model.
+        base: canonical weights to start from, hostile ones too: they are `trainable` before anything else.
+        shard: the client's data.
+        config: optimiser, epochs, seed, device.
+        on_progress: called after each epoch; what it raises ends the training.
+        before: canonical weights that predict before training; None for the base.
+        has_prior: train and measure with the client's label prior, which stays out of the model; see `prior`.
+        share: of the way from the base to the trained model, at which the client predicts after training; see
+            `interpolation`. The model that is returned is the trained one.
+
+    Raises:
+        InvalidWeights: the base isn't canonical weights of the architecture.
+        TrainingError: the data doesn't fit the architecture, there is no such device, or training diverged.
+    """
+    start, other = parse(base, architecture.table), None if before is None else parse(before, architecture.table)
+    return train_tensors(
+        architecture, start, shard, config, on_progress, before=other, has_prior=has_prior, share=share
+    )
+
+
+def train_tensors(
+    architecture: Architecture,
+    base: Tensors,
+    shard: Shard,
+    config: TrainingConfig,
+    on_progress: ProgressCallback | None = None,
+    *,
+    before: Tensors | None = None,
+    has_prior: bool = False,
+    share: float = 1.0,
+) -> TrainingResult:
+    """`train` for models that are parsed already."""
+    started = perf_counter()
+    refuse_unfit_data(architecture, shard.train)
+    with repeatable_torch(config.threads):
+        device = choose_device(config.device)
+
+        def loaded(tensors: Tensors) -> Classifier | WithPrior:
+            plain = load_classifier(architecture, clipped(tensors))
+            return (with_prior(plain, shard.train.histogram()) if has_prior else plain).to(device)
+
+        module = loaded(base)
+        classifier = module.classifier if isinstance(module, WithPrior) else module
+        received = measure(module if before is None else loaded(before), shard.test)
+        start = module if share == 1 else copy.deepcopy(module)
+        losses = learn(module, shard.train, config, on_progress)
+        post = measure(interpolated(start, module, share), shard.test)
+        try:
+            model = architecture.dump(classifier)
+        except InvalidWeights as error:
+            raise TrainingError(diverged(f"after epoch {config.epochs}: {error.detail}", config)) from error
+    return TrainingResult(
+        model=model,
+        received_accuracy=received.accuracy,
+        post_accuracy=post.accuracy,
+        losses=losses,
+        samples=len(shard.train),
+        seconds=perf_counter() - started,
+        received=received,
+        post=post,
+    )
+
+
+def trainable(architecture: Architecture, model: bytes) -> bytes:
+    """A received model with its floats cut to `LARGEST_RECEIVED`: the same bytes unless somebody sent absurd ones.
+
+    What ResNet makes of a batch of one sample, which is normalised by variances received, can overflow all the same.
+
+    Raises:
+        InvalidWeights: the bytes aren't canonical weights of the architecture.
+    """
+    return serialize(clipped(parse(model, architecture.table)))
+
+
+def clipped(tensors: Tensors) -> dict[str, Tensor]:
+    """Finite tensors with their floats clipped to `LARGEST_RECEIVED`; those that are within it are not copied."""
+    return {
+        name: tensor
+        if tensor.dtype != np.float32 or max(tensor.max(initial=0), -tensor.min(initial=0)) <= LARGEST_RECEIVED
+        else np.clip(tensor, -LARGEST_RECEIVED, LARGEST_RECEIVED).astype(np.float32)
+        for name, tensor in tensors.items()
+    }
+
+
+def evaluate(
+    architecture: Architecture,
+    model: bytes | memoryview,
+    data: LabelledData,
+    prior: LabelledData | None = None,
+    *,
+    worst: float = MAX_SAMPLE_LOSS,
+    is_fitted: bool = False,
+) -> Evaluation:
+    """Accuracy and loss of a model, on the CPU with one thread: the same everywhere up to the last bits.
+
+    Args:
+        architecture: of the model.
+        model: canonical weights.
+        data: what it is measured on.
+        prior: data whose label prior predicts with the model; none for everybody's data.
+        worst: nats that one sample can lose at most.
+        is_fitted: whether the model, which was trained without a prior, is fitted to that data; see `own_model`.
+
+    Raises:
+        InvalidWeights: the model isn't canonical weights of the architecture.
+        TrainingError: the data doesn't fit the architecture, or there is none.
+    """
+    refuse_unfit_data(architecture, data)
+    with repeatable_torch(threads=1):
+        return measure(predicting(architecture, model, prior, is_fitted=is_fitted), data, worst)
+
+
+def predict(
+    architecture: Architecture,
+    model: bytes | memoryview,
+    inputs: Inputs,
+    prior: LabelledData | None = None,
+    *,
+    is_fitted: bool = False,
+    parts: Sequence[slice] = (),
+) -> Prediction:
+    """Labels and probabilities of inputs, on the CPU with one thread; `prior` and `is_fitted` as in `evaluate`.
+
+    Args:
+        architecture: of the model.
+        model: canonical weights.
+        inputs: to classify.
+        prior: see `evaluate`.
+        is_fitted: see `evaluate`.
+        parts: of the inputs' last dimension, to say how much each speaks for the class.
+
+    Raises:
+        InvalidWeights: the model isn't canonical weights of the architecture.
+        TrainingError: the inputs don't fit the architecture, or there are none.
+    """
+    if not len(inputs) or inputs.shape[1:] != architecture.input_shape:
+        raise TrainingError(
+            f"inputs of shape {inputs.shape} don't fit {architecture.id}: "
+            f"give (samples, {', '.join(map(str, architecture.input_shape))}) with at least one sample"
+        )
+    with repeatable_torch(threads=1):
+        module = predicting(architecture, model, prior, is_fitted=is_fitted)
+        return prediction_of(partial(logits, module), inputs, parts)
+
+
+def choose_device(wanted: Literal["auto", "cpu", "cuda"]) -> torch.device:
+    """The device to train on.
+
+    Raises:
+        TrainingError: a GPU is wanted, and there is none that works.
+    """
+    fault = None if wanted == "cpu" else _fault_of_gpu()
+    if wanted == "cuda" and fault is not None:
+        raise TrainingError(f"device is cuda, but {fault}: use auto or cpu")
+    return torch.device("cpu" if wanted == "cpu" or fault is not None else "cuda")
+
+
+@cache
+def _fault_of_gpu() -> str | None:
+    """Why this process can't train on a GPU. Torch also finds cards that its build has no kernels for."""
+    if not torch.cuda.is_available():
+        return "torch finds no usable GPU"
+    try:
+        torch.ones(1, device="cuda").add(1).item()
+    except RuntimeError as error:
+        fault = f"torch cannot compute on the GPU ({str(error).partition(chr(10))[0]})"
+        _log.warning("the GPU isn't used: %s", fault)
+        return fault
+    return None
+
+
+def learn(
+    model: Classifier | WithPrior,
+    data: LabelledData,
+    config: TrainingConfig,
+    on_progress: ProgressCallback | None = None,
+) -> Losses:
+    """Do `learning` by itself."""
+    return together([learning(model, data, config, on_progress)])[0]
+
+
+def learning(
+    model: Classifier | WithPrior,
+    data: LabelledData,
+    config: TrainingConfig,
+    on_progress: ProgressCallback | None = None,
+) -> Work[Losses]:
+    """Train a client's model in place as `fit` does, and where its labels teach nothing, teach others what it sees.
+
+    Labels teach nothing where the prior masks all classes but one, and where the model is so sure of them that no
+    float moves. The client would send what it received, which others must take for a copy. So then the representation
+    learns to tell the client's samples from all classes, without the prior and with `DOUBT`. The decision layer stays,
+    unless it is all there is: without samples of other classes, its row would grow for theirs as well.
+
+    Returns:
+        The mean loss on the client's own labels in each epoch.
+    """
+
+    def otherwise() -> Fit:
+        shared = model.classifier if isinstance(model, WithPrior) else model
+        parameters = tuple(shared.representation.parameters()) or None
+        return Fit(shared, data, config, doubting, parameters, on_progress)
+
+    return (yield Fit(model, data, config, on_progress=on_progress, otherwise=otherwise))
+
+
+def measure(module: nn.Module, data: LabelledData, worst: float = MAX_SAMPLE_LOSS) -> Evaluation:
+    """Accuracy and loss of a module's logits, within `inference.repeatable_torch`; `worst` as in `evaluate`."""
+    return evaluate_outputs(logits(module, data.inputs), data, worst)
+
+
+def measure_all(modules: Sequence[nn.Module], data: Sequence[LabelledData]) -> list[Evaluation]:
+    """What `measure` gives of each module on its own data, up to last bits; small modules alike are asked at once."""
+    layers = [dense_parameters(module) for module in modules]
+    kinds: set[object] = {own and (own[0].device, *(tensor.shape for tensor in own)) for own in layers}
+    if len(kinds) > 1 or None in kinds or max(map(len, data)) > INFERENCE_BATCH:
+        return [measure(module, own) for module, own in zip(modules, data, strict=True)]
+    sizes = [len(own) for own in data]
+    inputs = np.zeros((len(data), max(sizes), prod(data[0].input_shape)), dtype=np.float32)
+    for place, own in enumerate(data):
+        inputs[place, : len(own)] = as_float(own.inputs).reshape(len(own), -1)
+    with torch.inference_mode():
+        stack = Stack.of(modules)
+        found = stack.logits(torch.from_numpy(inputs).to(stack.parameters[0].device)).cpu().numpy()
+    values = np.concatenate([own[:size] for own, size in zip(found, sizes, strict=True)])
+    return evaluations_of(finite(values), np.concatenate([own.labels for own in data]), sizes)
+
+
+def predicting(
+    architecture: Architecture, model: bytes | memoryview, prior: LabelledData | None, *, is_fitted: bool = False
+) -> Classifier | WithPrior:
+    """The module that predicts with a model; `prior` and `is_fitted` as in `evaluate`."""
+    classifier = architecture.load(model)
+    if prior is None:
+        return classifier
+    refuse_unfit_data(architecture, prior)
+    return own_model(classifier, prior) if is_fitted else with_prior(classifier, prior.histogram())
+
+
+def refuse_unfit_data(architecture: Architecture, data: LabelledData) -> None:
+    """Check that data can be learnt with an architecture.
+
+    Raises:
+        TrainingError: it has other inputs or classes, or there is none.
+    """
+    if not len(data):
+        raise TrainingError("there are no samples: give at least one")
+    if data.input_shape != architecture.input_shape or data.classes != architecture.classes:
+        raise TrainingError(
+            f"the data is {'x'.join(map(str, data.input_shape))} with {data.classes} classes, the architecture "
+            f"{architecture.id} takes {'x'.join(map(str, architecture.input_shape))} with {architecture.classes}: use "
+            "the task's dataset"
+        )

@@ -1,0 +1,1 @@
+"""What all commands share: options, errors, output and sending a transaction. Start at `options`."""

@@ -1,0 +1,350 @@
+"""What all verbs of the command line share: options, exit codes, errors of one line, examples in help.
+
+Light to import, like all `cli` modules: a verb loads what it needs when it runs, since `--help` must be quick.
+"""
+
+import errno
+import logging
+import math
+import os
+import re
+import sys
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, TypeVar
+
+import click
+from click.core import ParameterSource
+
+from bflnode.node.formatting import without_password
+
+from .advice import HomeAdvice, remember_home
+from .terminal import filtered_output
+
+if TYPE_CHECKING:
+    from bflnode.node.api.chain_types import Audit, Verification
+    from bflnode.node.api.client import RpcClient
+    from bflnode.node.config.home import Home
+    from bflnode.node.queries.reader import Reader
+
+_log = logging.getLogger(__name__)
+
+FAILURE, UNREACHABLE, VERIFICATION_FAILED, NOT_READY, INTERRUPTED = 1, 3, 4, 5, 130
+"""Exit codes; 0 is success, 2 a wrong use of the command line, 130 what shells give an interrupted program."""
+
+DEFAULT_HOME = "~/.bflnode"
+
+DEBUG_VARIABLE = "BFLNODE_DEBUG"
+"""Set to anything, an unexpected error shows its traceback."""
+
+UNWRITABLE = frozenset({errno.ENOSPC, errno.EDQUOT, errno.EFBIG, errno.EIO})
+"""What writing to standard output ends with where it is a file on a disk that takes no more."""
+
+_ALLOCATION_FAILURE = re.compile("allocate memory|out of memory|bad_alloc|failed to map segment")
+"""Torch and the dynamic loader report exhausted memory only in the text of their errors."""
+
+RPC_URL = "bflnode.rpc"
+TOKEN_FILE = "bflnode.rpc-token-file"
+"""Where click's context keeps `--rpc` and `--rpc-token-file`."""
+
+Function = TypeVar("Function", bound=Callable[..., Any])
+
+
+class CommandError(click.ClickException):
+    """Ends a verb with a message of one line and an exit code."""
+
+    def __init__(self, message: str, exit_code: int = FAILURE) -> None:
+        super().__init__(message)
+        self.code = exit_code
+
+
+def require_free(target: Path, is_forced: bool) -> None:
+    """Refuse to write over a file unless that is wanted, and over what is no file at all: a folder, a device, a pipe.
+
+    What is written takes the place of what was there, so a device would be gone.
+
+    Raises:
+        CommandError: it is taken, or its folder doesn't exist.
+    """
+    if not target.parent.is_dir():
+        raise CommandError(f"{target.parent} is not a folder: create it, or choose another")
+    if not target.exists():
+        return
+    if not target.is_file():
+        kind = "a folder" if target.is_dir() else "not a regular file"
+        raise CommandError(f"{target} is {kind}: choose another name")
+    if not is_forced:
+        raise CommandError(f"{target} already exists: choose another name, or give --force")
+
+
+def require_valid(answer: "Verification | Audit") -> None:
+    """Refuse a chain in which a verification has found a fault.
+
+    Raises:
+        CommandError: there is one.
+    """
+    fault = answer["fault"]
+    if fault is not None:
+        message = f"block {fault['height']}, {fault['check']} ({fault['rule']}): {fault['subject']} should be "
+        raise CommandError(f"{message}{fault['expected']}, but is {fault['got']}", VERIFICATION_FAILED)
+
+
+def require_terminal(instead: str) -> None:
+    """Refuse to ask where nobody can answer.
+
+    Raises:
+        click.UsageError: standard input is no terminal.
+    """
+    if not sys.stdin.isatty():
+        raise click.UsageError(f"cannot prompt without a terminal: {instead}.")
+
+
+def examples(*lines: str) -> str:
+    """The examples at the end of a verb's help."""
+    return "\n".join(["Examples:", "", "\b", *(f"  {line}" for line in lines)])
+
+
+class FiniteRange(click.FloatRange):
+    """A range without nan, which compares as inside any, and without the infinities."""
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
+        """Read the number and check it."""
+        number = super().convert(value, param, ctx)
+        if not math.isfinite(number):
+            self.fail(f"{value} is not a finite number", param, ctx)
+        return number
+
+    def _describe_range(self) -> str:
+        """For --help, where click shows a range without ends as `x<=None`."""
+        return "" if self.min is None and self.max is None else super()._describe_range()
+
+
+class OwnPath(click.Path):
+    """A path, in which `~` is the user's own folder: shells leave it as it is in `--output=~/net`."""
+
+    def __init__(self, **kinds: bool) -> None:
+        super().__init__(path_type=Path, **kinds)
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
+        """Read the path and check it."""
+        if str(value) == "~" or str(value).startswith("~/"):
+            from bflnode.node.config.home import expanded
+
+            value = str(expanded(value))
+        return super().convert(value, param, ctx)
+
+
+def _as_home(context: click.Context, parameter: click.Parameter, value: Path) -> "Home":
+    from bflnode.node.config.home import Home
+
+    remember_home(context, parameter, value)
+    return Home(value)
+
+
+def home_option(function: Function) -> Function:
+    """`--home`, given to the verb as a `Home`."""
+    return folder_option("home", "BFLNODE_HOME", DEFAULT_HOME, "The node's home folder.")(function)
+
+
+def folder_option(name: str, variable: str, default: str, text: str) -> Callable[[Function], Function]:
+    """`--home` of a node or a signer, given to the verb under a name."""
+    return click.option(
+        *("--home", name),
+        type=OwnPath(),
+        envvar=variable,
+        default=default,
+        show_default=True,
+        show_envvar=True,
+        callback=_as_home,
+        help=text,
+    )
+
+
+def json_option(function: Function) -> Function:
+    """`--json`, given to the verb as `as_json`."""
+    return click.option("--json", "as_json", is_flag=True, help="Print JSON with stable keys.")(function)
+
+
+def task_option(function: Function) -> Function:
+    """`--task`, by number, name or id."""
+    return click.option(
+        "--task", default="", metavar="TASK", help="Task number, name or id prefix; default: the running task."
+    )(function)
+
+
+def local_options(function: Function) -> Function:
+    """What a verb has that reads the home's own files only."""
+    return json_option(home_option(function))
+
+
+def reading_options(function: Function) -> Function:
+    """What every verb that reads a node has; `--rpc` is not handed to the verb, `reading` finds it."""
+    return click.option(
+        "--rpc",
+        metavar="URL",
+        expose_value=False,
+        callback=_note_rpc,
+        help="JSON-RPC URL of a node to use instead of the node in --home.",
+    )(local_options(function))
+
+
+def _note_rpc(context: click.Context, _parameter: click.Parameter, value: str | None) -> None:
+    if value is not None and not value.startswith(("http://", "https://")):
+        raise click.BadParameter(f"{without_password(value)!r} is not a URL: give one like http://127.0.0.1:26657")
+    context.meta[RPC_URL] = value
+
+
+def writing_options(function: Function) -> Function:
+    """What every verb has that changes a running node without a transaction; `asking` finds it."""
+    return click.option(
+        "--rpc-token-file",
+        type=OwnPath(),
+        envvar="BFLNODE_RPC_TOKEN_FILE",
+        show_envvar=True,
+        expose_value=False,
+        callback=_note_token_file,
+        help="Access token for --rpc to another machine: a copy of run/rpc.token from that node's home.",
+    )(reading_options(function))
+
+
+def _note_token_file(context: click.Context, _parameter: click.Parameter, value: Path | None) -> None:
+    context.meta[TOKEN_FILE] = value
+
+
+def rpc_url() -> str | None:
+    """What `--rpc` said."""
+    url: str | None = click.get_current_context().meta.get(RPC_URL)
+    return url
+
+
+def require_options_after_verb(context: click.Context) -> None:
+    """Refuse options between a group that answers by itself and its verb, which would not see them.
+
+    Raises:
+        click.UsageError: there are some.
+    """
+    given = [name for name in ("home", "as_json") if context.get_parameter_source(name) is ParameterSource.COMMANDLINE]
+    if given or rpc_url() is not None:
+        raise click.UsageError(
+            f"options go after the subcommand: {context.command_path} {context.invoked_subcommand} …"
+        )
+
+
+@contextmanager
+def reading(home: "Home", *, is_state_checked: bool = True) -> Iterator["Reader"]:
+    """A reader of the node: of the one at `--rpc`, else of the home's, running or stopped (see `open_reader`)."""
+    from bflnode.node.queries.reader import connect, open_reader
+
+    url = rpc_url()
+    with connect(url) if url is not None else open_reader(home, is_state_checked=is_state_checked) as reader:
+        yield reader
+
+
+@contextmanager
+def asking(home: "Home") -> Iterator["RpcClient | None"]:
+    """The node at `--rpc`, else the one that runs on the home, which lets its own commands change it; None without."""
+    from bflnode.node.api.client import RpcClient
+    from bflnode.node.queries.reader import find_running
+    from bflnode.node.rpc.access import read_token
+
+    url, path = rpc_url(), click.get_current_context().meta.get(TOKEN_FILE)
+    if url is None:
+        running = find_running(home.require())
+        if running is None:
+            yield None
+            return
+        # Of a version before there were tokens the node needs none.
+        url, path = running.rpc, home.rpc_token_file if home.rpc_token_file.is_file() else None
+    with RpcClient(url, None if path is None else read_token(path)) as client:
+        yield client
+
+
+class Root(click.Group):
+    """The whole command line: turns every error into one line on standard error and an exit code."""
+
+    def main(self, *arguments: Any, **options: Any) -> Any:
+        """Run the command line; ends the process with the exit code unless `standalone_mode` is off."""
+        run: Callable[..., Any] = super().main
+        with filtered_output():
+            if not options.pop("standalone_mode", True):
+                return run(*arguments, standalone_mode=False, **options)
+            advice = HomeAdvice(self)
+            sys.exit(_outcome(lambda: run(*arguments, standalone_mode=False, **{"obj": advice, **options}), advice))
+
+
+def _outcome(run: Callable[[], Any], advice: HomeAdvice) -> int:
+    """Run the command line and give its exit code; what went wrong is said on standard error."""
+    try:
+        code = run()
+    except click.exceptions.NoArgsIsHelpError as error:
+        error.show()
+        return error.exit_code
+    except click.UsageError as error:
+        path = error.ctx.command_path if error.ctx is not None else "bflnode"
+        message = error.format_message()
+        _complain(f"{message}{'' if message.endswith(('.', '?', '!')) else '.'} See `{path} --help`.")
+        return error.exit_code
+    except CommandError as error:
+        _complain(advice.completed(error.message))
+        return error.code
+    except click.ClickException as error:
+        _complain(error.format_message())
+        return error.exit_code
+    except (click.Abort, KeyboardInterrupt):
+        _complain("interrupted")
+        return INTERRUPTED
+    except BrokenPipeError:
+        # The reader of our output has gone (`| head`); nothing more can be written, at exit neither.
+        os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
+        return FAILURE
+    except Exception as error:  # the edge: whatever it is, a person gets one line
+        if isinstance(error, OSError) and error.errno in UNWRITABLE and error.filename is None:
+            _complain(f"cannot write the output: {error.strerror}: free some space, or send it elsewhere")
+            return FAILURE
+        known = _exit_code_of(error)
+        if os.environ.get(DEBUG_VARIABLE):
+            raise
+        if known is None and (shortage := _missing_resource(error)):
+            _complain(shortage)
+            return FAILURE
+        if known is None:
+            if logging.root.handlers:  # a daemon's log is where its operator looks for the traceback
+                _log.error("unexpected error", exc_info=error)
+            _complain(
+                f"unexpected {type(error).__name__}: {error} ({DEBUG_VARIABLE}=1 shows the traceback; please report it)"
+            )
+            return FAILURE
+        _complain(advice.completed(str(error)))
+        return known
+    return code if isinstance(code, int) else 0
+
+
+def _missing_resource(error: BaseException) -> str:
+    """The message for a missing or incompatible package, or for exhausted memory; empty for other errors."""
+    from bflnode.fl.support.dependencies import unmet_dependency
+
+    if isinstance(error, BaseExceptionGroup):
+        return next(filter(None, map(_missing_resource, error.exceptions)), "")
+    is_allocation = isinstance(error, (RuntimeError, ImportError, OSError)) and _ALLOCATION_FAILURE.search(str(error))
+    if is_allocation or isinstance(error, MemoryError):
+        return "out of memory: close other programs, raise this process's memory limit, or use a smaller input"
+    needed = unmet_dependency(error)
+    return f"this command needs {needed}" if needed else ""
+
+
+def _exit_code_of(error: Exception) -> int | None:
+    """The exit code for an error that is nobody's bug."""
+    from bflnode.node.api.errors import InspectionError, ParameterError, RpcError, UnreachableError
+    from bflnode.node.config.home import HomeError
+    from bflnode.node.keys.signer_messages import SignerError
+    from bflnode.storage.errors import StorageError
+
+    if isinstance(error, UnreachableError):
+        return UNREACHABLE
+    is_known = isinstance(error, (HomeError, StorageError, InspectionError, ParameterError, RpcError, SignerError))
+    return FAILURE if is_known else None
+
+
+def _complain(message: str) -> None:
+    click.echo(f"bflnode: {' '.join(message.split())}", err=True)

@@ -1,0 +1,153 @@
+"""How answers look in a terminal: JSON, tables, lists of facts and shortened ids."""
+
+import json
+import re
+import shutil
+import sys
+import time
+import unicodedata
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import ExitStack, contextmanager
+from typing import Any, TextIO, TypeVar
+
+import click
+
+from .terminal import unfiltered
+
+Answer = TypeVar("Answer")
+
+PIPE_WIDTH = 240
+"""Columns where the output is no terminal: nothing is cut off."""
+
+PATIENCE_S = 0.5
+"""What is read sooner gets no bar: it would only be left on the screen."""
+
+FULL_WIDTH = 10_000
+"""Columns in which every table fits."""
+
+_LINE_BREAK = re.compile(r"[\n\u2028\u2029]")
+
+
+def emit(answer: Answer, as_json: bool, render: Callable[[Answer], None]) -> None:
+    """Print an answer as JSON, or as people like it."""
+    if as_json:
+        click.echo(json.dumps(answer, indent=2))
+    else:
+        render(_in_single_lines(answer))
+
+
+def _in_single_lines(value: Any) -> Any:
+    """A JSON value without line breaks in its texts: another member's name must not forge a line of the output."""
+    if isinstance(value, str):
+        return _LINE_BREAK.sub("?", value) if _LINE_BREAK.search(value) else value
+    if isinstance(value, dict):
+        return {_in_single_lines(key): _in_single_lines(entry) for key, entry in value.items()}
+    return type(value)(map(_in_single_lines, value)) if type(value) in (list, tuple) else value
+
+
+def table(headings: Sequence[str], rows: Iterable[Sequence[object]], empty: str = "nothing to show") -> None:
+    """Print a table; where a terminal is too narrow for its words, each row as a list of facts."""
+    headings = [printable(heading) for heading in headings]
+    cells = [[printable(cell) for cell in row] for row in rows]
+    if not cells:
+        click.echo(empty)
+    elif not _print_grid(headings, cells):
+        for row in cells:
+            click.echo()
+            facts(zip(headings, row, strict=True))
+
+
+def _print_grid(headings: Sequence[str], rows: Sequence[Sequence[str]]) -> bool:
+    """Print a table as a grid, unless that would cut words off; whether it was printed."""
+    from rich import box
+    from rich.console import Console
+    from rich.table import Table
+
+    grid = Table(box=box.SIMPLE_HEAD, pad_edge=False)
+    for heading, *column in zip(headings, *rows, strict=True):
+        is_whole = heading.endswith("id") or not any(" " in text for text in (heading, *column))
+        grid.add_column(heading, no_wrap=is_whole, overflow="fold")
+    for row in rows:
+        grid.add_row(*row)
+    width = terminal_width(sys.stdout)
+    columns = PIPE_WIDTH if width is None else width
+    console = Console(file=unfiltered(sys.stdout), width=columns, markup=False, emoji=False, highlight=False)
+    if (
+        width is not None
+        and console.measure(grid, options=console.options.update(max_width=FULL_WIDTH)).minimum > width
+    ):
+        return False
+    console.print(grid)
+    return True
+
+
+@contextmanager
+def progress_bar(what: str) -> Iterator[Callable[[int, int], None]]:
+    """A bar on standard error, where that is a terminal; called with how much is done, and how much there is."""
+    if not sys.stderr.isatty():
+        yield lambda _done, _all: None
+        return
+    with click.progressbar(length=1, label=what, file=unfiltered(sys.stderr), show_eta=False, show_pos=True) as bar:
+
+        def show(done: int, whole: int) -> None:
+            bar.length = whole
+            bar.update(done - bar.pos)
+
+        yield show
+
+
+@contextmanager
+def reading_bar() -> Iterator[Callable[[int, int], None]]:
+    """A bar for reading a person's data, which appears if that takes a while, and what is read tells how far it is."""
+    with ExitStack() as stack:
+        bars: list[Callable[[int, int], None]] = []
+        begun = time.monotonic()
+
+        def show(done: int, whole: int) -> None:
+            if not bars:
+                if done >= whole or time.monotonic() - begun < PATIENCE_S:
+                    return
+                bars.append(stack.enter_context(progress_bar("reading data")))
+            bars[0](done, whole)
+            if done == whole:  # what is said next gets a line of its own
+                bars.clear()
+                stack.close()
+
+        yield show
+
+
+def terminal_width(stream: TextIO) -> int | None:
+    """Columns of the terminal that a stream is; None where it is none."""
+    return shutil.get_terminal_size().columns if stream.isatty() else None
+
+
+def facts(pairs: Iterable[tuple[str, object]]) -> None:
+    """Print names and values below each other."""
+    known = [(printable(name), printable(value)) for name, value in pairs]
+    width = max((len(name) for name, _ in known), default=0)
+    for name, value in known:
+        click.echo(f"{name:<{width}}  {value}")
+
+
+def printable(value: object) -> str:
+    """A value as text that can't control the terminal: names come from other people."""
+    if value is None:
+        return "-"
+    if isinstance(value, bool):
+        return "yes" if value else "no"
+    return "".join(character if character.isprintable() or _is_spacing(character) else "?" for character in str(value))
+
+
+def _is_spacing(character: str) -> bool:
+    """Whether it is a space such as the no-break space, or a joiner that Persian and Indic spelling need."""
+    return unicodedata.category(character) == "Zs" or character in "\u200c\u200d"
+
+
+def size_text(size_bytes: int) -> str:
+    """A size on disk."""
+    size = float(size_bytes)
+    for unit in ("bytes", "KiB", "MiB"):
+        if size < 1024:
+            return f"{size:.0f} {unit}" if unit == "bytes" else f"{size:.1f} {unit}"
+        size /= 1024
+    return f"{size:.1f} GiB"

@@ -1,0 +1,281 @@
+"""What a task is, and what a new one would cost, as lines for people."""
+
+from collections.abc import Mapping, Sequence
+from typing import Any, NotRequired
+
+import click
+
+from bflnode.node.api import chain_types, learning_types
+from bflnode.node.config.account_names import named_account
+from bflnode.node.formatting import duration, moment, plain_tokens, short, tokens_text
+
+from .measures import class_list
+from .output import facts, printable, size_text, table
+
+PARTS = {
+    "value": "participants, by contribution (approximate Shapley value); paid at the end",
+    "reputation": "participants, by reputation with this requester; paid each learning round",
+    "aggregator": "aggregators, each learning round",
+    "centre": "the computing centre, which evaluates contributions",
+}
+"""Who gets which part of a reward, by the names that a task's terms have for them."""
+
+NO_FILE = "0" * 64
+"""In the place of a sample file's id where a task has none."""
+
+BY_CLUSTERS = "participants, by cluster size; each pays a fee to the aggregator"
+
+ELECTIONS = {
+    "cacc": "cluster centroids aggregate (CACC)",
+    "race": "all validators may aggregate, in an order drawn by stake and reputation",
+    "stake": "validators drawn by stake aggregate",
+}
+
+STATUSES = {
+    "proposed": "proposed: validators have not accepted it yet",
+    "valuing": "trained: contributions are being evaluated",
+}
+"""What a status means, where the word alone doesn't say it."""
+
+SHOWN_CANDIDATES = 10
+
+SUM_SETTINGS = ("name", "rounds", "reward", "clients_min", "clients_start", "clients_max")
+"""The fields of a specification that apply to Newton's method and to analyses."""
+
+CAUTIONS = (
+    "Sybil attack: several accounts of one owner count as several participants; admission must prevent that",
+    "validators may approve results without verifying them, which is harmless below a third of the stake",
+    "the requester chooses the validation set: participants that know it are paid more than others",
+)
+"""What no rule prevents. The last holds where models are valued."""
+
+
+class Plan(learning_types.Publishing):
+    """What publishing an order comes to, as of now."""
+
+    name: str
+    architecture: str
+    class_names: list[str]
+    rounds: int
+    reward: int
+    pay: str
+    parts: dict[str, int]
+    """Of the escrow, by the names in `PARTS`."""
+    escrow: int
+    cost: int
+    balance: int
+    participants: list[int]
+    """Fewest, expected, most."""
+    files_bytes: int
+    edition: int
+    privacy: str
+    method: NotRequired[str]
+    visibility: NotRequired[str]
+    """What members see of a participant's updates."""
+    waiting: NotRequired[str]
+    download_bytes: NotRequired[int]
+    """A validator's download volume per learning round, with the expected participants."""
+    disk_bytes: NotRequired[int]
+    """The most that the task's models take on a validator's disk, which then has those of `kept_rounds`."""
+    kept_rounds: NotRequired[int]
+    model_label: NotRequired[str]
+    notes: NotRequired[list[str]]
+    """Warnings about the task's kind of model."""
+    spent: NotRequired[dict[str, chain_types.PrivacyTold]]
+    """The candidates' privacy loss by the chain. Their limits and policies are not public."""
+    unprotected_files: NotRequired[list[str]]
+    """Files that are published as they are, outside the privacy guarantee."""
+    obstacle: str
+    """Why the chain would refuse it, and what to do; empty if nothing is known against it."""
+
+
+def render_plan(plan: Plan) -> None:
+    """What an order comes to."""
+    from bflnode.fl.data.manifest import is_recipe
+
+    fewest, expected, most = plan["participants"]
+    model = plan.get("model_label", plan["architecture"])
+    classes = class_list(plan["class_names"]) or "unnamed: participants cannot tell whether their data fits"
+    facts(
+        [
+            ("task", f"{plan['name']}: {model}, {plan['rounds']} learning rounds"),
+            *([] if is_recipe(plan["architecture"]) else [("classes", classes)]),
+            ("cost", tokens_text(plan["cost"])),
+            ("  escrow", f"{plain_tokens(plan['escrow'])}, {plain_tokens(plan['reward'])} per learning round"),
+            *((f"    {_part(plan, amount)}", PARTS[name]) for name, amount in plan["parts"].items() if amount),
+            *([] if any(plan["parts"].values()) else [("    all of it", BY_CLUSTERS)]),
+            ("  publishing", f"{plain_tokens(plan['price'])}, not refundable"),
+            ("balance", tokens_text(plan["balance"])),
+            ("participants", f"{expected} expected, minimum {fewest}, maximum {most}"),
+            *([("", plan["waiting"])] if "waiting" in plan else []),
+            ("files", f"{size_text(plan['files_bytes'])}, for {plan['validators']} validators to fetch"),
+            *_footprint_facts(plan),
+            ("candidates", _candidates(plan["candidates"])),
+            *(
+                (f"  {short(account)}", f"has committed epsilon {spent['agreed_epsilon']:.3g} to other tasks")
+                for account, spent in list(plan.get("spent", {}).items())[:SHOWN_CANDIDATES]
+            ),
+            *((name, plan.get(name)) for name in ("method", "visibility") if plan.get(name)),
+            ("privacy", plan["privacy"] or "none: datasets that require differential privacy will not take part"),
+        ]
+    )
+    click.echo("Each site decides by its own policy and privacy budget (epsilon 4 by default), which are not public.")
+    if plan.get("unprotected_files"):
+        click.echo(unprotected_text(plan))
+    for note in plan.get("notes", ()):
+        click.echo(printable(note))
+    click.echo("Unspent escrow is refunded when the task ends, or when you cancel it.")
+    if plan["obstacle"]:
+        click.echo(f"The task cannot be published now: {plan['obstacle']}.")
+
+
+def unprotected_text(plan: Plan) -> str:
+    """The warning that a task's files are outside the privacy guarantee."""
+    files = " and ".join(plan["unprotected_files"])
+    return f"Members get the task's {files} without noise, outside any privacy guarantee."
+
+
+def _footprint_facts(plan: Plan) -> list[tuple[str, object]]:
+    if "disk_bytes" not in plan:
+        return []
+    kept = f"the models of {plan['kept_rounds']} rounds (storage.keep_rounds)"
+    return [
+        ("traffic", f"a validator downloads up to {size_text(plan['download_bytes'])} per learning round"),
+        ("disk", f"up to {size_text(plan['disk_bytes'])} at a validator, for {kept}"),
+    ]
+
+
+def _part(plan: Plan, amount: int) -> str:
+    return f"{100 * amount // max(1, plan['escrow'])} %"
+
+
+def _candidates(candidates: list[learning_types.Candidate]) -> str:
+    if not candidates:
+        return "no account has registered matching data on this chain yet; members may still have some"
+    shown = (f"{short(entry['account'])} ({entry['samples']} samples)" for entry in candidates[:SHOWN_CANDIDATES])
+    return f"{len(candidates)} accounts have registered matching data: {', '.join(shown)}"
+
+
+def render_task(answer: learning_types.Task, names: Mapping[str, str] | None = None) -> None:
+    """A task with its participants; `names` has the owner's names of accounts."""
+    awaited = ", ".join(named_account(account, names or {}) for account in answer.get("waiting_for", ()))
+    specification = dict(answer["specification"])
+    deadlines = specification.pop("deadlines")
+    if answer.get("method", "gradient") != "gradient":
+        specification = {name: value for name, value in specification.items() if name in SUM_SETTINGS}
+    status = STATUSES.get(answer["status"], answer["status"])
+    facts(
+        [
+            ("task", answer["id"]),
+            ("status", f"{status}, round {answer['round']} of {answer['rounds']}"),
+            *([("reason", answer["status_reason"])] if answer.get("status_reason") else []),
+            *([("waiting for", awaited)] if awaited else []),
+            *([] if answer.get("is_analysis") else [("model", answer.get("model_label", answer["architecture"]))]),
+            *_method_facts(answer),
+            ("requester", answer["requester"]),
+            ("escrow", f"{answer['escrow']} micro-tokens"),
+            *_contract_facts(answer),
+            *((name.replace("_", " "), "-" if value == NO_FILE else value) for name, value in specification.items()),
+            *(
+                (f"deadline {name.removesuffix('_ms')}", f"{value} ms")
+                if name.endswith("_ms")
+                else (f"deadline {name}", value)
+                for name, value in deadlines.items()
+            ),
+        ]
+    )
+    rating = [] if answer["terms"] is None else ["score"]
+    heading = epsilon_heading(answer["participants"])
+    table(
+        ["participant", "samples", "reputation", *rating, "misses", "leaving", *heading, "base model id"],
+        [
+            (
+                short(entry["account"]),
+                None if answer.get("is_analysis") else entry["samples"],
+                entry["reputation"],
+                *(entry["standing"] for _ in rating),
+                entry["misses"],
+                entry["is_leaving"],
+                *(f"{entry['epsilon']:.2f}" for _ in heading),
+                short(entry["base"]),
+            )
+            for entry in answer["participants"]
+        ],
+        empty="no participant has registered yet",
+    )
+
+
+def _method_facts(answer: learning_types.Task) -> list[tuple[str, object]]:
+    is_gradient = answer.get("method", "gradient") == "gradient"
+    found: list[tuple[str, object]] = [("method", "gradient steps" if is_gradient else answer["rule"])]
+    if (compression := (answer["terms"] or {}).get("compression", "none")) != "none" and answer["terms"]:
+        found.append(("compression", f"{compression}, {size_text(answer['terms']['compressed_bytes'])} per update"))
+    if not answer.get("secure_aggregation") or answer["terms"] is None:
+        return [*found, ("secure aggregation", "no: members can read each client's update")]
+    sums = answer["terms"]["sums"]
+    noise = "; sites may share the noise" if sums.get("shares_noise") else ""
+    unpinned = "the clients of each round" if answer["terms"].get("epsilon_milli") else "pinned by the first round"
+    return [
+        *found,
+        ("secure aggregation", f"yes: members see only the sum; collusion threshold {sums.get('colluders', 1)}{noise}"),
+        ("cohort", ", ".join(map(short, answer["cohort"])) or unpinned),
+    ]
+
+
+def epsilon_heading(clients: Sequence[learning_types.TaskParticipant | learning_types.RoundClient]) -> list[str]:
+    """That of a column with what clients' models have told, where a task is private."""
+    return ["epsilon spent"] if any(client.get("epsilon") is not None for client in clients) else []
+
+
+def _contract_facts(answer: learning_types.Task) -> list[tuple[str, object]]:
+    """What a published task has beside those of the genesis: terms, who has accepted it, what to be aware of."""
+    terms, acceptance = answer["terms"], answer["acceptance"]
+    found: list[tuple[str, object]] = []
+    if answer["obstacle"]:
+        found.append(("obstacle at this node", answer["obstacle"]))
+    if terms is None or acceptance is None:
+        return found
+    if answer["status"] == "proposed":
+        share = 100 * acceptance["stake"] // acceptance["total_stake"]
+        waiting = ", ".join(short(entry["account"]) for entry in acceptance["awaited"])
+        found.append(("accepted", f"by {share} % of the stake; more than two thirds are required"))
+        found.append(("not accepted by", waiting))
+    if answer["closes_ms"] is not None:
+        found.append(("waits until", moment(answer["closes_ms"])))
+    if answer["is_cancelled"] and answer["status"] != "cancelled":
+        found.append(("cancelled", "the current learning round is the last"))
+    is_valued = terms["pay"] == "shapley"
+    found += [
+        ("pay", "by contribution (approximate Shapley value)" if is_valued else BY_CLUSTERS),
+        *((f"  {terms[name] / 100:g} %", who) for name, who in PARTS.items() if terms[name]),
+        *([("contribution evaluation", _valuation_deadlines(terms))] if is_valued else []),
+        *_prospect_facts(answer),
+        ("election", ELECTIONS[terms["election"]]),
+        ("class names", class_list(answer.get("class_names") or terms.get("class_names", ())) or "-"),
+        *([("privacy", answer["privacy"])] if answer["privacy"] else []),
+        *(("caution", text) for text in CAUTIONS[: 2 + is_valued] if answer["status"] in learning_types.OPEN),
+    ]
+    return found
+
+
+def _valuation_deadlines(terms: dict[str, Any]) -> str:
+    computing, checking = duration(terms["value_ms"]), duration(terms["judge_ms"])
+    return f"up to {computing} for each computing centre, and {checking} for validators to check its result"
+
+
+def _prospect_facts(answer: learning_types.Task) -> list[tuple[str, object]]:
+    """What this node's account would be paid for reputation, while people decide whether to take part."""
+    prospect = answer.get("prospect")
+    if prospect is None or answer["status"] not in learning_types.OPEN:
+        return []
+    if prospect["is_barred"]:
+        return [
+            ("your reputation", "barred: `bflnode reputation history` shows which of the requester's tasks caused this")
+        ]
+    part, amount = f"{100 * prospect['part']:.0f} %", plain_tokens(prospect["amount"])
+    return [
+        (
+            "your reputation",
+            f"{prospect['standing']:.3f} points: {part} of the reputation reward, {amount} per learning round",
+        )
+    ]

@@ -1,0 +1,1 @@
+"""The commands for a site's datasets, recipes, encoders and approvals."""

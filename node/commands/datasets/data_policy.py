@@ -1,0 +1,236 @@
+"""The command `data policy`, and the policy options that it shares with `data add`."""
+
+import re
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from bflnode.node.commands.console.options import CommandError, Function, examples, local_options, reading
+from bflnode.node.commands.console.output import emit, facts, printable
+from bflnode.node.config.dataset_names import FIRST
+from bflnode.node.formatting import short
+
+from .approval import open_gate, refusals, require_dataset
+
+if TYPE_CHECKING:
+    from bflnode.fl.data.samples import Shard
+    from bflnode.node.config.home import Home
+    from bflnode.node.privacy.context import Context
+    from bflnode.node.privacy.gate import Gate
+    from bflnode.node.privacy.policy import Policy
+
+POLICY_OPTIONS = ("privacy", "requesters", "disjoint", "budget", "exact", "peers", "min_colluders")
+
+
+def policy_options(function: Function) -> Function:
+    """The options named in `POLICY_OPTIONS`; `changed_policy` reads them."""
+    privacy = click.option(
+        "--privacy",
+        type=click.Choice(["required", "optional", "default"]),
+        help="Whether tasks must use differential privacy. By default they must for tables, and for other data whose "
+        "first task did.",
+    )
+    requesters = click.option(
+        "--requesters", metavar="NAME,NAME|any", help="The members whose tasks may use the dataset, by name or account."
+    )
+    disjoint = click.option(
+        "--disjoint",
+        is_flag=True,
+        help="Declare that the dataset's people are in no other dataset, which gives it a separate privacy budget.",
+    )
+    budget = click.option("--budget", metavar="DATASET", help="Share the privacy budget of DATASET.")
+    exact = click.option(
+        "--exact/--no-exact",
+        default=None,
+        help="Allow exact analyses, which are not differentially private, without separate consent to each.",
+    )
+    peers = click.option(
+        "--peers",
+        metavar="NAME,NAME|none",
+        help="The members with whom noise may be shared under secure aggregation. Also limits exact analyses to them.",
+    )
+    min_colluders = click.option(
+        "--min-colluders",
+        type=click.IntRange(min=0),
+        metavar="N",
+        help="How many colluding sites shared noise and exact analyses must withstand; 1 by default.",
+    )
+    return privacy(requesters(disjoint(budget(exact(peers(min_colluders(function)))))))
+
+
+def changed_policy(
+    home: "Home",
+    name: str,
+    *,
+    privacy: str | None = None,
+    requesters: str | None = None,
+    disjoint: bool = False,
+    budget: str | None = None,
+    exact: bool | None = None,
+    peers: str | None = None,
+    min_colluders: int | None = None,
+) -> "Policy":
+    """A dataset's policy with the given options applied."""
+    from bflnode.consensus.chain.sum_terms import MAX_COHORT
+    from bflnode.node.privacy.policy import load_policies
+    from bflnode.node.privacy.store import DatasetStore
+
+    store, changes = DatasetStore.of(home), dict[str, Any]()
+    if disjoint and budget is not None:
+        raise click.UsageError("give --disjoint or --budget, not both.")
+    if min_colluders is not None and min_colluders > MAX_COHORT - 2:
+        raise click.BadParameter(f"use at most {MAX_COHORT - 2}", param_hint="--min-colluders")
+    given = {"privacy": privacy, "exact": exact, "min_colluders": min_colluders}
+    changes |= {field: value for field, value in given.items() if value is not None}
+    for field, text, empty in (("requesters", requesters, "any"), ("peers", peers, "none")):
+        if text is not None:
+            named = () if text == empty else re.split(r"\s*,\s*", text.strip())
+            changes[field] = tuple(dict.fromkeys(_account(home, one, f"--{field}") for one in named))
+    if disjoint:
+        changes["budget"] = name
+    elif budget is not None:
+        if budget not in (*store.names(), *load_policies(home)):
+            raise CommandError(f"--budget: there is no dataset {budget!r}: `bflnode data list` shows them")
+        changes["budget"] = store.policy(budget).budget
+    return store.policy(name).model_copy(update=changes)
+
+
+def inherited_policy(
+    gate: "Gate", context: "Context", shard: "Shard", policy: "Policy", *, has_requesters: bool
+) -> "Policy":
+    """The policy of a new dataset, with the restrictions of stored datasets that have some of the same records."""
+    from bflnode.fl.dp.people import People
+    from bflnode.node.privacy.inheritance import Relatives
+    from bflnode.node.privacy.policy import PolicyError
+
+    chosen = chosen_fields({"privacy": policy.privacy, "requesters": has_requesters or None})
+    try:
+        return Relatives(gate, context).inherit("", People(shard), policy, chosen).policy
+    except PolicyError as error:
+        raise CommandError(str(error)) from error
+
+
+def chosen_fields(given: dict[str, Any]) -> set[str]:
+    """The policy fields that these options set, and that inheritance therefore leaves alone."""
+    chosen = {field for field, value in given.items() if value is not None and field != "disjoint"}
+    return chosen - {"privacy"} if given.get("privacy") == "default" else chosen
+
+
+def print_warnings(warnings: list[str]) -> None:
+    """Write each warning to standard error."""
+    for text in warnings:
+        click.echo(printable(f"warning: {text}"), err=True)
+
+
+def _account(home: "Home", text: str, option: str) -> str:
+    from bflnode.consensus.codec.keys import account_text, parse_account
+    from bflnode.node.config.account_names import Names
+
+    known = Names(home.names_file).accounts()
+    try:
+        account = known.get(text) or account_text(parse_account(text))
+    except ValueError as error:
+        names = f", or one of {', '.join(sorted(known))}" if known else ""
+        raise click.BadParameter(f"{error}: give a full account id{names}", param_hint=option) from error
+    if account in _removed_accounts(home):
+        fault = f"a decision has removed or replaced the key of {text}"
+        raise click.BadParameter(f"{fault}: give a current id from `bflnode decision list`", param_hint=option)
+    return account
+
+
+def _removed_accounts(home: "Home") -> list[str]:
+    from bflnode.node.api.errors import RpcError, UnreachableError
+    from bflnode.node.queries.reader import open_reader
+
+    if not home.chain.exists():
+        return []
+    try:
+        with open_reader(home) as reader:
+            return reader.decisions()["removed"]
+    except (RpcError, UnreachableError):  # a node of an earlier version, or one that is starting
+        return []
+
+
+@click.command(
+    "policy",
+    epilog=examples(
+        "bflnode data policy shard",
+        "bflnode data policy shard --privacy required --requesters north,south",
+        "bflnode data policy march --disjoint",
+        "bflnode data policy shard --peers north,south,east --min-colluders 1",
+    ),
+)
+@click.argument("name", default=FIRST)
+@policy_options
+@local_options
+def data_policy(name: str, home: "Home", as_json: bool, **given: Any) -> None:
+    """Show or change the privacy policy of a dataset.
+
+    No task can weaken a policy. A change applies at once, also to running tasks. NAME defaults to `shard`, the dataset
+    from `init`.
+    """
+    from bflnode.node.privacy.inheritance import Relatives
+    from bflnode.node.privacy.overview import budget_json
+    from bflnode.node.privacy.report import policy_json
+
+    is_changing = given["disjoint"] or any(value is not None for key, value in given.items() if key != "disjoint")
+    with reading(home) as reader:
+        gate, context = open_gate(home, reader, is_writing=is_changing)
+    require_dataset(gate, name)
+    if is_changing:
+        with refusals("the policy is unchanged"):
+            policy = changed_policy(home, name, **given)
+            Relatives(gate, context).check_move(name, policy.budget)
+            gate.store.set_policy(name, policy)
+    gaps = Relatives(gate, context).gaps(name) if is_changing else ()
+    answer = policy_json(gate, context, name)
+    answer["warnings"] = [f"{gap.text}. Unless you intend that, {gap.advice}" for gap in gaps]
+    print_warnings(answer["warnings"])
+    answer["privacy"] = budget_json(gate, context, answer["budget"])
+    emit(answer, as_json, lambda _: facts([("dataset", name), *policy_facts(home, answer)]))
+
+
+def unprotected_hint(policy: dict[str, Any]) -> str:
+    """The privacy default of an encoded dataset, unless the dataset is protected or its owner has chosen."""
+    if policy["requires_privacy"] or not policy["is_default"]:
+        return ""
+    return (
+        "Embeddings, also of text from a table, have the privacy default of images: tasks may train without noise. "
+        f"For sensitive data run `bflnode data policy {policy['name']} --privacy required`."
+    )
+
+
+def recipe_hint(policy: dict[str, Any]) -> str:
+    """The next step for a folder dataset."""
+    if policy["requires_privacy"]:
+        return (
+            "Recipes cannot give differential privacy, so no task can use this dataset until you run "
+            f"`bflnode data policy {policy['name']} --privacy optional`."
+        )
+    return f"Approve a recipe for this dataset with `bflnode recipe add FOLDER --data {policy['name']}`."
+
+
+def policy_facts(home: "Home", policy: dict[str, Any]) -> list[tuple[str, object]]:
+    """A policy as lines, with its budget if the answer has it."""
+    from bflnode.node.config.account_names import Names, with_names
+    from bflnode.node.privacy.guarantee import budget_text
+
+    rule = {
+        True: "differential privacy is required",
+        False: "tasks may train without noise",
+        None: "the dataset is removed or unreadable",
+    }[policy["requires_privacy"]]
+    names = Names(home.names_file).accounts()
+    requesters, peers = (
+        with_names(", ".join(map(short, policy.get(key, ()))), names) for key in ("requesters", "peers")
+    )
+    threshold = f"collusion threshold at least {policy.get('min_colluders', 1)}"
+    budget = f"separate ({policy['budget']})" if policy["budget"] else "shared by the home's datasets"
+    return [
+        ("policy", rule + (" (default)" if policy["is_default"] and policy["requires_privacy"] is not None else "")),
+        ("requesters", requesters or "any member"),
+        ("exact sums", "allowed, without differential privacy" if policy.get("exact") else "only with your consent"),
+        ("peers", f"{peers or 'none, so this site adds all noise itself'}; {threshold}"),
+        ("privacy unit", f"one person, by {policy['unit']}" if policy["unit"] else "one row"),
+        ("budget", f"{budget}: {budget_text(policy['privacy'])}" if "privacy" in policy else budget),
+    ]

@@ -1,0 +1,137 @@
+"""The command `data report`: prints, writes and verifies the signed audit report."""
+
+import json
+from functools import partial
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from bflnode.node.commands.console.options import (
+    VERIFICATION_FAILED,
+    CommandError,
+    OwnPath,
+    examples,
+    local_options,
+    reading,
+    require_free,
+)
+from bflnode.node.commands.console.output import emit, facts, table
+from bflnode.node.formatting import moment, short
+
+from .approval import open_gate
+from .data_policy import policy_facts
+
+if TYPE_CHECKING:
+    from bflnode.node.config.home import Home
+
+MAX_REPORT_BYTES = 512 * 1024 * 1024
+"""Enough for half a million rounds."""
+
+
+@click.command(
+    "report",
+    epilog=examples(
+        "bflnode data report", "bflnode data report -o report.json", "bflnode data report --verify report.json"
+    ),
+)
+@click.option("-o", "--output", type=OwnPath(), help="Also write the signed report to this JSON file.")
+@click.option("--force", is_flag=True, help="Overwrite an existing file.")
+@click.option(
+    "--verify",
+    "given",
+    type=OwnPath(),
+    help="Verify and show this report file instead of creating a report; needs no node.",
+)
+@local_options
+def data_report(output: Path | None, force: bool, given: Path | None, home: "Home", as_json: bool) -> None:
+    """Create a signed audit report of every use of each dataset.
+
+    The report has exact row counts and dataset hashes, which differential privacy does not cover: do not send it to
+    other members.
+    """
+    from bflnode.node.privacy.report import signed_report
+    from bflnode.storage.durable import atomic_file
+
+    if given is not None:
+        if output is not None:
+            raise click.UsageError("give --verify or --output, not both.")
+        emit(_verified(given), as_json, partial(_render, home, "valid: compare the account with the site's own"))
+        return
+    if output is not None:
+        require_free(output, force)
+    with reading(home) as reader:
+        gate, context = open_gate(home, reader, is_writing=False)
+    document = signed_report(gate, context, home.load_account_key(), home.load_genesis().chain_id)
+    remark = "-o FILE writes the signed report, with every single release"
+    if output is not None:
+        try:
+            with atomic_file(output, mode=0o600) as file:
+                file.write(json.dumps(document, indent=2).encode())
+        except OSError as error:
+            raise CommandError(f"cannot write {output}: {error.strerror}") from error
+        remark = f"an auditor checks it with `bflnode data report --verify {output}`"
+    emit(document, as_json, partial(_render, home, remark))
+
+
+def _verified(path: Path) -> dict[str, Any]:
+    from bflnode.fl.support.text_file import TextFileError, read_text
+    from bflnode.node.privacy.report import is_genuine
+
+    try:
+        document: dict[str, Any] = json.loads(read_text(path, MAX_REPORT_BYTES))
+    except OSError as error:
+        raise CommandError(f"cannot read {path}: {error.strerror}") from error
+    except TextFileError as error:
+        raise CommandError(f"{path} {error}") from error
+    except (ValueError, RecursionError) as error:
+        raise CommandError(f"{path} is not JSON: give a file written by `bflnode data report -o`") from error
+    if not is_genuine(document):
+        raise CommandError(f"{path} is not a signed report, or was changed: ask for it again", VERIFICATION_FAILED)
+    return document
+
+
+def _render(home: "Home", remark: str, document: dict[str, Any]) -> None:
+    from bflnode.node.config.account_names import Names, with_names
+
+    report, names = document["report"], Names(home.names_file).accounts()
+    facts([("account", report["account"]), ("chain", report["chain_id"]), ("issued", moment(report["time_ms"]))])
+    for dataset in report["datasets"]:
+        click.echo()
+        facts([("dataset", dataset["name"]), *policy_facts(home, dataset)])
+    table(
+        ["task", "task id", "requester", "dataset", "approval", "rows", "models", "privacy loss", "first", "last"],
+        [
+            (
+                use["name"],
+                short(use["task"]) if use["task"].strip("0") else None,
+                "founders" if use["is_founding"] else with_names(short(use["requester"] or "-"), names),
+                use["dataset"] or (None if use["approval"] == "rejected" else "not recorded"),
+                use["approval"],
+                use["rows"],
+                use["models"],
+                _loss(use),
+                *(use[name] and moment(use[name]) for name in ("first_ms", "last_ms")),
+            )
+            for use in report["uses"]
+        ],
+        empty="no dataset has been used",
+    )
+    cohorts = [
+        ("cohort", f"task {short(use['task'])}: {with_names(', '.join(map(short, use['cohort'])), names)}")
+        for use in report["uses"]
+        if use.get("cohort")
+    ]
+    found = [("finding", f"{one['text']}. Next step: {one['advice']}") for one in report.get("findings", ())]
+    facts([*cohorts, *found, ("signature", document["signature"]), ("", remark)])
+
+
+def _loss(use: dict[str, Any]) -> str:
+    if use["without_noise"] and use.get("is_exact"):
+        return "EXACT SUMS" + (", differencing accepted" if use["differencing_accepted"] else "")
+    if shared := use.get("shared_noise"):
+        worst = f"{shared['unconditional_epsilon']:.3g} if all peers collude"
+        return f"epsilon {use['epsilon']:.3g} ({worst}), delta {use['delta'] or 0:.2g}"
+    if use["without_noise"]:
+        return "WITHOUT NOISE" + (f", {use['probes']} probes of raw samples" if use["probes"] else "")
+    return f"epsilon {use['epsilon']:.3g}, delta {use['delta']:.2g}" if use["delta"] else "none"

@@ -1,0 +1,343 @@
+"""The commands `recipe new`, `check`, `add`, `list` and `remove`."""
+
+import re
+import shlex
+import tempfile
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager, suppress
+from dataclasses import asdict
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from bflnode.fl.support.text_file import parse_toml_text
+from bflnode.node.commands.console.options import (
+    CommandError,
+    FiniteRange,
+    Function,
+    OwnPath,
+    examples,
+    json_option,
+    local_options,
+    reading,
+)
+from bflnode.node.commands.console.output import emit, facts, printable, size_text, table
+
+from .approval import open_gate
+from .data_policy import changed_policy
+
+if TYPE_CHECKING:
+    from bflnode.node.config.home import Home
+    from bflnode.node.data.recipes import Approval, NodeConfig, RecipeStore
+
+_folder_argument = click.argument("folder", type=OwnPath(exists=True, file_okay=False))
+
+
+@click.group(epilog=examples("bflnode recipe new my-recipe", "bflnode recipe add my-recipe --data shard"))
+def recipe() -> None:
+    """Train with your own PyTorch code or a Flower app.
+
+    A recipe is a folder of training code. It never travels over the network: each data owner reviews a copy and
+    approves it by its hash.
+    """
+
+
+def _node_config(_context: click.Context, _parameter: click.Parameter, pairs: tuple[str, ...]) -> "NodeConfig":
+    settings: dict[str, bool | int | float | str] = {}
+    for pair in pairs:
+        key, equals, text = pair.partition("=")
+        if not key or not equals:
+            raise click.BadParameter(f"{pair!r} is not KEY=VALUE")
+        if key == "data-path":
+            raise click.BadParameter("data-path is always the dataset's path: choose the dataset with --data")
+        settings[key] = text
+        with suppress(ValueError, RecursionError):
+            value = parse_toml_text(f"value = {text}")["value"]
+            if isinstance(value, (int, str)) or (isinstance(value, float) and abs(value) < float("inf")):
+                settings[key] = value
+        if key in ("partition-id", "num-partitions") and not text.isdecimal():
+            raise click.BadParameter(f"{key} needs a whole number: give one KEY=VALUE per option")
+    return settings
+
+
+def _site_options(function: Function) -> Function:
+    python = click.option(
+        "--python",
+        type=OwnPath(),
+        help="The interpreter or virtual environment that has the recipe's packages; default: bflnode's own.",
+    )
+    node_config = click.option(
+        "--node-config",
+        multiple=True,
+        metavar="KEY=VALUE",
+        callback=_node_config,
+        help="A setting of this site for the recipe, such as Flower's partition-id. Repeatable.",
+    )
+    return python(node_config(function))
+
+
+@recipe.command("new", epilog=examples("bflnode recipe new my-recipe"))
+@click.argument("folder", type=OwnPath(file_okay=False))
+@json_option
+def recipe_new(folder: Path, as_json: bool) -> None:
+    """Write a working PyTorch recipe to start from."""
+    from bflnode.fl.recipes.template import TEMPLATE
+
+    path, quoted = folder / "recipe.py", shlex.quote(str(folder))
+    try:
+        folder.mkdir(parents=True, exist_ok=True)
+        with path.open("x") as file:
+            file.write(TEMPLATE)
+    except OSError as error:
+        raise CommandError(f"cannot create {path}: {error.strerror}: choose another folder") from error
+    steps = [("check", f"bflnode recipe check {quoted}"), ("run", f"bflnode testnet run --recipe {quoted}")]
+    emit({"folder": str(folder), "file": str(path)}, as_json, lambda _: facts([("written", path), *steps]))
+
+
+@recipe.command(
+    "check",
+    epilog=examples("bflnode recipe check my-recipe", "bflnode recipe check my-app --data scans --python flower-env"),
+    context_settings={"show_default": True},
+)
+@_folder_argument
+@click.option(
+    "--data",
+    "source",
+    default="digits",
+    metavar="DATA",
+    help="A registered dataset's name, a folder that the recipe reads, or an .npz or KIND[:PATH] as in `data add`.",
+)
+@_site_options
+@click.option("--epochs", type=click.IntRange(1), default=1, help="Local epochs.")
+@click.option("--batch-size", type=click.IntRange(1), default=32, help="Samples per training step.")
+@click.option("--learning-rate", type=FiniteRange(0, min_open=True), default=0.001, help="Local learning rate.")
+@click.option("--seed", type=click.IntRange(0), default=0, help="Random seed for the initial weights and training.")
+@click.option("--device", type=click.Choice(["auto", "cpu", "cuda"]), default="auto", help="The device to train on.")
+@click.option("--threads", type=click.IntRange(1), default=1, help="CPU threads for training.")
+@click.option(
+    "--timeout", "timeout_s", type=FiniteRange(0, 1e7, min_open=True), default=3600, help="Seconds for each step."
+)
+@click.option("--verbose", is_flag=True, help="Show the recipe's output even if it succeeds.")
+@local_options
+def recipe_check(
+    *,
+    folder: Path,
+    source: str,
+    python: Path | None,
+    node_config: "NodeConfig",
+    verbose: bool,
+    home: "Home",
+    as_json: bool,
+    **settings: Any,
+) -> None:
+    """Train a recipe for one round on local data, and show its metrics or its traceback.
+
+    This runs the folder's code with your rights, so review it first. It needs no node and approves nothing.
+    """
+    from bflnode.fl.recipes.check import check_recipe
+    from bflnode.fl.recipes.learner import RecipeConfig, trial
+
+    with recipe_errors(), _trial_data(home, source) as data, trial(folder, python, node_config) as installation:
+        report = check_recipe(installation, data, RecipeConfig(**settings), lambda step: click.echo(step, err=True))
+        if verbose:
+            _show_output(Path(installation.log).read_text(errors="replace"))
+    lines = [
+        ("recipe", report.name),
+        ("hash", report.digest),
+        ("model", f"{report.parameters:,} values in {report.tensors} tensors"),
+        ("upload", f"{size_text(report.size_bytes)} per round"),
+        ("training", f"{report.samples:,} samples, {report.training_s:.1f} s per round"),
+        ("before", _metrics_text(report.before)),
+        ("after", _metrics_text(report.after)),
+        *(("warning", warning) for warning in report.warnings),
+    ]
+    emit(asdict(report), as_json, lambda _: facts(lines))
+
+
+@recipe.command(
+    "add",
+    epilog=examples(
+        "bflnode recipe add my-recipe --data scans --requesters north",
+        "bflnode recipe add my-app --data shard --python flower-env",
+        "bflnode recipe add my-recipe --validate",
+    ),
+)
+@_folder_argument
+@click.option("--data", "datasets", multiple=True, metavar="NAME", help="A dataset that it may read. Repeatable.")
+@click.option(
+    "--requesters",
+    metavar="NAME,NAME|any",
+    help="The members whose tasks may run it, by name or account; default: any that the dataset's policy allows.",
+)
+@click.option("--validate", "validates", is_flag=True, help="Let it evaluate clients' models for Shapley pay.")
+@click.option("--hash", "expected", metavar="HASH", help="Refuse the folder unless its hash starts with these digits.")
+@click.option(
+    "--samples",
+    type=click.IntRange(1, 2**31 - 1),
+    help="The dataset's number of training samples; by default the recipe runs once to count them.",
+)
+@_site_options
+@local_options
+def recipe_add(
+    *,
+    folder: Path,
+    datasets: tuple[str, ...],
+    requesters: str | None,
+    expected: str | None,
+    home: "Home",
+    as_json: bool,
+    **options: Any,
+) -> None:
+    """Install a copy of a recipe, and approve it for datasets or for validation.
+
+    Approval is trust, not isolation: the code runs as the node's user, can read the node's keys, and can hide records
+    in the weights. Review it first.
+
+    Adding the same files again extends their approval, and keeps the settings that you do not repeat. A running node
+    needs no restart.
+    """
+    from bflnode.consensus.codec.keys import parse_account
+    from bflnode.node.data.recipes import RecipeStore
+
+    if not datasets and not options["validates"]:
+        raise click.UsageError("give --data NAME (`bflnode data list` shows the names), --validate, or both.")
+    if expected is not None and not re.fullmatch("[0-9a-fA-F]{12,64}", expected):
+        raise click.BadParameter("give 12 to 64 hexadecimal digits", param_hint="--hash")
+    if options["samples"] and len(datasets) != 1:
+        raise click.UsageError("--samples needs exactly one --data.")
+    store, accounts = RecipeStore(home if home.network_file.is_file() else home.require()), None
+    if requesters is not None:
+        accounts = [parse_account(text) for text in changed_policy(home, "", requesters=requesters).requesters]
+    with recipe_errors():
+        for name in datasets:
+            store.dataset_file(name)
+            _require_no_privacy(home, name)
+        approval = store.add(folder, datasets, accounts, expected=(expected or "").lower(), **options)
+        answer = _approval_json(store, approval)
+    lines = [
+        ("approved", approval.name),
+        ("hash", approval.digest),
+        *zip(("datasets", "requesters", "validates"), _uses(home, approval), strict=True),
+        ("logs", answer["logs"]),
+        ("note", "the recipe runs with the node's rights and without differential privacy"),
+    ]
+    emit(answer, as_json, lambda _: facts(lines))
+
+
+@recipe.command("list", epilog=examples("bflnode recipe list", "bflnode recipe list --json"))
+@local_options
+def recipe_list(home: "Home", as_json: bool) -> None:
+    """List the approved recipes, and check their files against their hashes."""
+    from bflnode.node.data.recipes import RecipeStore
+
+    store = RecipeStore(home if home.network_file.is_file() else home.require())
+    with recipe_errors():
+        approvals = store.approvals()
+    answer = [_approval_json(store, approval) for approval in approvals]
+    rows = [
+        (one.name, one.digest[:12], *_uses(home, one), "intact" if listed["is_intact"] else "changed: add it again")
+        for one, listed in zip(approvals, answer, strict=True)
+    ]
+    headings = ("name", "hash", "datasets", "requesters", "validates", "files")
+    emit(answer, as_json, lambda _: table(headings, rows, "no recipes: approve one with `bflnode recipe add`"))
+
+
+@recipe.command("remove", epilog=examples("bflnode recipe remove my-recipe", "bflnode recipe remove 5d41402abc4b"))
+@click.argument("reference", metavar="NAME|HASH")
+@local_options
+def recipe_remove(reference: str, home: "Home", as_json: bool) -> None:
+    """Withdraw a recipe's approval, and delete its copy, saved state and logs."""
+    from bflnode.node.data.recipes import RecipeStore
+
+    store = RecipeStore(home)
+    with recipe_errors():
+        approvals = store.approvals()
+        found = [one for one in approvals if one.name == reference]
+        found = found or [one for one in approvals if len(reference) >= 4 and one.digest.startswith(reference)]
+        if not found:
+            raise CommandError(f"there is no recipe {reference!r}: `bflnode recipe list` shows them")
+        if len(found) > 1:
+            raise CommandError(f"several recipes match: give one of {', '.join(one.digest[:12] for one in found)}")
+        store.remove(found[0].architecture_id)
+    name, digest = found[0].name, found[0].digest
+    emit({"name": name, "digest": digest}, as_json, lambda _: click.echo(f"removed recipe {name} ({digest[:12]})"))
+
+
+@contextmanager
+def recipe_errors() -> Iterator[None]:
+    """Turn a recipe's or a dataset's failure into a command's error, after showing the recipe's traceback."""
+    from bflnode.fl.data.samples import DatasetError
+    from bflnode.fl.recipes.installation import RecipeError
+
+    try:
+        yield
+    except (RecipeError, DatasetError) as error:
+        if isinstance(error, RecipeError):
+            _show_output(error.output)
+        raise CommandError(printable(error)) from error
+
+
+def _show_output(output: str) -> None:
+    for line in re.sub(r"\x1b\[[\d;]*[A-Za-z]", "", output).expandtabs().splitlines():
+        click.echo(printable(line), err=True)
+
+
+@contextmanager
+def _trial_data(home: "Home", source: str) -> Iterator[Path]:
+    """The path that the recipe would get for this data on a node."""
+    from bflnode.fl.loaders.datasets import save_shard
+    from bflnode.fl.loaders.options import LoadOptions
+    from bflnode.node.config.home import expanded
+    from bflnode.node.data.datasets import SUFFIX, read_data, recipe_input
+    from bflnode.node.privacy.store import DatasetStore
+
+    path = expanded(source.removeprefix("folder:"))
+    if home.configuration_file.is_file() and source in (store := DatasetStore.of(home)).names():
+        yield recipe_input(store.path(source))
+    elif path.is_dir():
+        yield path
+    elif source.startswith("folder:") or (path.is_file() and path.suffix != SUFFIX):
+        raise CommandError(f"{path} is not a folder: give a folder that holds the data, or a registered dataset")
+    else:
+        with tempfile.TemporaryDirectory(prefix="bflnode-data-") as scratch:
+            path = Path(scratch) / f"data{SUFFIX}"
+            save_shard(path, read_data(source, LoadOptions()))
+            yield path
+
+
+def _require_no_privacy(home: "Home", name: str) -> None:
+    """Refuse an approval that the gate would not honour. Before a founder has the genesis, only the gate decides."""
+    if not home.genesis_file.is_file():
+        return
+    with reading(home) as reader:
+        gate, context = open_gate(home, reader, is_writing=False)
+    if gate.requires_privacy(context, name):
+        raise CommandError(
+            f"dataset {name} requires differential privacy, which a recipe cannot guarantee: use another dataset, "
+            f"or allow training without it by `bflnode data policy {name} --privacy optional`"
+        )
+
+
+def _approval_json(store: "RecipeStore", approval: "Approval") -> dict[str, Any]:
+    from bflnode.fl.recipes.folder import recipe_digest
+    from bflnode.fl.recipes.installation import RecipeError
+
+    place, is_intact = store.place(approval.architecture_id), False
+    with suppress(RecipeError):
+        is_intact = recipe_digest(place / "code") == approval.digest
+    paths = {"folder": str(place / "code"), "logs": str(place / "logs")}
+    return approval.model_dump() | paths | {"architecture": approval.architecture_id, "is_intact": is_intact}
+
+
+def _uses(home: "Home", approval: "Approval") -> tuple[str, str, bool]:
+    from bflnode.node.config.account_names import Names
+
+    names = {account: name for name, account in Names(home.names_file).accounts().items()}
+    datasets = (f"{name} ({count:,} samples)" if count else name for name, count in approval.datasets.items())
+    requesters = (names.get(account, account) for account in approval.requesters)
+    return ", ".join(datasets) or "none", ", ".join(requesters) or "any", approval.validates
+
+
+def _metrics_text(metrics: Mapping[str, float]) -> str:
+    return ", ".join(f"{name} {value:.4g}" for name, value in metrics.items())

@@ -1,0 +1,1 @@
+"""The commands for the chain, accounts, rewards, validators and decisions."""

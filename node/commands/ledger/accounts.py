@@ -1,0 +1,282 @@
+"""The verbs about accounts: keys, accounts, queue, transfers."""
+
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from bflnode.node.commands.console.options import (
+    CommandError,
+    OwnPath,
+    examples,
+    home_option,
+    local_options,
+    reading,
+    reading_options,
+)
+from bflnode.node.commands.console.output import emit, facts, table
+from bflnode.node.commands.console.sending import emit_sent, require_running, send, sending_options
+from bflnode.node.formatting import short
+
+if TYPE_CHECKING:
+    from bflnode.node.api import chain_types
+    from bflnode.node.config.home import Home
+    from bflnode.node.queries.reader import Reader
+
+
+@click.group(
+    invoke_without_command=True,
+    epilog=examples("bflnode keys", "bflnode keys admit --admission-key admission.key --out admission.json 3fa9…"),
+)
+@local_options
+@click.pass_context
+def keys(context: click.Context, home: "Home", as_json: bool) -> None:
+    """Show, protect and replace this node's keys, and admit accounts.
+
+    Without a subcommand, shows the node's account and peer id.
+    """
+    if context.invoked_subcommand is None:
+        emit(_identity(home), as_json, lambda answer: facts((name.replace("_", " "), answer[name]) for name in answer))
+
+
+def _identity(home: "Home") -> dict[str, Any]:
+    from bflnode.consensus.codec.keys import account_text
+    from bflnode.node.p2p.transport.peer_identity import peer_id_text
+
+    home.require()
+    return {
+        "account": account_text(home.load_account()),
+        "node_id": peer_id_text(home.load_peer_seed()),
+        "account_key_file": str(home.account_key_file),
+        "peer_key_file": str(home.peer_key_file),
+        "has_credential": home.load_credential() is not None,
+    }
+
+
+@keys.command("show", epilog=examples("bflnode keys show --json"))
+@local_options
+def keys_show(home: "Home", as_json: bool) -> None:
+    """Show this node's account and peer id.
+
+    Secret keys are never shown.
+    """
+    emit(_identity(home), as_json, lambda answer: facts((name.replace("_", " "), answer[name]) for name in answer))
+
+
+@keys.command(
+    "admit",
+    epilog=examples(
+        "bflnode keys admit --out admission.json 3fa9…",
+        "bflnode keys admit --admission-key admission.key --out admission.json 3fa9…",
+    ),
+)
+@click.argument("account")
+@click.option(
+    "--admission-key", type=OwnPath(), help="File with the network's admission key; default: this node's account key."
+)
+@click.option("--out", type=OwnPath(), help="Where to write the credential; default: standard output.")
+@home_option
+def keys_admit(account: str, admission_key: Path | None, out: Path | None, home: "Home") -> None:
+    """Create an admission credential for a new account.
+
+    The credential opens ACCOUNT with its initial tokens. On a private network it also contains the pre-shared network
+    key, encrypted for that account alone. If a decision has opened ACCOUNT already, any member can run this command
+    to pass on the pre-shared key.
+    """
+    from bflnode.consensus.codec.keys import account_text, parse_account
+    from bflnode.node.config.settings import load_configuration
+    from bflnode.node.founding.admission import credential_text, network_key_text
+    from bflnode.node.p2p.transport.network_key import load_network_key
+
+    try:
+        admitted = parse_account(account)
+    except ValueError as error:
+        raise CommandError(f"{error}; `bflnode keys` on the new member's node shows the account") from error
+    genesis = home.require().load_genesis()
+    network_key = bytes.fromhex(load_network_key(home, load_configuration(home)) or "") or None
+    if admission_key is None and home.load_account() == genesis.admission_key:
+        admission_key = home.account_key_file
+    is_member = _check_admissible(home, account_text(admitted))
+    if admission_key is not None:
+        text = credential_text(admission_key, genesis, admitted, network_key)
+    elif is_member:
+        text = network_key_text(admitted, network_key)
+    else:
+        raise CommandError(
+            f"only account {account_text(genesis.admission_key)[:12]} can admit new members: ask its owner, or "
+            "give its key file with --admission-key; or use `bflnode decision draft --add-member`"
+        )
+    if out is None:
+        click.echo(text, nl=False)
+        return
+    try:
+        out.write_text(text, encoding="utf-8")
+    except OSError as error:
+        raise CommandError(f"cannot write {out}: {error.strerror}") from error
+    click.echo(f"wrote {out}: give it to the new member, who runs `bflnode keys accept {out.name}`")
+
+
+def _check_admissible(home: "Home", account: str) -> bool:
+    """Whether the account exists already; raises `CommandError` if the home's chain would never open it."""
+    from bflnode.node.api.errors import RpcError, UnreachableError
+
+    try:
+        with reading(home) as reader:
+            chain = reader.decisions()
+    except (RpcError, UnreachableError) as error:  # a node of an earlier version, or one that is starting
+        click.echo(f"warning: cannot check that a place for a newcomer is left: {error}", err=True)
+        return False
+    if any(member["account"] == account for member in chain["members"]):
+        return True
+    if account in chain["removed"]:
+        raise CommandError("a decision has removed this account permanently: its owner needs a new key")
+    if chain["admission_obstacle"]:
+        upgrade = "" if chain["is_supported"] else ", after `bflnode chain upgrade`"
+        raise CommandError(f"{chain['admission_obstacle']}: use `bflnode decision draft --add-member`{upgrade}")
+    return False
+
+
+@keys.command("accept", epilog=examples("bflnode keys accept admission.json"))
+@click.argument("file", type=OwnPath())
+@home_option
+def keys_accept(file: Path, home: "Home") -> None:
+    """Install the admission credential for this node's account.
+
+    FILE comes from `bflnode keys admit`. The node uses the credential at its next start.
+    """
+    from bflnode.node.founding.admission import check_credential, take_network_key, write_credential
+
+    home.require()
+    account = home.load_account()
+    credential = check_credential(file, home.load_genesis(), account)
+    take_network_key(file, home)
+    write_credential(home, account, credential)
+    installed = home.admission_file if home.admission_file.exists() else "the admission"
+    click.echo(f"{installed} is in place: (re)start the node to join")
+
+
+@click.command(epilog=examples("bflnode account", "bflnode account 3fa9", "bflnode account --all --json"))
+@click.argument("account_id", metavar="[ID]", default="")
+@click.option("--all", "show_all", is_flag=True, help="List all accounts.")
+@reading_options
+def account(account_id: str, show_all: bool, home: "Home", as_json: bool) -> None:
+    """Show an account's balance, stake, tasks and recent changes.
+
+    ID is an account id or a prefix of one; default: this node's account.
+    """
+    if show_all:
+        with reading(home) as reader:
+            accounts = reader.accounts()
+        emit(accounts, as_json, _render_accounts)
+    else:
+        with reading(home) as reader:
+            found = reader.account(reference=account_id)
+        emit(found, as_json, _render_account)
+
+
+def _render_accounts(accounts: "list[chain_types.AccountLine]") -> None:
+    from bflnode.node.formatting import plain_tokens
+
+    table(
+        ["account id", "balance", "stake", "own"],
+        [(row["account"], plain_tokens(row["balance"]), plain_tokens(row["stake"]), row["is_own"]) for row in accounts],
+    )
+
+
+def _render_account(answer: "chain_types.Account") -> None:
+    from bflnode.node.formatting import plain_tokens, tokens_text
+    from bflnode.node.privacy.guarantee import told_text
+
+    position, told = answer["queue_position"], answer.get("privacy")  # older nodes don't say it
+    facts(
+        [
+            ("account", answer["account"]),
+            (
+                "balance",
+                tokens_text(answer["balance"]) + ("" if answer["exists"] else ", the account does not exist yet"),
+            ),
+            ("stake", tokens_text(answer["stake"])),
+            ("nonce", answer["nonce"]),
+            ("packing queue", "not queued" if position is None else f"position {position}"),
+            *((f"task {task['name']}", _participation_text(task)) for task in answer["tasks"]),
+            *([("privacy budget", told_text(told))] if told else []),
+        ]
+    )
+    table(
+        ["from block", "balance"],
+        [(change["height"], plain_tokens(change["balance"])) for change in answer["history"]],
+        empty="the balance has never changed",
+    )
+
+
+def _participation_text(task: "chain_types.Participation") -> str:
+    samples = "" if task.get("is_analysis") else f"{task['samples']} samples, "
+    return f"{samples}reputation {task['reputation']}"
+
+
+@click.command(epilog=examples("bflnode queue", "bflnode queue --json"))
+@reading_options
+def queue(home: "Home", as_json: bool) -> None:
+    """Show the packing queue, aggregator order and validators."""
+    with reading(home) as reader:
+        answer = reader.queue()
+    emit(answer, as_json, _render_queue)
+
+
+def _render_queue(answer: "chain_types.Queue") -> None:
+    from bflnode.node.formatting import plain_tokens, tokens_text
+
+    facts(
+        [
+            ("packing queue", " ".join(short(entry) for entry in answer["queue"]) or "empty"),
+            ("aggregator", short(answer["aggregator"])),
+            ("failover order", " ".join(short(entry) for entry in answer["line"][1:]) or "-"),
+            ("admission pool", tokens_text(answer["admission_pool"])),
+            ("supply", tokens_text(answer["supply"])),
+        ]
+    )
+    table(
+        ["index", "validator id", "stake", "queue position", "own"],
+        [
+            (entry["index"], entry["account"], plain_tokens(entry["stake"]), entry["queue_position"], entry["is_own"])
+            for entry in answer["validators"]
+            if entry["votes"]
+        ],
+    )
+
+
+@click.command(
+    epilog=examples(
+        "bflnode transfer --to 3fa9 --amount 0.25", "bflnode transfer --to 3fa9… --amount 2 --no-wait --json"
+    )
+)
+@click.option("--to", "recipient", required=True, metavar="ACCOUNT", help="Recipient's account id, or a prefix of it.")
+@click.option("--amount", required=True, metavar="TOKENS", help="Number of tokens to send, such as 2 or 0.25.")
+@sending_options
+def transfer(recipient: str, amount: str, wait: bool, home: "Home", as_json: bool) -> None:
+    """Send tokens from this node's account.
+
+    The node must be running. A transfer expires if no block includes it within an hour.
+    """
+    from bflnode.node.formatting import parse_tokens
+
+    try:
+        micro_tokens = parse_tokens(amount)
+    except ValueError as error:
+        raise click.BadParameter(str(error), param_hint="--amount") from error
+    with reading(home) as reader:
+        require_running(reader, home)
+        answer = _send(reader, home, recipient, micro_tokens, wait=wait)
+    emit_sent(answer, as_json)
+
+
+def _send(reader: "Reader", home: "Home", recipient: str, micro_tokens: int, *, wait: bool) -> "chain_types.Sent":
+    from bflnode.consensus.chain.transaction import Transfer
+    from bflnode.consensus.codec.keys import parse_account
+    from bflnode.node.formatting import tokens_text
+
+    own, to = reader.account(), reader.account(reference=recipient)
+    if own["balance"] < micro_tokens:
+        free, wanted = tokens_text(own["balance"]), tokens_text(micro_tokens)
+        raise CommandError(f"insufficient-funds: {free} are available, the transfer needs {wanted}: send less")
+    return send(reader, home, Transfer(parse_account(to["account"]), micro_tokens), own, wait=wait)

@@ -1,0 +1,360 @@
+"""The commands `decision draft`, `approve`, `apply` and `list`."""
+
+from collections.abc import Iterator
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from bflnode.node.commands.console.members import find_member, member_names
+from bflnode.node.commands.console.options import (
+    CommandError,
+    OwnPath,
+    examples,
+    local_options,
+    reading,
+    reading_options,
+    require_free,
+    require_terminal,
+)
+from bflnode.node.commands.console.output import emit, facts, printable, table
+from bflnode.node.commands.console.sending import hand_in, require_running, sending_options
+from bflnode.node.formatting import moment, percent, short
+
+from .upgrade import VALID_BLOCKS
+
+if TYPE_CHECKING:
+    from bflnode.consensus.chain.transaction import Action
+    from bflnode.node.api.decision_types import Decisions
+    from bflnode.node.config.home import Home
+    from bflnode.node.queries.reader import Reader
+    from bflnode.node.state.decision_file import DecisionFile
+
+FILE = OwnPath(dir_okay=False)
+
+EQUAL = "equal"
+"""As a stake: the median of the other validators' stakes, weighted by stake."""
+
+
+@click.group(
+    epilog=examples(
+        "bflnode decision draft --add-member west 3fa9… equal -o west.json",
+        "bflnode decision approve west.json -o north.json",
+        "bflnode decision apply north.json south.json east.json",
+        "bflnode decision list",
+    )
+)
+def decision() -> None:
+    """Add or remove members, replace keys, grant tokens and stop tasks.
+
+    One member drafts a decision, members with more than two thirds of the stake approve it, and any member applies it.
+    Decisions need edition 4: see `bflnode chain upgrade`.
+    """
+
+
+@decision.command(
+    epilog=examples(
+        "bflnode decision draft --add-member west 3fa9… equal -o west.json",
+        "bflnode decision draft --add-member pharma 77c1… 0 --grant pharma 500 --retire-admission -o pharma.json",
+        "bflnode decision draft --replace-key south 90be… -o key.json",
+        "bflnode decision draft --remove east --stop-task 7 -o east.json",
+    )
+)
+@click.option(
+    "--add-member",
+    nargs=3,
+    multiple=True,
+    metavar="NAME ACCOUNT STAKE",
+    help=f"Add a member, or change a member's stake. STAKE is in tokens; `{EQUAL}` matches the other validators, and 0 "
+    "gives no vote.",
+)
+@click.option("--remove", multiple=True, metavar="MEMBER", help="Remove a member permanently; it loses its tokens.")
+@click.option(
+    "--replace-key",
+    nargs=2,
+    multiple=True,
+    metavar="MEMBER NEW_ACCOUNT",
+    help="Replace a lost or leaked key by one from `bflnode keys new`.",
+)
+@click.option(
+    "--grant", nargs=2, multiple=True, metavar="MEMBER TOKENS", help="Grant tokens; admission must be retired."
+)
+@click.option("--stop-task", multiple=True, metavar="TASK", help="Cancel the task with this number, name or id.")
+@click.option("--retire-admission", is_flag=True, help="End admission credentials and `validator bond` permanently.")
+@click.option(
+    "--valid-blocks",
+    default=VALID_BLOCKS,
+    show_default=True,
+    type=click.IntRange(1, 10**12),
+    metavar="N",
+    help="Number of further blocks for which the draft is valid.",
+)
+@click.option("-o", "--out", required=True, type=FILE, help="Where to write the draft.")
+@click.option("--force", is_flag=True, help="Overwrite an existing file.")
+@reading_options
+def draft(out: Path, force: bool, home: "Home", as_json: bool, **given: Any) -> None:
+    """Write a decision for the members to approve.
+
+    All actions apply together, or none. At most one may change a stake. MEMBER is a name, an account id or a prefix of
+    one. Applying any other decision first makes the draft invalid.
+    """
+    from bflnode.consensus.chain.transaction import MAX_ACTIONS, Decide
+    from bflnode.consensus.codec.types import ChainId
+    from bflnode.node.state.decision_file import DecisionFile
+
+    require_free(out, force)
+    with reading(home) as reader:
+        chain = reader.decisions()
+        actions = tuple(_actions(reader, chain, member_names(home, chain), given))
+        if not 1 <= len(actions) <= MAX_ACTIONS:
+            raise click.UsageError(f"give 1 to {MAX_ACTIONS} actions, such as --add-member or --remove.")
+        body = Decide(len(chain["decisions"]) + 1, chain["height"] + given["valid_blocks"], actions)
+        file = DecisionFile(ChainId(bytes.fromhex(chain["chain_id"])), body)
+        answer = _review(reader, home, file)
+    _write(out, file)
+    emit(answer | {"file": str(out)}, as_json, _show)
+    if not as_json:
+        click.echo(f"wrote {out}: each validator runs `bflnode decision approve {out.name} -o ITS-NAME.json`")
+
+
+def _actions(reader: "Reader", chain: "Decisions", names: dict[str, str], given: dict[str, Any]) -> Iterator["Action"]:
+    from bflnode.consensus.chain.transaction import MAX_MEMBER_NAME, Action, ActionKind
+    from bflnode.consensus.codec.keys import account_text
+    from bflnode.consensus.codec.types import Hash
+
+    for name, reference, stake in given["add_member"]:
+        account = find_member(reference, names, chain)
+        if not (name.isascii() and 0 < len(name) <= MAX_MEMBER_NAME and name == name.strip() and "," not in name):
+            fault = f"a name has 1 to {MAX_MEMBER_NAME} ASCII characters, without commas or surrounding spaces"
+            raise click.BadParameter(fault, param_hint="--add-member")
+        if names.setdefault(name, account_text(account)) != account_text(account):
+            raise CommandError(f"another member is named {name}: choose another name, or use --replace-key")
+        amount = _equal_stake(chain, names[name]) if stake == EQUAL else _tokens(stake, "--add-member")
+        yield Action(ActionKind.ADD_MEMBER, account, amount, name)
+    for reference in given["remove"]:
+        yield Action(ActionKind.REMOVE_MEMBER, find_member(reference, names, chain))
+    for reference, heir in given["replace_key"]:
+        yield Action(ActionKind.REPLACE_KEY, find_member(reference, names, chain), heir=find_member(heir, names, chain))
+    for reference, tokens in given["grant"]:
+        yield Action(ActionKind.GRANT, find_member(reference, names, chain), _tokens(tokens, "--grant"))
+    for reference in given["stop_task"]:
+        if not reference.strip():  # the node would choose the current task
+            raise click.BadParameter("give the task's number, name or id", param_hint="--stop-task")
+        yield Action(ActionKind.STOP_TASK, task=Hash(bytes.fromhex(reader.task(reference)["id"])))
+    if given["retire_admission"]:
+        yield Action(ActionKind.RETIRE_ADMISSION)
+
+
+def _equal_stake(chain: "Decisions", account: str) -> int:
+    stakes = sorted(one["stake"] for one in chain["members"] if one["stake"] and one["account"] != account)
+    if not stakes:
+        raise CommandError(f"there is no other validator for `{EQUAL}` to match: give the stake in tokens")
+    return next(stake for count, stake in enumerate(stakes, 1) if 2 * sum(stakes[:count]) >= sum(stakes))
+
+
+def _tokens(text: str, option: str) -> int:
+    from bflnode.node.formatting import parse_tokens
+
+    try:
+        return parse_tokens(text)
+    except ValueError as error:
+        raise click.BadParameter(str(error), param_hint=option) from error
+
+
+def _described(file: "DecisionFile") -> dict[str, Any]:
+    from bflnode.consensus.codec.keys import account_text
+    from bflnode.node.state.decision_file import describe
+
+    body = file.decision
+    return {
+        "chain_id": file.chain_id.hex(),
+        "number": body.number,
+        "last_height": body.last_height,
+        "code": file.code,
+        "summary": [describe(action) for action in body.actions],
+        "approvers": [account_text(approval.account) for approval in body.approvals],
+    }
+
+
+def _review(reader: "Reader", home: "Home", file: "DecisionFile") -> dict[str, Any]:
+    """The decision in words, with its effects on the reader's chain; raises `CommandError` if it is invalid."""
+    from bflnode.consensus.codec.keys import account_text
+    from bflnode.node.config.account_names import with_names
+
+    checked, names = reader.check_decision(file.decision.to_bytes().hex()), member_names(home, reader.decisions())
+    labels = {f"{name} ({short(account)})": account for name, account in names.items()}
+    if checked["fault"]:
+        hint = "" if reader.is_running else "; this node is stopped, so its chain may be out of date"
+        raise CommandError(f"the decision is not valid: {printable(with_names(checked['fault'], labels))}{hint}")
+    effects = [with_names(effect, labels) for effect in checked["effects"]]
+    effects += [
+        f"WARNING: the member known here as {action.name!r} has another account, {short(names[action.name])}."
+        for action in file.decision.actions
+        if names.get(action.name, account_text(action.account)) != account_text(action.account)
+    ]
+    obstacle = checked["obstacle"] and with_names(checked["obstacle"], labels)
+    return _described(file) | {"effects": effects, "obstacle": obstacle}
+
+
+def _show(answer: dict[str, Any], *, err: bool = False) -> None:
+    for line in (
+        f"Decision {answer['number']} on chain {short(answer['chain_id'])}, valid up to block {answer['last_height']}:",
+        *(f"  {number}. {text}" for number, text in enumerate(answer["summary"], 1)),
+        *answer["effects"],
+        f"Code {answer['code']}: confirm it with the author, and any new key with its owner, by phone.",
+    ):
+        click.echo(printable(line), err=err)
+
+
+def _write(path: Path, file: "DecisionFile") -> None:
+    from bflnode.consensus.codec.record_json import format_record
+    from bflnode.storage.durable import write_durably
+
+    try:
+        write_durably(path, format_record(file).encode())
+    except OSError as error:
+        raise CommandError(f"cannot write {path}: {error.strerror}: choose another path") from error
+
+
+@decision.command(
+    epilog=examples(
+        "bflnode decision approve west.json -o north.json", "bflnode decision approve west.json --yes --json"
+    )
+)
+@click.argument("path", metavar="FILE", type=FILE)
+@click.option("-o", "--out", type=FILE, help="Where to write the approved copy; default: add the approval to FILE.")
+@click.option("--force", is_flag=True, help="Overwrite an existing file.")
+@click.option("--yes", is_flag=True, help="Sign without asking.")
+@local_options
+def approve(path: Path, out: Path | None, force: bool, yes: bool, home: "Home", as_json: bool) -> None:
+    """Show a decision in plain words, and sign it.
+
+    An approval cannot be withdrawn. If the decision gives stake to this home's new key, that key signs too, as a
+    promise to run its node.
+    """
+    from bflnode.consensus.codec.keys import account_text
+    from bflnode.node.config.home import read_account, read_account_key
+    from bflnode.node.signing.rotation import next_key_file
+    from bflnode.node.state.decision_file import read_decision
+
+    if out is not None:
+        require_free(out, force)
+    file = read_decision([path], home.require().load_genesis().chain_id)
+    actions = file.decision.actions
+    seated = {action.heir for action in actions} | {one.account for one in actions if one.name and one.amount}
+    keys = [key for key in (home.account_key_file, next_key_file(home)) if key.exists() and read_account(key) in seated]
+    answer = _described(file) | {"effects": ["Start this node as soon as the decision is applied."]}
+    if home.account_key_file.exists():
+        own = account_text(home.load_account())
+        with reading(home) as reader:
+            if any(one["account"] == own and one["stake"] for one in reader.decisions()["members"]):
+                answer, keys = _review(reader, home, file), [*keys, home.account_key_file]
+    if not keys:
+        raise CommandError("this account has no stake, so its approval does not count: see `bflnode decision list`")
+    _show(answer, err=as_json)
+    if not yes:
+        require_terminal("review the decision, then give --yes")
+        click.confirm("Sign this decision?", abort=True, err=True)
+    for key in dict.fromkeys(keys):
+        file = file.approved_by(read_account_key(key))
+    _write(out or path, file)
+    answer = _described(file) | {"effects": answer["effects"], "file": str(out or path)}
+    done = f"wrote {out or path}: send it to the member who runs `bflnode decision apply`"
+    emit(answer, as_json, lambda _: click.echo(done))
+
+
+@decision.command(
+    epilog=examples(
+        "bflnode decision apply north.json south.json east.json", "bflnode decision apply approvals/*.json --json"
+    )
+)
+@click.argument("files", nargs=-1, required=True, type=FILE)
+@sending_options
+def apply(files: tuple[Path, ...], wait: bool, home: "Home", as_json: bool) -> None:
+    """Combine the approvals of a decision and submit it.
+
+    Prints the new trust anchor for light clients and state sync. Repeating the command never applies a decision twice.
+    """
+    from bflnode.consensus.chain.transaction import sign_transaction
+    from bflnode.consensus.codec.record_json import record_to_json
+    from bflnode.node.api.errors import RpcError
+    from bflnode.node.state.decision_file import read_decision
+
+    file = read_decision(files, home.require().load_genesis().chain_id)
+    content = (file.decision.number, [record_to_json(action) for action in file.decision.actions])
+
+    def applied() -> dict[str, Any]:
+        for one in reader.decisions()["decisions"]:
+            if (one["number"], one["actions"]) == content:
+                return {"id": one["transaction"], "status": "included", "height": one["height"], "trust": one["trust"]}
+        return {}
+
+    with reading(home) as reader:
+        require_running(reader, home)
+        try:
+            if obstacle := _review(reader, home, file)["obstacle"]:
+                raise CommandError(printable(obstacle))
+            sent = hand_in(reader, sign_transaction(home.load_account_key(), file.chain_id, file.decision), wait=wait)
+            answer = applied() or {**sent, "height": None, "trust": None}
+        except (CommandError, RpcError):
+            if not (answer := applied()):  # an earlier call, or another member, may have applied it
+                raise
+    emit(_described(file) | answer | {"next_steps": [*_next_steps(home, file)]}, as_json, _show_applied)
+
+
+def _next_steps(home: "Home", file: "DecisionFile") -> Iterator[str]:
+    from bflnode.consensus.chain.transaction import ActionKind
+    from bflnode.consensus.codec.keys import account_text
+    from bflnode.node.config.settings import load_configuration
+
+    is_private = bool(load_configuration(home).p2p.private_key_file)
+    for action in file.decision.actions:
+        account = account_text(action.account)
+        if action.kind is ActionKind.ADD_MEMBER and is_private:
+            yield f"if {action.name} is new, send it the pre-shared key: `bflnode keys admit --out FILE {account}`"
+        elif action.kind is ActionKind.REPLACE_KEY:
+            yield f"the owner of {short(account)} stops its node, runs `bflnode keys switch`, and starts it again"
+            yield f"update dataset policies and settings that name {short(account)} as a requester or peer"
+
+
+def _show_applied(answer: dict[str, Any]) -> None:
+    if answer["status"] != "included":
+        click.echo(f"decision {answer['number']} is waiting for a block: see `bflnode decision list`")
+        return
+    click.echo(f"decision {answer['number']} was applied in block {answer['height']}")
+    facts([("trust anchor", answer["trust"]), *(("next step", step) for step in answer["next_steps"])])
+    click.echo("Use this anchor for `proof check --trust` and state sync: under older ones, retired keys still count.")
+
+
+@decision.command("list", epilog=examples("bflnode decision list", "bflnode decision list --json"))
+@reading_options
+def list_decisions(home: "Home", as_json: bool) -> None:
+    """List the members and the applied decisions."""
+    with reading(home) as reader:
+        chain = reader.decisions()
+    emit(chain, as_json, lambda _: _show_list(chain, member_names(home, chain)))
+
+
+def _show_list(chain: "Decisions", names: dict[str, str]) -> None:
+    from bflnode.node.formatting import plain_tokens
+
+    named, total = {account: name for name, account in names.items()}, sum(one["stake"] for one in chain["members"])
+    table(
+        ["member", "account id", "stake", "vote"],
+        [
+            (named.get(one["account"]), one["account"], plain_tokens(one["stake"]), percent(one["stake"] / total))
+            for one in chain["members"]
+        ],
+    )
+    for one in chain["decisions"]:
+        click.echo(f"Decision {one['number']}, block {one['height']}, {moment(one['time_ms'])}:")
+        click.echo("\n".join(f"  {printable(text)}" for text in one["summary"]))
+    facts(
+        [
+            ("decisions", len(chain["decisions"]) if chain["is_supported"] else "need `bflnode chain upgrade`"),
+            ("admission", chain["admission_obstacle"] or "credentials open accounts"),
+            ("bonding", "retired" if chain["is_retired"] else "open"),
+            ("tokens", f"{plain_tokens(chain['pool'])} in the pool, {plain_tokens(chain['minted'])} minted"),
+            *(("trust anchor", one["trust"]) for one in chain["decisions"][-1:]),
+        ]
+    )

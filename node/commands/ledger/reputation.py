@@ -1,0 +1,118 @@
+"""The verbs about reputation: what a requester's tasks have shown of accounts."""
+
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Any, TypeVar
+
+import click
+
+from bflnode.node.commands.console.options import examples, reading, reading_options
+from bflnode.node.commands.console.output import emit, facts, table
+from bflnode.node.formatting import short
+
+if TYPE_CHECKING:
+    from bflnode.node.api import learning_types
+    from bflnode.node.config.home import Home
+
+Function = TypeVar("Function", bound=Callable[..., Any])
+
+SHOWN = {
+    "good": "good: contributed to at least half of the results",
+    "bad": "bad: broke more commitments than it kept",
+    "nothing": "neutral: contributed too rarely, or not at all",
+    None: "did not take part",
+}
+"""What a task has shown of an account."""
+
+
+def requester_option(function: Function) -> Function:
+    """`--requester`, by id."""
+    return click.option(
+        "--requester",
+        default="",
+        metavar="ACCOUNT",
+        help="Account id or prefix of the requester whose reputation table to use; default: the requester of the "
+        "running or latest task.",
+    )(function)
+
+
+@click.group(epilog=examples("bflnode reputation show", "bflnode reputation history 3fa9"))
+def reputation() -> None:
+    """Show the reputation scores of accounts.
+
+    Each requester has a separate, public reputation table, built from the outcomes of its tasks. The table decides
+    which accounts may take part in those tasks, and their shares of the reputation reward.
+    """
+
+
+@reputation.command("show", epilog=examples("bflnode reputation show", "bflnode reputation show 3fa9 --json"))
+@click.argument("account", default="")
+@reading_options
+@requester_option
+def reputation_show(account: str, home: "Home", as_json: bool, requester: str) -> None:
+    """Show a requester's reputation table, or one account's score."""
+    with reading(home) as reader:
+        answer = reader.reputation(account=account, requester=requester)
+    emit(answer, as_json, _render_book)
+
+
+def _render_book(answer: "learning_types.Reputation") -> None:
+    facts([("requester", answer["requester"]), ("ended tasks", answer["ended_tasks"])])
+    table(
+        ["account", "score", "good tasks", "bad tasks", "advance", "barred"],
+        [
+            (
+                short(entry["account"]) + " (own)" * entry["is_own"],
+                f"{entry['standing']:.3f}",
+                entry["good"],
+                entry["bad"],
+                f"{entry['advance']:.3f}",
+                entry["is_barred"],
+            )
+            for entry in answer["accounts"]
+        ],
+        empty="this requester's tasks have not rated any account yet",
+    )
+    click.echo(
+        f"Unlisted accounts have a score of {answer['new']:.3f}. A bad task costs {answer['bad_cost']} points. An "
+        f"account whose score without the advance is below {answer['bar']:g} is barred."
+    )
+
+
+@reputation.command("history", epilog=examples("bflnode reputation history", "bflnode reputation history 3fa9"))
+@click.argument("account", default="")
+@reading_options
+@requester_option
+def reputation_history(account: str, home: "Home", as_json: bool, requester: str) -> None:
+    """Show how a requester's tasks changed an account's score.
+
+    ACCOUNT defaults to this node's account.
+    """
+    with reading(home) as reader:
+        answer = reader.reputation_history(account=account, requester=requester)
+    emit(answer, as_json, _render_history)
+
+
+def _render_history(answer: "learning_types.ReputationHistory") -> None:
+    facts(
+        [
+            ("requester", answer["requester"]),
+            ("account", answer["account"]),
+            ("score", f"{answer['standing']:.3f}{', barred' * answer['is_barred']}"),
+        ]
+    )
+    table(
+        ["task", "task id", "outcome", "good", "bad", "advance", "score after"],
+        [
+            (
+                step["name"],
+                short(step["task"]),
+                SHOWN[step["shown"]],
+                step["good"],
+                step["bad"],
+                f"{step['advance']:.3f}",
+                f"{step['standing']:.3f}",
+            )
+            for step in answer["tasks"]
+        ],
+        empty=f"no task of this requester has ended: every account has the initial score of {answer['new']:.3f}",
+    )

@@ -1,0 +1,231 @@
+"""The `reward` commands: show, explain and audit payouts."""
+
+from typing import TYPE_CHECKING
+
+import click
+
+from bflnode.node.commands.console.options import examples, reading, reading_options, require_valid, task_option
+from bflnode.node.commands.console.output import emit, facts, progress_bar, table
+from bflnode.node.formatting import short
+
+if TYPE_CHECKING:
+    from bflnode.node.api import chain_types, learning_types
+    from bflnode.node.config.home import Home
+
+
+@click.group(
+    epilog=examples(
+        "bflnode reward show --round 3", "bflnode reward explain --round 3 --client 3fa9", "bflnode reward audit"
+    )
+)
+def reward() -> None:
+    """Show, explain and audit payouts."""
+
+
+@reward.command("show", epilog=examples("bflnode reward show", "bflnode reward show --round 3 --json"))
+@click.option("--round", "number", default="latest", show_default=True, metavar="N", help="Learning round number.")
+@reading_options
+@task_option
+def reward_show(number: str, home: "Home", as_json: bool, task: str) -> None:
+    """Show each client's payout for a learning round."""
+    with reading(home) as reader:
+        answer = reader.rewards(number=number, task=task)
+    emit(answer, as_json, _render_rewards)
+
+
+def _render_rewards(answer: "learning_types.Rewards") -> None:
+    from bflnode.node.formatting import tokens_text
+
+    is_by_worth = answer.get("pay") == "shapley"
+    aggregator = f"{short(answer['aggregator'])} received {tokens_text(answer['aggregator_income'])}"
+    lines: list[tuple[str, object]] = [
+        ("learning round", f"{answer['number']}, {answer['status']} in block {answer['height']}"),
+        ("reward", tokens_text(answer["reward"])),
+        ("aggregator", aggregator if answer["aggregator"] else None),
+    ]
+    if is_by_worth:
+        lines.append(("reserved", f"{tokens_text(answer['reserved'])} for the task's contribution pool"))
+    facts(lines)
+    if is_by_worth:
+        _render_worth(answer["clients"], answer.get("other_clients", []))
+    else:
+        _render_clusters(answer)
+    if any(client["exclusion"] == "no_commit" for client in answer["clients"]):
+        from bflnode.consensus.chain.task import Exclusion
+        from bflnode.node.queries.rewards import REASONS
+
+        click.echo(f"no commit: {REASONS[Exclusion.NO_COMMIT]}")
+
+
+def _render_clusters(answer: "learning_types.Rewards") -> None:
+    from bflnode.node.formatting import plain_tokens
+
+    table(
+        ["client", "cluster", "gross", "fee", "net", "as aggregator", "balance before", "after", "excluded"],
+        [
+            (
+                short(client["account"]),
+                client["cluster"],
+                plain_tokens(client["gross"]),
+                plain_tokens(client["fee"]),
+                plain_tokens(client["net"]),
+                plain_tokens(client["aggregator_income"]),
+                plain_tokens(client["balance_before"]),
+                plain_tokens(client["balance_after"]),
+                _left_out(client),
+            )
+            for client in answer["clients"]
+        ],
+    )
+
+
+def _render_worth(
+    clients: "list[learning_types.ClientReward]", others: "list[learning_types.ContributionPayout]"
+) -> None:
+    """Clients that are paid by reputation in each round, and by worth once for the whole task."""
+    from bflnode.node.formatting import plain_tokens
+
+    table(
+        ["client", "reputation", "round payout", "as aggregator", "contribution (nats)", "task payout", "excluded"],
+        [
+            (
+                short(client["account"]),
+                None if client["standing"] is None else f"{client['standing']:.3f}",
+                plain_tokens(client["net"]),
+                plain_tokens(client["aggregator_income"]),
+                _nats(client["worth"]),
+                "pending" if client["worth_income"] is None else plain_tokens(client["worth_income"]),
+                _left_out(client),
+            )
+            for client in clients
+        ],
+    )
+    if others:
+        table(
+            ["client of other rounds", "contribution (nats)", "task payout"],
+            [(short(one["account"]), _nats(one["worth"]), plain_tokens(one["worth_income"])) for one in others],
+        )
+
+
+def _nats(micronats: int | None) -> str | None:
+    return None if micronats is None else f"{micronats / 10**6:.4f}"
+
+
+def _left_out(client: "learning_types.ClientReward") -> str:
+    return "-" if client["exclusion"] == "none" else str(client["exclusion"]).replace("_", " ")
+
+
+@reward.command(
+    "explain",
+    epilog=examples(
+        "bflnode reward explain", "bflnode reward explain --round 3 --client 3fa9", "bflnode reward explain --json"
+    ),
+)
+@click.option("--round", "number", default="latest", show_default=True, metavar="N", help="Learning round number.")
+@click.option(
+    "--client",
+    default="",
+    metavar="ACCOUNT",
+    help="Account ID or ID prefix of the client. Default: this node's account.",
+)
+@reading_options
+@task_option
+def reward_explain(number: str, client: str, home: "Home", as_json: bool, task: str) -> None:
+    """Explain how a client's payout was calculated.
+
+    Shows each step of the formula or the reason for exclusion, and the supporting transactions. For a task that pays by
+    contribution (approximate Shapley value), also lists the client's contribution by round.
+    """
+    with reading(home) as reader:
+        answer = reader.reward(number=number, client=client, task=task)
+    emit(answer, as_json, _render_explanation)
+
+
+def _render_explanation(answer: "learning_types.Reward") -> None:
+    from bflnode.node.formatting import tokens_text
+    from bflnode.node.pages.contribution import HEADERS, LEGEND, contribution_rows
+
+    lines: list[tuple[str, object]] = [
+        ("learning round", f"{answer['number']}, {answer['status']}"),
+        ("client", answer["client"]),
+    ]
+    if answer["net"] is not None:
+        lines += [
+            ("gross", tokens_text(answer["gross"])),
+            ("fee", tokens_text(answer["fee"])),
+            ("net", tokens_text(answer["net"])),
+            ("as aggregator", tokens_text(answer["aggregator_income"])),
+            ("balance before", tokens_text(answer["balance_before"])),
+            ("balance after", tokens_text(answer["balance_after"])),
+        ]
+    worth = answer.get("worth")
+    if worth is not None and worth["amount"] is not None:
+        lines.append(("contribution payout", tokens_text(worth["amount"])))
+    facts(lines)
+    click.echo()
+    for sentence in answer["explanation"]:
+        click.echo(sentence)
+    if worth is not None and worth.get("included") and worth["rounds"]:
+        click.echo()
+        table(HEADERS, contribution_rows(worth["rounds"]))
+        click.echo(LEGEND)
+    places = answer.get("transactions")
+    if places is None:
+        return
+    named = (("commit", places["commit"]), ("reveal", places["reveal"]), ("aggregate", places["aggregate"]))
+    rows = [(name, place["height"], place["id"]) for name, place in named if place is not None]
+    rows += [(f"attest: {vote['verdict']}", vote["height"], vote["id"]) for vote in places["attestations"]]
+    click.echo()
+    table(["evidence", "block", "transaction id"], rows)
+
+
+@reward.command("audit", epilog=examples("bflnode reward audit", "bflnode reward audit --json"))
+@reading_options
+def reward_audit(home: "Home", as_json: bool) -> None:
+    """Recompute and check every payout.
+
+    Replays all blocks from the genesis and compares each round payout, contribution payout and refund with the stored
+    amount. Reports the first mismatch and exits with code 4.
+
+    A running node performs the audit itself. A stopped node's state is read even if the node refuses to start with it.
+    If the local chain starts from a snapshot, earlier payouts are checked only against the payout formula.
+    """
+    with reading(home, is_state_checked=False) as reader, progress_bar("payouts") as progress:
+        answer = reader.audit(progress)
+    emit(answer, as_json, _render_audit)
+    require_valid(answer)
+
+
+def _render_audit(answer: "chain_types.Audit") -> None:
+    from bflnode.node.formatting import plain_tokens
+
+    blocks = f"{answer['verified'] - answer['base']} of {answer['tip'] - answer['base']} blocks"
+    facts(
+        [
+            ("chain", answer["chain_id"]),
+            ("checked", f"{answer['payouts']} payout{'s' * (answer['payouts'] != 1)} in {blocks}"),
+        ]
+    )
+    if answer["base"]:
+        click.echo(f"payouts before the snapshot at height {answer['base']} were checked only against the formula")
+    if not answer["is_valid"]:
+        return
+    table(
+        ["task", "rounds", "funded", "clients", "aggregators", "contribution", "centre", "refunded", "escrow"],
+        [
+            (
+                task["name"],
+                task["rounds"],
+                plain_tokens(task["funded"]),
+                plain_tokens(task["clients"]),
+                plain_tokens(task["aggregators"]),
+                plain_tokens(task["worth"]),
+                plain_tokens(task["centre"]),
+                plain_tokens(task["refunded"]),
+                plain_tokens(task["held"]),
+            )
+            for task in answer["tasks"]
+        ],
+        empty="no payouts yet",
+    )
+    click.echo("all payouts are correct")

@@ -1,0 +1,84 @@
+"""The verb `doctor`: why two nodes don't see each other or a chain stands still, and what to do about it."""
+
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from bflnode.node.commands.console.options import FAILURE, examples, local_options
+from bflnode.node.commands.console.output import emit, printable
+
+if TYPE_CHECKING:
+    from bflnode.node.api import chain_types
+    from bflnode.node.config.home import Home
+
+MARKS = {"ok": "ok      ", "warning": "WARNING ", "failed": "FAILED  "}
+
+
+@click.command(
+    epilog=examples(
+        "bflnode doctor",
+        "bflnode doctor /ip4/192.0.2.7/tcp/26656/p2p/12D3KooW…",
+        "bflnode doctor --home node0 --json",
+    )
+)
+@click.argument("addresses", nargs=-1, metavar="[MULTIADDR]...")
+@local_options
+def doctor(addresses: tuple[str, ...], home: "Home", as_json: bool) -> None:
+    """Diagnose connection problems and a halted chain.
+
+    Shows the result of each check and how to fix failures. Checks the given peers, or else the configured ones. A
+    running node is queried, and dialled from a temporary identity; for a stopped node the command connects in its
+    place. Changes nothing. Exit code 1 if a check failed.
+    """
+    import trio
+
+    from bflnode.node.diagnosis.checks import CheckResult
+    from bflnode.node.diagnosis.doctor import examine, patient_of, warning_checks
+
+    information, health = _ask_running(home.require())
+    findings, warnings = (None, []) if health is None else (health.get("findings"), health.get("warnings", []))
+    checks = [*trio.run(examine, patient_of(home, information, findings), addresses), *warning_checks(warnings)]
+    is_well = all(check.verdict is not CheckResult.FAILED for check in checks)
+    answer = {
+        "ok": is_well,
+        "checks": [
+            {
+                "check": check.name,
+                "subject": check.subject,
+                "verdict": check.verdict.value,
+                "text": check.text,
+                "advice": check.advice,
+            }
+            for check in checks
+        ],
+    }
+    emit(answer, as_json, _render)
+    if not is_well:
+        click.get_current_context().exit(FAILURE)
+
+
+def _ask_running(home: "Home") -> "tuple[chain_types.Network | None, chain_types.Health | None]":
+    """What the running node says of its peers, and finds wrong with itself; None where it is stopped.
+
+    One that was started before this version was installed doesn't look at itself.
+    """
+    from bflnode.node.api.client import RpcClient
+    from bflnode.node.queries.reader import find_running
+
+    running = find_running(home)
+    if running is None:
+        return None, None
+    with RpcClient(running.rpc) as client:
+        return client.net_info(), client.health()
+
+
+def _render(answer: dict[str, Any]) -> None:
+    subject = None
+    for check in answer["checks"]:
+        if check["subject"] != subject:
+            subject = check["subject"]
+            click.echo(printable(subject))
+        click.echo(f"  {MARKS[check['verdict']]}{check['check']}: {printable(check['text'])}")
+        if check["advice"]:
+            click.echo(f"            -> {printable(check['advice'])}")
+    click.echo("no check failed" if answer["ok"] else "some checks failed: see the lines marked FAILED")

@@ -1,0 +1,385 @@
+"""The verbs by which organisations found a network: `found` makes the genesis, `join` takes it."""
+
+import secrets
+import shlex
+from collections.abc import Sequence
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from bflnode.node.commands.console.options import (
+    CommandError,
+    OwnPath,
+    examples,
+    home_option,
+    json_option,
+    require_free,
+    require_terminal,
+)
+from bflnode.node.commands.console.output import emit, facts, printable, reading_bar, table
+from bflnode.node.commands.datasets.approval import approval_facts, approval_json, approval_option
+from bflnode.node.formatting import short
+
+from .continuation import continue_options, found_continued, join_continued
+
+if TYPE_CHECKING:
+    from bflnode.fl.images.labels import LabelOptions
+    from bflnode.node.config.home import Home
+    from bflnode.node.founding.genesis import Founded
+    from bflnode.node.founding.joining import Joining
+
+FILE = OwnPath()
+
+INITIAL_FILE = "initial.safetensors"
+
+
+@click.command(
+    epilog=examples(
+        "bflnode found --draft > network.toml",
+        "bflnode found --draft=imagefolder:photos > network.toml",
+        "bflnode found --draft=schema.toml --founders north,south,east > network.toml",
+        "bflnode found --draft=tickets.csv --encoder minilm --text text --target label > network.toml",
+        "bflnode found --draft --recipe my-recipe > network.toml",
+        "bflnode found network.toml north.member south.member east.member -o genesis.json",
+        "bflnode found --continue --founders north,south -o north.consent",
+        "bflnode found --continue north.consent south.consent -o continued.json",
+    )
+)
+@click.argument("network", type=FILE, required=False)
+@click.argument("members", type=FILE, nargs=-1)
+@click.option(
+    "-o", "--output", type=FILE, default="genesis.json", show_default=True, help="Where to write the genesis."
+)
+@click.option("--force", is_flag=True, help="Overwrite an existing file.")
+@click.option(
+    "--draft",
+    is_flag=False,
+    flag_value="digits",
+    metavar="[DATA]",
+    help="Print a draft network.toml instead of creating a genesis. DATA is a dataset such as imagefolder:PATH, or a "
+    "table schema file; default: digits.",
+)
+@click.option("--founders", metavar="NAME,NAME", help="Names of the founders, for --draft or --continue.")
+@click.option(
+    "--analysis",
+    type=click.Choice(["describe", "linear", "logistic", "cox"]),
+    help="Make the first task this statistical analysis, for --draft=SCHEMA.toml.",
+)
+@click.option("--encoder", metavar="NAME", help="Installed pretrained encoder, for --draft.")
+@click.option("--text", metavar="COLUMN", help="Column that a text encoder reads, for --draft.")
+@click.option("--target", metavar="COLUMN", help="Column with the class of each text or image, for --draft.")
+@click.option("--labels", type=FILE, help="Table with each image's file name and class, for --draft.")
+@click.option("--image-column", metavar="COLUMN", help="Column of file names in the labels table, for --draft.")
+@click.option(
+    "--recipe",
+    type=OwnPath(exists=True, file_okay=False),
+    metavar="FOLDER",
+    help=f"Recipe for --draft. Runs its code, and writes its model to {INITIAL_FILE}, which all founders need.",
+)
+@click.option("--python", metavar="PATH", help="Interpreter that runs --recipe; default: bflnode's.")
+@continue_options
+@json_option
+def found(network: Path | None, members: tuple[Path, ...], output: Path, as_json: bool, **given: Any) -> None:
+    """Create the genesis file of a new network.
+
+    NETWORK is the network.toml that all founders share. MEMBERS are their member files from `bflnode init --network`.
+    Anybody can run this command, and the same files give the same chain. Send the genesis to all founders, who verify
+    it with `bflnode join`.
+    """
+    if given.get("is_continued"):
+        found_continued([network, *members] if network else [], output, as_json, given)
+        return
+    model = {key: str(given[key]) for key in ("encoder", "text", "target", "recipe") if given.get(key)}
+    if given.get("python") and "recipe" not in model:
+        raise click.UsageError("--python is for --recipe.")
+    if given.get("analysis") and (model or not (given["draft"] or "").endswith(".toml")):
+        raise click.UsageError("--analysis is for --draft with a table schema, such as --draft=schema.toml.")
+    if given["draft"] is not None:
+        click.echo(_draft(given["draft"], model, given), nl=False)
+        return
+    if given.get("labels") or given.get("image_column"):
+        raise click.UsageError("--labels and --image-column are for --draft; each founder gives them to `init`.")
+    if model:
+        raise click.UsageError(f"--{next(iter(model))} is for --draft; otherwise the network file has this setting.")
+    if network is None or not members:
+        raise click.UsageError(
+            "give the network file and the founders' member files; --draft prints a network file to start from"
+        )
+    from bflnode.node.clock import now_ms
+    from bflnode.node.founding.founding_file import comparison_code, founding_text
+    from bflnode.node.founding.genesis import found as make_genesis
+    from bflnode.node.founding.genesis import refuse_late
+    from bflnode.node.founding.member import read_members
+    from bflnode.node.founding.network_file import read_agreement
+
+    agreement = read_agreement(network)
+    founded = make_genesis(agreement, [signed for path in members for signed in read_members(path)])
+    refuse_late(founded.members, now_ms())
+    require_free(output, given["force"])
+    key = secrets.token_bytes(32) if agreement.network.private else None
+    try:
+        output.write_text(founding_text(founded, key), encoding="utf-8")
+    except OSError as error:
+        raise CommandError(f"cannot write {output}: {error.strerror}") from error
+    answer = _described(founded, comparison_code(founded.genesis, key)) | {"file": str(output)}
+    emit(answer, as_json, _show_founded)
+
+
+def _draft(data: str, model: dict[str, str], given: dict[str, Any]) -> str:
+    from bflnode.fl.data.samples import DatasetError
+    from bflnode.fl.loaders.options import LoadOptions
+    from bflnode.node.data.datasets import TABLE, kind_and_place, read_data
+    from bflnode.node.founding.network_file import (
+        SOME_FOUNDERS,
+        draft_for_model,
+        draft_for_tables,
+        draft_text,
+        fitting_model,
+    )
+    from bflnode.node.tasks.inputs import drafted_intensity
+
+    founders = given["founders"]
+    names = SOME_FOUNDERS if founders is None else tuple(name.strip() for name in founders.split(","))
+    try:
+        labels = _label_options(data, model, given)
+        if labels.target:
+            model = {key: value for key, value in model.items() if key != "target"}
+        if model:
+            return draft_for_model(_model_settings(data, model, given, labels), names)
+        if data.endswith(".toml"):
+            return draft_for_tables(Path(data), names, given.get("analysis") or "")
+        kind, path = kind_and_place(data)
+        if kind == TABLE:
+            raise CommandError(
+                f"tables need a schema first: draft one with `bflnode data schema {shlex.quote(str(path or 'FILE'))} "
+                "--target COLUMN -o schema.toml`, then give --draft=schema.toml"
+            )
+        with reading_bar() as progress:
+            shard = read_data(data, LoadOptions(progress=progress, is_for_new_model=True, labels=labels))
+    except DatasetError as error:
+        raise CommandError(str(error)) from error
+    return draft_text(*fitting_model([shard]), names, drafted_intensity([shard]).get("intensity"))
+
+
+def _label_options(data: str, model: dict[str, str], given: dict[str, Any]) -> "LabelOptions":
+    """The labels table of images. It is each site's own, so its columns are no setting of the network."""
+    from bflnode.fl.images.labels import NO_LABELS, LabelOptions
+    from bflnode.node.data.datasets import IMAGES, kind_and_place
+
+    labels = LabelOptions(table=given.get("labels"), image_column=given.get("image_column") or "")
+    if not data.endswith(".toml") and model.keys().isdisjoint(("recipe", "text")) and kind_and_place(data)[0] == IMAGES:
+        return LabelOptions(table=labels.table, image_column=labels.image_column, target=model.get("target", ""))
+    if labels != NO_LABELS:
+        raise click.UsageError("--labels and --image-column apply only to images: give --draft=imagefolder:FOLDER.")
+    return labels
+
+
+def _model_settings(data: str, model: dict[str, str], given: dict[str, Any], labels: "LabelOptions") -> dict[str, Any]:
+    """The draft's settings for an encoder, with the dataset's classes, or for a recipe, with its initial model."""
+    from dataclasses import replace
+
+    from bflnode.node.data.datasets import kind_and_place
+    from bflnode.node.founding.sites import model_settings
+    from bflnode.node.tasks.inputs import drafted_intensity, load_options, open_dataset
+    from bflnode.node.tasks.recipe_task import described_model, recipe_start
+    from bflnode.node.testnets.task import flag_spelling
+    from bflnode.storage.durable import write_durably
+
+    settings, (kind, path) = model_settings(model, flag_spelling), kind_and_place(data)
+    if settings.encoder:
+        with reading_bar() as progress:
+            options = replace(load_options(settings, Path(), flag_spelling), progress=progress, labels=labels)
+            records, _ = open_dataset(kind, path, options)
+        return {**model, "classes": records.train.class_names, **drafted_intensity([records])}
+    require_free(Path(INITIAL_FILE), given["force"])
+    spec, weights = recipe_start(settings, Path(), given.get("python"), path)
+    try:
+        write_durably(Path(INITIAL_FILE), described_model(spec, weights))
+    except OSError as error:
+        raise CommandError(f"cannot write {INITIAL_FILE}: {error.strerror}: run this in another folder") from error
+    click.echo(f"wrote {INITIAL_FILE}: send it to all founders, with the network file and {settings.recipe}", err=True)
+    return {"recipe": spec.digest, "initial": INITIAL_FILE}
+
+
+def _described(founded: "Founded", code: str) -> dict[str, Any]:
+    from bflnode.consensus.chain.terms import is_analysis
+    from bflnode.consensus.codec.keys import account_text
+    from bflnode.fl.models.task_model import task_model
+    from bflnode.node.privacy.guarantee import founding_privacy_text
+    from bflnode.node.tasks.notes import method_text, privacy_note, task_notes, visibility_text
+
+    genesis, first = founded.genesis, founded.genesis.tasks[0]
+    model = task_model(first.specification.architecture, founded.manifest)
+    return {
+        "name": genesis.name,
+        "chain_id": genesis.chain_id.hex(),
+        "code": code,
+        "founders": [
+            {
+                "name": signed.member.name,
+                "account": account_text(signed.member.account),
+                "address": signed.member.multiaddr,
+                "rows": None if is_analysis(first.terms) and signed.member.rows else signed.member.rows,
+            }
+            for signed in sorted(founded.members, key=lambda signed: signed.member.name)
+        ],
+        "privacy": founding_privacy_text(genesis),
+        "privacy_note": privacy_note(first.terms, model.manifest),
+        "model_label": model.label,
+        "method": method_text(first.terms),
+        "visibility": visibility_text(first.terms),
+        "is_analysis": is_analysis(first.terms),
+        "notes": list(task_notes(first.specification, first.terms, model.manifest)),
+    }
+
+
+def _show_founded(answer: dict[str, Any]) -> None:
+    _show_founders(answer["founders"])
+    facts([("chain", answer["chain_id"]), ("compare", answer["code"]), *_privacy(answer)])
+    click.echo(
+        f"Send {answer['file']} to all founders, yourself included: each runs\n"
+        f"  bflnode join {Path(answer['file']).name} --home ITS-HOME{' --exact' if answer['is_analysis'] else ''}\n"
+        "and sees the code above. A different code means a different network: compare it by phone."
+    )
+
+
+def _show_founders(founders: Sequence[dict[str, Any]]) -> None:
+    table(
+        ("founder", "rows", "account", "address"),
+        ((row["name"], row["rows"], short(row["account"]), row["address"] or "outbound only") for row in founders),
+    )
+
+
+@click.command(
+    epilog=examples(
+        "bflnode join genesis.json --home mine", "bflnode join genesis.json --home mine --yes --approval manual"
+    )
+)
+@click.argument("genesis", type=FILE)
+@click.option(
+    "--yes",
+    is_flag=True,
+    help="Skip all prompts. Task approval is then automatic, unless --approval was given here or to `init`.",
+)
+@click.option(
+    "--exact",
+    is_flag=True,
+    help="Consent to exact analyses of your dataset, now and in later tasks. They have no differential privacy. "
+    "Required if the network's first task is an analysis.",
+)
+@approval_option
+@home_option
+@json_option
+def join(
+    genesis: Path, yes: bool, home: "Home", as_json: bool, approval: str | None = None, exact: bool = False
+) -> None:
+    """Join a new network as one of its founders.
+
+    Verifies GENESIS, shows the network's terms and installs the genesis in your home. To verify it, the node recomputes
+    the genesis from your network file and the member files that all founders signed.
+    """
+    from bflnode.node.founding.founding_file import comparison_code
+    from bflnode.node.founding.joining import check_genesis, record_consent
+    from bflnode.node.founding.joining import join as take
+    from bflnode.node.privacy.setup import approve_founding_tasks, chosen_approval, set_approval
+    from bflnode.node.state.privacy_ledger import Approval
+
+    if join_continued(genesis, home, yes=yes, as_json=as_json, approval=approval):
+        return
+    joining = check_genesis(home, genesis)
+    answer = _described(joining.founded, comparison_code(joining.founded.genesis, joining.network_key))
+    answer |= _terms(joining)
+    if not as_json:
+        _show_network(answer)
+    approval = approval or chosen_approval(home)
+    if answer["is_analysis"] and joining.own.rows and not exact:
+        raise CommandError(
+            "the network's first task is an analysis, which has no differential privacy: consent with --exact"
+        )
+    if not yes:
+        require_terminal("review the network's terms, then give --yes")
+        click.confirm("Join this network?", abort=True)
+        approval = approval or click.prompt(
+            "Approve each later task yourself (manual), or let the node accept tasks within its privacy budget",
+            type=click.Choice(["manual", "automatic"]),
+            default="manual",
+        )
+    if approval:
+        set_approval(home, Approval(approval))  # before the genesis makes the home startable
+    record_consent(joining, exact=exact)
+    take(joining)
+    if approval == Approval.MANUAL:
+        approve_founding_tasks(home, joining.founded.genesis)
+    emit(answer | {"home": str(home.root)} | approval_json(home), as_json, _show_joined)
+
+
+def _terms(joining: "Joining") -> dict[str, Any]:
+    """What a founder gets into, beside who the others are."""
+    from bflnode.node.config.dataset_names import FIRST
+    from bflnode.node.tasks.notes import approval_command
+
+    manifest = joining.agreement.task.model.manifest
+    genesis, network = joining.founded.genesis, joining.agreement.network
+    task = genesis.tasks[0].specification
+    return {
+        "edition": genesis.edition,
+        "own": joining.own.name,
+        "architecture": task.architecture,
+        "target": network.columns.target if network.columns else None,
+        "columns": len(network.selected_columns or network.columns.columns) if network.columns else None,
+        "class_names": list(manifest.class_names or joining.agreement.task.body.terms.class_names),
+        "recipe_command": approval_command(manifest.recipe, f"--data {FIRST}") if manifest.recipe else "",
+        "initial_model": joining.agreement.initial_model,
+        "rounds": task.rounds,
+        "reward": task.reward,
+        "stake": genesis.validators[0].stake,
+        "private": network.private,
+        "admits": network.admitting,
+        "newcomers": network.newcomers,
+    }
+
+
+def _show_network(answer: dict[str, Any]) -> None:
+    from bflnode.node.commands.console.measures import class_list
+    from bflnode.node.formatting import tokens_text
+
+    _show_founders(answer["founders"])
+    classes = class_list(answer["class_names"]) or "numbered classes"
+    if answer["recipe_command"]:
+        classes = "its code runs only after you approve it"
+    elif answer["target"] and answer["architecture"].endswith("/1"):
+        classes = "a numeric target"
+    learnt = f"{printable(answer['target'])} from {answer['columns']} columns, " if answer["target"] else ""
+    newcomers = f"{answer['admits']} can admit {answer['newcomers']}" if answer["newcomers"] else "none"
+    start = f", starting from model {short(answer['initial_model'])}" if answer["initial_model"] else ""
+    seen = "only nodes with the pre-shared network key can connect" if answer["private"] else "anybody can connect"
+    facts(
+        [
+            ("network", answer["name"]),
+            ("chain", answer["chain_id"]),
+            ("compare", f"{answer['code']}: the other founders must see the same code, ask them by phone"),
+            ("edition", answer["edition"]),
+            ("you are", answer["own"]),
+            ("task", f"{learnt}{answer['model_label']}: {classes}; {answer['rounds']} learning rounds{start}"),
+            ("method", answer["method"]),
+            ("reward", f"{tokens_text(answer['reward'])} per learning round, shared among all participants"),
+            ("votes", f"one of {len(answer['founders'])}: each founder stakes {tokens_text(answer['stake'])}"),
+            ("new members", newcomers),
+            ("visibility", f"{seen}; {answer['visibility']}"),
+            *_privacy(answer),
+        ]
+    )
+
+
+def _privacy(answer: dict[str, Any]) -> list[tuple[str, str]]:
+    privacy = answer["privacy"] or answer["privacy_note"]
+    return ([("privacy", privacy)] if privacy else []) + [("note", note) for note in answer["notes"]]
+
+
+def _show_joined(answer: dict[str, Any]) -> None:
+    facts(approval_facts(answer))
+    home = shlex.quote(answer["home"])
+    if answer["recipe_command"]:
+        click.echo(f"to train, review the recipe and approve it: `{answer['recipe_command']} --home {home}`")
+    click.echo(f"joined: start the node with `bflnode start --home {home}`")

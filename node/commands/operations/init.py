@@ -1,0 +1,289 @@
+"""The verb `init`: makes the home of a node that joins a network, or founds one."""
+
+import shlex
+from functools import partial
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from bflnode.node.commands.console.options import CommandError, OwnPath, examples, home_option, json_option
+from bflnode.node.commands.console.output import emit, facts, reading_bar
+from bflnode.node.commands.datasets.approval import approval_facts, approval_json, approval_option
+from bflnode.node.commands.datasets.data_policy import recipe_hint, unprotected_hint
+from bflnode.node.commands.datasets.data_source import SOURCE_OPTIONS, class_list, parse_source, source_options
+from bflnode.node.formatting import short
+
+if TYPE_CHECKING:
+    from bflnode.node.config.home import Home
+    from bflnode.node.privacy.context import Context
+
+FILE = OwnPath()
+
+
+def _host_only(_context: click.Context, _option: click.Parameter, host: str | None) -> str | None:
+    if host and (host.count(":") == 1 or "/" in host or "[" in host):  # an IPv6 address has at least two colons
+        raise click.BadParameter("give only the IP address or host name, and the port with --port.")
+    return host
+
+
+@click.command(
+    epilog=examples(
+        "bflnode init --home mine --genesis genesis.json --shard own.npz --peer /ip4/192.0.2.7/tcp/26656/p2p/12D3KooW…",
+        "bflnode init --home mine --genesis genesis.json --data imagefolder:photos --classes cat,dog,other",
+        "bflnode init --home mine --genesis genesis.json --data tickets.csv --text message --target intent",
+        "bflnode init --home mine --genesis genesis.json --admission-key admission.key --data digits",
+        "bflnode init --home mine --network network.toml --name north --data imagefolder:photos --address 192.0.2.7",
+    )
+)
+@home_option
+@click.option(
+    "--genesis", type=FILE, help="Genesis file of an existing network to join; get it from the network's operator."
+)
+@click.option(
+    "--network",
+    type=FILE,
+    help="Network file (network.toml) of a new network that you found with others; replaces --genesis.",
+)
+@click.option(
+    "--name",
+    default="node",
+    show_default=True,
+    help="Display name of the node; with --network, your name in the list of founders.",
+)
+@click.option("--account-key", type=FILE, help="Use this account key file instead of generating a new key.")
+@click.option("--admission", type=FILE, help="Admission credential for the account of --account-key.")
+@click.option(
+    "--admission-key", type=FILE, help="File with the network's admission key, if you hold it: admits the new account."
+)
+@click.option(
+    "--shard", type=FILE, help="Local dataset as an .npz file with x_train, y_train, x_test, y_test and class_names."
+)
+@click.option(
+    "--data",
+    metavar="PATH|KIND[:PATH]",
+    help="Local dataset: a table, a folder of images, folder:PATH for a recipe, or a dataset kind such as "
+    "mnist:FOLDER.",
+)
+@click.option(
+    "--classes",
+    metavar="NAME,NAME",
+    help="All class names of the task, in the task's order; needed if your data lacks some classes.",
+)
+@source_options
+@approval_option
+@click.option("--test-set", type=FILE, help="Global test set as an .npz file, for `model eval --on global`.")
+@click.option(
+    "--blobs",
+    type=FILE,
+    help="Folder with the initial model and the probe set; by default they are fetched from peers.",
+)
+@click.option("--peer", "peers", multiple=True, metavar="MULTIADDR", help="Persistent peer to connect to; repeatable.")
+@click.option(
+    "--bootstrap",
+    multiple=True,
+    metavar="MULTIADDR",
+    help="Bootstrap peer, dialled while the node has no peers; repeatable.",
+)
+@click.option("--mdns", is_flag=True, help="Discover nodes of the same chain on the local network with mDNS.")
+@click.option(
+    "--network-key",
+    type=FILE,
+    help="File with a private network's pre-shared key (64 hexadecimal digits), which is copied into the home.",
+)
+@click.option(
+    "--address",
+    callback=_host_only,
+    help="IP address or host name at which peers reach this node; omit it if the node accepts no inbound connections.",
+)
+@click.option(
+    "--host",
+    callback=_host_only,
+    help="Address to listen on for peers (default 127.0.0.1, or all interfaces with --address).",
+)
+@click.option(
+    "--port", type=click.IntRange(0, 65535), help="Port for peer connections (default 26656; 0 picks a free port)."
+)
+@click.option(
+    "--rpc-port", type=click.IntRange(0, 65535), help="Port for JSON-RPC (default 26657; 0 picks a free port)."
+)
+@json_option
+def init(home: "Home", as_json: bool, data: str | None, classes: str | None, **given: Any) -> None:
+    """Create the home folder of a new node.
+
+    The home holds the keys, genesis, settings and your preprocessed dataset. All inputs are validated first, and the
+    dataset must fit a task of the chain. Keys are generated locally and never leave the home.
+    """
+    from bflnode.fl.data.samples import DatasetError
+    from bflnode.node.data.datasets import kind_and_place
+    from bflnode.node.founding.initialisation import NewHome, initialise
+    from bflnode.node.privacy.guarantee import founding_privacy_text
+    from bflnode.node.privacy.setup import genesis_context
+    from bflnode.storage import failpoints
+
+    failpoints.arm()
+    if data is not None and given["shard"] is not None:
+        raise click.UsageError("give --shard or --data, not both.")
+    if given["admission"] is not None and given["admission_key"] is not None:
+        raise click.UsageError("give --admission or --admission-key, not both.")
+    if (given["genesis"] is None) == (given["network"] is None):
+        raise click.UsageError("give --genesis to join a network, or --network to found one with others.")
+    try:
+        kind_and_path = None if data is None else kind_and_place(data)
+    except DatasetError as error:
+        raise CommandError(f"--data: {error}") from error
+    about = {name: given.pop(name) for name in SOURCE_OPTIONS if name in given}
+    source = parse_source(kind_and_path, classes, given["network"] or given["genesis"], **about)
+    own = {name: getattr(source, name) for name in ("data", "class_names", "table", "text", "labels")}
+    if given["network"] is not None:
+        _introduce(home, own, as_json, given)
+        return
+    del given["network"]
+    wanted = NewHome(root=home.root, **own, **given)
+    with reading_bar() as progress:
+        done = initialise(wanted, progress)
+    answer = {
+        "home": str(done.home.root),
+        "account": done.account,
+        "chain_id": done.chain_id,
+        "is_member": done.is_member,
+        "samples": None if done.samples is None else {"train": done.samples[0], "test": done.samples[1]},
+        "task": done.task,
+        "class_names": list(done.class_names),
+        "own_names": list(done.own_names),
+        "admits": done.admits,
+        "privacy": founding_privacy_text(done.home.load_genesis()),
+        **approval_json(done.home),
+        **_dataset_json(done.home, genesis_context(done.home, done.home.load_genesis())),
+    }
+    emit(answer, as_json, partial(_render, is_new=given["account_key"] is None))
+
+
+def _introduce(home: "Home", data: dict[str, Any], as_json: bool, given: dict[str, Any]) -> None:
+    """Make a founder's home."""
+    from bflnode.consensus.codec.keys import account_text
+    from bflnode.node.clock import now_ms
+    from bflnode.node.data.ingest import Source
+    from bflnode.node.founding.introducing import NewFounder, introduce
+    from bflnode.node.p2p.transport.hosts import is_loopback
+    from bflnode.node.privacy.setup import founding_context
+
+    superfluous = next((name for name in _FOR_JOINING if given.pop(name)), None)
+    if superfluous is not None:
+        raise click.UsageError(
+            f"--{superfluous.replace('_', '-').removesuffix('s')} is only for joining an existing network: leave it "
+            "out."
+        )
+    del given["genesis"]
+    source = Source(shard=given.pop("shard"), **data)
+    with reading_bar() as progress:
+        done = introduce(NewFounder(root=home.root, source=source, **given), now_ms(), progress)
+    network, member = done.agreement.network, done.member
+    answer = {
+        "home": str(done.home.root),
+        "account": account_text(member.account),
+        "network": network.name,
+        "name": member.name,
+        "address": member.multiaddr,
+        "samples": None if done.shard is None else {"train": len(done.shard.train), "test": len(done.shard.test)},
+        "class_names": [] if done.shard is None else list(done.shard.train.class_names),
+        "own_names": list(done.own_names),
+        "initial_model": done.agreement.initial_model,
+        "member_file": str(done.file),
+        "is_local": is_loopback(member.host),
+        "others": [name for name in network.founders if name != member.name],
+        **_dataset_json(done.home, founding_context(done.agreement.task.body)),
+    }
+    emit(answer, as_json, _render_founder)
+
+
+def _dataset_json(home: "Home", context: "Context") -> dict[str, Any]:
+    """The encoder, folder and policy of the new home's dataset."""
+    from bflnode.fl.data.text_flags import stored_text_warnings
+    from bflnode.node.config.dataset_names import FIRST
+    from bflnode.node.data.datasets import summary
+    from bflnode.node.privacy.gate import Gate
+    from bflnode.node.privacy.report import policy_json
+    from bflnode.node.privacy.store import DatasetStore
+
+    if not home.shard.is_file():
+        return {**dict.fromkeys(("encoder", "folder", "policy")), "text_warnings": []}
+    found = summary(home.shard)
+    encoder = found.preprocessing.encoder
+    return {
+        "encoder": encoder and {"name": encoder.name, "digest": encoder.digest},
+        "folder": found.folder and str(found.folder),
+        "policy": policy_json(Gate(DatasetStore(home)), context, FIRST),
+        "text_warnings": stored_text_warnings(home.shard),
+    }
+
+
+def _dataset_facts(answer: dict[str, Any], data: str) -> list[tuple[str, str]]:
+    policy = answer["policy"]
+    if answer["folder"]:
+        return [("data", f"folder {answer['folder']}, read only by recipes"), ("recipe", recipe_hint(policy))]
+    if answer["encoder"]:
+        rule = "differential privacy is required" if policy["requires_privacy"] else "tasks may train without noise"
+        return [("data", data), ("encoder", answer["encoder"]["name"]), ("policy", unprotected_hint(policy) or rule)]
+    return [("data", data)]
+
+
+_FOR_JOINING = ("admission", "admission_key", "test_set", "blobs", "peers", "bootstrap", "network_key")
+"""Options that make no sense before there is a network."""
+
+
+def _render_founder(answer: dict[str, Any]) -> None:
+    samples = answer["samples"]
+    data = "none: the node will follow the chain and vote, and train once you run this again with --data"
+    if samples is not None:
+        data = f"{samples['train']} samples for training, {samples['test']} for testing; they stay on this machine"
+    address = answer["address"] or "none: this node makes outbound connections only"
+    if answer["is_local"]:
+        address += " (this machine only: give --address for others)"
+    rows = [("home", answer["home"]), ("account", answer["account"]), ("address", address)]
+    rows += _dataset_facts(answer, data)
+    if answer["class_names"]:
+        rows.append(("classes", _classes(answer)))
+    if answer["initial_model"]:
+        rows.append(("starts from", f"model {short(answer['initial_model'])}, whose file all founders need"))
+    facts(rows)
+    others = f" ({', '.join(answer['others'])})" if answer["others"] else ""
+    click.echo(
+        f"Send {answer['member_file']} to the other founders{others}: it holds no secret, and of your data only the "
+        "number of rows (with noise if the task is private).\n"
+        "One founder collects all member files, runs\n"
+        "  bflnode found network.toml *.member\n"
+        f"and sends everybody genesis.json. Then run `bflnode join genesis.json --home {shlex.quote(answer['home'])}`."
+    )
+
+
+def _classes(answer: dict[str, Any]) -> str:
+    """The network's classes, and what the person calls them where that is something else."""
+    texts = []
+    for label, (name, own) in enumerate(zip(answer["class_names"], answer["own_names"], strict=True)):
+        remark = "" if own == name else f" (your {own})" if own else " (you have none)"
+        texts.append((name if name == str(label) else f"{label} {name}") + remark)
+    return class_list(texts)
+
+
+def _render(answer: dict[str, Any], is_new: bool) -> None:
+    samples = answer["samples"]
+    data = "none yet: the node follows the chain, and trains once it has a dataset (`bflnode data add`)"
+    if samples is not None:
+        data = f"{samples['train']} samples for training, {samples['test']} for testing, for task {answer['task']}"
+    rows = [("home", answer["home"]), ("account", answer["account"]), ("chain", answer["chain_id"])]
+    rows += _dataset_facts(answer, data)
+    if answer["class_names"]:
+        rows.append(("classes", _classes(answer)))
+    if answer["privacy"]:
+        rows.append(("privacy", answer["privacy"]))
+    facts([*rows, *approval_facts(answer)])
+    if not answer["is_member"]:
+        who, key = (answer["admits"], "") if answer["admits"] else ("the network's operator", "--admission-key FILE ")
+        which = "This account" if is_new else "If this account is not on the chain yet, it"
+        click.echo(
+            f"{which} must be admitted before it can take part: have {who} run\n"
+            f"  bflnode keys admit {key}--out admission.json {answer['account']}\n"
+            f"and then run `bflnode keys accept admission.json --home {shlex.quote(answer['home'])}`.\n"
+            "If admission is closed, or to get a vote, first ask any member for `bflnode decision draft --add-member`."
+        )
+    click.echo(f"Start the node with `bflnode start --home {shlex.quote(answer['home'])}`.")

@@ -1,0 +1,519 @@
+"""The verbs of one node's life: start, stop, status, health, peers."""
+
+import math
+import os
+import shutil
+import signal
+import subprocess
+import sys
+import time
+from dataclasses import dataclass
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from bflnode.node.api.named_metrics import has_custom_metrics, metric_names, stage_values
+from bflnode.node.commands.console.comparison import comparison_facts, print_comparison, print_rounds
+from bflnode.node.commands.console.event_files import event_files, tensorboard_option
+from bflnode.node.commands.console.measures import beside_accuracy, metric_facts
+from bflnode.node.commands.console.options import (
+    NOT_READY,
+    UNREACHABLE,
+    CommandError,
+    FiniteRange,
+    examples,
+    home_option,
+    reading,
+    reading_options,
+    rpc_url,
+)
+from bflnode.node.commands.console.output import emit, facts, printable, table
+from bflnode.node.formatting import duration, moment, percent, short
+
+if TYPE_CHECKING:
+    from bflnode.node.api import chain_types, learning_types
+    from bflnode.node.config.home import Home
+    from bflnode.node.daemon import Started
+    from bflnode.node.queries.reader import RunningNode
+    from bflnode.storage.known_process import KnownProcess
+
+START_DEADLINE_S = 180.0
+"""Loading takes two seconds alone and many times as long where a whole network starts on two cores."""
+
+POLL_S = 0.1
+
+LOG_LINES = 3
+"""Lines of the log in the message about a node that did not start."""
+
+
+@click.command(
+    epilog=examples(
+        "bflnode start --home node0",
+        "bflnode start --peer /ip4/192.0.2.7/tcp/26656/p2p/12D3KooW…",
+        "bflnode start --background",
+        "bflnode start --state-sync 12000:5f0c… --peer /ip4/192.0.2.7/tcp/26656/p2p/12D3KooW…",
+    )
+)
+@home_option
+@click.option(
+    "--peer",
+    "peers",
+    multiple=True,
+    metavar="MULTIADDR",
+    help="Persistent peer to connect to, in addition to the configured ones; repeatable.",
+)
+@click.option(
+    "--bootstrap",
+    multiple=True,
+    metavar="MULTIADDR",
+    help="Bootstrap peer, dialled while the node has no peers; repeatable.",
+)
+@click.option("--mdns", is_flag=True, help="Discover nodes of the same chain on the local network with mDNS.")
+@click.option("--port", type=click.IntRange(0, 65535), help="Port for peer connections; 0 picks a free port.")
+@click.option("--rpc-port", type=click.IntRange(0, 65535), help="Port for JSON-RPC; 0 picks a free port.")
+@click.option(
+    "--log-level", type=click.Choice(["debug", "info", "warning", "error"]), help="Minimum severity of logged messages."
+)
+@click.option(
+    "--state-sync",
+    metavar="HEIGHT:HASH",
+    help="Trusted block for state sync. A node without a chain starts from a peer's snapshot; a node with an outdated "
+    "chain syncs up to this block.",
+)
+@click.option(
+    "--state-sync-peer",
+    "--state-sync-peers",
+    "state_sync_peers",
+    multiple=True,
+    metavar="MULTIADDR",
+    help="Additional peer to request snapshots from; repeatable.",
+)
+@click.option(
+    "--background/--foreground",
+    "--detach/--attach",
+    "background",
+    help="Run in the background: log to a file and return once the node is up. Default: foreground.",
+)
+def start(
+    home: "Home",
+    peers: tuple[str, ...],
+    port: int | None,
+    rpc_port: int | None,
+    log_level: str | None,
+    state_sync: str | None,
+    state_sync_peers: tuple[str, ...],
+    bootstrap: tuple[str, ...],
+    mdns: bool,
+    background: bool,
+) -> None:
+    """Start the node.
+
+    The node connects to the network, trains, votes and serves JSON-RPC. Ctrl-C or SIGTERM shuts it down cleanly.
+
+    Flags override BFLNODE_* environment variables (such as BFLNODE_P2P__PORT), which override config/config.toml in the
+    home.
+    """
+    from bflnode.node.queries.reader import find_running
+    from bflnode.storage.home_lock import HomeLock
+
+    running = find_running(home.require(), to_ask=False)
+    if running is not None:
+        raise CommandError(f"a node already runs on {home.root}: process {running.pid}, RPC {running.rpc}")
+    chosen = StartOptions(peers, port, rpc_port, log_level, state_sync, state_sync_peers, bootstrap, mdns)
+    if background:
+        _start_in_background(home, chosen)
+        return
+    with HomeLock(home.root, is_node=True):  # so that `stop` finds it while it loads; then the node takes the lock
+        from bflnode.node.daemon import run_until_stopped
+        from bflnode.node.p2p.network import TransportError
+
+    try:
+        run_until_stopped(home, _flags(home, chosen), _announce)
+    except TransportError as error:
+        raise CommandError(str(error)) from error
+
+
+@dataclass(frozen=True, slots=True)
+class StartOptions:
+    """What `start` was given beyond the settings."""
+
+    peers: tuple[str, ...]
+    port: int | None
+    rpc_port: int | None
+    log_level: str | None
+    state_sync: str | None
+    state_sync_peers: tuple[str, ...]
+    bootstrap: tuple[str, ...]
+    mdns: bool
+
+    def arguments(self) -> list[str]:
+        """The same as arguments of another `start`."""
+        given = [
+            *(("--peer", peer) for peer in self.peers),
+            ("--port", self.port),
+            ("--rpc-port", self.rpc_port),
+            ("--log-level", self.log_level),
+            ("--state-sync", self.state_sync),
+            *(("--state-sync-peer", peer) for peer in self.state_sync_peers),
+            *(("--bootstrap", address) for address in self.bootstrap),
+        ]
+        options = [part for name, value in given if value is not None for part in (name, str(value))]
+        return [*options, "--mdns"] if self.mdns else options
+
+
+def _flags(home: "Home", chosen: StartOptions) -> dict[str, Any]:
+    """Settings from flags: the peers are added to those of the file."""
+    from bflnode.node.config.settings import load_configuration
+
+    p2p: dict[str, Any] = {}
+    if chosen.peers:
+        p2p["persistent_peers"] = (*load_configuration(home).p2p.persistent_peers, *chosen.peers)
+    if chosen.bootstrap:
+        p2p["bootstrap"] = (*load_configuration(home).p2p.bootstrap, *chosen.bootstrap)
+    if chosen.mdns:
+        p2p["mdns"] = True
+    if chosen.port is not None:
+        p2p["port"] = chosen.port
+    sync: dict[str, Any] = {}
+    if chosen.state_sync is not None:
+        sync["state_sync"] = chosen.state_sync
+    if chosen.state_sync_peers:
+        sync["state_sync_peers"] = (*load_configuration(home).sync.state_sync_peers, *chosen.state_sync_peers)
+    flags: dict[str, Any] = {name: section for name, section in (("p2p", p2p), ("sync", sync)) if section}
+    if chosen.rpc_port is not None:
+        flags["rpc"] = {"port": chosen.rpc_port}
+    if chosen.log_level is not None:
+        flags["log_level"] = chosen.log_level
+    return flags
+
+
+def _announce(started: "Started") -> None:
+    click.echo(f"node {printable(started.name)} is up (process {os.getpid()})")
+    facts(
+        [
+            ("  node id", started.node_id),
+            ("  account", started.account),
+            *(("  listening", address) for address in started.addresses),
+            ("  RPC", started.rpc),
+            ("  chain", started.chain_id),
+            ("  height", started.height),
+            ("  peers", f"{started.peers} connected, looking for more"),
+        ]
+    )
+    sys.stdout.flush()
+
+
+def _start_in_background(home: "Home", chosen: StartOptions) -> None:
+    from bflnode.node.keys.private_files import make_private_folder
+    from bflnode.storage.errors import disk_errors
+
+    options = chosen.arguments()
+    with disk_errors(home.log_file, "opening the node's log"):
+        make_private_folder(home.run)
+        file = home.log_file.open("ab")
+    with file as log:
+        log_start = log.tell()
+        # -P: started from a checkout's root, the folders there must not be taken for packages.
+        process = subprocess.Popen(
+            [sys.executable, "-P", "-m", "bflnode.node.cli", "start", "--home", str(home.root.absolute()), *options],
+            stdin=subprocess.DEVNULL,
+            stdout=log,
+            stderr=log,
+            start_new_session=True,
+        )
+    try:
+        _wait_until_up(home, process, log_start)
+    except KeyboardInterrupt:  # a session of its own doesn't hear of it
+        process.terminate()
+        raise
+
+
+def _wait_until_up(home: "Home", process: subprocess.Popen[bytes], log_start: int) -> None:
+    """Say where the node is once it is up, or why it isn't; what it has logged begins at `log_start`."""
+    deadline, warned = time.monotonic() + START_DEADLINE_S, ""
+    while time.monotonic() < deadline:
+        if process.poll() is not None:
+            with home.log_file.open(encoding="utf-8", errors="replace") as file:
+                file.seek(log_start)
+                lines = file.read().strip().splitlines()
+            why = (
+                " / ".join(line.removeprefix("bflnode: ") for line in lines[-LOG_LINES:])
+                or f"exit code {process.returncode}"
+            )
+            raise CommandError(f"the node did not start: {why} (log: {home.log_file})")
+        running = _found(home)
+        if running is not None and running.pid == process.pid:
+            facts(
+                [
+                    ("process", running.pid),
+                    ("node id", running.node_id),
+                    *(("listening", address) for address in running.addresses),
+                    ("RPC", running.rpc),
+                    ("log", home.log_file),
+                ]
+            )
+            return
+        warning = _last_warning(home, log_start)
+        if warning != warned:
+            warned = warning
+            click.echo(f"? {printable(warning)}", err=True)
+        time.sleep(POLL_S)
+    message = (
+        f"the node did not come up within {START_DEADLINE_S:g} s; process {process.pid} is still running, log: "
+        f"{home.log_file}"
+    )
+    raise CommandError(message, NOT_READY)
+
+
+def _last_warning(home: "Home", log_start: int) -> str:
+    """What the node has warned of last since then, such as why it finds no state to start from."""
+    with home.log_file.open(encoding="utf-8", errors="replace") as file:
+        file.seek(log_start)
+        warnings = [line for line in file if " WARNING " in line and line.endswith("\n")]
+    return warnings[-1].split(": ", 1)[-1].strip() if warnings else ""
+
+
+def _found(home: "Home") -> "RunningNode | None":
+    """The running node, or None while it starts."""
+    from bflnode.node.api.errors import UnreachableError
+    from bflnode.node.queries.reader import find_running
+
+    try:
+        return find_running(home, patience_s=0, to_ask=False)
+    except UnreachableError:
+        return None
+
+
+@click.command(epilog=examples("bflnode stop", "bflnode stop --home node0 --timeout 60"))
+@home_option
+@click.option(
+    "--timeout", default=30.0, show_default=True, type=FiniteRange(min=0), help="Seconds to wait for the node to exit."
+)
+def stop(home: "Home", timeout: float) -> None:
+    """Shut down the running node and wait until it exits."""
+    from bflnode.node.queries.reader import find_node
+
+    process = find_node(home.require())
+    if process is None:
+        raise CommandError(f"no node runs on {home.root}", UNREACHABLE)
+    with process:
+        _end_process(process, timeout)
+    click.echo(f"the node on {home.root} has stopped (process {process.pid})")
+
+
+def _end_process(process: "KnownProcess", timeout_s: float) -> None:
+    """Send SIGTERM and wait for the end."""
+    process.signal(signal.SIGTERM)
+    if not process.wait(timeout_s):
+        raise CommandError(
+            f"process {process.pid} is still running after {timeout_s:g} s: try again, or `kill -9 {process.pid}`"
+        )
+
+
+@click.command(epilog=examples("bflnode status", "bflnode status --home node0 --json"))
+@reading_options
+def status(home: "Home", as_json: bool) -> None:
+    """Show the status of the node and its chain.
+
+    Includes the height, learning round, peers, balance, privacy budget and how aggregations are verified.
+    """
+    with reading(home) as reader:
+        answer = reader.status()
+    emit(answer, as_json, lambda _: _render_status(answer, home))
+
+
+def _render_status(answer: "chain_types.Status", home: "Home") -> None:
+    from bflnode.node.commands.datasets.approval import pending_facts
+    from bflnode.node.formatting import tokens_text
+    from bflnode.node.privacy.guarantee import APPROVALS, budget_text
+
+    state = f"running, process {answer['pid']}, up {duration(answer['uptime_ms'])}" if answer["running"] else "stopped"
+    accuracy, trainer = answer["accuracy"], answer["trainer"]
+    lines: list[tuple[str, object]] = [
+        ("node", f"{answer['name']} ({state})"),
+        ("home", answer["home"]),
+        ("node id", answer["node_id"]),
+        ("account", answer["account"]),
+        ("balance", tokens_text(answer["balance"]) + ("" if answer["is_admitted"] else ", not admitted yet")),
+        ("stake", tokens_text(answer["stake"])),
+        ("validator", {"active": "yes", "none": "no"}.get(answer["standing"], f"no, {answer['standing']}")),
+        *([("next step", answer["advice"])] if answer["advice"] else []),
+        ("chain", f"{answer['chain']} {answer['chain_id']}"),
+        (
+            "height",
+            f"{answer['height']} at {moment(answer['head_time_ms'])}{', catching up' if answer['syncing'] else ''}",
+        ),
+        ("head", answer["head"]),
+        ("state root", answer["state_root"]),
+        *(("learning round", text) for text in _round_texts(answer)),
+        ("verification", answer["verification"]),
+    ]
+    if answer["running"]:
+        lines += [
+            ("peers", answer["peers"]),
+            ("activity", ", ".join(answer["activity"]) or _idle_text(answer)),
+            ("trainer", f"{trainer['job']} {percent(trainer['fraction'])}" if trainer and trainer["job"] else "idle"),
+            ("mempool", f"{answer['mempool']} transactions"),
+            ("RPC", answer["rpc"]),
+            *(("listening", address) for address in answer["addresses"]),
+        ]
+    if accuracy and (comparison := accuracy.get("comparison")):
+        scope = f"task {short(accuracy['task'])}, round {accuracy['number']}, {comparison['rows']} local test rows"
+        lines += [("evaluation", scope), *comparison_facts(comparison)]
+    elif accuracy and has_custom_metrics(accuracy):
+        lines += [(f"test {name}", f"round {accuracy['number']}: {text}") for name, text in metric_facts(accuracy)]
+    elif accuracy and metric_names([accuracy]):
+        measured = (
+            f"received {percent(accuracy['received_accuracy'])}, after training {percent(accuracy['post_accuracy'])}, "
+            f"local-only baseline {percent(accuracy['control_accuracy'])}, global test set "
+            f"{percent(accuracy['global_accuracy'])}"
+        )
+        lines.append(("accuracy", f"round {accuracy['number']}: {measured}"))
+    if answer["privacy"]:
+        lines.append(("privacy", budget_text(answer["privacy"])))
+    lines += [(f"privacy ({name})", budget_text(one)) for name, one in answer.get("separate_budgets", {}).items()]
+    if answer.get("privacy_fault"):
+        lines.append(("privacy", answer["privacy_fault"]))
+    if "approval" in answer:
+        lines.append(("approval", APPROVALS[answer["approval"]]))
+    facts([*lines, *pending_facts(home, answer)])
+
+
+def _idle_text(answer: "chain_types.Status") -> str:
+    waiting = len(answer.get("pending_tasks", ()))
+    return f"waiting for your decision on {waiting} task{'s' * (waiting > 1)}" if waiting else "nothing to do"
+
+
+def _round_texts(answer: "chain_types.Status") -> list[str]:
+    if answer["round"] is None:
+        return [f"none running, {answer['settled_rounds']} settled"]
+    running = [f"{_round_text(one)}; task {one['task_name']}" for one in answer.get("running_rounds", ())]
+    return running or [_round_text(answer)]  # nodes before version 0.3 send no list
+
+
+def _round_text(answer: "chain_types.RoundProgress") -> str:
+    return (
+        f"{answer['round']} of {answer['rounds']} by {answer['rule']}, phase {answer['phase']}: "
+        f"{answer['clients']} clients, {answer['committed']} committed, {answer['revealed']} revealed, "
+        f"{answer['attested']} attested; aggregator {short(answer['aggregator'])}"
+    )
+
+
+@click.command(epilog=examples("bflnode health && echo ready", "bflnode health --json"))
+@reading_options
+def health(home: "Home", as_json: bool) -> None:
+    """Check whether the node is ready.
+
+    Exit code 0 if the node is ready, 5 if it is not, 3 if it is unreachable. Warnings, such as a cancelled task, go to
+    standard error and do not change the exit code.
+    """
+    from bflnode.node.api.client import RpcClient
+    from bflnode.node.config.account_names import Names, with_names
+    from bflnode.node.queries.reader import find_running
+
+    url = rpc_url()
+    if url is None:
+        running = find_running(home.require(), patience_s=0)
+        if running is None:
+            raise CommandError(f"no node runs on {home.root}: {_how_to_start(home)}", UNREACHABLE)
+        url = running.rpc
+    with RpcClient(url) as client:
+        answer = client.health()
+    reasons = with_names("\n".join(answer["reasons"]), Names(home.names_file).accounts())
+    emit(answer, as_json, lambda found: click.echo("ready" if found["ready"] else reasons))
+    for warning in () if as_json else answer.get("warnings", ()):
+        text = f"warning: {warning['text']}: {warning['remedy']}"
+        click.echo(with_names(text, Names(home.names_file).accounts()), err=True)
+    if not answer["ready"]:
+        raise CommandError("the node is not ready", NOT_READY)
+
+
+def _how_to_start(home: "Home") -> str:
+    """What to do where no node runs. One that stopped since its disk was full could write no line about it."""
+    from bflnode.node.runtime.health import NEARLY_FULL_BYTES
+
+    free_bytes = shutil.disk_usage(home.root).free
+    if free_bytes >= NEARLY_FULL_BYTES:
+        return home.how_to_start
+    return (
+        f"only {free_bytes / 1e6:.0f} MB of disk are free there; free some space (`bflnode chain prune --home "
+        f"{home.root}`), then {home.how_to_start}"
+    )
+
+
+@click.command(
+    epilog=examples("bflnode journal", "bflnode journal --json", "bflnode journal --tensorboard events/node0")
+)
+@tensorboard_option
+@reading_options
+def journal(home: "Home", as_json: bool, tensorboard: Path | None) -> None:
+    """Show this node's metrics for each learning round, oldest first.
+
+    Accuracy on the local test set is shown before local training (received), after it (post) and for the local-only
+    baseline (local only); global is the accuracy on the global test set. AUC and log loss are measured after local
+    training. The last columns are the training loss and time. A recipe task has a row for each of its own metrics.
+
+    A tabular task also compares its global model, the fine-tuned model and the local-only baseline.
+    """
+    with reading(home) as reader:
+        answer = reader.journal()
+    with event_files(tensorboard) as update:
+        for task in dict.fromkeys(entry["task"] for entry in answer):
+            update(f"task-{short(task)}", [entry for entry in answer if entry["task"] == task])
+    emit(answer, as_json, _render_journal)
+
+
+def _render_journal(entries: "list[learning_types.JournalEntry]") -> None:
+    entries = sorted(entries, key=lambda entry: entry.get("settled_height") or math.inf)
+    compared = {entry["task"]: entry for entry in entries if entry.get("comparison")}
+    newton = compared.keys() - {entry["task"] for entry in entries if entry["loss"] is not None}  # no training loss
+    recipes = dict.fromkeys(one["task"] for one in entries if has_custom_metrics(one) and one["task"] not in newton)
+    classifiers = [entry for entry in entries if entry["task"] not in recipes and entry["task"] not in newton]
+    if classifiers or not entries:
+        _render_accuracies(classifiers)
+    for task in recipes:
+        click.echo(f"task {short(task)}")
+        _render_metrics([entry for entry in entries if entry["task"] == task])
+    print_rounds([entry for entry in entries if entry["task"] in newton])
+    for task, last in compared.items():
+        assert last["comparison"] is not None, "the entry was chosen for it"
+        print_comparison(last["comparison"], f"task {short(task)}, round {last['number']}")
+
+
+def _render_metrics(entries: "list[learning_types.JournalEntry]") -> None:
+    table(
+        ["metric", "round", "attempt", "received", "post", "training"],
+        [
+            (name, entry["number"], entry["attempt"], *stage_values(entry, name), _training_time(entry))
+            for name in metric_names(entries)
+            for entry in entries
+        ],
+    )
+
+
+def _training_time(entry: "learning_types.JournalEntry") -> str:
+    return "-" if entry["training_s"] is None else f"{entry['training_s']:.1f} s"
+
+
+def _render_accuracies(entries: "list[learning_types.JournalEntry]") -> None:
+    accuracies = ("received", "post", "local only", "global")
+    table(
+        ["task", "round", "attempt", *accuracies, "AUC", "log loss", "loss", "training"],
+        [
+            (
+                short(entry["task"]),
+                entry["number"],
+                entry["attempt"],
+                percent(entry["received_accuracy"]),
+                percent(entry["post_accuracy"]),
+                percent(entry["control_accuracy"]),
+                percent(entry["global_accuracy"]),
+                *beside_accuracy(entry["post"]),
+                "-" if entry["loss"] is None else f"{entry['loss']:.4f}",
+                _training_time(entry),
+            )
+            for entry in entries
+        ],
+        empty="this node has not trained in any learning round yet",
+    )

@@ -1,0 +1,181 @@
+"""A testnet's report in a terminal: rounds, balances, and every check with its mark. The report is `report`'s."""
+
+import sys
+from typing import Any
+
+import click
+
+from bflnode.node.api.comparison_text import METRICS, main_metrics, metric_text
+from bflnode.node.api.named_metrics import metric_names, stage_values
+from bflnode.node.commands.console.analysis_text import show_analysis
+from bflnode.node.commands.console.comparison import print_sites
+from bflnode.node.commands.console.measures import MEASURES, baseline, measures
+from bflnode.node.commands.console.output import printable, table
+from bflnode.node.formatting import percent, plain_tokens, short
+
+_ROUND_HEADINGS = ("round", "aggregator", "packer", "clients", "clusters")
+
+
+def print_report(report: dict[str, Any]) -> None:
+    """Print a report, as `Report.to_json` gives it."""
+    chain, options = report["chain"], report["options"]
+    learnt = (
+        f"{options['dataset']}, alpha {options['alpha']}, strategy {options['rule']} ({options['combination']}), "
+        f"clusters {options['clusters']}, seed {options['seed']}"
+    )
+    if chain.get("strategy"):
+        learnt = f"{options['dataset']}, alpha {options['alpha']}, seed {options['seed']}"
+    if options.get("sites"):
+        learnt = f"sites from {printable(options['sites'])}"
+    click.echo(f"{chain['nodes']} nodes, {learnt}; chain {short(chain['id'])} at height {chain['height']}")
+    if chain.get("strategy"):
+        click.echo(f"Method: {chain['strategy']}.")
+    if chain.get("model") and not chain.get("is_analysis"):
+        click.echo(f"Model: {printable(chain['model'])}.")
+    if privacy := chain.get("privacy") or chain.get("privacy_note"):
+        click.echo(f"Privacy: {privacy.removesuffix('.')}.")
+    _print_learning(report)
+    _print_balances(report["balances"])
+    for check in report["checks"]:
+        click.echo(f"{mark(check['ok'])} {check['title']}: {printable(check['detail'])}")
+    if report.get("analysis"):
+        click.echo()
+        show_analysis(report["analysis"])
+    failed = [check["id"] for check in report["checks"] if not check["ok"]]
+    count = len(report["checks"])
+    took = f" Took {_timings(report['timings'])}." if "timings" in report else ""
+    click.echo(f"\n{len(failed)} of {count} checks FAILED." if failed else f"\nAll {count} checks passed.{took}")
+
+
+def mark(is_ok: bool) -> str:
+    """A tick or a cross, in words where the terminal can't show them."""
+    try:
+        "✓✗".encode(sys.stdout.encoding or "ascii")
+    except UnicodeEncodeError:
+        return "ok    " if is_ok else "FAILED"
+    return "✓" if is_ok else "✗"
+
+
+def _print_learning(report: dict[str, Any]) -> None:
+    chain, rounds = report["chain"], report["rounds"]
+    if chain.get("method", "gradient") != "gradient":
+        _print_sum_rounds(rounds)
+    else:
+        (_print_recipe_rounds if chain.get("is_recipe") else _print_classifier_rounds)(rounds)
+    if report.get("comparison"):
+        print_sites(report["comparison"], report["sites"])
+    else:
+        _print_worth([line["measured"] for line in rounds if line["measured"].get("post")][-1:])
+
+
+def _print_sum_rounds(rounds: list[dict[str, Any]]) -> None:
+    metrics = next((main_metrics(line["comparison"]) for line in rounds if line["comparison"]), ())
+    table(
+        (*_ROUND_HEADINGS[:-1], "status", *(f"global {METRICS[name]}" for name in metrics), "seconds", "reward"),
+        (
+            (
+                *_round_cells(line)[:-1],
+                "spoilt" if line["is_spoilt"] else "settled" if line["clusters"] else "void",
+                *(metric_text(line["comparison"] and line["comparison"]["global_model"], name) for name in metrics),
+                f"{line['seconds']:.1f}",
+                plain_tokens(line["reward"]),
+            )
+            for line in rounds
+        ),
+        empty="no learning round was settled",
+    )
+
+
+def _print_classifier_rounds(rounds: list[dict[str, Any]]) -> None:
+    _print_rounds(rounds)
+    click.echo("Accuracies are means over nodes: received = before a client's local training, post = after it,")
+    click.echo(
+        "local only = the local-only baseline, all on the client's test set; global = the client's aggregated model "
+        "on the global test set."
+    )
+
+
+def _print_recipe_rounds(rounds: list[dict[str, Any]]) -> None:
+    main = next(iter(metric_names(rounds)), "loss")
+    stages = ("received", "post")
+    table(
+        (*_ROUND_HEADINGS, "metric", *stages, "seconds", "reward"),
+        (
+            (
+                *_round_cells(line),
+                main,
+                *stage_values(line, main),
+                f"{line['seconds']:.1f}",
+                plain_tokens(line["reward"]),
+            )
+            for line in rounds
+        ),
+        empty="no learning round was settled",
+    )
+    click.echo("Metrics are the recipe's own, as means over nodes: received = before local training, post = after it.")
+    if len(names := metric_names(rounds[-1:])) > 1:
+        table(("last round", *stages), ((name, *stage_values(rounds[-1], name)) for name in names))
+
+
+def _round_cells(line: dict[str, Any]) -> tuple[object, ...]:
+    number = f"{line['number']} (attempt {line['attempt'] + 1})" if line["attempt"] else line["number"]
+    clusters = "spoilt" if line.get("is_spoilt") else "+".join(map(str, line["clusters"])) or "void"
+    return number, line["aggregator"], line["packer"], line["clients"], clusters
+
+
+def _print_rounds(rounds: list[dict[str, Any]]) -> None:
+    headings = (*_ROUND_HEADINGS, "received", "post", "local only", "global")
+    table(
+        (*headings, "loss", "seconds", "reward"),
+        (
+            (
+                *_round_cells(line),
+                percent(line["received_accuracy"]),
+                percent(line["post_accuracy"]),
+                percent(line["control_accuracy"]),
+                percent(line["global_accuracy"]),
+                "-" if line["loss"] is None else f"{line['loss']:.3f}",
+                f"{line['seconds']:.1f}",
+                plain_tokens(line["reward"]),
+            )
+            for line in rounds
+        ),
+        empty="no learning round was settled",
+    )
+
+
+def _print_worth(last: list[dict[str, Any]]) -> None:
+    """Whether joining was worth it, by all that was measured in the last learning round."""
+    for measured in last:
+        post, alone = measured["post"], measured["control"]
+        lines = [("federated", post), ("local-only baseline", alone)]
+        table(
+            (f"last round, {post['samples']} test samples of {post['owners']} nodes", *MEASURES),
+            (
+                *((name, *measures(found)) for name, found in lines if found),
+                ("majority-class baseline", *baseline(post)),
+            ),
+        )
+
+
+def _print_balances(balances: list[dict[str, Any]]) -> None:
+    table(
+        ("node", "account", "before", "earned", "after", "stake", "reason"),
+        (
+            (
+                line["node"],
+                short(line["account"]),
+                plain_tokens(line["before"]),
+                plain_tokens(line["earned"]),
+                plain_tokens(line["after"]),
+                plain_tokens(line["stake"]),
+                line["why"],
+            )
+            for line in balances
+        ),
+    )
+
+
+def _timings(timings: dict[str, float]) -> str:
+    steps = ", ".join(f"{name[:-2]} {seconds:.1f}" for name, seconds in timings.items() if name != "total_s")
+    return f"{timings['total_s']:.1f} s: {steps}"

@@ -1,0 +1,315 @@
+"""The `bflnode testnet` commands, which run a whole network on this machine."""
+
+import shlex
+import signal
+import tempfile
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import ExitStack, contextmanager
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, NoReturn, TypeVar
+
+import click
+
+from bflnode.node.commands.console.option_groups import GroupedCommand, OptionGroups
+from bflnode.node.commands.console.options import VERIFICATION_FAILED, CommandError, OwnPath, examples, json_option
+from bflnode.node.commands.console.output import emit, reading_bar, table
+
+if TYPE_CHECKING:
+    from bflnode.node.testnets.folder import Testnet
+    from bflnode.node.testnets.processes import NodeStatus
+
+Function = TypeVar("Function", bound=Callable[..., Any])
+
+DATASETS = ("digits", "fashion-mnist", "mnist", "cifar10", "cifar100", "svhn", "imagefolder", "npz")
+
+MAX_NODES = 64
+"""Processes of one machine: each takes some 100 MiB of its own."""
+
+
+@click.group(epilog=examples("bflnode testnet run", "bflnode testnet init -v 4 -o net", "bflnode testnet up net"))
+def testnet() -> None:
+    """Create and run a test network on this machine."""
+
+
+def _option_groups() -> OptionGroups:
+    from .testnet_options import option_groups
+
+    return option_groups(DATASETS, MAX_NODES)
+
+
+@contextmanager
+def _complaining(task_file: Path | None = None) -> Iterator[None]:
+    """Turn what can go wrong with a testnet into one line, after the end of the log in question."""
+    from bflnode.fl.data.samples import DatasetError
+    from bflnode.fl.models.architectures import UnknownArchitecture
+    from bflnode.node.config.toml_file import TomlFileError
+    from bflnode.node.tasks.builder import OrderError
+    from bflnode.node.testnets.processes import TestnetError
+    from bflnode.node.testnets.report import ReportError
+    from bflnode.node.workers.launcher_messages import LauncherError
+
+    try:
+        yield
+    except TestnetError as error:
+        for line in error.log:
+            click.echo(f"  | {line}", err=True)
+        raise CommandError(str(error)) from error
+    except (TomlFileError, OrderError) as error:
+        if task_file is None:
+            raise
+        raise CommandError(f"{task_file}, with the other options: {error}") from error
+    except (DatasetError, UnknownArchitecture, LauncherError, ReportError) as error:
+        raise CommandError(str(error)) from error
+
+
+def _load(directory: Path) -> "Testnet":
+    from bflnode.node.testnets.folder import load_testnet
+
+    return load_testnet(directory)
+
+
+_directory = click.argument("directory", metavar="DIR", type=OwnPath())
+_name = click.argument("name", required=False)
+
+
+def _names(name: str | None) -> tuple[str, ...]:
+    return () if name is None else (name,)
+
+
+@testnet.command(
+    cls=GroupedCommand,
+    groups=_option_groups,
+    epilog=examples("bflnode testnet init -v 4 -o net", "bflnode testnet init -v 20 --alpha 0.1 -o net"),
+)
+@click.option("-o", "--output", type=OwnPath(), required=True, help="New folder for the testnet's files.")
+@click.option("--compose", is_flag=True, help="Also write a compose.yml that runs each node in a container.")
+def init(output: Path, compose: bool, **values: Any) -> None:
+    """Create the genesis, and a home with data for each node."""
+    from bflnode.consensus.chain.terms import compresses
+    from bflnode.node.privacy.guarantee import founding_privacy_text
+    from bflnode.node.tasks.notes import method_text, privacy_note, visibility_text
+    from bflnode.node.testnets.compose import write_compose_file
+    from bflnode.node.testnets.homes import make_testnet
+    from bflnode.node.testnets.models import founding_model
+    from bflnode.node.workers.aggregation_jobs import rule_text
+
+    from .testnet_options import parse_options
+
+    options = parse_options(values)
+    if compose and options.recipe and (options.sites or options.python):
+        raise click.UsageError("containers cannot reach a recipe's --sites or --python: leave out --compose.")
+    with _complaining(values["task"]), reading_bar() as progress:
+        made = make_testnet(output, options, progress)
+    genesis = made.homes[0].load_genesis()
+    task, model = genesis.tasks[0].specification, founding_model(made.homes[0])
+    click.echo(f"made {output}: {len(made.nodes)} nodes ({made.nodes[0]} to {made.nodes[-1]}), chain {genesis.name}")
+    terms = genesis.tasks[0].terms
+    method = method_text(terms) if terms and terms.sums else f"{rule_text(task)}, clusters {task.clusters}"
+    method += ", compressed updates" if compresses(terms) else ""
+    click.echo(f"  task {task.name}: {task.rounds} rounds, {model.label}, {method}")
+    if terms and terms.sums:
+        click.echo(f"  visibility: {visibility_text(terms)}")
+    if privacy := founding_privacy_text(genesis) or privacy_note(terms, model.manifest):
+        click.echo(f"  privacy: {privacy}")
+    click.echo(f"  chain id {genesis.chain_id.hex()}")
+    if not options.sites:
+        click.echo(f"  {output / 'admission.key'} admits further nodes, whose data is in {output / 'spare'}")
+    if compose:
+        click.echo(f"  {write_compose_file(made)} runs them in containers: `docker compose up` in {output}")
+    click.echo(f"next: bflnode testnet up {shlex.quote(str(output))}")
+
+
+@testnet.command(epilog=examples("bflnode testnet up net", "bflnode testnet up net node2"))
+@_directory
+@_name
+def up(directory: Path, name: str | None) -> None:
+    """Start all nodes, or node NAME, in the background.
+
+    Returns once the nodes of the testnet in DIR respond to RPC requests.
+    """
+    from bflnode.node.testnets import processes
+
+    with _complaining():
+        found = processes.up(_load(directory), _names(name))
+    table(("node", "pid", "rpc", "height"), ((node.name, node.pid, node.rpc, _height(node)) for node in found))
+    click.echo(f"next: bflnode testnet status {shlex.quote(str(directory))}, or in a browser {found[0].rpc}/")
+
+
+def _height(node: "NodeStatus") -> object:
+    return None if node.status is None else node.status["height"]
+
+
+@testnet.command(epilog=examples("bflnode testnet down net", "bflnode testnet down net node2"))
+@_directory
+@_name
+def down(directory: Path, name: str | None) -> None:
+    """Stop all running nodes, or node NAME."""
+    from bflnode.node.testnets import processes
+    from bflnode.storage.home_lock import running_pid
+
+    with _complaining():
+        loaded = _load(directory)
+        homes = loaded.homes if name is None else (loaded.home(name),)
+        running = sum(running_pid(home.root) is not None for home in homes)
+        killed = processes.down(loaded, _names(name))
+    for node in killed:
+        click.echo(f"{node} ignored SIGTERM and was killed", err=True)
+    if running:
+        click.echo(f"{name or ('1 node' if running == 1 else f'{running} nodes')} stopped")
+    else:
+        click.echo(f"{name or 'every node'} was stopped already")
+
+
+@testnet.command(epilog=examples("bflnode testnet status net", "bflnode testnet status net --json"))
+@_directory
+@_name
+@json_option
+def status(directory: Path, name: str | None, as_json: bool) -> None:
+    """Show the status of all nodes, or of node NAME."""
+    from bflnode.node.testnets import processes
+
+    with _complaining():
+        found = processes.statuses(_load(directory), _names(name))
+    emit([node.to_json() for node in found], as_json, lambda _: _show_statuses(found))
+
+
+def _show_statuses(nodes: Sequence["NodeStatus"]) -> None:
+    headings = ("node", "pid", "rpc", "height", "head", "round", "phase", "peers", "post", "balance")
+    table(headings, (_status_row(node) for node in nodes))
+    for node in nodes:
+        if node.error:
+            click.echo(f"{node.name}: {node.error}", err=True)
+
+
+def _status_row(node: "NodeStatus") -> tuple[object, ...]:
+    from bflnode.node.commands.console.measures import metric_cell
+    from bflnode.node.formatting import plain_tokens
+
+    known, found = (node.name, node.pid or "down", node.rpc), node.status
+    if found is None:
+        return (*known, *["-"] * 7)
+    round_ = f"{found['settled_rounds']} settled" if found["round"] is None else f"{found['round']}/{found['rounds']}"
+    post = metric_cell(found["accuracy"], "post")
+    # A stopped node's home holds the phase in which it stopped: the others are elsewhere by now.
+    doing = (found["phase"], found["peers"]) if node.pid else ("-", "-")
+    return (*known, found["height"], found["head"][:12], round_, *doing, post, plain_tokens(found["balance"]))
+
+
+@testnet.command(epilog=examples("bflnode testnet logs net -n 5", "bflnode testnet logs net node2 -f"))
+@_directory
+@_name
+@click.option("-f", "--follow", is_flag=True, help="Keep printing new lines until Ctrl-C.")
+@click.option(
+    "-n", "--lines", type=click.IntRange(min=0), default=20, show_default=True, help="Number of lines per log."
+)
+def logs(directory: Path, name: str | None, follow: bool, lines: int) -> None:
+    """Print the last log lines of all nodes, or of node NAME."""
+    from bflnode.node.testnets import processes
+
+    loaded = _load(directory)
+    homes = [loaded.home(name)] if name is not None else list(loaded.homes)
+
+    def show(node: str, line: str) -> None:
+        click.echo(line if len(homes) == 1 else f"{node} | {line}")
+
+    if follow:
+        for node, line in processes.follow_logs(homes, lines):
+            show(node, line)
+    for home in homes:
+        for line in processes.log_tail(home, lines):
+            show(home.root.name, line)
+
+
+@testnet.command(epilog=examples("bflnode testnet add net"))
+@_directory
+def add(directory: Path) -> None:
+    """Add a node, and start it if the testnet is running."""
+    from bflnode.node.testnets import processes
+    from bflnode.node.testnets.homes import add_node
+
+    with _complaining():
+        loaded = _load(directory)
+        is_up = processes.is_up(loaded)
+        grown, home = add_node(loaded)
+        name = home.root.name
+        click.echo(f"made {home.root}: admitted with 5 tokens, its data in {home.shard}")
+        if is_up:
+            (node,) = processes.up(grown, (name,))
+            click.echo(f"{name} runs: process {node.pid}, RPC {node.rpc}")
+    if not is_up:
+        click.echo(f"next: bflnode testnet up {shlex.quote(str(directory))} {name}")
+
+
+@testnet.command(
+    cls=GroupedCommand,
+    groups=_option_groups,
+    epilog=examples(
+        "bflnode testnet run",
+        "bflnode testnet run -v 10 --rounds 20 --alpha 0.1 --clusters 4 --keep net",
+        "bflnode testnet run --dataset fashion-mnist --samples 3000 --json",
+        "bflnode testnet run --epsilon 2",
+        "bflnode testnet run --task task.toml --set reward=5",
+        "bflnode testnet run --sites clinics --target diagnosis",
+        "bflnode testnet run --sites clinics --target diagnosis --shared-noise",
+        "bflnode testnet run --sites clinics --target died --time days --columns age,sex --analysis cox",
+        "bflnode testnet run --secure-aggregation",
+        "bflnode testnet run --sites photos --encoder dinov2-small",
+        "bflnode testnet run --sites banks --target label --text text --encoder minilm",
+        "bflnode testnet run --recipe my-recipe",
+    ),
+)
+@click.option("--keep", type=OwnPath(), help="New folder in which to keep the testnet. Default: a temporary one.")
+@json_option
+def run(keep: Path | None, as_json: bool, **values: Any) -> None:
+    """Create a testnet, run its task, verify it and report.
+
+    Exit code 0 if every check passes, 4 if one fails. Ctrl-C stops all nodes.
+    """
+    from bflnode.node.testnets.run import run_testnet
+
+    from .progress import open_view
+    from .report_text import print_report
+    from .testnet_options import parse_options
+
+    options = parse_options(values)
+    with ExitStack() as stack:
+        stack.enter_context(_complaining(values["task"]))
+        for number in (signal.SIGTERM, signal.SIGHUP):  # a supervisor, a closed terminal: as clean as Ctrl-C
+            signal.signal(number, _interrupt)
+        folder = keep or Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="bflnet-")))
+        view = stack.enter_context(open_view())
+        report = run_testnet(folder.absolute(), options, view)
+    emit(report, as_json, print_report)
+    if keep is not None and not as_json:
+        click.echo(
+            f"kept in {keep}: inspect it with "
+            f"`bflnode rounds --home {shlex.quote(str(keep / report['balances'][0]['node']))}`"
+        )
+    _exit_by(report)
+
+
+def _interrupt(_number: int, _frame: object) -> NoReturn:
+    raise KeyboardInterrupt
+
+
+@testnet.command(epilog=examples("bflnode testnet report net", "bflnode testnet report net --json"))
+@_directory
+@json_option
+def report(directory: Path, as_json: bool) -> None:
+    """Verify a stopped testnet from its genesis and report.
+
+    Exit code 0 if every check passes, 4 if one fails.
+    """
+    from bflnode.node.testnets.report import make_report
+
+    from .report_text import print_report
+
+    with _complaining():
+        made = make_report(_load(directory)).to_json()
+    emit(made, as_json, print_report)
+    _exit_by(made)
+
+
+def _exit_by(report: dict[str, Any]) -> None:
+    if not report["passed"]:
+        click.get_current_context().exit(VERIFICATION_FAILED)

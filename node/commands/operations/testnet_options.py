@@ -1,0 +1,321 @@
+"""The options of `testnet init` and `testnet run`. Ranges, choices and defaults come from the settings model."""
+
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+from typing import Any
+
+import click
+from click.core import ParameterSource
+
+from bflnode.consensus.chain.edition import FIRST_EDITION, LATEST_EDITION
+from bflnode.consensus.chain.genesis import DEFAULTS_BY_RULE
+from bflnode.consensus.chain.specification import MAX_CLUSTERS, PERMILLE
+from bflnode.fl.encoders import BUILT_IN
+from bflnode.fl.support.text_file import parse_toml_text
+from bflnode.node.commands.console.option_groups import OptionGroups
+from bflnode.node.commands.console.options import FiniteRange, OwnPath
+from bflnode.node.commands.datasets.tables import EVENT_HELP, REFERENCE_HELP
+from bflnode.node.config.toml_file import parse_table, read_bytes
+from bflnode.node.founding.network_file import NetworkFile
+from bflnode.node.tasks.publish import with_absolute_paths
+from bflnode.node.tasks.task_file import (
+    ENCODER_TRAINING,
+    FOR_TABLES,
+    PRIVATE_IMAGES,
+    PRIVATE_TEXT,
+    PRIVATE_TRAINING,
+    TaskSettings,
+    flatten,
+    nest,
+    require_valid_values,
+    setting_schemas,
+)
+from bflnode.node.testnets.folder import MAX_PORT, TestnetOptions
+from bflnode.node.testnets.task import OPTION_FIELDS, SETTING_FLAGS, flag_spelling, option_fields, option_values
+from bflnode.node.workers.aggregation_jobs import choice_name
+
+_DEFAULTS = TestnetOptions()
+
+_DRAFT_OPTIONS = ("time", "exclude", "numeric", "categorical", "regression", "event", "reference")
+_SITE_OPTIONS = ("target", "text", "cuts", "unit", "columns", *_DRAFT_OPTIONS)
+_PARTITION_OPTIONS = ("validators", "dataset", "dataset_path", "alpha", "samples", "edition")
+
+
+class _ClusterRange(click.IntRange):
+    """Keeps the flag's released range, but shows the lower limit that the settings model enforces."""
+
+    def _describe_range(self) -> str:
+        return f"{self.min}<=x<={MAX_CLUSTERS}"
+
+
+def _option(flags: str, name: str, kind: Any, text: str, **extra: Any) -> click.Option:
+    """An option for the field `name` of `TestnetOptions`."""
+    if not isinstance(kind, click.Path) and not extra.get("multiple"):
+        extra.setdefault("default", getattr(_DEFAULTS, name, None))
+    if isinstance(kind, click.IntRange | click.FloatRange):
+        extra["metavar"] = "N" if isinstance(kind, click.IntRange) else "NUMBER"
+    return click.Option([*flags.split(), name], type=kind, help=text, show_default=bool(extra.get("default")), **extra)
+
+
+def _setting(key: str, text: str, alias: str = "", **bounds: int) -> click.Option:
+    """An option for a task setting; `bounds` replace the model's where the flag was released with others."""
+    schema = setting_schemas()[key] | bounds
+    if schema["type"] == "boolean":
+        flag = flag_spelling(key)
+        return _option(f"{flag}/--no-{flag[2:]}", key, None, text, default=None)
+    kind: Any = str
+    if "enum" in schema:
+        kind = click.Choice(schema["enum"])
+    elif "minimum" in schema:
+        kind = (click.IntRange if schema["type"] == "integer" else FiniteRange)(schema["minimum"], schema["maximum"])
+    default = option_values(_DEFAULTS).get(key)
+    return _option(f"{flag_spelling(key)} {alias}", key.rpartition(".")[2], kind, text, default=default)
+
+
+def _by_rule(field: str) -> str:
+    defaults: Mapping[Any, Mapping[str, Any]] = DEFAULTS_BY_RULE
+    return ", ".join(f"{own[field] / PERMILLE:g} with {choice_name(rule.name)}" for rule, own in defaults.items())
+
+
+def option_groups(datasets: Sequence[str], max_nodes: int) -> OptionGroups:
+    """The options by heading."""
+    return {
+        "Network": _network_options(max_nodes),
+        "Data: one dataset, partitioned over the nodes": _partition_options(datasets),
+        "Data: one dataset per site": _site_options(),
+        "Model: a pretrained encoder, or your own code": _model_options(),
+        "Task": _task_options(max_nodes),
+        "Local training and privacy": _training_options(),
+        "Secure aggregation": _masking_options(),
+        "Statistical analysis": _analysis_options(),
+        "Aggregation": _aggregation_options(),
+        "Clustering and incentives": _clustering_options(max_nodes),
+    }
+
+
+def _network_options(max_nodes: int) -> list[click.Option]:
+    editions, ports = click.IntRange(FIRST_EDITION, LATEST_EDITION), click.IntRange(0, MAX_PORT)
+    return [
+        _option("-v --validators", "validators", click.IntRange(1, max_nodes), "Number of nodes; all of them train."),
+        _option("--base-port", "base_port", ports, "First of the nodes' consecutive ports. Default: free ports."),
+        _option("--edition", "edition", editions, "Consensus rules version; nodes of version 0.1 need edition 1."),
+    ]
+
+
+def _partition_options(datasets: Sequence[str]) -> list[click.Option]:
+    alpha = "Dirichlet concentration of the label skew: smaller is more non-IID, but 0 gives an IID partition."
+    return [
+        _option("--dataset", "dataset", click.Choice(datasets), "Public dataset, or the format of your own data."),
+        _option("--data", "dataset_path", OwnPath(exists=True), "File or folder that holds the dataset."),
+        _option("--alpha", "alpha", FiniteRange(min=0), alpha),
+        _option("--samples", "samples", click.IntRange(min=0), "Total number of training samples. Default: all."),
+    ]
+
+
+def _column_names(text: str) -> tuple[str, ...]:
+    from bflnode.fl.tables.draft.draft_options import column_list
+
+    return column_list(text)
+
+
+def _site_options() -> list[click.Option]:
+    sites = (
+        "Folder with one data file or folder per node. The nodes found a network as organisations do, and task "
+        "settings have the defaults of network.toml."
+    )
+    unit = "Column that identifies the person (the privacy unit) in tables with several rows per person."
+    cut = "Threshold that divides a numeric target column into classes; repeatable."
+    kind = "Treat the target as a number or as classes. Default: decided by its values."
+    lists = {
+        "columns": "Input columns of the sites' tables. Default: all usable ones.",
+        "exclude": "Columns that are not inputs, such as other outcomes.",
+        "numeric": "Columns to read as numbers.",
+        "categorical": "Columns to read as categories.",
+    }
+    return [
+        _option("--sites", "sites", OwnPath(exists=True, file_okay=False), sites),
+        _option("--target", "target", str, "Column to predict in the sites' tables.", metavar="COLUMN"),
+        _option("--text", "text", str, "Column that a text encoder reads from the sites' tables.", metavar="COLUMN"),
+        _option("--unit", "unit", str, unit, metavar="COLUMN"),
+        _option("--cut", "cuts", FiniteRange(), cut, multiple=True),
+        _option("--regression/--classification", "regression", None, kind),
+        *(_option(f"--{name}", name, _column_names, text, metavar="NAME,NAME") for name, text in lists.items()),
+    ]
+
+
+def _model_options() -> list[click.Option]:
+    encoder = (
+        f"Frozen pretrained encoder: {', '.join(BUILT_IN)}, a Hugging Face repository or a folder; downloaded if "
+        f"missing. The nodes train a linear head, by default at learning rate {ENCODER_TRAINING['learning_rate']}."
+    )
+    recipe = (
+        "Folder with your PyTorch code or Flower app. Every node approves it and runs it as your user. Aggregation "
+        "defaults to FedAvg."
+    )
+    return [
+        _option("--encoder", "encoder", str, encoder, metavar="NAME"),
+        _option("--recipe", "recipe", OwnPath(exists=True, file_okay=False), recipe, metavar="FOLDER"),
+        _option("--python", "python", str, "Interpreter that runs the recipe. Default: bflnode's.", metavar="PATH"),
+    ]
+
+
+def _task_options(max_nodes: int) -> list[click.Option]:
+    assignment = "Any task-file setting, such as reward=5 or times.training=60; repeatable. Overrides other options."
+    minimum = "Minimum number of clients in a round. Default: more than two thirds of the nodes."
+    return [
+        _option("--task", "task", OwnPath(), "Task file with settings; other options override it.", metavar="FILE"),
+        _option("--set", "assignments", str, assignment, multiple=True, metavar="KEY=VALUE"),
+        _setting("rounds", "Number of learning rounds.", maximum=10_000),
+        _setting("architecture", "Model architecture, such as mlp or mlp/1x8x8/10. Default: chosen by the data."),
+        _option("--initial", "initial", OwnPath(), "Pretrained weights. Default: random weights.", metavar="FILE"),
+        _setting("seed", "Random seed for the data partition and the initial weights.", maximum=2**31 - 1),
+        _setting("min_participants", minimum, minimum=0, maximum=max_nodes),
+        _setting("wait_for_all", "Wait for slow nodes until the deadline of each round."),
+        _setting("compression", "int8: nodes send 8-bit updates, a quarter of the model's size."),
+    ]
+
+
+def _training_options() -> list[click.Option]:
+    return [
+        _setting(
+            "solver",
+            "newton: Newton's method on sums, the default for tables with noise. gradient: local gradient steps, which "
+            "the next three options also select.",
+        ),
+        _setting("training.epochs", f"Local epochs per round. Default with epsilon: {PRIVATE_TRAINING['epochs']}."),
+        _setting("training.batch_size", "Batch size of local training without differential privacy."),
+        _setting(
+            "training.learning_rate",
+            f"Learning rate of local training. Default with epsilon: {PRIVATE_TRAINING['learning_rate']} for tables, "
+            f"{PRIVATE_TEXT['learning_rate']} for text, {PRIVATE_IMAGES['learning_rate']} otherwise.",
+        ),
+        _setting(
+            "epsilon",
+            "Privacy budget of the whole task: nodes add Gaussian noise, and aggregation defaults to one "
+            f"global model weighted by samples. Default: {FOR_TABLES['epsilon']} for tables, otherwise 0 (no noise).",
+        ),
+        _option("--control/--no-control", "control", None, "Also train a local-only baseline at each node."),
+    ]
+
+
+def _masking_options() -> list[click.Option]:
+    return [
+        _setting("secure_aggregation", "Mask the updates, so that members see only their sum. Needs three nodes."),
+        _setting("shared_noise", "Each site with a table adds only its share of the noise. Implies masks."),
+        _setting("colluders", "Number of colluding nodes that masks and shared noise withstand. Default: 1."),
+    ]
+
+
+def _analysis_options() -> list[click.Option]:
+    analysis = (
+        "Compute exact statistics under secure aggregation instead of training a model. This gives every site's "
+        "consent to results without differential privacy."
+    )
+    time = "Column with the follow-up time, for cox and describe; --target is then the event."
+    return [
+        _setting("analysis", analysis),
+        _option("--time", "time", str, time, metavar="COLUMN"),
+        _option("--event", "event", str, EVENT_HELP, metavar="VALUE"),
+        _option("--reference", "reference", str, REFERENCE_HELP, multiple=True, metavar="COLUMN=LEVEL"),
+        _setting("site_effects", "Fit an intercept or a baseline hazard for each site. Default: on."),
+        _option("--evaluate", "evaluate", OwnPath(), "Model to evaluate on the nodes' test data.", metavar="FILE"),
+    ]
+
+
+def _aggregation_options() -> list[click.Option]:
+    return [
+        _setting(
+            "rule",
+            "Aggregation strategy. paa: FedAvg within each cluster, as in the BFLN paper. prior-rows: cluster models "
+            "mixed with the global model, and each classifier row averaged over the clients that have its class.",
+        ),
+        _setting("combination", "Aggregation function; all except mean are robust aggregation."),
+        _setting("weighting", "Client weights in the mean: equal, or by number of samples."),
+        _setting("hostile", "Proportion of malicious clients that trimmed mean and Krum assume."),
+        _setting("clip", "Norm clipping threshold, as a multiple of the median update norm."),
+        _setting(
+            "server_step", f"Server learning rate: scales the aggregated update. Default: {_by_rule('step_permille')}."
+        ),
+        _setting("momentum", f"Look-ahead momentum of the clients. Default: {_by_rule('momentum_permille')}."),
+        _setting(
+            "shared",
+            "Minimum weight of the global model in each cluster's model under prior-rows; 1 gives one global model. "
+            f"Default: {_by_rule('shared_permille')}; 1 with robust aggregation.",
+        ),
+    ]
+
+
+def _clustering_options(max_nodes: int) -> list[click.Option]:
+    return [
+        _option("--clusters", "clusters", _ClusterRange(1, max_nodes), "Number of client clusters."),
+        _setting(
+            "similarity",
+            "Similarity metric for clustering: correlation of prototypes (mean embeddings) or of model updates. "
+            "Default: prototypes with paa, updates with prior-rows and for linear models.",
+        ),
+        _setting("probe_mode", "Source of the samples for prototypes: a public probe set, or the aggregator's data."),
+        _setting("psi", "Number of probe samples per round for computing prototypes."),
+        _setting(
+            "pay",
+            "Reward scheme. bfln: by cluster size. shapley: by contribution (approximate Shapley value) and "
+            "reputation.",
+        ),
+        _setting(
+            "election",
+            "Aggregator election. cacc: cluster centroids. race: validators drawn by stake and reputation. stake: "
+            "validators drawn by stake. Blocks always use BFT consensus.",
+            alias="--consensus",
+        ),
+    ]
+
+
+def parse_options(values: Mapping[str, Any]) -> TestnetOptions:
+    """The testnet that the current command's grouped options ask for.
+
+    Raises:
+        click.UsageError: an option does not fit the source of the data.
+        HomeError: the task file cannot be read.
+    """
+    context = click.get_current_context()
+    given: dict[str, Any] = {
+        name: str(value.absolute()) if isinstance(value, Path) else list(value) if isinstance(value, tuple) else value
+        for name, value in values.items()
+        if context.get_parameter_source(name) is not ParameterSource.DEFAULT and value != ""
+    }
+    has_sites = "sites" in given
+    for option in context.command.params:
+        if option.name in given and option.name in (_PARTITION_OPTIONS if has_sites else _SITE_OPTIONS):
+            reason = "cannot be used with --sites, which founds a new network with one node and dataset per site"
+            raise click.UsageError(f"{option.opts[-1]} {reason if has_sites else 'is for --sites'}.")
+    flags = {
+        key: given.pop(name) for key in (*OPTION_FIELDS, *SETTING_FLAGS) if (name := key.rpartition(".")[2]) in given
+    }
+    if flags.get("min_participants") == 0:
+        del flags["min_participants"]
+    given["drafting"] = {name: given.pop(name) for name in _DRAFT_OPTIONS if name in given}
+    assigned = with_absolute_paths(dict(map(_parse_assignment, given.pop("assignments", ()))), Path())
+    typed = flags | assigned
+    from_file = _read_task(Path(given.pop("task")), typed, has_sites) if "task" in given else {}
+    given |= {key: typed[key] for key in ("encoder", "recipe") if key in typed}
+    if has_sites or from_file or assigned or flags.keys() & SETTING_FLAGS:
+        return TestnetOptions(**given, agreed=nest(from_file | typed))
+    return TestnetOptions(**given, **option_fields(flags))
+
+
+def _read_task(path: Path, typed: Mapping[str, Any], has_sites: bool) -> dict[str, Any]:
+    table = parse_table(read_bytes(path, "task"), path, "task")
+    require_valid_values(NetworkFile if has_sites else TaskSettings, table, path, overridden=typed)
+    return flatten(with_absolute_paths(table, path.parent))
+
+
+def _parse_assignment(text: str) -> tuple[str, Any]:
+    """The key and the TOML value in KEY=VALUE; text needs no quotes."""
+    key, separator, value = (part.strip() for part in text.partition("="))
+    schemas = setting_schemas()
+    if not separator or key not in schemas:
+        raise click.UsageError(f"--set {text!r}: write KEY=VALUE with one of the keys {', '.join(schemas)}.")
+    try:
+        parsed = parse_toml_text(f"value = {value}")["value"]
+    except (ValueError, RecursionError):
+        return key, value
+    return key, value if schemas[key].get("type") == "string" and not isinstance(parsed, str) else parsed

@@ -1,0 +1,1 @@
+"""The commands that make and check light-client proofs."""

@@ -1,0 +1,189 @@
+"""Which model a person means, and what this node adds to it: for the verbs that measure models and predict."""
+
+import time
+from contextlib import suppress
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from bflnode.node.commands.console.options import CommandError, Function, reading
+from bflnode.node.commands.console.output import printable
+from bflnode.node.data.model_identity import identity_text
+
+if TYPE_CHECKING:
+    from bflnode.fl.models.model_file import ModelDescription
+    from bflnode.node.api import learning_types
+    from bflnode.node.config.home import Home
+    from bflnode.node.queries.reader import Reader
+    from bflnode.node.workers.worker_protocol import Memory
+
+UNTRAINED = "still has its initial model, which no learning round has changed: it guesses, unless it was pretrained"
+
+FETCH_WAIT_S = 10.0
+"""How long a running node is given to fetch the model that it trains from next: a learning round has just ended."""
+
+POLL_S = 0.2
+
+
+def choice_options(function: Function) -> Function:
+    """Which model; without any of them the one that this node trains from next."""
+    for option in (
+        click.option(
+            "--id",
+            "identifier",
+            default="",
+            metavar="HASH",
+            help="Select a model by its content id, or a prefix of it.",
+        ),
+        click.option(
+            "--client", default="", metavar="ACCOUNT", help="Select the model that this client revealed in --round."
+        ),
+        click.option("--cluster", type=click.IntRange(0), help="Select this cluster's aggregated model in --round."),
+        click.option(
+            "--round", "number", default="", metavar="N", help="Learning round of the model; default: the latest."
+        ),
+    ):
+        function = option(function)
+    return function
+
+
+def model_task_option(function: Function) -> Function:
+    """`--task` for commands whose default is the served task."""
+    text = "Task number, name or id prefix; default: the task that `bflnode model use` shows."
+    return click.option("--task", default="", metavar="TASK", help=text)(function)
+
+
+def announce_model(found: "learning_types.Model", as_json: bool) -> None:
+    """Name the model on standard error, since scripts parse standard output. JSON output names it already."""
+    if not as_json:
+        click.echo(f"using {identity_text(found)}", err=True)
+
+
+def find_model(home: "Home", *, decodes: bool = True, **choice: Any) -> "learning_types.Model":
+    """The chosen model; it must be on this disk, or on its way there. A compressed update is decoded if asked."""
+    is_next = not choice["identifier"] and not choice["client"] and choice["cluster"] is None
+    deadline = time.monotonic() + FETCH_WAIT_S
+    with reading(home) as reader:
+        while (found := reader.model(**choice))["path"] is None:
+            if not (is_next and reader.is_running) or time.monotonic() > deadline:
+                break
+            ask_peers(reader, found)
+            time.sleep(POLL_S)
+    path_of(found)
+    if found.get("is_initial"):  # nodes of version 0.1 don't say
+        click.echo(f"? task {printable(found['task_name'])} {UNTRAINED}", err=True)
+    return _decoded(found) if decodes and "base_path" in found else found
+
+
+def _decoded(found: "learning_types.Model") -> "learning_types.Model":
+    """The model that a compressed update stands for, in a file that lasts as long as the command."""
+    from tempfile import TemporaryDirectory
+
+    from bflnode.node.data.model_files import content_id, task_model_of
+    from bflnode.node.workers.job_files import model_bytes, read_models
+
+    if (base_path := found["base_path"]) is None:
+        raise CommandError(
+            f"the {found['origin']} is a compressed update, and its base model is not on this disk: choose a later "
+            "round, or ask a validator"
+        )
+    model = task_model_of(found)
+    try:
+        content = bytes(model_bytes(read_models([path_of(found)], model, [base_path])[0][0], model))
+        path = Path(click.get_current_context().with_resource(TemporaryDirectory()), "model.safetensors")
+        path.write_bytes(content)
+    except (OSError, ValueError) as error:
+        raise CommandError(f"cannot decode the {found['origin']}: {error}") from error
+    origin = f"{found['origin']}, decoded from the update {found['id']}"
+    return {**found, "id": content_id(content), "origin": origin, "path": str(path), "size_bytes": len(content)}
+
+
+def ask_peers(reader: "Reader", found: "learning_types.Model") -> None:
+    """Have a running node fetch a model from its peers. `path_of` reports a failure."""
+    from bflnode.node.api.client import fetch_model
+    from bflnode.node.api.errors import InspectionError
+
+    if url := reader.status()["rpc"]:
+        with suppress(InspectionError):
+            fetch_model(url, identifier=found["id"], task=found["task"])
+
+
+def path_of(found: "learning_types.Model") -> str:
+    """The file of a model; it must be on this disk."""
+    if found["path"] is None:
+        raise CommandError(
+            f"the {found['origin']} ({found['id']}) is not on this disk: it was never fetched or has been pruned; "
+            "`bflnode model list` shows the stored models; a running node fetches its current model from its peers, "
+            f"and `bflnode task result {found['task'][:12]}` fetches the task's result"
+        )
+    return found["path"]
+
+
+def memory_of(found: "learning_types.Model", *, is_wanted: bool | None) -> "Memory | None":
+    """What predicts with the chosen model; `is_wanted` is None where it does if the task's clients do so."""
+    from bflnode.node.workers.worker_protocol import Memory
+
+    if is_wanted and found["memory"] is None:
+        raise CommandError(
+            f"--memory does not apply to the {found['origin']}: it needs the model that this node trains from next, "
+            "with the node's revealed model of the previous learning round on this disk; leave out --memory"
+        )
+    is_used = found["has_prior"] if is_wanted is None else is_wanted
+    return Memory(**found["memory"]) if found["memory"] and is_used else None
+
+
+def own_data(home: "Home", found: "learning_types.Model") -> Path:
+    """The dataset bound to a model's task; without a binding, one that fits, or the first. The file may be missing."""
+    from bflnode.fl.data.samples import DatasetError
+    from bflnode.fl.models.architectures import UnknownArchitecture
+    from bflnode.node.commands.datasets.data import data_sets, fitting_data
+    from bflnode.node.state.privacy_ledger import bound_dataset
+
+    if name := bound_dataset(home, found["task"]):
+        return dataset_file(home, name)
+    with reading(home) as reader:
+        task = reader.task(reference=found["task"])
+    try:
+        return fitting_data(home, task)
+    except (DatasetError, UnknownArchitecture):
+        return data_sets(home).files()[0]
+
+
+def dataset_file(home: "Home", name: str) -> Path:
+    """The file of a named dataset; it may be missing."""
+    from bflnode.node.commands.datasets.data import data_sets
+    from bflnode.node.config.dataset_names import FIRST
+    from bflnode.node.data.datasets import SUFFIX
+
+    return data_sets(home).files()[0] if name == FIRST else home.data_sets / f"{name}{SUFFIX}"
+
+
+def refuse_recipe(found: "learning_types.Model", action: str) -> None:
+    """Refuse an action that needs a built-in classifier."""
+    from bflnode.fl.data.manifest import is_recipe
+    from bflnode.node.data.model_files import RECIPE_USE
+
+    if is_recipe(found["architecture"]):
+        raise CommandError(
+            f"{action} does not work with a recipe, whose inputs and outputs only its own code knows: write the "
+            f"weights with `bflnode model get -o FILE`, {RECIPE_USE}"
+        )
+
+
+def class_names(path: Path) -> dict[int, str]:
+    """Names of the classes, from the node's own data where it has some."""
+    from bflnode.fl.data.samples import DatasetError, load_shard
+
+    try:
+        return dict(enumerate(load_shard(path, exact=False).train.class_names))
+    except DatasetError:
+        return {}
+
+
+def description(home: "Home", found: "learning_types.Model") -> "ModelDescription":
+    """What a program needs to use the chosen model; its classes are called as the task or this node's data say."""
+    from bflnode.node.commands.datasets.data import data_sets
+    from bflnode.node.data.model_files import description_of
+
+    return description_of(found, (*data_sets(home).files(), home.test_set))

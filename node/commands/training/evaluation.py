@@ -1,0 +1,276 @@
+"""The command `model eval`."""
+
+from dataclasses import asdict, replace
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from bflnode.node.api.named_metrics import format_metric
+from bflnode.node.commands.console.comparison import print_comparison
+from bflnode.node.commands.console.measures import area, recalls
+from bflnode.node.commands.console.options import CommandError, examples, home_option, json_option
+from bflnode.node.commands.console.output import emit, facts, printable, reading_bar
+from bflnode.node.commands.datasets.tables import show_findings, table_of_task
+from bflnode.node.formatting import percent
+
+from .chosen_model import (
+    announce_model,
+    choice_options,
+    description,
+    find_model,
+    memory_of,
+    model_task_option,
+    own_data,
+    path_of,
+)
+from .predictor import Predictor, choose_predictor, require_fit, trained_model
+
+if TYPE_CHECKING:
+    from bflnode.fl.data.samples import LabelledData
+    from bflnode.fl.scoring.comparison import Comparison, Outputs
+    from bflnode.node.api import learning_types
+    from bflnode.node.config.home import Home
+
+
+@click.command(
+    "eval",
+    epilog=examples(
+        "bflnode model eval",
+        "bflnode model eval --cluster 0 --round 3 --on global --json",
+        "bflnode model eval --data test.csv --text text --target label --no-prior",
+    ),
+)
+@choice_options
+@click.option(
+    "--on",
+    "data",
+    type=click.Choice(["own", "global"]),
+    default="own",
+    show_default=True,
+    help="Test set to evaluate on: the local dataset's test split (own) or the global test set.",
+)
+@click.option(
+    "--data",
+    "source",
+    default="",
+    metavar="SOURCE",
+    help="Evaluate on all samples of this labelled table, image folder or .npz file instead.",
+)
+@click.option("--text", default="", metavar="COLUMN", help="With --data: the column that a text encoder reads.")
+@click.option("--target", default="", metavar="COLUMN", help="With --data: the label column of texts or images.")
+@click.option(
+    "--prior/--no-prior",
+    default=None,
+    help="Adjust the logits with the local label prior; with Newton's method or differential privacy, fine-tune on "
+    "the local dataset. Default: on if the task's clients use the prior, except with --on global.",
+)
+@click.option(
+    "--memory/--no-memory",
+    default=None,
+    help="Average the model with this node's last locally trained model. Default: on if the task's clients do so, "
+    "except with --on global, or with --data and --no-prior.",
+)
+@home_option
+@json_option
+@model_task_option
+def model_eval(
+    data: str,
+    source: str,
+    text: str,
+    target: str,
+    prior: bool | None,
+    memory: bool | None,
+    home: "Home",
+    as_json: bool,
+    **choice: Any,
+) -> None:
+    """Evaluate a model on the local or the global test set.
+
+    By default this measures the same personalised model that `model predict` applies. For a recipe task it runs the
+    approved recipe, and shows the recipe's own metrics.
+
+    For a table it also compares the global model, the fine-tuned model and the local-only baseline by AUC and log loss
+    (RMSE and R² for a numeric target), and plots their calibration.
+    """
+    from bflnode.fl.data.manifest import is_recipe
+    from bflnode.fl.tables.loading import MisfitError
+
+    if data == "global" and prior:
+        raise CommandError("a local label prior does not apply to the global test set: leave out --prior")
+    if data == "global" and source:
+        raise click.UsageError("--on global and --data contradict each other: give one of them.")
+    if (text or target) and not source:
+        raise click.UsageError("--text and --target need --data.")
+    found = find_model(home, **choice)
+    has_recipe = is_recipe(found["architecture"])
+    if has_recipe and (data == "global" or source or prior or memory):
+        raise CommandError(
+            "a recipe evaluates the unchanged model on its approved dataset: leave out --on, --data, --prior and "
+            "--memory"
+        )
+    try:
+        if has_recipe:
+            measured = _measure_recipe(home, found)
+        else:
+            samples = _read_labelled(home, found, source, text, target) if source else _test_set(home, found, data)
+            if prior is False and memory is None and data == "own" and not source:  # the released meaning of the flag
+                memory = memory_of(found, is_wanted=None) is not None
+            predictor = choose_predictor(home, found, False if data == "global" else prior, memory)
+            if source:
+                _warn_of_differences(predictor, source)
+            measured = _measure(home, found, predictor, samples)
+    except MisfitError as error:
+        show_findings([asdict(finding) for finding in error.findings], is_error=True)
+        raise CommandError(str(error)) from error
+    except (ValueError, OSError) as error:
+        raise CommandError(str(error)) from error
+    announce_model(found, as_json)
+    emit({**found, "on": source or data, **measured}, as_json, _render_metrics if has_recipe else _render_evaluation)
+
+
+def _test_set(home: "Home", found: "learning_types.Model", data: str) -> "LabelledData":
+    from bflnode.fl.data.samples import load_shard
+
+    path = own_data(home, found) if data == "own" else home.test_set
+    if not path.is_file():
+        what = (
+            "local dataset (`bflnode init --shard` or --data)"
+            if data == "own"
+            else "global test set (`bflnode init --test-set`)"
+        )
+        raise CommandError(f"this home has no {what}: {path} is missing; --data evaluates on a file")
+    return require_fit(load_shard(path, exact=False), path, found).test
+
+
+def _read_labelled(home: "Home", found: "learning_types.Model", source: str, text: str, target: str) -> "LabelledData":
+    """Raw samples, prepared as the task's training data is."""
+    from bflnode.fl.data.samples import concatenated
+    from bflnode.fl.images.labels import LabelOptions
+    from bflnode.fl.loaders.options import LoadOptions
+    from bflnode.fl.tables.loading import TableOptions
+    from bflnode.node.data.datasets import read_data, summary_of
+
+    model = trained_model(found)
+    options = LoadOptions(
+        class_names=description(home, found).class_names,
+        input_shape=model.network.input_shape,
+        table=table_of_task(home, bytes.fromhex(found["schema"]), TableOptions(target=target)),
+        preprocessing=model.manifest.preprocessing,
+        text=text,
+        labels=LabelOptions(target=target),
+    )
+    with reading_bar() as progress:
+        dataset = read_data(source, replace(options, progress=progress))
+    schema = b"" if options.table.schema is None else options.table.schema.to_bytes()
+    if dataset.schema not in (b"", schema) or dataset.preprocessing != options.preprocessing:
+        raise CommandError(f"{source} was not prepared with the task's schema or encoder: give the task's kind of data")
+    if misfit := summary_of(dataset).version_misfit(options.preprocessing.version):
+        raise CommandError(f"{source} {misfit}")
+    return concatenated([dataset.train, dataset.test])
+
+
+def _warn_of_differences(predictor: Predictor, source: str) -> None:
+    """Other data may have classes that the local dataset lacks, or need the local dataset's column mapping."""
+    from bflnode.fl.tables.schemas.mapping import answers_beside
+    from bflnode.node.data.datasets import TABLE, kind_and_place
+
+    predictor.warn_of_absent_classes()
+    kind, path = kind_and_place(source)
+    has_mapping = predictor.dataset is not None and bool(predictor.dataset.answers)
+    if has_mapping and kind == TABLE and path is not None and not answers_beside(path).is_file():
+        click.echo(
+            f"? your dataset's column mapping is not applied: if needed, copy it to {answers_beside(path)}", err=True
+        )
+
+
+def _measure(
+    home: "Home", found: "learning_types.Model", predictor: Predictor, samples: "LabelledData"
+) -> dict[str, Any]:
+    from bflnode.fl.data.text_flags import text_warnings
+    from bflnode.fl.scoring.evaluation import evaluate_outputs, margin
+    from bflnode.fl.scoring.metrics import metrics_of
+
+    predictor.require_inputs(samples.inputs)
+    if samples.classes != predictor.model.classes:
+        raise CommandError(f"the data has {samples.classes} classes, but the model has {predictor.model.classes}")
+    outputs = predictor.function()(samples.inputs)
+    result = evaluate_outputs(outputs, samples)
+    return {
+        **predictor.to_json(),
+        **asdict(result),
+        **({"margin": margin([result])} if samples.targets is None else {"accuracy": None, "margin": None}),
+        "class_names": list(samples.class_names),
+        "metrics": metrics_of(result),
+        "text_warnings": text_warnings(samples.text_flags),
+        "comparison": asdict(_compare(home, found, predictor, samples, outputs)) if found.get("schema") else None,
+    }
+
+
+def _compare(
+    home: "Home", found: "learning_types.Model", predictor: Predictor, samples: "LabelledData", outputs: "Outputs"
+) -> "Comparison":
+    """All three models, whichever of them gave `outputs`. Without a local dataset there is only the global model."""
+    from bflnode.fl.data.samples import DatasetError
+    from bflnode.fl.scoring.comparison import compare
+    from bflnode.fl.sums.local import local_only
+    from bflnode.fl.sums.scoring import linear_outputs
+
+    shared = replace(predictor, weights=Path(path_of(found)).read_bytes(), prior=None).function()(samples.inputs)
+    try:
+        dataset = predictor.dataset and require_fit(predictor.dataset, Path(), found)
+    except DatasetError:
+        dataset = None
+    if dataset is None:
+        return compare(samples, shared, None, None)
+    tuned = None if predictor.prior is None else outputs
+    if tuned is None and found["has_prior"]:
+        tuned = choose_predictor(home, found, None, None).function()(samples.inputs)
+    return compare(samples, shared, tuned, linear_outputs(local_only(dataset.train), samples.inputs))
+
+
+def _measure_recipe(home: "Home", found: "learning_types.Model") -> dict[str, Any]:
+    from .recipe_evaluation import evaluate_recipe
+
+    dataset, metrics = evaluate_recipe(home, found)
+    common = {"has_prior": False, "has_memory": False, "accuracy": metrics.get("accuracy"), "loss": metrics["loss"]}
+    return {**common, "dataset": dataset, "metrics": metrics}
+
+
+def _render_metrics(answer: dict[str, Any]) -> None:
+    facts(
+        [
+            ("model", f"{answer['id']} ({answer['origin']})"),
+            ("evaluated by", f"{answer['model_label']}, on the test split of dataset {answer['dataset']}"),
+            *((printable(name), format_metric(name, value)) for name, value in answer["metrics"].items()),
+        ]
+    )
+
+
+def _render_evaluation(answer: dict[str, Any]) -> None:
+    if answer["accuracy"] is None:
+        facts([("model", f"{answer['id']} ({answer['origin']})"), ("test set", answer["on"])])
+    else:
+        _render_classifier(answer)
+    if answer["comparison"] is not None:
+        print_comparison(answer["comparison"], "model")
+
+
+def _render_classifier(answer: dict[str, Any]) -> None:
+    personalised = ", fine-tuned" if answer.get("method") == "newton" else ", with the local label prior"
+    facts(
+        [
+            ("model", f"{answer['id']} ({answer['origin']})"),
+            (
+                "accuracy",
+                f"{percent(answer['accuracy'])} ± {percent(answer['margin'])} of {answer['samples']} test samples ("
+                f"{answer['on']}{personalised if answer['has_prior'] else ''}"
+                f"{', averaged with the last local model' if answer['has_memory'] else ''})",
+            ),
+            ("majority-class baseline", percent(answer["baseline"])),
+            ("AUC", area(answer["auc"])),
+            ("loss", f"{answer['loss']:.4f} nats"),
+            ("recall by class", recalls(answer["class_accuracies"], answer["class_names"])),
+            *(("warning", text) for text in answer.get("text_warnings", ())),
+        ]
+    )

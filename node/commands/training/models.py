@@ -1,0 +1,250 @@
+"""The verbs about models: list them, export one, measure one, classify with one."""
+
+import sys
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from bflnode.node.commands.console.options import (
+    CommandError,
+    OwnPath,
+    examples,
+    reading,
+    reading_options,
+    require_free,
+    rpc_url,
+)
+from bflnode.node.commands.console.output import emit, printable, table
+
+from .chosen_model import announce_model, choice_options, find_model, model_task_option, path_of, refuse_recipe
+from .evaluation import model_eval
+from .model_use import model_use
+from .predictor import Predictor, choose_predictor
+
+if TYPE_CHECKING:
+    from bflnode.fl.models.model_file import ModelDescription
+    from bflnode.node.api import learning_types
+    from bflnode.node.config.home import Home
+
+SHOWN_MODELS = 100
+"""In a terminal."""
+
+
+@click.group(
+    epilog=examples(
+        "bflnode model list",
+        "bflnode model use heart",
+        "bflnode model get --cluster 0 --round 3 -o model.safetensors",
+        "bflnode model eval --on own",
+    )
+)
+def model() -> None:
+    """List, export and evaluate models, and make predictions.
+
+    These commands also work while the node is stopped.
+    """
+
+
+model.add_command(model_use)
+model.add_command(model_eval)
+
+
+@model.command("list", epilog=examples("bflnode model list", "bflnode model list --round 3 --json"))
+@click.option("--round", "number", default="", metavar="N", help="List only the models of this learning round.")
+@reading_options
+@model_task_option
+def model_list(number: str, home: "Home", as_json: bool, task: str) -> None:
+    """List the models and sample files of a task.
+
+    Also shows which of them are stored on this node.
+    """
+    with reading(home) as reader:
+        answer = reader.models(number=number, task=task)
+    emit(answer, as_json, _show_models)
+
+
+def _show_models(rows: "list[learning_types.ModelLine]") -> None:
+    """The last ones, which are those of the last learning rounds."""
+    if len(rows) > SHOWN_MODELS:
+        click.echo(
+            f"{len(rows) - SHOWN_MODELS} earlier models are omitted: --round N lists one round, --json lists all"
+        )
+    table(
+        ["model id", "origin", "stored", "bytes"],
+        [(row["id"], row["origin"], row["is_stored"], row["size_bytes"]) for row in rows[-SHOWN_MODELS:]],
+    )
+
+
+@model.command(
+    "get",
+    epilog=examples(
+        "bflnode model get -o mine.safetensors",
+        "bflnode model get --client 3fa9 --round 3 -o theirs.safetensors",
+        "bflnode model get --cluster 0 --rpc http://127.0.0.1:26657 --described -o model.safetensors",
+        "bflnode model get --format onnx --prior -o model.onnx",
+    ),
+)
+@choice_options
+@click.option("-o", "--output", required=True, type=OwnPath(), help="Model file to write.")
+@click.option("--force", is_flag=True, help="Overwrite an existing file.")
+@click.option(
+    "--described", is_flag=True, help="Embed the input shape, class names and preprocessing, for `bflnode.load_model`."
+)
+@click.option(
+    "--compressed", is_flag=True, help="Write a client's compressed update as it was sent, for `bflnode proof check`."
+)
+@click.option(
+    "--format",
+    "form",
+    type=click.Choice(["safetensors", "torch", "onnx"]),
+    default="safetensors",
+    show_default=True,
+    help="Export format: safetensors holds the weights; torch and onnx are standalone models that take images, "
+    "table values or tokenized text, contain the encoder, and run without bflnode.",
+)
+@click.option(
+    "--prior",
+    is_flag=True,
+    help="With --format torch or onnx: export the personalised model, adapted to the local dataset as for this node's "
+    "predictions. It is outside the privacy guarantee: do not share it.",
+)
+@click.option(
+    "--memory/--no-memory",
+    default=None,
+    help="With --prior: average the model with this node's last locally trained model. Default: as `model predict`.",
+)
+@reading_options
+@model_task_option
+def model_get(
+    output: Path,
+    force: bool,
+    described: bool,
+    form: str,
+    prior: bool,
+    memory: bool | None,
+    home: "Home",
+    as_json: bool,
+    compressed: bool = False,
+    **choice: Any,
+) -> None:
+    """Export a model, checked against its content id.
+
+    The weights of a recipe task have the recipe's own tensor names, for `load_state_dict` or peft.
+    """
+    url = rpc_url()
+    if prior and (form == "safetensors" or url is not None):
+        raise click.UsageError("--prior needs --format torch or onnx, and cannot be used with --rpc.")
+    if memory is not None and not prior:
+        raise click.UsageError("--memory and --no-memory need --prior.")
+    if compressed and (described or form != "safetensors" or url is not None):
+        raise click.UsageError("--compressed cannot be used with --described, --format or --rpc.")
+    if url is None:
+        found = find_model(home, decodes=not compressed, **choice)
+        if compressed and "base_path" not in found:
+            raise CommandError(f"the {found['origin']} is not a compressed update: leave out --compressed")
+    else:
+        with reading(home) as reader:
+            found = reader.model(**choice)
+    if form != "safetensors":
+        refuse_recipe(found, f"--format {form}")
+    require_free(output, force)
+    is_described = described or form != "safetensors"
+    if url is None:
+        content = _stored(found, _complete_description(home, found) if is_described else None)
+    else:
+        content = _fetched(url, found, is_described)
+    try:
+        predictor = choose_predictor(home, found, prior, memory) if prior else None
+        _write(output, content if form == "safetensors" else _program(content, form, predictor))
+    except ValueError as error:
+        raise CommandError(str(error)) from error
+    announce_model(found, as_json)
+    answer = {**found, **(predictor.to_json() if predictor else {}), "output": str(output)}
+    if "base_path" in found and not compressed:
+        answer["path"] = str(output)  # the decoded file is temporary
+    label = found.get("model_label", found["architecture"])
+    emit(
+        answer,
+        as_json,
+        lambda shown: click.echo(f"wrote {shown['output']}: {printable(shown['origin'])} ({printable(label)})"),
+    )
+
+
+def copy_model(found: "learning_types.Model", output: Path) -> None:
+    """Write a model that a node has named to a file, and see that it is still the one that its id says.
+
+    Raises:
+        CommandError: it can't be written, or has changed.
+    """
+    _write(output, _stored(found, None))
+
+
+def export_model(home: "Home", found: "learning_types.Model", output: Path) -> None:
+    """Like `copy_model`, with the classes, schema and preprocessing in the file's metadata."""
+    _write(output, _stored(found, _complete_description(home, found)))
+
+
+def _complete_description(home: "Home", found: "learning_types.Model") -> "ModelDescription":
+    from bflnode.node.commands.datasets.data import data_sets
+    from bflnode.node.data.model_files import complete_description
+
+    return complete_description(found, (*data_sets(home).files(), home.test_set))
+
+
+def _stored(found: "learning_types.Model", described: "ModelDescription | None") -> bytes:
+    """The file of a model that is on this disk."""
+    from bflnode.node.data.model_files import content_id, with_description
+
+    try:
+        weights = Path(path_of(found)).read_bytes()
+    except OSError as error:
+        raise CommandError(f"cannot read {found['path']}: {error.strerror}") from error
+    if content_id(weights) != found["id"]:
+        raise CommandError(f"{found['path']} changed while it was copied: try again")
+    return weights if described is None else with_description(weights, described)
+
+
+def _fetched(url: str, found: "learning_types.Model", is_described: bool) -> bytes:
+    """The file of a model that a node elsewhere has named."""
+    from bflnode.fl.models.model_file import ModelFileError
+    from bflnode.node.api.client import fetch_model
+    from bflnode.node.data.model_files import checked_model
+
+    content = fetch_model(url, identifier=found["id"], task=found["task"])
+    try:
+        weights, said = checked_model(content)
+    except ModelFileError as error:
+        raise CommandError(f"the model from {url} {error}") from error
+    if said is None or said.id != found["id"]:
+        raise CommandError(f"{url} sent a model other than {found['id']}: ask another node")
+    return content if is_described else weights
+
+
+def _program(content: bytes, form: str, predictor: Predictor | None) -> bytes:
+    """The file of a program, made of a model's described file."""
+    from bflnode.node.data.model_files import as_program
+
+    if sys.stderr.isatty():
+        click.echo("exporting the model; with an encoder this takes about half a minute", err=True)
+    if predictor is None:
+        return as_program(content, form)
+    predictor.warn_of_absent_classes()
+    return as_program(
+        content,
+        form,
+        predictor.prior,
+        is_fitted=predictor.is_fitted,
+        personalised=predictor.weights,
+        is_newton=predictor.is_newton,
+    )
+
+
+def _write(output: Path, content: bytes) -> None:
+    from bflnode.storage.durable import atomic_file
+
+    try:
+        with atomic_file(output) as file:
+            file.write(content)
+    except OSError as error:
+        raise CommandError(f"cannot write {output}: {error.strerror}") from error

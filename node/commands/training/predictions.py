@@ -1,0 +1,270 @@
+"""The verb `model predict`: from a file as somebody has it to a class for each of its samples, and why."""
+
+import os
+import re
+from dataclasses import asdict
+from itertools import islice
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from bflnode.node.commands.console.options import (
+    CommandError,
+    FiniteRange,
+    OwnPath,
+    examples,
+    home_option,
+    json_option,
+    require_free,
+)
+from bflnode.node.commands.console.output import emit, printable, reading_bar, table
+from bflnode.node.commands.datasets.tables import show_findings, table_of_task
+from bflnode.node.formatting import percent
+
+from .chosen_model import announce_model, choice_options, description, find_model, model_task_option, refuse_recipe
+from .predictor import Predictor, choose_predictor, switch
+
+if TYPE_CHECKING:
+    from bflnode.fl.data.samples import Shard
+    from bflnode.fl.scoring.decision_rule import Threshold
+    from bflnode.fl.serving.predictions import Predictions
+    from bflnode.fl.serving.unlabelled import Unlabelled
+    from bflnode.fl.tables.schemas.schema import Schema
+    from bflnode.node.api import learning_types
+    from bflnode.node.config.home import Home
+
+SHOWN_PREDICTIONS = 50
+"""Predictions in a terminal."""
+
+
+@click.command(
+    "predict",
+    epilog=examples(
+        "bflnode model predict patients.csv",
+        "bflnode model predict patients.csv --keep patient -o predictions.csv",
+        "bflnode model predict patients.csv --threshold 0.1 --positive ill",
+        "bflnode model predict photos --json",
+        'bflnode model predict "My card has not arrived"',
+        "bflnode model predict tickets.csv --text message --keep ticket",
+    ),
+)
+@click.argument("path", metavar="INPUT", type=click.Path(readable=False))
+@click.option(
+    "--text",
+    default="",
+    metavar="COLUMN",
+    help="The column that a text encoder reads; default: `text`, or the only one.",
+)
+@click.option("--sentence", is_flag=True, help="Take INPUT as the text itself, even if it looks like a file name.")
+@click.option(
+    "--keep", multiple=True, metavar="COLUMN", help="Copy this column of the input table to the output; repeatable."
+)
+@click.option(
+    "--threshold",
+    type=FiniteRange(min=0, max=1),
+    metavar="P",
+    help="Predict the positive class if its probability is at least P; default: predict the most probable class.",
+)
+@click.option("--positive", default="", metavar="CLASS", help="The class for --threshold; default: the second of two.")
+@click.option(
+    "--intensity",
+    type=(float, float),
+    metavar="LOW HIGH",
+    help="Grey range of the training images, if the task has none.",
+)
+@click.option("-o", "--output", type=OwnPath(), help="Write the predictions to this .csv or .json file.")
+@click.option("--force", is_flag=True, help="Overwrite an existing file.")
+@click.option(
+    "--prior",
+    is_flag=True,
+    help="Personalise the model with the local label prior; with Newton's method or differential privacy, fine-tune "
+    "it on the local dataset. Default: on if the task's clients use the prior.",
+)
+@click.option("--no-prior", is_flag=True, help="Predict with the global model, without personalising it.")
+@click.option(
+    "--memory",
+    is_flag=True,
+    help="Predict with the average of the model that this node trains from next and its last locally trained model. "
+    "Default: on with the prior, if the task's clients do so.",
+)
+@click.option("--no-memory", is_flag=True, help="Do not average the model with the last locally trained model.")
+@choice_options
+@home_option
+@json_option
+@model_task_option
+def model_predict(
+    path: str,
+    text: str,
+    sentence: bool,
+    output: Path | None,
+    force: bool,
+    as_json: bool,
+    keep: tuple[str, ...],
+    prior: bool,
+    no_prior: bool,
+    memory: bool,
+    no_memory: bool,
+    home: "Home",
+    threshold: float | None = None,
+    positive: str = "",
+    intensity: tuple[float, float] | None = None,
+    **choice: Any,
+) -> None:
+    """Predict classes or numeric values with a model.
+
+    INPUT is a table, an image, a folder or archive of images, or an .npz file whose array `inputs` has the shape
+    (samples, channels, height, width). For a text model it is a sentence, a table, or a .txt file with one text per
+    line. By default the model is personalised exactly as in `model eval`.
+
+    A table needs no target column, and is read with the column mapping of this node's dataset. Each prediction lists
+    the features that support it most: "pain 4 (x3.1)" means that the odds of the class are 3.1 times what they would be
+    if pain were a missing value. For a numeric target, "(+3.1)" is added to the value.
+    """
+    from bflnode.fl.scoring.decision_rule import Threshold
+    from bflnode.fl.serving.predictions import SUFFIXES
+    from bflnode.fl.tables.loading import MisfitError
+    from bflnode.node.data.prediction_file import PredictionFile
+
+    if output is not None:
+        require_free(output, force)
+        if output.suffix.lower() not in SUFFIXES:
+            raise CommandError(f"{output} ends in neither {' nor '.join(SUFFIXES)}: choose one of them")
+    wanted = switch("prior", prior, no_prior), switch("memory", memory, no_memory)
+    found = find_model(home, **choice)
+    refuse_recipe(found, "`model predict`")
+    try:
+        names = description(home, found).class_names
+        rule = Threshold.of(threshold, positive, names)
+        predictor = choose_predictor(home, found, *wanted)
+        schema = _schema(home, found, predictor.dataset)
+        samples = _samples(path, predictor, schema, text=text, keep=keep, is_sentence=sentence, intensity=intensity)
+        predictions = _predictions(predictor, samples, schema, names, keep=keep, rule=rule)
+        if output is not None:
+            parts = (predictions.samples, predictions.prediction, predictions.class_names, predictions.kept)
+            PredictionFile(*parts, model=found).write(output)
+    except MisfitError as error:
+        show_findings([asdict(finding) for finding in error.findings], is_error=True)
+        raise CommandError(str(error)) from error
+    except ValueError as error:
+        raise CommandError(str(error)) from error
+    except OSError as error:
+        raise CommandError(f"{error.filename or output}: {error.strerror}") from error
+    for remark in (*(() if samples.rows is None else samples.rows.remarks), *samples.warnings):
+        click.echo(f"? {printable(remark)}", err=True)
+    predictor.warn_of_absent_classes()
+    announce_model(found, as_json)
+    answer = {**found, **predictor.to_json(), "text_warnings": samples.warnings}
+    if rule is not None:
+        answer |= {"threshold": rule.probability, "positive": names[rule.label]}
+        if not as_json:
+            click.echo(f"predicting {printable(names[rule.label])} from a probability of {threshold:g} on", err=True)
+    if output is not None:
+        emit(
+            {**answer, "output": str(output), "samples": len(predictions)},
+            as_json,
+            lambda shown: click.echo(f"wrote {shown['output']}: {shown['samples']} predictions"),
+        )
+    elif as_json:
+        emit({**answer, "predictions": list(predictions.records())}, as_json, print)
+    else:
+        _render(predictions)
+
+
+def _samples(
+    given: str,
+    predictor: Predictor,
+    schema: "Schema | None",
+    *,
+    text: str,
+    keep: tuple[str, ...],
+    is_sentence: bool,
+    intensity: tuple[float, float] | None,
+) -> "Unlabelled":
+    """Read and encode the command's input."""
+    from bflnode.fl.serving.unlabelled import encode_sentence, read_unlabelled, takes_text
+
+    preprocessing, path = predictor.model.manifest.preprocessing, OwnPath().convert(given, None, None)
+    if is_sentence and (text or keep):
+        raise click.UsageError("--text and --keep name columns of a table: leave them out with --sentence.")
+    if is_sentence or (takes_text(preprocessing) and not (text or keep or _is_file_name(given))):
+        return encode_sentence(given, preprocessing)
+    shape, answers = predictor.model.network.input_shape, predictor.dataset.answers if predictor.dataset else b""
+    with reading_bar() as progress:
+        return read_unlabelled(
+            path,
+            shape,
+            schema,
+            answers,
+            progress,
+            preprocessing=preprocessing,
+            text=text,
+            keep=keep,
+            intensity=intensity,
+        )
+
+
+def _is_file_name(given: str) -> bool:
+    """A misspelt file name must not be classified as a sentence."""
+    from bflnode.fl.tables.readers.formats import TABLE_SUFFIXES, format_suffix
+
+    looks_like_path = re.fullmatch(r"[!-~]*(/[!-~]*|\.[A-Za-z]\w{1,7})", given)
+    return os.path.lexists(given) or bool(looks_like_path) or format_suffix(Path(given)) in TABLE_SUFFIXES
+
+
+def _predictions(
+    predictor: Predictor,
+    samples: "Unlabelled",
+    schema: "Schema | None",
+    names: tuple[str, ...],
+    *,
+    keep: tuple[str, ...],
+    rule: "Threshold | None",
+) -> "Predictions":
+    from bflnode.fl.scoring.decision_rule import prediction_of
+    from bflnode.fl.serving.predictions import Predictions
+
+    kept = [samples.rows.table.column(name) for name in keep] if samples.rows is not None else []
+    parts = schema.parts if samples.rows is not None and schema is not None else ()
+    predictor.require_inputs(samples.inputs)
+    return Predictions(samples, prediction_of(predictor.function(), samples.inputs, parts, rule), names, kept)
+
+
+def _schema(home: "Home", found: "learning_types.Model", shard: "Shard | None") -> "Schema | None":
+    """How a model's rows are encoded; None for models of other things than tables."""
+    from bflnode.fl.tables.loading import TableOptions
+    from bflnode.fl.tables.schemas.schema import Schema
+
+    own = Schema.from_bytes(shard.schema) if shard is not None and shard.schema else None
+    return table_of_task(home, bytes.fromhex(found["schema"]), TableOptions(schema=own)).schema
+
+
+def _render(predictions: "Predictions") -> None:
+    from bflnode.fl.serving.predictions import reasons_text, rounded_text
+
+    samples, kept = predictions.samples, [column.name for column in predictions.kept]
+    is_table = samples.rows is not None and bool(samples.rows.columns)
+    records = list(islice(predictions.records(), SHOWN_PREDICTIONS))
+    notes = ["notes"] if any(record["notes"] for record in records) else []
+    is_numeric = predictions.prediction.values is not None
+    outcome = ["class", "probability", *(["supporting features"] if is_table else [])]
+    if is_numeric:
+        outcome = [f"predicted {predictions.class_names[0]}", *(["largest effects"] if is_table else [])]
+    table(
+        [samples.kind, *kept, *outcome, *notes],
+        [
+            (
+                *(record["sample"], *record["kept"].values()),
+                *(
+                    [rounded_text(record["value"], 5)]
+                    if is_numeric
+                    else (record["name"], percent(record["probability"]))
+                ),
+                *([reasons_text(record["reasons"])] if is_table else []),
+                *("; ".join(record["notes"]) for _ in notes),
+            )
+            for record in records
+        ],
+    )
+    if len(predictions) > SHOWN_PREDICTIONS:
+        click.echo(f"and {len(predictions) - SHOWN_PREDICTIONS} more: -o predictions.csv writes all of them")

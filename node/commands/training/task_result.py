@@ -1,0 +1,181 @@
+"""The command `task result`: fetch a task's result, with a proof."""
+
+import time
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from bflnode.node.api.errors import QuestionError
+from bflnode.node.api.learning_types import ENDED
+from bflnode.node.commands.console.options import (
+    NOT_READY,
+    VERIFICATION_FAILED,
+    CommandError,
+    OwnPath,
+    examples,
+    home_option,
+    json_option,
+    reading,
+    require_free,
+)
+from bflnode.node.commands.console.output import emit, facts
+from bflnode.node.commands.proofs.proof import ANCHOR_KEYS, show_check_command, start_option, write_proof
+
+if TYPE_CHECKING:
+    from bflnode.node.api import learning_types
+    from bflnode.node.config.home import Home
+    from bflnode.node.queries.reader import Reader
+
+RESULT_WAIT_S = 300.0
+"""How long a result is looked for among the peers."""
+
+POLL_S = 0.5
+
+
+@click.command(
+    "result",
+    epilog=examples(
+        "bflnode task result digits",
+        "bflnode task result digits --wait --described -o model.safetensors --json",
+        "bflnode task result aspirin --wait -o aspirin.proof",
+        "bflnode proof check digits.safetensors.proof --genesis genesis.json --model digits.safetensors",
+    ),
+)
+@click.argument("reference", metavar="[TASK]", default="")
+@click.option(
+    "-o",
+    "--output",
+    type=OwnPath(),
+    help="File to write: the model (default: NAME.safetensors), or an analysis' proof (default: NAME.proof).",
+)
+@click.option("--force", is_flag=True, help="Overwrite existing files.")
+@click.option("--wait", is_flag=True, help="Wait until the task's last learning round is over.")
+@click.option(
+    "--described",
+    is_flag=True,
+    help="Embed the model's classes, schema and preprocessing, for `bflnode.load_model` and `initial`.",
+)
+@start_option
+@home_option
+@json_option
+def task_result(
+    reference: str,
+    output: Path | None,
+    force: bool,
+    wait: bool,
+    home: "Home",
+    as_json: bool,
+    start: int = 0,
+    described: bool = False,
+) -> None:
+    """Fetch a task's global model, or an analysis' table, with a proof.
+
+    TASK defaults to the latest task that you published. The proof shows that this is the model that was paid for. It is
+    written beside the model, and `bflnode proof check` verifies it offline.
+
+    An analysis has no model: its result is printed, and the proof reproduces that table. If the analysis failed, the
+    command says why and exits with code 1.
+    """
+    from .models import copy_model, export_model
+
+    with reading(home) as reader:
+        reference = reader.task(reference=reference)["id"] if reference else _latest_own(reader)
+        if described and reader.task(reference=reference).get("is_analysis"):
+            raise CommandError("an analysis has no model to describe: leave out --described")
+        if wait:
+            _wait_for_end(reader, reference)
+        if reader.task(reference=reference).get("is_analysis"):
+            _analysis_result(reader, reference, output, start=start, force=force, as_json=as_json)
+            return
+        found = wait_for_result(reader, reference)
+        target = output or Path(f"{_file_name(found['task_name'])}.safetensors")
+        proof = target.with_name(target.name + ".proof")
+        for path in (target, proof):
+            require_free(path, force)
+        asked = {"reference": found["id"], "number": str(found["round"]), "task": found["task"]}
+        proven = write_proof(reader, proof, kind="result", start=start, **asked)
+        if described:
+            export_model(home, found, target)
+        else:
+            copy_model(found, target)
+    answer = {**found, "output": str(target), "proof": str(proof), "proven": proven["proven"]}
+    emit(answer | {key: proven[key] for key in ANCHOR_KEYS}, as_json, _render_result)
+
+
+def _analysis_result(
+    reader: "Reader", task: str, output: Path | None, *, start: int, force: bool, as_json: bool
+) -> None:
+    """Print an analysis' result, and write its proof. Without `output`, the table matters more than the file."""
+    from bflnode.node.commands.console.analysis_text import require_success, show_analysis, wait_for_analysis
+
+    found = wait_for_analysis(reader, task)
+    answer: dict[str, Any] = {**found, **dict.fromkeys(("proof", *ANCHOR_KEYS))}
+    if found["status"] == "finished":
+        target = output or Path(f"{_file_name(found['task_name'])}.proof")
+        try:
+            require_free(target, force)
+            proven = write_proof(reader, target, kind="analysis", reference=found["state"], task=task, start=start)
+            answer |= {"proof": str(target), **{key: proven[key] for key in ANCHOR_KEYS}}
+        except (CommandError, QuestionError) as error:
+            if output or start or (isinstance(error, CommandError) and error.code == VERIFICATION_FAILED):
+                raise
+            click.echo(f"no proof was written: {error}", err=True)
+    if as_json or found["status"] == "finished":
+        emit(answer, as_json, lambda _: show_analysis(found))
+    require_success(found)
+    if answer["proof"] and not as_json:
+        click.echo(f"\nwrote the proof {answer['proof']}; anybody can reproduce this result offline with")
+        show_check_command(answer["proof"], answer)
+
+
+def _latest_own(reader: "Reader") -> str:
+    own, tasks = reader.account()["account"], reader.tasks()
+    mine = [entry for entry in tasks if entry["requester"] == own and entry["pay"] is not None]
+    if not mine and len(tasks) == 1 and tasks[0].get("is_analysis"):  # a network that was founded for it
+        return tasks[0]["id"]
+    if not mine:
+        raise CommandError("you have published no task: name one, `bflnode task list` shows them")
+    latest: str = mine[-1]["id"]
+    return latest
+
+
+def _wait_for_end(reader: "Reader", reference: str) -> None:
+    """Follow a task through its learning rounds."""
+    said = ""
+    while (found := reader.task(reference=reference))["status"] not in ENDED:
+        if not reader.is_running:
+            raise CommandError(f"task {found['name']} is not over, and this node is stopped: start it")
+        text = found.get("status_reason") or f"learning round {found['round']} of {found['rounds']}"
+        if text != said:
+            said = text
+            click.echo(text, err=True)
+        time.sleep(POLL_S)
+
+
+def wait_for_result(reader: "Reader", reference: str) -> "learning_types.Result":
+    """The result with its file, once the node has found it among its peers."""
+    deadline = time.monotonic() + RESULT_WAIT_S
+    while True:
+        found = reader.result(task=reference)
+        if found["is_stored"]:
+            return found
+        if not reader.is_running:
+            raise CommandError(f"the {found['origin']} is not on this disk: start the node, which will fetch it")
+        if time.monotonic() > deadline:
+            raise CommandError(f"no peer has the {found['origin']} ({found['id']}): try again later", NOT_READY)
+        click.echo(f"looking for the {found['origin']}", err=True)
+
+
+def _render_result(answer: dict[str, Any]) -> None:
+    from bflnode.node.commands.proofs.proof_report import proven_facts
+
+    facts(proven_facts("result", answer["proven"]))
+    click.echo(f"wrote {answer['output']}, and the proof {answer['proof']}; anybody can verify them with")
+    show_check_command(answer["proof"], answer, "--model", answer["output"])
+
+
+def _file_name(name: str) -> str:
+    """A task's name as a file's: somebody else may have chosen it."""
+    kept = "".join(character if character.isalnum() or character in "-_" else "-" for character in name)
+    return kept.strip("-") or "model"

@@ -1,0 +1,362 @@
+"""The verbs about tasks: see them, order a model, take part in one, and get the result."""
+
+import time
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from bflnode.node.api.learning_types import ENDED
+from bflnode.node.commands.console.options import (
+    CommandError,
+    OwnPath,
+    examples,
+    reading,
+    reading_options,
+    require_options_after_verb,
+    require_terminal,
+)
+from bflnode.node.commands.console.output import emit, table
+from bflnode.node.commands.console.sending import emit_sent, require_running, send, sending_options
+from bflnode.node.formatting import moment, short
+
+from .task_result import POLL_S, task_result
+
+if TYPE_CHECKING:
+    from bflnode.consensus.chain.transaction import TaskRegister
+    from bflnode.consensus.codec.types import Hash
+    from bflnode.node.api import chain_types, learning_types
+    from bflnode.node.config.home import Home
+    from bflnode.node.queries.reader import Reader
+    from bflnode.node.tasks.publish import Draft
+
+ACCEPTANCE_WAIT_S = 60.0
+"""How long publishing waits for validators: they fetch the task's files, which takes seconds where these are small."""
+
+
+@click.group(
+    invoke_without_command=True,
+    epilog=examples(
+        "bflnode task", "bflnode task show digits", "bflnode task publish task.toml", "bflnode task result digits"
+    ),
+)
+@reading_options
+@click.pass_context
+def task(context: click.Context, home: "Home", as_json: bool) -> None:
+    """Publish, approve and take part in learning tasks.
+
+    Without a subcommand, lists the tasks.
+
+    The requester pays in advance into the task's escrow. Participants train the model on their local data, and
+    aggregators combine their models. If the task pays by contribution, a computing centre evaluates each contribution
+    (approximate Shapley value).
+    """
+    if context.invoked_subcommand is None:
+        _list_tasks(home, as_json)
+    else:
+        require_options_after_verb(context)
+
+
+@task.command("list", epilog=examples("bflnode task list", "bflnode task list --json"))
+@reading_options
+def task_list(home: "Home", as_json: bool) -> None:
+    """List all tasks."""
+    _list_tasks(home, as_json)
+
+
+def _list_tasks(home: "Home", as_json: bool) -> None:
+    with reading(home) as reader:
+        answer = reader.tasks()
+    emit(answer, as_json, _render_tasks)
+
+
+def _render_tasks(tasks: "list[learning_types.TaskLine]") -> None:
+    from bflnode.node.formatting import plain_tokens
+
+    table(
+        [
+            "number",
+            "name",
+            "task id",
+            "status",
+            "architecture",
+            "strategy",
+            "pay",
+            "clients",
+            "round",
+            "reward",
+            "escrow",
+        ],
+        [
+            (
+                entry["number"],
+                entry["name"],
+                short(entry["id"]),
+                entry["status"],
+                entry.get("model_label", entry["architecture"]),
+                entry["rule"],
+                entry["pay"] or "bfln",
+                entry["clients"],
+                f"{entry['round']} of {entry['rounds']}",
+                plain_tokens(entry["reward"]),
+                plain_tokens(entry["escrow"]),
+            )
+            for entry in tasks
+        ],
+        empty="this chain has no tasks",
+    )
+
+
+@task.command("show", epilog=examples("bflnode task show", "bflnode task show 0 --json"))
+@click.argument("reference", metavar="[TASK]", default="")
+@reading_options
+def task_show(reference: str, home: "Home", as_json: bool) -> None:
+    """Show a task's settings, acceptance and participants.
+
+    TASK is a task number, name or id prefix.
+    """
+    from bflnode.node.commands.console.task_report import render_task
+    from bflnode.node.config.account_names import Names
+
+    with reading(home) as reader:
+        answer = reader.task(reference=reference)
+    emit(answer, as_json, lambda found: render_task(found, Names(home.names_file).accounts()))
+
+
+@task.command(
+    "publish",
+    epilog=examples(
+        "bflnode task publish examples/orders/digits.toml --dry-run",
+        "bflnode task publish task.toml",
+        "bflnode task publish task.toml --yes --json",
+    ),
+)
+@click.argument("file", metavar="FILE.toml", type=OwnPath())
+@click.option(
+    "--dry-run",
+    is_flag=True,
+    help="Show the cost, the reward split, the candidate participants and what members will see, without publishing.",
+)
+@click.option("--yes", is_flag=True, help="Skip the confirmation prompt.")
+@click.option("--python", metavar="PATH", default="", help="Interpreter for the task's recipe; default: bflnode's.")
+@click.option(
+    "--recipe-data",
+    type=OwnPath(exists=True),
+    help="Local .npz or folder, for a Flower client that reads its data before it builds its model. Not published.",
+)
+@sending_options
+def task_publish(
+    file: Path, dry_run: bool, yes: bool, wait: bool, home: "Home", as_json: bool, **for_recipe: Any
+) -> None:
+    """Publish a task and pay for all its learning rounds.
+
+    FILE.toml is the task file. Validators must accept the task. This node serves the task's files until the validators
+    have them; then it may go offline.
+
+    If the file names a recipe's folder, this command runs that code to build the initial model, also with --dry-run.
+    """
+    from bflnode.node.commands.console.task_report import render_plan, unprotected_text
+    from bflnode.node.commands.console.unconfirmed import is_unconfirmed
+    from bflnode.node.config.settings import load_configuration
+    from bflnode.node.tasks.task_file import read_order
+
+    from .task_plan import draft_for_chain, duplicate_warning, equal_open_task, plan_for
+
+    if as_json and not (yes or dry_run):
+        raise click.UsageError("--json cannot prompt for confirmation: give --yes, or --dry-run.")
+    order = draft_for_chain(read_order(file), file.parent, home, dry_run, for_recipe)
+    with reading(home) as reader:
+        plan = plan_for(reader, order, load_configuration(home).storage.keep_rounds)
+        is_resumed = is_unconfirmed(home, reader.status()["chain_id"], order.body)
+        if not is_resumed and (equal := equal_open_task(reader, order.body)):
+            plan["notes"].append(duplicate_warning(equal))
+        if dry_run:
+            emit(plan, as_json, render_plan)
+            return
+        require_running(reader, home)
+        if plan["obstacle"] and not is_resumed:
+            raise CommandError(plan["obstacle"])
+        if not yes:
+            require_terminal("review the task with --dry-run, then give --yes")
+            render_plan(plan)
+            click.confirm("Publish this task?", abort=True)
+        elif not as_json:
+            for line in ([unprotected_text(plan)] if plan["unprotected_files"] else []) + plan["notes"]:
+                click.echo(line, err=True)
+        _keep_files(home, order)
+        sent = send(reader, home, order.body, reader.account(), wait=wait)
+        answer = {**sent, "task": _wait_for_acceptance(reader, sent["id"])} if wait else {**sent}
+    emit(answer | ({"notes": plan["notes"]} if plan["notes"] else {}), as_json, _render_published)
+
+
+def _keep_files(home: "Home", order: "Draft") -> None:
+    """Put a task's files where the running node serves them, and the key of its validation set where it finds it."""
+    from bflnode.node.duties.requester import SealKeys
+    from bflnode.storage.blob_store import BlobStore
+
+    blobs = BlobStore(home.blobs, is_shared=True)
+    for content in order.files:
+        blobs.put(content)
+    if order.key is not None:
+        try:
+            SealKeys(home.seals).keep(order.key)
+        except OSError as error:
+            raise CommandError(f"cannot store the validation set's key in {home.seals}: {error.strerror}") from error
+
+
+def _wait_for_acceptance(reader: "Reader", identifier: str) -> "learning_types.Task":
+    """Follow a published task until validators have accepted it, for a while."""
+    said, deadline = "", time.monotonic() + ACCEPTANCE_WAIT_S
+    while True:
+        found = reader.task(reference=identifier)
+        acceptance = found["acceptance"]
+        assert acceptance is not None, "it was published"
+        text = f"accepted by {len(acceptance['accepted'])} validators, {len(acceptance['awaited'])} have not responded"
+        if found["status"] != "proposed" or time.monotonic() > deadline:
+            return found
+        if text != said:
+            said = text
+            click.echo(text, err=True)
+        time.sleep(POLL_S)
+
+
+def _render_published(answer: dict[str, Any]) -> None:
+    found: learning_types.Task | None = answer.get("task")
+    if found is None:
+        click.echo(f"transaction {answer['id']} is waiting for a block")
+        return
+    click.echo(f"task {found['name']} ({short(found['id'])}) is in block {answer['height']}")
+    if reason := found.get("status_reason"):
+        click.echo(reason)
+    if found["status"] == "cancelled":
+        click.echo("the task was cancelled, and its unspent escrow is refunded")
+    elif found["status"] == "proposed":
+        click.echo(
+            f"validators have until {moment(found['closes_ms'])} to accept it; keep this node running until then: "
+            f"`bflnode task show {short(found['id'])}` lists the missing validators"
+        )
+    else:
+        click.echo("validators have accepted the task and have its files: this node may go offline")
+        click.echo(f"get the result with `bflnode task result {short(found['id'])}`")
+
+
+@task.command("cancel", epilog=examples("bflnode task cancel digits", "bflnode task cancel 3 --json"))
+@click.argument("reference", metavar="TASK")
+@sending_options
+def task_cancel(reference: str, wait: bool, home: "Home", as_json: bool) -> None:
+    """Cancel a task that you published.
+
+    Unspent escrow is refunded. The current learning round is still paid.
+    """
+    from bflnode.consensus.chain.transaction import TaskCancel
+
+    with reading(home) as reader:
+        require_running(reader, home)
+        found, own = reader.task(reference=reference), reader.account()
+        _require_open(found)
+        if found["terms"] is None:
+            raise CommandError(f"task {found['name']} is in the genesis, and cannot be cancelled")
+        if found["requester"] != own["account"]:
+            raise CommandError(f"only its requester can cancel task {found['name']}: {found['requester']}")
+        answer = send(reader, home, TaskCancel(_id(found)), own, wait=wait)
+    emit_sent(answer, as_json)
+
+
+@task.command("register", epilog=examples("bflnode task register", "bflnode task register digits --data photos --json"))
+@click.argument("reference", metavar="[TASK]", default="")
+@click.option(
+    "--data",
+    "name",
+    default="",
+    metavar="NAME",
+    help="Dataset to train on; default: the dataset already bound to the task, or else the first usable one.",
+)
+@sending_options
+def task_register(reference: str, name: str, wait: bool, home: "Home", as_json: bool) -> None:
+    """Take part in a task from its next learning round on.
+
+    Nodes register automatically unless the setting tasks.automatic is off.
+    """
+    with reading(home) as reader:
+        require_running(reader, home)
+        own = reader.account()
+        found = reader.task(reference=reference or _only_task(reader, own, is_joined=False))
+        _require_open(found)
+        if _takes_part(found, own["account"]):
+            raise CommandError(f"this node already takes part in task {found['name']}")
+        answer = send(reader, home, _registration(home, reader, found, name), own, wait=wait)
+    emit_sent(answer, as_json)
+
+
+def _registration(home: "Home", reader: "Reader", found: "learning_types.Task", name: str) -> "TaskRegister":
+    """Register the named dataset, else the one that the task is bound to, else the first usable one."""
+    from bflnode.node.commands.datasets.approval import NEXT_ROUND, next_step, open_gate, refusals, require_dataset
+    from bflnode.node.privacy.enrolment import register, usable_datasets
+    from bflnode.node.state.privacy_ledger import Approval
+
+    gate, context = open_gate(home, reader)
+    view, binding = context.task(found["id"]), gate.ledger.binding(found["id"])
+    assert view is not None, "the node has just shown the task"
+    # Checked first, because `register` charges the privacy budget for a registration that the chain would refuse.
+    refusal = view.refusal
+    if not refusal and found["status"] == "proposed":
+        refusal = (
+            f"validators have not accepted it yet: `bflnode task approve {found['number']}` registers once they do"
+        )
+    if refusal:
+        raise CommandError(f"cannot take part in task {found['name']}: {refusal}")
+    with refusals(f"cannot take part in task {found['name']}"):
+        name = name or (binding and binding.dataset) or usable_datasets(gate, context, view)[0]
+        require_dataset(gate, name)
+        body = register(gate, context, view, name, Approval.MANUAL)
+    if (when := next_step(found, view, has_account=True)) != NEXT_ROUND:
+        click.echo(f"Warning: {when}.", err=True)
+    return body
+
+
+@task.command("leave", epilog=examples("bflnode task leave", "bflnode task leave digits --json"))
+@click.argument("reference", metavar="[TASK]", default="")
+@sending_options
+def task_leave(reference: str, wait: bool, home: "Home", as_json: bool) -> None:
+    """Leave a task after the current learning round.
+
+    `task register` rejoins the task.
+    """
+    from bflnode.consensus.chain.transaction import TaskLeave
+
+    with reading(home) as reader:
+        require_running(reader, home)
+        own = reader.account()
+        found = reader.task(reference=reference or _only_task(reader, own, is_joined=True))
+        _require_open(found)
+        if not _takes_part(found, own["account"]):
+            raise CommandError(f"this node does not take part in task {found['name']}")
+        answer = send(reader, home, TaskLeave(_id(found)), own, wait=wait)
+    emit_sent(answer, as_json)
+
+
+task.add_command(task_result)
+
+
+def _only_task(reader: "Reader", own: "chain_types.Account", *, is_joined: bool) -> str:
+    """The open task to register for or to leave when none is named; other members must not decide between several."""
+    joined = {one["task"] for one in own["tasks"] if not one["is_leaving"]}
+    found = [one for one in reader.tasks() if one["status"] not in ENDED and (one["id"] in joined) == is_joined]
+    if len(found) > 1 and any(one["pay"] is not None for one in found):
+        raise CommandError(f"several tasks are open: name one of {', '.join(short(one['id']) for one in found)}")
+    return found[0]["id"] if len(found) == 1 else ""
+
+
+def _require_open(found: "learning_types.Task") -> None:
+    if found["status"] in ENDED:
+        raise CommandError(f"task {found['name']} is over: {found['status']}")
+
+
+def _takes_part(found: "learning_types.Task", account: str) -> bool:
+    return any(entry["account"] == account and not entry["is_leaving"] for entry in found["participants"])
+
+
+def _id(found: "learning_types.Task") -> "Hash":
+    from bflnode.consensus.codec.types import Hash
+
+    return Hash(bytes.fromhex(found["id"]))

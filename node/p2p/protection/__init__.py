@@ -1,0 +1,1 @@
+"""Peer scores, penalties, bans and peer slots. Start at `penalties`."""

@@ -1,0 +1,1 @@
+"""Sockets, encryption, multiplexing, frames and addresses. Start at `streams`."""

@@ -1,0 +1,3 @@
+"""Retired names of `bflnode.fl.serving.export`."""
+
+FORMATS = ("torch", "onnx")

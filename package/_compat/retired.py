@@ -1,0 +1,296 @@
+"""Serves the released names that a module no longer defines or imports.
+
+A listed module gets a `__getattr__` (PEP 562) that imports such a name on first use. Type checkers do not see it, so
+mypy reports any use of a retired name in the product.
+"""
+
+from collections.abc import Sequence
+from functools import partial
+from importlib import import_module
+from importlib.machinery import ModuleSpec, PathFinder, SourceFileLoader
+from types import ModuleType
+
+from .moved import PREFIX
+
+RETIRED = {
+    "consensus.chain.block": {
+        "Commit": "consensus.chain.block:BlockCommit",
+    },
+    "consensus.chain.task": {
+        "Combination": "consensus.chain.specification",
+        "Deadlines": "consensus.chain.specification",
+        "MAX_CLIP_PERMILLE": "consensus.chain.specification",
+        "MAX_CLUSTERS": "consensus.chain.specification",
+        "MAX_HOSTILE_PERMILLE": "consensus.chain.specification",
+        "MAX_MOMENTUM_PERMILLE": "consensus.chain.specification",
+        "MAX_PHASE_MS": "consensus.chain.specification",
+        "MAX_STEP_PERMILLE": "consensus.chain.specification",
+        "PERMILLE": "consensus.chain.specification",
+        "PhaseMilliseconds": "consensus.chain.specification",
+        "ProbeMode": "consensus.chain.specification",
+        "Rule": "consensus.chain.specification",
+        "Similarity": "consensus.chain.specification",
+        "Weighting": "consensus.chain.specification",
+    },
+    "consensus.chain.transaction": {
+        "Admit": "consensus.chain.transaction:AdmitBody",
+        "Aggregate": "consensus.chain.transaction:AggregateBody",
+        "bitmap": "consensus.codec.bitmaps",
+    },
+    "consensus.ledger": {
+        "money": "consensus.store.supply",
+    },
+    "consensus.rounds.phases": {
+        "NO_AGGREGATOR": "consensus.rounds.replacement",
+        "dismiss": "consensus.rounds.replacement",
+    },
+    "consensus.tendermint.messages": {
+        "Status": "consensus.tendermint.messages:AgreementStatus",
+    },
+    "fl.aggregate.prototypes": {
+        "Probe": "fl.aggregate.prototypes:ProbeChoice",
+    },
+    "fl.aggregate.robust": {
+        "clipped_mean": "_compat.names.aggregate_robust",
+        "multi_krum": "_compat.names.aggregate_robust",
+    },
+    "fl.aggregate.strategies": {
+        "Rule": "fl.aggregate.strategies:AggregationRule",
+    },
+    "fl.dp.accounting": {
+        "epsilon_of": "_compat.names.dp_accounting",
+    },
+    "fl.images.file": {
+        "FAINT": "_compat.names.images_file",
+    },
+    "fl.images.file_tree": {
+        "files_of": "_compat.names.images_file_tree",
+    },
+    "fl.images.folder": {
+        "UNREAD_SUFFIXES": "_compat.names.images_folder",
+    },
+    "fl.loaders.encoded": {
+        "load_encoded": "fl.loaders.datasets",
+        "read_records": "fl.loaders.datasets",
+    },
+    "fl.methods.method": {
+        "squared_distance": "fl.train.fitting",
+    },
+    "fl.methods.prior_rows": {
+        "PROTOTYPES": "fl.methods.paa",
+        "ROUND": "fl.methods.look_ahead",
+        "SIMILARITIES": "fl.methods.paa",
+    },
+    "fl.serving.export": {
+        "FORMATS": "_compat.names.serving_export",
+    },
+    "fl.tables.draft.drafting": {
+        "LIMIT_SCALES": "_compat.names.draft_drafting",
+    },
+    "fl.tables.readers.parquet": {
+        "START": "_compat.names.readers_parquet",
+    },
+    "fl.tables.readers.workbook": {
+        "rows_of_workbook": "_compat.names.readers_workbook",
+    },
+    "fl.tables.schemas.persons": {
+        "MIN_PERSONS": "fl.tables.values.table",
+    },
+    "fl.train.local": {
+        "DOUBT": "fl.train.fitting",
+        "MICRONATS": "fl.scoring.evaluation",
+        "Objective": "fl.train.fitting",
+        "cross_entropy": "fl.train.fitting",
+        "fit": "fl.train.fitting",
+    },
+    "node.audit.verify": {
+        "COPY_BYTES": "node.audit.reexecution",
+    },
+    "node.bft.driver": {
+        "MAX_EARLY_PROPOSALS": "node.bft.message_filter",
+        "MAX_EARLY_VOTES": "node.bft.message_filter",
+    },
+    "node.commands.console.output": {
+        "SHORT_ID": "node.formatting",
+        "duration": "node.formatting",
+        "moment": "node.formatting",
+        "percent": "node.formatting",
+        "short": "node.formatting",
+    },
+    "node.commands.ledger.accounts": {
+        "task_list": "node.commands.training.tasks",
+        "task_show": "node.commands.training.tasks",
+    },
+    "node.commands.operations.testnet": {
+        "MICRO": "_compat.names.operations_testnet",
+        "MILLE": "_compat.names.operations_testnet",
+    },
+    "node.commands.proofs.proof": {
+        "COPY_BYTES": "_compat.names.proofs_proof",
+    },
+    "node.commands.training.models": {
+        "SHOWN_PREDICTIONS": "node.commands.training.predictions",
+        "model_predict": "node.commands.training.predictions",
+    },
+    "node.commands.training.tasks": {
+        "RESULT_WAIT_S": "node.commands.training.task_result",
+        "WHOLE": "_compat.names.training_tasks",
+    },
+    "node.data.datasets": {
+        "has_exact_values": "_compat.names.data_datasets",
+        "registration": "_compat.names.data_datasets",
+    },
+    "node.diagnosis.doctor": {
+        "FILES_BESIDE_CONNECTIONS": "node.diagnosis.machine",
+        "FREE_DISK_FAILED_BYTES": "node.diagnosis.machine",
+        "FREE_DISK_WARNING_BYTES": "node.diagnosis.machine",
+        "Verdict": "node.diagnosis.checks:CheckResult",
+        "private_data_check": "node.diagnosis.machine",
+    },
+    "node.duties.acceptance": {
+        "known_architecture": "_compat.names.duties_acceptance",
+    },
+    "node.duties.client": {
+        "private_noise": "_compat.names.duties_client",
+    },
+    "node.duties.handlers": {
+        "CUT_OFF": "node.duties.validator",
+        "CannotFulfilError": "node.duties.errors",
+        "MAX_SAMPLES_BYTES": "node.duties.validator",
+        "MOMENTUM_PATIENCE_S": "node.duties.client",
+        "PATIENCE_FLOOR_S": "node.duties.validator",
+        "Tools": "node.duties.context",
+        "differing": "node.duties.validator",
+        "training_job": "node.duties.client",
+    },
+    "node.duties.runner": {
+        "Participant": "node.duties.runner:DutyRunner",
+    },
+    "node.experiments.file": {
+        "MAX_FILE_BYTES": "node.config.toml_file",
+        "MAX_SHOWN": "node.config.toml_file",
+        "Probe": "node.experiments.file:ProbeOptions",
+        "REMEDIES": "node.config.toml_file",
+    },
+    "node.founding.initialisation": {
+        "NO_BLOB": "consensus.chain.terms",
+    },
+    "node.keys.sealing": {
+        "OVERHEAD_BYTES": "_compat.names.keys_sealing",
+    },
+    "node.p2p.adapters.libp2p_repairs": {
+        "MAX_PROTOCOL_LINE": "node.p2p.adapters.negotiation",
+    },
+    "node.p2p.peers": {
+        "MAX_REFUSALS": "node.p2p.refusals",
+    },
+    "node.p2p.protection.peer_slots": {
+        "Verdict": "node.p2p.protection.peer_slots:Placement",
+    },
+    "node.p2p.transport.addresses": {
+        "host_part": "node.p2p.transport.hosts",
+        "is_loopback": "node.p2p.transport.hosts",
+        "is_wildcard": "node.p2p.transport.hosts",
+    },
+    "node.p2p.transport.failures": {
+        "unwrapped_errors": "node.exception_groups",
+    },
+    "node.p2p.transport.memory": {
+        "Memory": "node.p2p.transport.memory:ConnectionMemory",
+    },
+    "node.p2p.transport.streams": {
+        "GOSSIP": "node.p2p.transport.rate_limits",
+    },
+    "node.privacy.guarantee": {
+        "exposure_json": "_compat.names.privacy_guarantee",
+        "reason_against": "_compat.names.privacy_guarantee",
+    },
+    "node.queries.inspector": {
+        "Json": "node.api.learning_types",
+        "MIN_PREFIX": "node.queries.references",
+    },
+    "node.queries.rounds": {
+        "MAX_BLOCKS_SEARCHED": "node.queries.rewards",
+        "explain": "node.queries.rewards",
+        "rewards_json": "node.queries.rewards",
+    },
+    "node.queries.validators": {
+        "Json": "node.api.learning_types",
+    },
+    "node.runtime.node": {
+        "MAX_FINALS": "node.sync.announcements",
+        "MAX_VOTE_BYTES": "node.runtime.router",
+        "PENDING_TIMEOUT_S": "node.runtime.router",
+        "SERVING_THREADS": "node.runtime.router",
+        "TELL_PAUSE_S": "node.sync.announcements",
+        "check_commit": "node.sync.announcements",
+    },
+    "node.tasks.publish": {
+        "AS_ONE_MODEL": "node.tasks.builder",
+        "LARGEST_START": "node.tasks.initial_model",
+        "MOST_PARTICIPANTS": "node.tasks.builder",
+        "read_start": "_compat.names.tasks_publish",
+    },
+    "node.tasks.task_file": {
+        "ClassName": "_compat.names.tasks_task_file",
+        "Learning": "node.tasks.task_file:TaskSettings",
+    },
+    "node.testnets.homes": {
+        "FIRST_PORT": "node.testnets.folder",
+        "LAST_PORT": "node.testnets.folder",
+        "LAUNCHER_SOCKET": "node.testnets.folder",
+        "MAX_PORT": "node.testnets.folder",
+        "PORT_ATTEMPTS": "node.testnets.folder",
+        "RUN_FOLDER": "node.testnets.folder",
+        "load_testnet": "node.testnets.folder",
+    },
+    "node.testnets.processes": {
+        "end_processes": "_compat.names.testnets_processes",
+    },
+    "node.workers.launcher": {
+        "LAUNCHER_VARIABLE": "node.workers.launcher_client",
+        "LauncherClient": "node.workers.launcher_client",
+        "NODE_ENTRY": "node.workers.launcher_messages",
+        "READY_DEADLINE_S": "node.workers.launcher_client",
+        "RunningLauncher": "node.workers.launcher_client",
+        "StartingLauncher": "node.workers.launcher_client",
+        "WORKER_ENTRY": "node.workers.launcher_messages",
+        "begin_launcher": "node.workers.launcher_client",
+        "start_launcher": "node.workers.launcher_client",
+    },
+    "node.workers.worker_jobs": {
+        "DEVICES": "node.workers.learners",
+        "PARTIAL_SUFFIX": "node.workers.job_files",
+        "PREDICTION_INPUTS": "fl.loaders.datasets",
+    },
+}
+"""Present path of a module to its retired names, each with the module that has it: `module` or `module:new_name`."""
+
+
+class RetiredNames:
+    """Import finder for the modules that have retired names."""
+
+    def find_spec(self, name: str, path: Sequence[str] | None = None, _target: object = None) -> ModuleSpec | None:
+        """The usual spec of a listed module, with our loader; None for every other module."""
+        if not name.startswith(PREFIX) or name.removeprefix(PREFIX) not in RETIRED:
+            return None
+        spec = PathFinder.find_spec(name, path)
+        if spec is not None and isinstance(spec.loader, SourceFileLoader):
+            spec.loader = _Loader(name, spec.loader.path)
+        return spec
+
+
+class _Loader(SourceFileLoader):
+    def exec_module(self, module: ModuleType) -> None:
+        super().exec_module(module)
+        vars(module)["__getattr__"] = partial(_retired, module)
+
+
+def _retired(module: ModuleType, name: str) -> object:
+    names = RETIRED[module.__name__.removeprefix(PREFIX)]
+    if name == "__all__":  # for star imports
+        return [*(one for one in vars(module) if not one.startswith("_")), *names]
+    if name not in names:
+        raise AttributeError(f"module {module.__name__!r} has no attribute {name!r}", name=name, obj=module)
+    path, _, new_name = names[name].partition(":")
+    return getattr(import_module(PREFIX + path), new_name or name)

@@ -1,0 +1,70 @@
+"""The chain fixes the delta of private tasks from edition 4 on, and an upgrade leaves existing tasks alone."""
+
+from dataclasses import replace
+
+import pytest
+
+from bflnode.consensus.chain.genesis import Genesis, GenesisError, format_genesis
+from bflnode.consensus.chain.terms import Terms
+from bflnode.consensus.chain.transaction import TaskPublish
+from bflnode.consensus.codec.rejection import Reason
+from bflnode.consensus.economy.scheduling import task_index
+from bflnode.consensus.ledger import genesis_state
+from bflnode.consensus.store.tables import all_tasks
+from tests.consensus.economy.contract_harness import REQUESTER, TERMS, cancel, network, publish
+from tests.consensus.governance.test_upgrade import signed
+from tests.consensus.harness import Harness
+
+PRIVATE = replace(TERMS, epsilon_milli=2_000)
+FIXED = replace(PRIVATE, has_fixed_delta=True)
+
+
+def genesis_with(terms: Terms, edition: int) -> Genesis:
+    published, genesis = network(), Harness(edition=edition).genesis
+    publish(published)
+    task = replace(genesis.tasks[0], specification=published.task.specification, terms=terms)
+    return replace(genesis, tasks=(task,))
+
+
+@pytest.mark.parametrize(
+    ("edition", "sent", "stored"),
+    [(3, PRIVATE, PRIVATE), (4, PRIVATE, FIXED), (4, FIXED, FIXED), (4, replace(TERMS, has_fixed_delta=True), TERMS)],
+)
+def test_the_chain_decides_whether_delta_is_fixed(edition: int, sent: Terms, stored: Terms) -> None:
+    harness = network(edition=edition, actors=5)
+    publish(harness, sent)
+    assert harness.task.terms == stored
+    assert all_tasks(genesis_state(genesis_with(sent, edition)))[0].terms == stored
+
+
+def test_older_editions_refuse_a_fixed_delta() -> None:
+    harness = network(edition=3)
+    publish(harness)
+    transaction = harness.sign(REQUESTER, TaskPublish(harness.task.specification, FIXED), nonce=1)
+    assert harness.rejection(transaction).reason is Reason.UNSUPPORTED
+    with pytest.raises(GenesisError, match="has_fixed_delta"):
+        genesis_state(genesis_with(FIXED, 3))
+    assert "has_fixed_delta" not in format_genesis(genesis_with(PRIVATE, 3))
+
+
+@pytest.mark.parametrize("edition", [1, 2, 3])
+def test_only_tasks_published_after_an_upgrade_have_a_fixed_delta(edition: int) -> None:
+    harness = network(edition=edition, actors=5)
+    if edition == 3:
+        publish(harness, PRIVATE)
+    earlier = [task.terms for task in all_tasks(harness.tree)]
+    harness.block(signed(harness, (0, 1, 2, 3), 4))
+    publish(harness, PRIVATE)
+    assert [task.terms for task in all_tasks(harness.tree)] == [*earlier, FIXED]
+    assert harness.replayed().root == harness.tree.root
+
+
+@pytest.mark.parametrize(("before", "after", "is_rebuilt"), [(2, 3, True), (2, 4, False), (3, 4, False)])
+def test_only_the_upgrade_to_edition_3_rebuilds_an_existing_index(before: int, after: int, is_rebuilt: bool) -> None:
+    harness = network(edition=before, actors=5)
+    first, second = publish(harness), publish(harness)
+    cancel(harness)
+    harness.task_id = first
+    cancel(harness)
+    harness.block(signed(harness, (0, 1, 2, 3), after))
+    assert task_index(harness.tree).ended == ((first, second) if is_rebuilt else (second, first))

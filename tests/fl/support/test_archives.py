@@ -1,0 +1,53 @@
+import tarfile
+import tracemalloc
+import zipfile
+from pathlib import Path
+
+import pytest
+
+from bflnode.fl.data.samples import DatasetError
+from bflnode.fl.images import file_tree
+from bflnode.fl.images.file_tree import files_of, list_files
+from bflnode.fl.support.progress import silent
+from tests.fl.images.test_folder import picture, write_tar, write_tree, write_zip
+
+
+@pytest.mark.parametrize("method", [zipfile.ZIP_DEFLATED, zipfile.ZIP_BZIP2, zipfile.ZIP_LZMA])
+def test_zip_member_is_not_inflated_beyond_its_stated_size(tmp_path: Path, method: int) -> None:
+    size = 12 * 2**20
+    with zipfile.ZipFile(tmp_path / "a.zip", "w", method) as archive:
+        archive.writestr("good.png", picture(1))
+        archive.writestr("bad.png", bytes(size))
+        archive.getinfo("bad.png").file_size = 100
+    tracemalloc.start()
+    try:
+        good, bad = files_of(tmp_path / "a.zip", silent)
+        peak = tracemalloc.get_traced_memory()[1]
+    finally:
+        tracemalloc.stop()
+    assert good.content == picture(1)
+    assert "Bad CRC-32" in bad.fault
+    assert peak < size
+
+
+@pytest.mark.parametrize(
+    ("kind", "size", "message"),
+    [
+        (tarfile.GNUTYPE_LONGNAME, 2**30, "a header has more than"),
+        (tarfile.REGTYPE, 2**30, "pack the archive without it"),
+        (tarfile.REGTYPE, 2**40, "unpacks to more"),
+    ],
+)
+def test_oversized_tar_member_is_refused_by_its_header(tmp_path: Path, kind: bytes, size: int, message: str) -> None:
+    member = tarfile.TarInfo("a.png")
+    member.type, member.size = kind, size
+    (tmp_path / "a.tar").write_bytes(member.tobuf(tarfile.GNU_FORMAT))
+    with pytest.raises(DatasetError, match=message):
+        list_files(tmp_path / "a.tar")
+
+
+def test_number_of_files_is_bounded(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(file_tree, "MAX_FILES", 2)
+    for write in (write_tree, write_tar, write_zip):
+        with pytest.raises(DatasetError, match="has over 2 files"):
+            list_files(write(tmp_path / write.__name__, dict.fromkeys("abc", b"")))

@@ -1,0 +1,44 @@
+"""A text is the same whatever program saved it."""
+
+from pathlib import Path
+
+import pytest
+
+from bflnode.fl.support.text_file import MAX_KEY_PARTS, TextFileError, decode, parse_toml_text, read_text
+from tests.saved_texts import saved
+
+TEXT = '# Prüfnetz\nname = "Zoë"\n[p2p]\nport = 7\n'
+
+
+def test_a_text_is_the_same_in_every_encoding_and_with_every_line_end() -> None:
+    assert {decode(content) for content in saved(TEXT)} == {TEXT}
+
+
+def test_a_text_of_a_windows_code_page_is_refused_with_the_line_and_the_remedy() -> None:
+    with pytest.raises(TextFileError, match=r"UTF-8 \(see line 2\): save it again with the encoding UTF-8"):
+        decode("port = 1\nname = 'Zoë'\n".encode("cp1252"))
+
+
+def test_a_file_is_read_up_to_its_bound(tmp_path: Path) -> None:
+    (tmp_path / "file").write_bytes(b"12345")
+    assert read_text(tmp_path / "file", 5) == "12345"
+    with pytest.raises(TextFileError, match="more than 4 bytes"):
+        read_text(tmp_path / "file", 4)
+
+
+def test_toml_that_was_pasted_from_a_web_page_is_read_and_text_in_quotes_left_alone() -> None:
+    assert parse_toml_text("[p2p]\n\N{NO-BREAK SPACE} port\N{NO-BREAK SPACE}= 7\n") == {"p2p": {"port": 7}}
+    assert parse_toml_text('name = "10\N{NO-BREAK SPACE}km"') == {"name": "10\N{NO-BREAK SPACE}km"}
+
+
+@pytest.mark.parametrize("form", ["{} = 1", "[{}]", "[[ {} ]]", "x = {{ {} = 1 }}", "x = [{{ y = 1, {} = 1 }}]"])
+@pytest.mark.parametrize("part", ["a", ' "a.\\"b" ', "'#'", "a\N{NO-BREAK SPACE}"])
+def test_a_dotted_key_is_refused_above_the_limit_before_it_is_parsed(form, part):
+    assert parse_toml_text(form.format(".".join([part] * MAX_KEY_PARTS)))
+    with pytest.raises(TextFileError, match=r"more than 32 dotted parts \(line 2\)"):
+        parse_toml_text("\n" + form.format(".".join([part] * (MAX_KEY_PARTS + 1))))
+
+
+def test_dots_in_values_are_no_keys():
+    text = f"x = [{', '.join(['1.5'] * 100)}]\ny = ['{'a.' * 100}']"
+    assert parse_toml_text(text) == {"x": [1.5] * 100, "y": ["a." * 100]}

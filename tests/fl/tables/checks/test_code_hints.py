@@ -1,0 +1,65 @@
+"""Other codings whose values are all valid under the schema."""
+
+from dataclasses import replace
+
+import numpy as np
+import pytest
+
+from bflnode.fl.tables.checks.checking import checked
+from bflnode.fl.tables.draft.drafting import drafted
+from bflnode.fl.tables.loading import TableOptions, load_rows, read_site
+from bflnode.fl.tables.schemas.schema import Schema
+from bflnode.fl.tables.sites import common_schema
+from tests.fl.tables.tables import csv_of, table_of
+
+
+def patients(seed, rate=0.5, rows=200):
+    draw = np.random.default_rng(seed)
+    y = (draw.random(rows) < rate).astype(int)
+    return {
+        "age": (55 + 12 * y + draw.normal(0, 8, rows)).round(),
+        "smoker": np.where(draw.random(rows) < 0.2, 1 - y, y),
+        "ecg": draw.choice(3, rows, p=[0.5, 0.4, 0.1]),
+        "grade": draw.integers(0, 7, rows),
+        "y": y,
+    }
+
+
+NORTH, SOUTH = table_of(**patients(0, rows=300)), patients(1)
+SCHEMA = Schema.from_bytes(drafted(NORTH, "y").schema.to_bytes())
+RECODED = {
+    "ecg": SOUTH["ecg"].clip(0, 1) + 1,
+    "grade": SOUTH["grade"] + 1,
+    "smoker": 1 - SOUTH["smoker"],
+    "y": 1 - SOUTH["y"],
+}
+
+
+@pytest.mark.parametrize("name", RECODED)
+def test_other_coding_stops_training_until_it_is_mapped_or_confirmed(tmp_path, name):
+    columns = SOUTH | {name: RECODED[name]}
+    (finding,) = checked(table_of(**columns), SCHEMA).findings
+    assert (finding.column, finding.is_serious, finding.is_safe) == (name, True, False)
+    assert len(load_rows(csv_of(tmp_path / "a.csv", **columns), SCHEMA).inputs) == 200
+    confirmed = [f"value.{name}.{code} = {code}" for code in set(RECODED[name])]
+    for lines in (finding.answers, confirmed):
+        site = read_site(csv_of(tmp_path / "a.csv", "\n".join(lines), **columns), TableOptions(schema=SCHEMA))
+        assert name not in [one.column for one in site.check(SCHEMA).findings]
+
+
+@pytest.mark.parametrize("name", RECODED)
+def test_schema_drafted_for_all_sites_only_warns(caplog, name):
+    south = table_of(**SOUTH | {name: RECODED[name]})
+    assert checked(south, common_schema([NORTH, south], "y")).fits
+    assert f"{name} may have other codes than at the largest site" in caplog.text
+
+
+def test_hints_need_new_nodes_even_in_a_version_1_schema():
+    assert SCHEMA.format_4_keys == ("codes", "rises_with", "version")
+    assert replace(SCHEMA, version=1).format_4_keys == ("codes", "rises_with")
+    assert not replace(common_schema([NORTH, NORTH], "y"), version=1).format_4_keys
+
+
+def test_label_skew_and_small_sites_are_not_stopped():
+    for seed, (rate, rows) in enumerate([(0.05, 200), (0.95, 200), (1, 50), (0.5, 8)] * 5):
+        assert checked(table_of(**patients(seed, rate, rows)), SCHEMA).fits

@@ -1,0 +1,73 @@
+"""Numeric columns in another unit."""
+
+from pathlib import Path
+
+import numpy as np
+import pytest
+
+from bflnode.fl.tables.checks.checking import checked
+from bflnode.fl.tables.draft.drafting import drafted
+from bflnode.fl.tables.loading import MisfitError, TableOptions, draft_site, load_rows, load_table, read_site
+from bflnode.fl.tables.readers.reading import read_table
+from tests.fl.tables.checks.test_parsing import schema_of
+from tests.fl.tables.tables import csv_of
+
+CALCIUM = np.linspace(8.8, 10.2, 20).round(2)
+PERCENT, PROPORTION = [f"{value}%" for value in range(20, 60, 2)], np.arange(20, 60, 2) / 100
+
+
+@pytest.mark.parametrize(
+    ("name", "first", "second", "answers", "is_safe"),
+    [
+        ("ca", CALCIUM, CALCIUM / 4, ("factor.ca = 4.008",), True),
+        ("x", CALCIUM, CALCIUM / 4, (), False),
+        ("x", PERCENT, PROPORTION, ("factor.x = 100.0",), False),
+        ("x", PROPORTION, PERCENT, ("factor.x = 0.01",), True),
+    ],
+)
+def test_other_unit_is_refused_until_it_has_a_factor(
+    tmp_path: Path, *, name: str, first: list, second: list, answers: tuple, is_safe: bool
+) -> None:
+    schema = drafted(read_table(csv_of(tmp_path / "a.csv", **{name: first})), "y").schema
+    (finding, *_) = checked(read_table(csv_of(tmp_path / "b.csv", **{name: second})), schema).findings
+    assert (finding.answers, finding.is_serious, finding.is_safe) == (answers, True, is_safe)
+    assert answers or "suggest about 4)" in finding.text
+    path = csv_of(tmp_path / "b.csv", f"factor.{name} = 1", **{name: second})
+    assert read_site(path, TableOptions(schema=schema)).check(schema).fits
+
+
+def test_one_extreme_patient_is_not_taken_for_another_unit(tmp_path: Path) -> None:
+    schema = schema_of(creatinine={"unit": "mg/dl", "centre": 1, "scale": 0.25})
+    assert load_rows(csv_of(tmp_path / "a.csv", creatinine=[8]), schema).inputs.item() == 28
+
+
+def test_stated_unit_without_a_known_conversion_is_refused(tmp_path: Path) -> None:
+    days, weeks = (read_table(csv_of(tmp_path / "a.csv", x=[f"{n} {unit}" for n in range(20)])) for unit in ("d", "wk"))
+    assert not checked(weeks, drafted(days, "y").schema).fits
+
+
+def test_some_rows_in_another_unit_are_reported(tmp_path: Path) -> None:
+    schema = drafted(read_table(csv_of(tmp_path / "a.csv", ca=CALCIUM)), "y").schema
+    (finding,) = checked(read_table(csv_of(tmp_path / "b.csv", ca=[*CALCIUM, 2.3, 2.4, 2.5])), schema).findings
+    assert "3 of 23 numbers that are clipped" in finding.text
+
+
+@pytest.mark.parametrize("unit", ["", "mg/dl"])
+def test_a_ward_of_extreme_patients_gets_predictions_with_notes(tmp_path: Path, unit: str) -> None:
+    schema, values = schema_of(creatinine={"unit": unit, "centre": 1, "scale": 0.25}), np.linspace(7, 13, 13)
+    rows = load_rows(csv_of(tmp_path / "a.csv", creatinine=values), schema)
+    assert rows.notes == dict.fromkeys(range(13), ("creatinine may be in another unit",))
+    with pytest.raises(MisfitError):
+        load_rows(csv_of(tmp_path / "a.csv", creatinine=values * 9), schema)
+
+
+@pytest.mark.parametrize("code", [0, 999])
+def test_suspected_code_is_a_value_until_a_person_declares_it(tmp_path: Path, code: int) -> None:
+    cells = [*range(200, 260), *[code] * 20]
+    site, draft = draft_site(csv_of(tmp_path / "a.csv", chol=cells), TableOptions(target="y"))
+    (question,) = site.check(draft.schema).findings
+    assert (question.answers, question.is_serious) == ((f'missing.chol = ["{code}"]',), False)
+    for mapping, value in (("", code), (question.answers[0], np.nan), ("missing.chol = []", code)):
+        path, options = csv_of(tmp_path / "a.csv", mapping, chol=cells), TableOptions(schema=draft.schema)
+        np.testing.assert_equal(load_table(path, options).data.exact[-1, 0], value)
+        assert len(read_site(path, options).check(draft.schema).findings) == (not mapping)

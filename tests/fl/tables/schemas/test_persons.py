@@ -1,0 +1,58 @@
+"""The privacy unit: hashing identifiers, noticing repeated ones, and keeping them out of the schema."""
+
+from pathlib import Path
+
+import pytest
+
+from bflnode.fl.data.samples import DatasetError
+from bflnode.fl.tables.draft.drafting import drafted
+from bflnode.fl.tables.loading import TableOptions, load_table
+from bflnode.fl.tables.schemas.persons import hash_identifiers, repetition_warning
+from tests.fl.tables.checks.test_parsing import NUMBER, schema_of, write
+from tests.fl.tables.tables import column_of, table_of
+
+
+def test_a_person_has_one_hash_however_the_identifier_is_written() -> None:
+    same = ["1001", "1001.0", "1001,0", "01001", "1,001", "'1001", "1.001e+03"]
+    assert set(hash_identifiers(column_of("id", same))) == set(hash_identifiers(column_of("id", [1001.0])))
+    different = ["1001", "1001a", "1001.5", "12345678901234567", "12345678901234568"]
+    assert len(set(hash_identifiers(column_of("id", different)))) == len(different)
+
+
+@pytest.mark.parametrize(
+    ("unit", "message"),
+    [("nobody", "Correct --unit"), ("y", "is the target"), ("x", "cannot be an input"), ("who", "missing in 1 of 2")],
+)
+def test_unusable_unit_is_refused(tmp_path: Path, unit: str, message: str) -> None:
+    path = write(tmp_path / "a.csv", [["x", "who", "y"], ["1", "a", "0"], ["2", "n/a", "1"]])
+    with pytest.raises(DatasetError, match=message):
+        load_table(path, TableOptions(schema=schema_of(x=NUMBER), unit=unit))
+
+
+def test_repeated_identifier_is_warned_about_until_declared(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+    rows, options = (
+        [["x", "PatientID", "y"], ["1", "7", "0"], ["1", "7", "1"]],
+        TableOptions(schema=schema_of(x=NUMBER)),
+    )
+    assert load_table(write(tmp_path / "a.csv", rows, 'unit = "patient_id"'), options).unit == "PatientID"
+    assert not caplog.text
+    assert load_table(write(tmp_path / "a.csv", rows), options).data.units is None
+    assert "'PatientID' repeats" in caplog.text
+
+
+def test_categories_and_unique_identifiers_raise_no_warning() -> None:
+    repeating = {name: list(range(20)) * 2 for name in ("admission_type_id", "number_inpatient", "last_name")}
+    assert not repetition_warning(table_of(**repeating, student=["yes", "no"] * 20, mrn=[None, None, *range(38)]))
+
+
+def test_draft_counts_persons_for_levels_and_classes() -> None:
+    job, outcome = ["mayor"] + ["cook", "nurse"] * 6, ["rare"] + ["a", "b"] * 6
+    table = table_of(mrn=list(range(13)) * 8, job=job * 8, dose=([1.5, 2.5] + [None] * 11) * 8, y=outcome * 8)
+    schema = drafted(table, "y").schema
+    assert schema.feature_names == ("job cook", "job nurse", "job other")
+    assert schema.class_names == ("a", "b")
+
+
+def test_draft_omits_names_under_any_heading() -> None:
+    table = table_of(wer=[f"Ada {letter}sh" for letter in "ABCDEFGHIJKL"] * 8, x=[0, 1] * 48, y=[0, 1] * 48)
+    assert drafted(table, "y").left_out == {"wer": "looks like names or record numbers"}

@@ -1,0 +1,22 @@
+"""Commands that an error advises keep the user's home."""
+
+from pathlib import Path
+
+import pytest
+
+from bflnode.node.cli import bflnode
+from bflnode.node.commands.console.advice import HomeAdvice
+
+ADVICE = HomeAdvice(bflnode, {"BFLNODE_HOME": Path("my home")})
+
+
+def test_home_is_added_to_every_command_that_takes_one() -> None:
+    assert ADVICE.completed("run `bflnode encoder fetch minilm`, `bflnode task leave 3` or `bflnode data list`") == (
+        "run `bflnode encoder fetch minilm`, `bflnode task leave 3 --home 'my home'` or "
+        "`bflnode data list --home 'my home'`"
+    )
+
+
+@pytest.mark.parametrize("command", ["start --home x", "data schema a.csv", "signer start", "keys", "init"])
+def test_commands_without_this_home_stay(command: str) -> None:
+    assert ADVICE.completed(f"`bflnode {command}`") == f"`bflnode {command}`"

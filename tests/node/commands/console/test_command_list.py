@@ -1,0 +1,82 @@
+"""The rendered help of every command: sections, whole summaries and documented options."""
+
+import re
+from collections.abc import Iterator
+
+import click
+import pytest
+from click.testing import CliRunner
+
+from bflnode.node.cli import bflnode
+from bflnode.node.commands.console.command_list import SectionedRoot
+
+
+def walk(command: click.Command, path: str = "") -> Iterator[tuple[str, click.Command]]:
+    yield path, command
+    if isinstance(command, click.Group):
+        for name, child in command.commands.items():
+            yield from walk(child, f"{path} {name}".strip())
+
+
+COMMANDS = dict(walk(bflnode))
+GROUPS = {path: command for path, command in COMMANDS.items() if isinstance(command, click.Group)}
+
+
+def rendered(path: str = "", columns: int = 80, root: click.Group = bflnode) -> str:
+    """The help on a terminal of that width, of which click leaves two columns free."""
+    result = CliRunner().invoke(root, [*path.split(), "--help"], terminal_width=columns - 2)
+    assert result.exit_code == 0, result.output
+    return result.output
+
+
+def sections(text: str) -> dict[str, list[str]]:
+    found = re.findall(r"^(\w[\w ]*):\n((?:  .*\n)+)", text, re.MULTILINE)
+    return {heading: re.findall(r"^  (\w+)", rows, re.MULTILINE) for heading, rows in found if heading != "Options"}
+
+
+def unspaced(text: str) -> str:
+    """Text that compares equal wherever its lines were wrapped."""
+    return "".join(text.split())
+
+
+def test_every_command_is_listed_in_exactly_one_section() -> None:
+    listed = sections(rendered())
+    assert list(listed) == ["Getting started", "Node", "Training", "Chain", "Accounts"]
+    assert [names[0] for names in listed.values()] == ["testnet", "start", "data", "chain", "account"]
+    assert sorted(name for names in listed.values() for name in names) == sorted(bflnode.commands)
+
+
+def test_command_without_a_section_is_listed_unless_hidden() -> None:
+    root = SectionedRoot("root")
+    root.add_section("Node", click.Command("start"))
+    root.add_command(click.Command("extra"))
+    root.add_command(click.Command("secret", hidden=True))
+    assert sections(rendered(root=root)) == {"Node": ["start"], "Other commands": ["extra"]}
+
+
+def test_help_starts_with_an_example_that_needs_no_node() -> None:
+    introduction = rendered().split("Options:")[0]
+    assert re.findall(r"^ +(bflnode .*)", introduction, re.MULTILINE) == ["bflnode testnet run"]
+    assert [one.name for one in COMMANDS["testnet run"].params if one.required or one.name == "home"] == []
+
+
+@pytest.mark.parametrize("columns", [60, 80])
+@pytest.mark.parametrize("path", GROUPS)
+def test_summaries_are_whole(path: str, columns: int) -> None:
+    text = rendered(path, columns).split("Options:")[1].split("Examples:")[0]
+    assert max(map(len, text.splitlines())) <= columns
+    assert not re.search(r"(\.\.\.|…)$", text, re.MULTILINE)
+    for name, command in GROUPS[path].commands.items():
+        assert command.help, name
+        sentence = re.split(r"(?<=\.)\s", command.help)[0]
+        assert unspaced(name + sentence) in unspaced(text)
+
+
+@pytest.mark.parametrize("path", COMMANDS)
+def test_every_option_is_shown_with_its_help(path: str) -> None:
+    text = unspaced(rendered(path))
+    for option in COMMANDS[path].params:
+        if isinstance(option, click.Option) and not option.hidden:
+            assert option.help, option.opts
+            assert unspaced(option.help) in text
+            assert all(flag in text for flag in option.opts)

@@ -1,0 +1,79 @@
+"""Repeating a payment after a time-out pays once; repeating a confirmed one pays again."""
+
+import pytest
+
+from bflnode.consensus.chain.transaction import Transaction, Transfer
+from bflnode.node.api.errors import RpcError
+from bflnode.node.commands.console import sending
+from bflnode.node.commands.console.options import CommandError
+from bflnode.node.commands.console.unconfirmed import attempts_at, is_unconfirmed
+from bflnode.node.config.home import make_home
+from bflnode.node.rpc.server import NOT_FOUND
+
+CHAIN, TRANSFER = "00" * 32, Transfer(bytes(32), 5)
+
+
+class Node:
+    """The RPC of a node that makes a block after each look at a transaction."""
+
+    def __init__(self, home):
+        self.home, self.time_ms, self.waiting, self.included = home, 0, [], []
+
+    def status(self):
+        return {"chain_id": CHAIN, "head_time_ms": self.time_ms}
+
+    def broadcast_tx(self, transaction):
+        self.waiting.append(Transaction.from_bytes(bytes.fromhex(transaction), max_bytes=1000).id.hex())
+        return {"id": self.waiting[-1], "status": "waiting"}
+
+    def make_block(self):
+        self.included, self.waiting = self.included + self.waiting, []
+
+    def tx(self, reference):
+        if reference not in self.waiting + self.included:
+            raise RpcError(NOT_FOUND, "unknown")
+        status = "included" if reference in self.included else "waiting"
+        self.make_block()
+        return {"id": reference, "status": status, "height": 1, "obstacle": None}
+
+    def pay(self, wait=True):
+        own = {"nonce": len(self.included), "next_nonce": len(self.included + self.waiting)}
+        return sending.send(self, self.home, TRANSFER, own, wait=wait)["id"]
+
+
+@pytest.fixture
+def node(tmp_path, monkeypatch):
+    """A node after a transfer that timed out."""
+    made = Node(make_home(tmp_path / "home"))
+    monkeypatch.setattr(sending, "POLL_S", 0)
+    with monkeypatch.context() as patch:
+        patch.setattr(sending, "WAIT_S", 0)
+        with pytest.raises(CommandError, match="still pending"):
+            made.pay()
+    return made
+
+
+@pytest.mark.parametrize("meanwhile", [lambda _: None, Node.make_block, lambda node: node.waiting.clear()])
+def test_only_a_confirmed_payment_is_made_again(node, meanwhile):
+    (first,) = node.waiting
+    meanwhile(node)
+    assert (node.pay(), node.included) == (first, [first])
+    assert [first, node.pay(), node.pay(wait=False), node.pay()] == node.included
+
+
+def test_an_expired_payment_is_signed_again(node):
+    first, node.time_ms = node.waiting.pop(), 2**45
+    assert node.pay() != first
+
+
+def test_a_command_that_is_still_running_is_not_resumed(node):
+    with attempts_at(node.home, CHAIN, TRANSFER):
+        node.pay()
+    assert len(node.included) == 2
+
+
+def test_a_command_that_failed_before_signing_leaves_no_unconfirmed_payment(node):
+    other = Transfer(bytes(32), 6)
+    with attempts_at(node.home, CHAIN, other):
+        pass
+    assert [is_unconfirmed(node.home, CHAIN, body) for body in (TRANSFER, other)] == [True, False]

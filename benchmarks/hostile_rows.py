@@ -2,7 +2,7 @@
 
 Digits over ten clients: client k holds classes k to k + 3 (modulo ten), but class 9 is held by client 9 alone, which is
 the hostile one. So rows 0 to 8 have three or four holders and row 9 has one. `python -m benchmarks.hostile_rows` prints
-tables of all combinations, of which docs/explanation/threat-model.md has the mean and the median; it takes some
+tables of all combinations, of which docs/internals/threat-model.md has the mean and the median; it takes some
 minutes on a core.
 """
 

@@ -1,7 +1,7 @@
-"""The tables and plots of docs/results.md, from the committed tables of experiments in docs/results.
+"""The tables and plots of docs/results.md, from the committed tables of experiments in benchmarks/stored.
 
     python benchmarks/results.py show NAME...         all methods of comparisons or experiments, also as differences
-    python benchmarks/results.py collect FOLDER...    copy the tables of finished experiments to docs/results
+    python benchmarks/results.py collect FOLDER...    copy the tables of finished experiments to benchmarks/stored
     python benchmarks/results.py write                write tables and plots of the page anew
 
 A table in docs/results.md stands between `<!-- KIND ARGUMENTS -->` and `<!-- end -->`:
@@ -43,7 +43,7 @@ DOCS = Path(__file__).parent.parent / "docs"
 
 PAGE = DOCS / "results.md"
 
-TABLES = DOCS / "results"
+TABLES = Path(__file__).resolve().parent / "stored"
 
 BLOCK = re.compile(r"(<!-- (accuracies|differences) ([^\n]*) -->\n)(.*?)(<!-- end -->)", re.DOTALL)
 

@@ -19,14 +19,14 @@ from bflnode.node.cli import bflnode
 
 ROOT = Path(__file__).parent.parent
 DOCS = ROOT / "docs"
-RECORDS = sorted((DOCS / "adr").glob("*.md"))
+RECORDS = sorted((DOCS / "internals" / "adr").glob("*.md"))
 PAGES = sorted([*ROOT.glob("*.md"), *DOCS.rglob("*.md")])
 
 COLUMNS = 100
 """Most of a line of prose."""
 
 LINK = re.compile(r"\[[^\]]*\]\(([^)\s]+)\)")
-RECORD_LINK = re.compile(r"\[ADR (\d+)\]\((?:adr/|docs/adr/|\.\./adr/)?(\d+)-")
+RECORD_LINK = re.compile(r"\[ADR (\d+)\]\((?:[\w./]*adr/)?(\d+)-")
 INLINE = re.compile(r"(?<!`)`(bflnode [^`]+)`(?!`)")
 SUBSTITUTION = re.compile(r"\$\((bflnode [^|)]*)[^$]*\)")
 SHELL_END = {"|", "||", "&", "&&", ";", ">", ">>", "<", "2>", "2>&1"}
@@ -145,11 +145,11 @@ def test_links_lead_somewhere(page: Path) -> None:
 
 
 def test_a_broken_link_is_noticed() -> None:
-    page = DOCS / "reference/protocol.md"
+    page = DOCS / "internals/protocol.md"
 
-    assert _link_fault(page, "nowhere.md") == "docs/reference/protocol.md: nowhere.md is not there"
-    assert _link_fault(page, "wire.md#nothing") == "docs/reference/protocol.md: wire.md#nothing names no heading"
-    assert _link_fault(page, "../../elsewhere") == "docs/reference/protocol.md: ../../elsewhere is not there"
+    assert _link_fault(page, "nowhere.md") == "docs/internals/protocol.md: nowhere.md is not there"
+    assert _link_fault(page, "wire.md#nothing") == "docs/internals/protocol.md: wire.md#nothing names no heading"
+    assert _link_fault(page, "../../elsewhere") == "docs/internals/protocol.md: ../../elsewhere is not there"
 
 
 @pytest.mark.parametrize("page", PAGES, ids=_name)
@@ -230,7 +230,7 @@ def test_decision_records_are_named_by_their_numbers() -> None:
 
 
 def test_protocol_has_the_default_parameters() -> None:
-    text = (DOCS / "reference/protocol.md").read_text(encoding="utf-8")
+    text = (DOCS / "internals/protocol.md").read_text(encoding="utf-8")
     rows = re.findall(r"^\| (`\w+`(?:, `\w+`)*) \| ([^|]+) \|", text, re.MULTILINE)
     shown = {
         name: int(value.replace(",", "").removesuffix(" tokens")) * (TOKEN if value.endswith("tokens") else 1)
@@ -245,7 +245,7 @@ def test_protocol_has_the_default_parameters() -> None:
 def test_protocol_s_example_of_a_payout_is_what_the_code_pays() -> None:
     labels = [label for label, size in enumerate((12, 5, 3)) for _ in range(size)]
     payout = bfln_payout(labels, 20 * TOKEN, 2)
-    text = (DOCS / "reference/protocol.md").read_text(encoding="utf-8").replace(",", "")
+    text = (DOCS / "internals/protocol.md").read_text(encoding="utf-8").replace(",", "")
 
     for client in {payout.clients[0], payout.clients[12], payout.clients[17]}:
         assert f"= {client.gross} - {client.fee} = {client.net} each" in re.sub(r" +", " ", text)
@@ -256,7 +256,7 @@ def test_threat_model_s_example_of_sybils_is_what_the_code_pays() -> None:
     labels = [label for label, size in enumerate((7, 5, 5, 5)) for _ in range(size)]
     net = bfln_payout(labels, 20 * TOKEN, 2).clients[0].net
 
-    assert f"3 x {net / TOKEN:.6f} = {3 * net / TOKEN:.2f} tokens" in (DOCS / "explanation/threat-model.md").read_text(
+    assert f"3 x {net / TOKEN:.6f} = {3 * net / TOKEN:.2f} tokens" in (DOCS / "internals/threat-model.md").read_text(
         encoding="utf-8"
     )
 

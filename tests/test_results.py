@@ -11,7 +11,7 @@ import pytest
 
 ROOT = Path(__file__).parent.parent
 
-TABLES = ROOT / "docs" / "results"
+TABLES = ROOT / "benchmarks" / "stored"
 
 EXPERIMENTS = ROOT / "examples" / "experiments" / "results"
 

@@ -2,7 +2,7 @@
 
 Accounts are in their text form, other ids and canonical records hexadecimal, amounts integer micro-tokens, times
 milliseconds since the epoch. A record of the chain is a `Json` whose keys are its fields, as
-docs/reference/wire.md has them.
+docs/internals/wire.md has them.
 
 What belongs here: the keys of answers, and what their names don't say. Those about learning are in
 `api.learning_types`; who makes an answer is in `queries.inspector` and `methods`, who asks for one in `questions`.

@@ -501,7 +501,7 @@ class Reward(TypedDict):
     """The calculation of a client's payout in a learning round: `explanation` in sentences, the rest in numbers.
 
     While the round runs there are no amounts. An account that wasn't a client of it has no terms of the formula
-    (docs/reference/protocol.md, payout): `cluster_size` is n_i, `included_clients` N, `reward` R; `kappa` and `gamma`
+    (docs/internals/protocol.md, payout): `cluster_size` is n_i, `included_clients` N, `reward` R; `kappa` and `gamma`
     are exact quotients of micro-tokens. `pay` is "shapley" where `reputation` and `worth` pay instead.
     """
 

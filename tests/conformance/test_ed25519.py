@@ -1,6 +1,6 @@
 """Ed25519 as this network judges it: RFC 8032's own vectors, Wycheproof's, and the edge cases of ed25519-speccheck.
 
-libsodium's verdict, through PyNaCl, is the rule (docs/reference/protocol.md). A library that judges one of these
+libsodium's verdict, through PyNaCl, is the rule (docs/internals/protocol.md). A library that judges one of these
 differently would split the network.
 """
 

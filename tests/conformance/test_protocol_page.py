@@ -11,7 +11,7 @@ from bflnode.fl.sums import ring
 from bflnode.fl.sums.engine import RoundStart
 from bflnode.fl.sums.mean import MeanOfUpdates
 
-PAGE = (Path(__file__).resolve().parents[2] / "docs" / "reference/protocol.md").read_text(encoding="utf-8")
+PAGE = (Path(__file__).resolve().parents[2] / "docs" / "internals/protocol.md").read_text(encoding="utf-8")
 
 
 def test_clustering_constants_are_the_codes() -> None:

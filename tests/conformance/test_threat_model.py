@@ -1,4 +1,4 @@
-"""docs/explanation/threat-model.md: what it calls prevented, detected or bounded is shown by tests that exist."""
+"""docs/internals/threat-model.md: what it calls prevented, detected or bounded is shown by tests that exist."""
 
 import re
 from collections.abc import Iterator
@@ -7,7 +7,7 @@ from pathlib import Path
 from tests.fuzz.targets import targets
 
 ROOT = Path(__file__).resolve().parents[2]
-PAGE = (ROOT / "docs" / "explanation/threat-model.md").read_text(encoding="utf-8")
+PAGE = (ROOT / "docs" / "internals/threat-model.md").read_text(encoding="utf-8")
 VERDICTS = ("prevented", "detected", "bounded", "not prevented")
 
 

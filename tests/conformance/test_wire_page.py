@@ -1,4 +1,4 @@
-"""docs/reference/wire.md specifies other implementations: its ids, kinds, limits and examples are the code's."""
+"""docs/internals/wire.md specifies other implementations: its ids, kinds, limits and examples are the code's."""
 
 import re
 import types
@@ -28,7 +28,7 @@ from bflnode.node.p2p.transport import streams
 from bflnode.node.p2p.transport.peer_identity import peer_id_text
 from bflnode.node.p2p.transport.streams import framed
 
-PAGE = (Path(__file__).resolve().parents[2] / "docs" / "reference/wire.md").read_text(encoding="utf-8")
+PAGE = (Path(__file__).resolve().parents[2] / "docs" / "internals/wire.md").read_text(encoding="utf-8")
 ROWS = [
     tuple(cell.strip() for cell in line.strip("|").split("|")) for line in PAGE.splitlines() if line.startswith("|")
 ]

@@ -1,4 +1,4 @@
-// The bytes that every node agrees on: canonical encoding, tagged hashes, signatures, Merkle roots (docs/reference/wire.md).
+// The bytes that every node agrees on: canonical encoding, tagged hashes, signatures, Merkle roots (docs/internals/wire.md).
 // What belongs here: pure functions of bytes. Connections and messages are in client.mjs.
 import { createHash, createPrivateKey, createPublicKey, sign as signBytes, verify as verifyBytes } from 'node:crypto'
 

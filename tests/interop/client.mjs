@@ -1,4 +1,4 @@
-// A client of the network in JavaScript, written from docs/reference/wire.md and not from the node's code.
+// A client of the network in JavaScript, written from docs/internals/wire.md and not from the node's code.
 //
 // Reads from standard input {address, chain, seed, validators, credential, recipient, blob}, all bytes in hex, and joins the
 // network: says hello, takes part in gossip, opens an account, moves a token, reads all blocks and a blob, and checks each

@@ -1,4 +1,4 @@
-// Checks a proof file, written from docs/how-to/proofs.md and docs/reference/wire.md: node proof.mjs FILE HEIGHT:ID (0:CHAIN for the genesis).
+// Checks a proof file, written from docs/how-to/proofs.md and docs/internals/wire.md: node proof.mjs FILE HEIGHT:ID (0:CHAIN for the genesis).
 // Prints what is proven as JSON; exit code 4 with the fault otherwise. Needs nothing but Node.js.
 import { createHash } from 'node:crypto'
 import { readFileSync } from 'node:fs'

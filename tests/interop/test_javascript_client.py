@@ -1,4 +1,4 @@
-"""js-libp2p against running nodes: docs/reference/wire.md is enough for an independent client.
+"""js-libp2p against running nodes: docs/internals/wire.md is enough for an independent client.
 
 Skipped with the reason where Node.js 20, npm or its registry isn't there. The packages are installed once, from the
 lock file, into `build/interop`.

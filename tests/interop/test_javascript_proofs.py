@@ -1,4 +1,4 @@
-"""Proofs that a program in JavaScript checks, written from docs/how-to/proofs.md and docs/reference/wire.md alone.
+"""Proofs that a program in JavaScript checks, written from docs/how-to/proofs.md and docs/internals/wire.md alone.
 
 Skipped with the reason where Node.js 20 isn't there.
 """

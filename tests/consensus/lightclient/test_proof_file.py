@@ -316,7 +316,7 @@ def test_other_files_are_refused(data: bytes, reason: Reason) -> None:
 
 
 def test_files_have_the_format_that_is_documented() -> None:
-    """Written out from docs/reference/wire.md: who reads files by that page must be able to read these."""
+    """Written out from docs/internals/wire.md: who reads files by that page must be able to read these."""
     harness = settled()
     header, commit = harness.header, harness.last_commit
     assert header is not None

@@ -1,0 +1,144 @@
+"""Decides a task's kind once, and gives the rest of the node the consequences.
+
+A task may train a built-in model or a recipe, fit a model by Newton's method or run an analysis, with or without secure
+aggregation. Code that depends on this reads a field of `TaskProfile`, so a new kind of task fills in `task_profile`
+instead of adding a branch to each caller. The privacy gate is the exception: its checks name the kinds explicitly.
+"""
+
+from dataclasses import dataclass
+from enum import StrEnum
+
+from bflnode.consensus.chain.specification import Rule, Similarity, TaskSpecification
+from bflnode.consensus.chain.sum_terms import Method
+from bflnode.consensus.chain.terms import RECIPE_PREFIX, Pay, Terms, compresses, is_valued_by_recipe, sums_of
+
+_METHOD_LABELS = {
+    Method.MEAN: "local gradient steps and FedAvg",
+    Method.NEWTON: "Newton's method on sums",
+    Method.DESCRIBE: "descriptive statistics",
+    Method.LINEAR: "linear regression",
+    Method.LOGISTIC: "logistic regression",
+    Method.COX: "Cox regression",
+    Method.EVALUATE: "evaluation of a model on the sites' test data",
+}
+
+
+class UpdateFormat(StrEnum):
+    """The file that a client reveals in each round."""
+
+    MODEL = "model"
+    COMPRESSED = "compressed"
+    """8-bit differences from the client's base model."""
+    VECTOR = "vector"
+    MASKED_VECTOR = "masked-vector"
+
+
+class Personalisation(StrEnum):
+    """How a site adapts the task's model to its own data before it evaluates or predicts."""
+
+    NONE = "none"
+    LABEL_PRIOR = "label-prior"
+    """Logit adjustment with the local label prior, after averaging with the site's last trained model."""
+    FINE_TUNING = "fine-tuning"
+    """Local gradient steps, for a model that was trained with noise."""
+    NEWTON_STEPS = "newton-steps"
+    """Local Newton steps, which need no torch."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class TaskProfile:
+    """The consequences of a task's kind."""
+
+    method: str
+    """`gradient`, `newton` or the name of an analysis, as in a task file. For display."""
+    label: str
+    """The method in a few words."""
+    update_format: UpdateFormat
+    has_clusters: bool
+    """The aggregator compares and clusters the clients' models. Otherwise a round has one output for all clients."""
+    needs_all_updates: bool
+    """One missing update voids the attempt, because the other clients' masks do not cancel."""
+    has_model: bool
+    """The result is a model. Otherwise it is a table of statistics."""
+    defines_inputs: bool
+    """The task states its classes and input shape, so bflnode can prepare data for it and apply its model."""
+    publishes_count: bool
+    """A registration states the site's number of samples. Otherwise the field holds a placeholder."""
+    personalisation: Personalisation
+    allows_memory: bool
+    """A site may average the model that it receives with the model that it last revealed."""
+    has_baseline: bool
+    """A site can compare the task's model with a local-only baseline."""
+    trains_baseline: bool
+    """The baseline is trained alongside each round, instead of being fitted when the round is scored."""
+    scores_after_round: bool
+    """A round's metrics come from scoring its output once it is settled, instead of from local training."""
+    shows_job_errors: bool
+    """The messages of failed training jobs quote no data, so they may appear in the node's status."""
+    needs_torch: bool
+    """Training needs torch in the node's own environment."""
+    torch_validation: str
+    """The part of validation that needs torch; empty if there is none."""
+    valuation_needs_approval: bool
+    """Contribution evaluation runs code that a validator's owner must have approved."""
+
+
+def task_profile(specification: TaskSpecification, terms: Terms | None) -> TaskProfile:
+    """The profile of a task, from a draft, a genesis or the state."""
+    sums = sums_of(terms)
+    method = Method.MEAN if sums is None else sums.method
+    is_analysis = sums is not None and sums.is_analysis
+    is_private = terms is not None and terms.epsilon_milli > 0
+    has_recipe = specification.architecture.startswith(RECIPE_PREFIX)
+    trains_network = method is Method.MEAN and not has_recipe
+    return TaskProfile(
+        method="gradient" if method is Method.MEAN else method.name.lower(),
+        label=method_label(terms),
+        update_format=_update_format(terms),
+        has_clusters=sums is None,
+        needs_all_updates=sums is not None and sums.is_masked,
+        has_model=not is_analysis,
+        defines_inputs=not has_recipe,
+        publishes_count=not is_analysis,
+        personalisation=choose_personalisation(
+            is_newton=method is Method.NEWTON, is_private=is_private, has_prior=specification.rule is Rule.PRIOR_ROWS
+        ),
+        allows_memory=sums is None and not is_private,
+        has_baseline=not (is_analysis or has_recipe),  # a second copy of a recipe's model may not fit in memory
+        trains_baseline=trains_network,
+        scores_after_round=method is Method.NEWTON,
+        shows_job_errors=not trains_network,
+        needs_torch=trains_network,
+        torch_validation=_torch_validation(specification, terms) if sums is None and not has_recipe else "",
+        valuation_needs_approval=is_valued_by_recipe(specification, terms),
+    )
+
+
+def method_label(terms: Terms | None) -> str:
+    """`TaskProfile.label`, which depends on the terms alone."""
+    sums = sums_of(terms)
+    if sums is None:
+        return "local gradient steps" + (", with 8-bit compressed updates" if compresses(terms) else "")
+    return _METHOD_LABELS[sums.method] + (", with secure aggregation" if sums.is_masked else "")
+
+
+def choose_personalisation(*, is_newton: bool, is_private: bool, has_prior: bool) -> Personalisation:
+    """The personalisation for the three flags that released functions and answers use instead."""
+    if is_newton:
+        return Personalisation.NEWTON_STEPS
+    if is_private:
+        return Personalisation.FINE_TUNING
+    return Personalisation.LABEL_PRIOR if has_prior else Personalisation.NONE
+
+
+def _update_format(terms: Terms | None) -> UpdateFormat:
+    if (sums := sums_of(terms)) is not None:
+        return UpdateFormat.MASKED_VECTOR if sums.is_masked else UpdateFormat.VECTOR
+    return UpdateFormat.COMPRESSED if compresses(terms) else UpdateFormat.MODEL
+
+
+def _torch_validation(specification: TaskSpecification, terms: Terms | None) -> str:
+    """Aggregation uses NumPy alone. Only prototypes and the losses of coalitions run a network."""
+    if specification.similarity is Similarity.PROTOTYPES:
+        return "computing prototypes"
+    return "contribution evaluation" if terms is not None and terms.pay is Pay.SHAPLEY else ""

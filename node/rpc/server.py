@@ -399,6 +399,8 @@ def _checked(request: dict[str, Any]) -> tuple[str, dict[str, Any]]:
     method, params = request.get("method"), request.get("params", {})
     if request.get("jsonrpc") != "2.0" or not isinstance(method, str):
         raise RequestError(INVALID_REQUEST, 'a request must have "jsonrpc": "2.0" and the name of a method')
+    if params == []:  # many clients send an empty array for a call without parameters
+        params = {}
     if not isinstance(params, dict):
         raise RequestError(INVALID_PARAMS, "parameters must be given by name, in an object")
     return method, params

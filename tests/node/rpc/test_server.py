@@ -270,6 +270,12 @@ async def test_malformed_request_is_answered_with_its_code(
         assert answer.json()["error"]["code"] == code
 
 
+async def test_empty_array_means_no_parameters(validator: tuple[Home, Harness]) -> None:
+    async with running(validator[0]) as asked:
+        answer = await asked.post({"jsonrpc": "2.0", "id": 1, "method": "status", "params": []})
+        assert answer.json()["result"]["chain_id"] == (await asked.call("status"))["result"]["chain_id"]
+
+
 async def test_notification_gets_no_answer(validator: tuple[Home, Harness]) -> None:
     async with running(validator[0]) as asked:
         for request in ({"method": "status"}, {"method": "unknown"}, {"method": "status", "params": [1]}):

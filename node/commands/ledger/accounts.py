@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 
 @click.group(
     invoke_without_command=True,
-    epilog=examples("bflnode keys", "bflnode keys admit --admission-key admission.key --out admission.json 3fa9…"),
+    epilog=examples("bflnode keys", "bflnode keys admit --admission-key admission.key -o admission.json 3fa9…"),
 )
 @local_options
 @click.pass_context
@@ -66,15 +66,17 @@ def keys_show(home: "Home", as_json: bool) -> None:
 @keys.command(
     "admit",
     epilog=examples(
-        "bflnode keys admit --out admission.json 3fa9…",
-        "bflnode keys admit --admission-key admission.key --out admission.json 3fa9…",
+        "bflnode keys admit -o admission.json 3fa9…",
+        "bflnode keys admit --admission-key admission.key -o admission.json 3fa9…",
     ),
 )
 @click.argument("account")
 @click.option(
     "--admission-key", type=OwnPath(), help="File with the network's admission key; default: this node's account key."
 )
-@click.option("--out", type=OwnPath(), help="Where to write the credential; default: standard output.")
+@click.option(
+    "-o", "--output", "--out", "out", type=OwnPath(), help="Where to write the credential; default: standard output."
+)
 @home_option
 def keys_admit(account: str, admission_key: Path | None, out: Path | None, home: "Home") -> None:
     """Create an admission credential for a new account.

@@ -89,7 +89,7 @@ def decision() -> None:
     metavar="N",
     help="Number of further blocks for which the draft is valid.",
 )
-@click.option("-o", "--out", required=True, type=FILE, help="Where to write the draft.")
+@click.option("-o", "--output", "--out", "out", required=True, type=FILE, help="Where to write the draft.")
 @click.option("--force", is_flag=True, help="Overwrite an existing file.")
 @reading_options
 def draft(out: Path, force: bool, home: "Home", as_json: bool, **given: Any) -> None:
@@ -222,7 +222,14 @@ def _write(path: Path, file: "DecisionFile") -> None:
     )
 )
 @click.argument("path", metavar="FILE", type=FILE)
-@click.option("-o", "--out", type=FILE, help="Where to write the approved copy; default: add the approval to FILE.")
+@click.option(
+    "-o",
+    "--output",
+    "--out",
+    "out",
+    type=FILE,
+    help="Where to write the approved copy; default: add the approval to FILE.",
+)
 @click.option("--force", is_flag=True, help="Overwrite an existing file.")
 @click.option("--yes", is_flag=True, help="Sign without asking.")
 @local_options

@@ -119,7 +119,7 @@ def _show_corrections(edition: int, found: dict[str, str]) -> None:
     metavar="HEIGHT",
     help="Last height at which the approval is valid; overrides --valid-blocks.",
 )
-@click.option("-o", "--out", required=True, type=FILE, help="Where to write the approval.")
+@click.option("-o", "--output", "--out", "out", required=True, type=FILE, help="Where to write the approval.")
 @click.option("--force", is_flag=True, help="Overwrite an existing file.")
 @reading_options
 def upgrade_approve(

@@ -69,7 +69,12 @@ _directory = click.argument("directory", metavar="DIR", type=OwnPath())
 )
 @click.argument("file", metavar="FILE", type=OwnPath())
 @click.option(
-    "-o", "directory", metavar="DIR", type=OwnPath(), help="Folder for the results; default: the experiment's name."
+    "-o",
+    "--output",
+    "directory",
+    metavar="DIR",
+    type=OwnPath(),
+    help="Folder for the results; default: the experiment's name.",
 )
 @click.option("--recipe", metavar="FOLDER", type=OwnPath(), help="Train this recipe; runs its code on this machine.")
 @click.option("--python", metavar="PYTHON", default="", help="The recipe's interpreter; default: bflnode's own.")
@@ -134,7 +139,7 @@ def list_experiments(directory: Path, as_json: bool) -> None:
     epilog=examples("bflnode experiment report digits", "bflnode experiment report first second -o report")
 )
 @click.argument("directories", metavar="DIR...", type=OwnPath(), nargs=-1, required=True)
-@click.option("-o", "output", metavar="DIR", type=OwnPath(), help="Folder for the report; default: the first DIR.")
+@click.option("-o", "--output", metavar="DIR", type=OwnPath(), help="Folder for the report; default: the first DIR.")
 @click.option("--plots/--no-plots", default=True, help="Draw plots; needs matplotlib (bflnode[experiments]).")
 @json_option
 def report(directories: tuple[Path, ...], output: Path | None, plots: bool, as_json: bool) -> None:

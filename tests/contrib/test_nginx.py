@@ -61,8 +61,8 @@ def check_dashboard(origin: str) -> None:
         assert browser.get(base, headers={"origin": "https://other.example.org"}).status_code == 403
 
 
-def test_the_guide_shows_the_tested_configuration() -> None:
-    assert SITE in (CHECKOUT / "docs/how-to/operations.md").read_text()
+def test_the_guide_links_to_the_tested_configuration() -> None:
+    assert "(../../contrib/nginx/bflnode.conf)" in (CHECKOUT / "docs/how-to/operations.md").read_text()
 
 
 @pytest.mark.skipif(NGINX is None, reason="nginx is not installed")

@@ -10,7 +10,7 @@ import numpy as np
 
 from bflnode.fl.data.samples import EXACT_TARGET, EXACT_TIME, LabelledData, Shard
 from bflnode.fl.sums.analyses import analysis_engine
-from bflnode.fl.sums.analyses.limits import MIN_ROUNDS, ROUNDS
+from bflnode.fl.sums.analysis_registry import ANALYSIS_KINDS
 from bflnode.fl.sums.engine import RoundStart
 from bflnode.fl.sums.ring import encode, total
 from bflnode.fl.sums.task import SumTask
@@ -47,9 +47,11 @@ def main() -> None:
     )
     for method in options.methods:
         schema, state, seconds = schema_for(method, options.columns).to_bytes(), b"", []
-        task = SumTask(method=method, architecture_id="", schema=schema, rounds=ROUNDS[method], min_sites=1)
+        task = SumTask(
+            method=method, architecture_id="", schema=schema, rounds=ANALYSIS_KINDS[method].rounds, min_sites=1
+        )
         engine = analysis_engine(task)
-        for number in range(1, MIN_ROUNDS[method] + 1):
+        for number in range(1, ANALYSIS_KINDS[method].min_rounds + 1):
             start, began = RoundStart(number, {}, state), time.process_time()
             vector = encode(engine.statistic(start, Shard(train, test, schema=schema)).values)
             seconds.append(time.process_time() - began)

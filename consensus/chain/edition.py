@@ -113,6 +113,21 @@ class Rules:
     has_input_versions: bool = False
     """The chain records the version of the image readers in a new task's terms. Else all tasks have the first."""
 
+    merges_unbonding: bool = False
+    """An UNBOND that finds the account's unbonding list full joins its newest entry. Else it is rejected."""
+
+    limits_admissions: bool = False
+    """The admission key opens as many accounts as the genesis funded. Else fees that refill the pool add places."""
+
+    checks_propose_timeout: bool = False
+    """A genesis needs a propose timeout above its block interval. Else validators may give up on every proposer."""
+
+    has_continuation: bool = False
+    """A genesis may continue an earlier chain, and list that chain's tasks. Else every chain starts without history."""
+
+    scales_founding_deadlines: bool = False
+    """The deadlines of a new chain's founding task grow with the size of its model. Else they ignore the size."""
+
 
 _SECOND = Rules(
     waits_by_heads=True,
@@ -143,9 +158,19 @@ _FOURTH = replace(
     refunds_to_pool=True,
     prices_state=True,
     has_compression=True,
+    merges_unbonding=True,
+    limits_admissions=True,
+    checks_propose_timeout=True,
+    has_continuation=True,
+    scales_founding_deadlines=True,
 )
 
-_FIFTH = replace(_FOURTH, has_plain_names=True, has_analysis_versions=True, has_input_versions=True)
+_FIFTH = replace(
+    _FOURTH,
+    has_plain_names=True,
+    has_analysis_versions=True,
+    has_input_versions=True,
+)
 
 _RULES: Mapping[int, Rules] = MappingProxyType({FIRST_EDITION: Rules(), 2: _SECOND, 3: _THIRD, 4: _FOURTH, 5: _FIFTH})
 
@@ -153,3 +178,8 @@ _RULES: Mapping[int, Rules] = MappingProxyType({FIRST_EDITION: Rules(), 2: _SECO
 def rules_of(edition: int) -> Rules:
     """The corrections of an edition that this version knows."""
     return _RULES[edition]
+
+
+def in_every_edition(_rules: Rules) -> bool:
+    """Stands in for the flag of a choice that the first edition already had."""
+    return True

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from enum import IntEnum
 from functools import cached_property
 from types import MappingProxyType
-from typing import Annotated, TypedDict
+from typing import Annotated
 
 from bflnode.consensus.codec.encoding import MAX_ITEMS, encode
 from bflnode.consensus.codec.hashing import tagged_hash
@@ -37,14 +37,16 @@ from .block import Validator
 from .edition import FIRST_EDITION, LATEST_EDITION, rules_of
 from .specification import (
     PERMILLE,
+    STRATEGY_RULES,
     Combination,
     Deadlines,
     ProbeMode,
     Rule,
-    Similarity,
+    StrategyDefaults,
     TaskSpecification,
     Weighting,
     specification_faults,
+    unsupported_choice,
 )
 from .terms import Terms, contract_faults, name_faults, unsupported_term
 
@@ -68,32 +70,10 @@ DEFAULT_RULE = Rule.PRIOR_ROWS
 """What learned best in this project's study (docs/results.md); PAA is the paper's."""
 
 
-class RuleDefaults(TypedDict):
-    """Fields of a task whose defaults differ by rule."""
-
-    step_permille: int
-    momentum_permille: int
-    shared_permille: int
-    similarity: Similarity
-
-
-DEFAULTS_BY_RULE: Mapping[Rule, RuleDefaults] = MappingProxyType(
-    {
-        Rule.PAA: RuleDefaults(
-            step_permille=PERMILLE,
-            momentum_permille=0,
-            shared_permille=PERMILLE,
-            similarity=Similarity.PROTOTYPES,
-        ),
-        Rule.PRIOR_ROWS: RuleDefaults(
-            step_permille=1250,
-            momentum_permille=700,
-            shared_permille=300,
-            similarity=Similarity.UPDATES,
-        ),
-    }
+DEFAULTS_BY_RULE: Mapping[Rule, StrategyDefaults] = MappingProxyType(
+    {rule: entry.defaults for rule, entry in STRATEGY_RULES.items()}
 )
-"""The paper's, and the study's."""
+"""The task defaults of each aggregation strategy."""
 
 
 class GenesisError(ValueError):
@@ -284,15 +264,15 @@ def validate_genesis(genesis: Genesis) -> None:
         f"{parameters.heartbeat_ms} is not above block_interval_ms, {parameters.block_interval_ms}",
         "raise it: it is the maximum time between two blocks, and the interval is the minimum",
     )
-    has_decisions = rules_of(genesis.edition).has_decisions
+    rules = rules_of(genesis.edition)
     _require(
-        parameters.block_interval_ms < parameters.propose_timeout_ms or not has_decisions,  # released ones must open
+        parameters.block_interval_ms < parameters.propose_timeout_ms or not rules.checks_propose_timeout,
         "parameters.propose_timeout_ms",
         f"{parameters.propose_timeout_ms} is not above block_interval_ms, {parameters.block_interval_ms}",
         "raise it: validators would give up on a proposer that is still waiting for the interval to pass",
     )
     _require(
-        has_decisions or (genesis.origin is None and not genesis.past_tasks),
+        rules.has_continuation or (genesis.origin is None and not genesis.past_tasks),
         "origin",
         f"is not supported by edition {genesis.edition}",
         "make the file again with `bflnode found --continue`",
@@ -320,6 +300,8 @@ def validate_genesis(genesis: Genesis) -> None:
         term = unsupported_term(task.terms, rules_of(genesis.edition))
         fault = f"is not supported by edition {genesis.edition}"
         _require(not term, f"tasks[{index}].terms.{term}", fault, "remove it, or name a later edition")
+        choice = unsupported_choice(task.specification, rules)
+        _require(not choice, f"tasks[{index}].specification.{choice}", fault, "change it, or name a later edition")
         for broken in name_faults(task.specification, task.terms, rules_of(genesis.edition)):
             _require(False, f"tasks[{index}].{broken.field}", broken.text, broken.remedy)
         _validate_task(f"tasks[{index}]", task)

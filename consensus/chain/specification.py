@@ -4,14 +4,17 @@ What belongs here: the record, its choices, and the rules that span its fields. 
 `registration`; what is agreed about pay and election beside it in `economy.terms`.
 """
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
 from enum import IntEnum
-from typing import Annotated, NamedTuple
+from types import MappingProxyType
+from typing import Annotated, NamedTuple, TypedDict
 
 from bflnode.consensus.codec.blob import MAX_BLOB_BYTES
 from bflnode.consensus.codec.records import Record
 from bflnode.consensus.codec.types import MAX_CLASSES, MAX_CLIENTS, Amount, AtMost, Between, BlobId
+
+from .edition import Rules, in_every_edition
 
 MAX_CLUSTERS = 32
 """Clusters of a task: every node clusters 256 clients within a second, which takes three at 60 clusters."""
@@ -95,6 +98,62 @@ class Combination(IntEnum):
     NORM_CLIPPING = 5
 
 
+class StrategyDefaults(TypedDict):
+    """The fields of a task whose defaults depend on its aggregation strategy."""
+
+    step_permille: int
+    momentum_permille: int
+    shared_permille: int
+    similarity: Similarity
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class StrategyRules:
+    """The consensus rules of an aggregation strategy. `fl.aggregate.registry` has its other properties.
+
+    Attributes:
+        is_enabled: reads the edition flag from which a task may choose the strategy.
+        defaults: for new tasks.
+        mixes_global_model: every cluster model contains the global model, so `shared_permille` applies.
+    """
+
+    is_enabled: Callable[[Rules], bool]
+    defaults: StrategyDefaults
+    mixes_global_model: bool = False
+
+
+STRATEGY_RULES: Mapping[Rule, StrategyRules] = MappingProxyType(
+    {
+        Rule.PAA: StrategyRules(
+            is_enabled=in_every_edition,
+            defaults=StrategyDefaults(
+                step_permille=PERMILLE, momentum_permille=0, shared_permille=PERMILLE, similarity=Similarity.PROTOTYPES
+            ),
+        ),
+        Rule.PRIOR_ROWS: StrategyRules(
+            is_enabled=in_every_edition,
+            defaults=StrategyDefaults(
+                step_permille=1250, momentum_permille=700, shared_permille=300, similarity=Similarity.UPDATES
+            ),
+            mixes_global_model=True,
+        ),
+    }
+)
+"""The defaults of PAA are the paper's, and those of PRIOR_ROWS come from this project's experiments."""
+
+COMBINATION_FLAGS: Mapping[Combination, Callable[[Rules], bool]] = MappingProxyType(
+    {
+        Combination.MEAN: in_every_edition,
+        Combination.MEDIAN: in_every_edition,
+        Combination.TRIMMED_MEAN: in_every_edition,
+        Combination.KRUM: in_every_edition,
+        Combination.MULTI_KRUM: in_every_edition,
+        Combination.NORM_CLIPPING: in_every_edition,
+    }
+)
+"""Reads the edition flag from which a task may choose each aggregation function."""
+
+
 @dataclass(frozen=True, slots=True)
 class Deadlines(Record):
     """How long each phase may last, in header time, and how long it stays open for stragglers.
@@ -173,6 +232,13 @@ class TaskSpecification(Record):
     """Learning rate of local training in millionths: 1000 is 0.001."""
 
 
+def unsupported_choice(specification: TaskSpecification, rules: Rules) -> str:
+    """The name of a field whose value needs a later edition; empty if there is none."""
+    if not STRATEGY_RULES[specification.rule].is_enabled(rules):
+        return "rule"
+    return "" if COMBINATION_FLAGS[specification.combination](rules) else "combination"
+
+
 def specification_faults(specification: TaskSpecification) -> Iterator[FieldFault]:
     """Rules that span fields and are broken."""
     for fewer, more in (("clients_min", "clients_start"), ("clients_start", "clients_max")):
@@ -187,7 +253,7 @@ def specification_faults(specification: TaskSpecification) -> Iterator[FieldFaul
     if not is_public and is_by_updates:
         fault = "is aggregator although the similarity is updates, which takes no probe"
         yield FieldFault("specification.probe_mode", fault, "use public, or the similarity prototypes")
-    if specification.shared_permille != PERMILLE and specification.rule is not Rule.PRIOR_ROWS:
+    if specification.shared_permille != PERMILLE and not STRATEGY_RULES[specification.rule].mixes_global_model:
         rule = specification.rule.name
         fault = f"is {specification.shared_permille} although the rule is {rule}, which shares nothing"
         yield FieldFault("specification.shared_permille", fault, f"use {PERMILLE}, or the rule prior_rows")

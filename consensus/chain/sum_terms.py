@@ -3,13 +3,17 @@
 The rules of such a task's learning rounds are in `consensus.rounds.sums`, its arithmetic is in `fl.sums`.
 """
 
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from enum import IntEnum
+from types import MappingProxyType
 from typing import Annotated
 
 from bflnode.consensus.codec.blob import MAX_BLOB_BYTES
 from bflnode.consensus.codec.records import Record
 from bflnode.consensus.codec.types import AtMost, Between
+
+from .edition import Rules
 
 MAX_COHORT = 64
 """Clients of a masked round. Each derives a mask for every other one, and one drop-out repeats the attempt."""
@@ -44,6 +48,40 @@ class Method(IntEnum):
     EVALUATE = 6
 
 
+@dataclass(frozen=True, slots=True, kw_only=True)
+class MethodRules:
+    """The consensus rules of a method on sums. `fl.sums.analysis_registry` has the other properties of analyses.
+
+    Attributes:
+        is_enabled: reads the edition flag from which a task may choose the method.
+        is_analysis: the result is a table of exact statistics instead of a model.
+        needs_schema: the method works only on tables.
+        has_curves: a task may choose the times at which survival is reported.
+    """
+
+    is_enabled: Callable[[Rules], bool]
+    is_analysis: bool = True
+    needs_schema: bool = True
+    has_curves: bool = False
+
+
+def _has_sums(rules: Rules) -> bool:
+    return rules.has_sums
+
+
+METHOD_RULES: Mapping[Method, MethodRules] = MappingProxyType(
+    {
+        Method.MEAN: MethodRules(is_enabled=_has_sums, is_analysis=False, needs_schema=False),
+        Method.NEWTON: MethodRules(is_enabled=_has_sums, is_analysis=False),
+        Method.DESCRIBE: MethodRules(is_enabled=_has_sums, has_curves=True),
+        Method.LINEAR: MethodRules(is_enabled=_has_sums),
+        Method.LOGISTIC: MethodRules(is_enabled=_has_sums),
+        Method.COX: MethodRules(is_enabled=_has_sums, has_curves=True),
+        Method.EVALUATE: MethodRules(is_enabled=_has_sums, needs_schema=False),
+    }
+)
+
+
 @dataclass(frozen=True, slots=True)
 class SumTerms(Record):
     """The method, vector size and privacy settings of a task on sums."""
@@ -71,7 +109,7 @@ class SumTerms(Record):
     @property
     def is_analysis(self) -> bool:
         """Whether the result is a table of exact statistics instead of a model."""
-        return self.method not in (Method.MEAN, Method.NEWTON)
+        return METHOD_RULES[self.method].is_analysis
 
     @property
     def min_cohort(self) -> int:

@@ -26,7 +26,7 @@ from .specification import (
     TaskSpecification,
     specification_faults,
 )
-from .sum_terms import FIRST_VERSION, MAX_COHORT, MAX_SUM_TERMS_BYTES, Method, SumTerms
+from .sum_terms import FIRST_VERSION, MAX_COHORT, MAX_SUM_TERMS_BYTES, METHOD_RULES, Method, SumTerms
 
 WHOLE = 10_000
 """A whole in basis points, the unit in which a reward is split."""
@@ -220,6 +220,8 @@ def unsupported_term(terms: Terms | None, rules: Rules) -> str:
     if name := next((name for name in unknown if terms and getattr(terms, name) != getattr(BFLN_TERMS, name)), ""):
         return name
     sums = sums_of(terms)
+    if sums is not None and not METHOD_RULES[sums.method].is_enabled(rules):
+        return "sums.method"
     is_versioned = sums is not None and (sums.version != FIRST_VERSION or bool(sums.report_times_milli))
     return "sums.version" if is_versioned and not rules.has_analysis_versions else ""
 
@@ -368,14 +370,14 @@ def _sum_faults(specification: TaskSpecification, terms: Terms, sums: SumTerms) 
         yield FieldFault("terms.epsilon_milli", "is set, but an analysis uses exact sums", "make it 0")
     if sums.shares_noise and not (sums.is_masked and sums.method is Method.NEWTON and terms.epsilon_milli):
         yield FieldFault("terms.sums.shares_noise", "needs masks, Newton's method and an epsilon", "make it false")
-    if sums.method not in (Method.MEAN, Method.EVALUATE) and terms.schema == NO_BLOB:
+    if METHOD_RULES[sums.method].needs_schema and terms.schema == NO_BLOB:
         yield FieldFault("terms.schema", "is missing, but the method works on tables", "specify one")
     if sums.columns != tuple(sorted(set(sums.columns))) or (sums.columns and not sums.is_analysis):
         yield FieldFault("terms.sums.columns", "are not the ascending columns of an analysis", "sort or omit them")
     if sums.version != FIRST_VERSION and not sums.is_analysis:
         yield FieldFault("terms.sums.version", "is set, but only analyses have versions", "omit it")
     times = sums.report_times_milli
-    has_curves = sums.version != FIRST_VERSION and sums.method in (Method.DESCRIBE, Method.COX)
+    has_curves = sums.version != FIRST_VERSION and METHOD_RULES[sums.method].has_curves
     if times != tuple(sorted(set(times))) or (times and not has_curves):
         yield FieldFault("terms.sums.report_times_milli", "are not the ascending times of a curve", "sort or omit them")
     if sums.is_masked and specification.clients_min < sums.min_cohort:

@@ -17,7 +17,7 @@ from enum import IntEnum
 from typing import Annotated, TypeAlias, TypeVar
 
 from bflnode.consensus.chain.block import Header
-from bflnode.consensus.chain.specification import Rule, Weighting
+from bflnode.consensus.chain.specification import STRATEGY_RULES, Weighting
 from bflnode.consensus.chain.task import SettledClient, SettledRound, Task
 from bflnode.consensus.chain.terms import NO_BLOB, is_analysis
 from bflnode.consensus.chain.transaction import MAX_AGGREGATE_BYTES, Fault, Transaction
@@ -353,7 +353,7 @@ def describe_model(task: Task, settled: SettledRound, account: AccountId) -> Pro
         raise Rejection(Reason.NOT_PARTICIPANT, client=account, number=settled.slot.number, left_out="spoilt_sum")
     if client.revealed is None or client.cluster >= len(aggregation.outputs):
         raise Rejection(Reason.MALFORMED, fault="the learning round contradicts itself", number=settled.slot.number)
-    is_of_all = task.specification.rule is Rule.PRIOR_ROWS
+    is_of_all = STRATEGY_RULES[task.specification.rule].mixes_global_model
     members = [
         other for other in settled.clients if other.cluster >= 0 and (is_of_all or other.cluster == client.cluster)
     ]

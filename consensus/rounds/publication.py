@@ -12,6 +12,7 @@ from itertools import chain
 
 from bflnode.consensus.chain.edition import Rules
 from bflnode.consensus.chain.quorum import ValidatorSet
+from bflnode.consensus.chain.specification import unsupported_choice
 from bflnode.consensus.chain.task import Task, TaskStatus
 from bflnode.consensus.chain.terms import (
     approval_time_ms,
@@ -70,7 +71,7 @@ def check_publish(work: Workspace, sender: AccountId, body: TaskPublish) -> None
     """
     if body.terms.is_of_tables and not work.rules.has_tables:
         raise Rejection(Reason.UNSUPPORTED, advice="a schema and epsilon need a later edition: `bflnode chain upgrade`")
-    if term := unsupported_term(body.terms, work.rules):
+    if term := unsupported_term(body.terms, work.rules) or unsupported_choice(body.specification, work.rules):
         raise Rejection(Reason.UNSUPPORTED, advice=f"{term} needs a later edition: `bflnode chain upgrade`")
     faults = contract_faults(body.specification, body.terms), name_faults(body.specification, body.terms, work.rules)
     fault = next(chain(*faults), None)

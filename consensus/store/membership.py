@@ -112,7 +112,7 @@ def admission_obstacle(genesis: Genesis, reader: StateReader) -> Rejection | Non
         return Rejection(Reason.BARRED, fault="a decision has retired the admission key")
     if pool_amount(reader) < amount:
         return Rejection(Reason.POOL_EMPTY, left=pool_amount(reader), needed=amount)
-    if amount and current_rules(reader).has_decisions:  # fees and slashes refill the pool, but add no places
+    if amount and current_rules(reader).limits_admissions:  # fees and slashes refill the pool, but add no places
         first = {entry.account for entry in genesis.accounts} | {entry.account for entry in genesis.validators}
         first |= {task.requester for task in genesis.tasks}
         ever = sum(1 for _ in reader.scan(ACCOUNTS.prefix)) + totals.removed

@@ -159,7 +159,7 @@ def check_unbond(work: Workspace, sender: AccountId, amount: int) -> None:
     stake = stake_of(work.view, sender)
     if stake.bonded < amount:
         raise Rejection(Reason.INSUFFICIENT_STAKE, bonded=stake.bonded, needed=amount)
-    if len(stake.unbonding) >= MAX_UNBONDING and not work.rules.has_decisions:
+    if len(stake.unbonding) >= MAX_UNBONDING and not work.rules.merges_unbonding:
         raise Rejection(Reason.LIMIT, unbonding=len(stake.unbonding), until_ms=stake.unbonding[0].release_ms)
     if not _leaves_validators(work, sender, replace(stake, bonded=stake.bonded - amount)):
         raise Rejection(Reason.LAST_VALIDATOR, account=sender, minimum=work.genesis.parameters.minimum_stake)

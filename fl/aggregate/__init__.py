@@ -1,1 +1,1 @@
-"""Aggregation strategies, similarity metrics and the models of coalitions. Start at `strategies`."""
+"""Aggregation strategies, similarity metrics and the models of coalitions. Start at `registry`."""

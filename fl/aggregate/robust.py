@@ -19,10 +19,12 @@ from bflnode.fl.tensors.arithmetic import by_chunks, mean, moved
 from bflnode.fl.tensors.parts import elements, sizes, spans
 from bflnode.fl.tensors.weights import Tensor, Tensors
 
+from .registry import COMBINATIONS
+
 Combine: TypeAlias = Callable[[Sequence[Tensors], Sequence[Tensors]], dict[str, Tensor]]
 """Combines the same part of several models elementwise, given that part of what each client sent and received."""
 
-RULES = ("mean", "median", "trimmed-mean", "krum", "multi-krum", "norm-clipping")
+RULES = tuple(COMBINATIONS)
 
 
 ROUNDING = 1e-9
@@ -82,6 +84,7 @@ class RobustRule:
             case "norm-clipping":
                 return _clipping(models, received, self.clip)
             case _:
+                assert self.name == "mean", f"{self.name} is registered, but has no case here"
                 return lambda sent, _: mean(sent, [1] * len(sent))
 
     def count(self, models: int) -> int:

@@ -1,27 +1,22 @@
-"""What becomes of clients' models under each rule: the one implementation, for everybody who computes it.
+"""Runs an aggregation strategy: the one implementation for aggregators, validators, auditors and experiments.
 
-Methods of experiments, the aggregator of a chain, the committee that repeats its work, and whoever verifies a chain
-use `Aggregator`. Elementwise float64 in a fixed order, cast to float32 at the end: the same bytes on every machine with
-IEEE 754 arithmetic. Every rule is total: there is a result for any models that are canonical weights of one
-architecture, since on a chain there must be one. Which clients belong together, who holds which classes and what
-weights they have is decided by the caller. No torch.
-
-    paa          a model for each cluster: received + step (combination of what its members sent - received)
-    prior-rows   the same over everybody, but row c of the decision layer over those who hold class c; with `shared`
-                 below 1 the representation of each cluster is in part its own
+Start at `Aggregator`. `registry` names the strategies; each is `ClusterAveraging` or a subclass. The arithmetic is
+elementwise float64 in a fixed order, cast to float32 at the end, so every machine with IEEE 754 arithmetic gets the
+same bytes. A chain needs a result in every round, so a strategy must accept any canonical weights of one architecture.
+The caller decides the clusters, and each client's classes and weight. No torch.
 """
 
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass, replace
-from math import prod
-
-import numpy as np
+from dataclasses import dataclass
+from functools import cached_property
+from pkgutil import resolve_name
 
 from bflnode.fl.models.roles import TensorRoles, roles_by_name
-from bflnode.fl.tensors.arithmetic import mean, moved, stepped
-from bflnode.fl.tensors.parts import Part, elements, part_of, row_of, rows_in, shape_of, sizes, spans
+from bflnode.fl.tensors.arithmetic import mean, stepped
+from bflnode.fl.tensors.parts import Part, elements, part_of, sizes, spans
 from bflnode.fl.tensors.weights import Tensor, Tensors
 
+from .registry import COMBINATIONS, STRATEGIES, Strategy
 from .robust import Combine, RobustRule
 
 PAA, PRIOR_ROWS = "paa", "prior-rows"
@@ -33,7 +28,7 @@ class AggregationRule:
     """A rule with its settings.
 
     Attributes:
-        name: PAA or PRIOR_ROWS.
+        name: one of `STRATEGIES`.
         combination: what makes one model of several.
         server_step: how far an output goes from what was received towards the combination; 1 is the combination itself,
             bit for bit. BatchNorm's statistics never take a step: a variance beyond the combined one can be negative.
@@ -49,17 +44,23 @@ class AggregationRule:
     roles: TensorRoles | None = None
 
     def __post_init__(self) -> None:
-        if self.name not in (PAA, PRIOR_ROWS):
-            raise ValueError(f"there is no rule {self.name!r}: use {PAA} or {PRIOR_ROWS}")
+        if self.name not in STRATEGIES:
+            raise ValueError(f"there is no rule {self.name!r}: use {' or '.join(sorted(STRATEGIES))}")
         if not self.server_step > 0:
             raise ValueError(f"server_step is {self.server_step}: give more than 0")
         if not 0 <= self.shared <= 1:
             raise ValueError(f"shared is {self.shared}: give 0 to 1")
 
     @property
+    def strategy(self) -> Strategy:
+        """The strategy's entry in the registry."""
+        return STRATEGIES[self.name]
+
+    @property
     def needs_received(self) -> bool:
         """Whether an output depends on what clients had received, and not only on what they sent."""
-        return self.name == PRIOR_ROWS or self.server_step != 1 or self.combination.name == "norm-clipping"
+        function = COMBINATIONS[self.combination.name]
+        return self.strategy.needs_base_models or function.needs_base_models or self.server_step != 1
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -69,7 +70,7 @@ class Contribution:
     Attributes:
         sent: the model that it trained.
         received: the model that it trained from; may be left out where the rule doesn't need it.
-        holds: for each class whether the client has samples of it; only PRIOR_ROWS asks.
+        holds: for each class whether the client has samples of it; see `Strategy.needs_class_rows`.
         weight: in means; every other combination counts clients equally.
     """
 
@@ -110,21 +111,18 @@ class Aggregator:
         has_global: bool = False,
     ) -> None:
         assert len(contributions) == len(labels) > 0, (len(contributions), len(labels))
-        self._rule = rule = replace(rule, roles=_roles(rule, contributions[0].sent))
+        self._algorithm: ClusterAveraging = resolve_name(f"{__package__}.{rule.strategy.algorithm}")(
+            rule, contributions
+        )
         self._contributions = contributions
         self._count = len(set(labels)) + has_global
-        self._clusters: list[_Group] = []
-        if rule.name == PAA or rule.shared != 1:
+        self._clusters: list[Group] = []
+        if not rule.strategy.mixes_global_model or rule.shared != 1:
             for label in sorted(set(labels)):
                 members = [index for index, own in enumerate(labels) if own == label]
-                self._clusters.append(_Group.of(rule, contributions, members))
+                self._clusters.append(Group.of(rule, contributions, members))
         self._has_own_global = has_global and len(self._clusters) > 1
-        self._everybody = None
-        if rule.name == PRIOR_ROWS or self._has_own_global:
-            self._everybody = _Group.of(rule, contributions, range(len(contributions)))
-        self._prior_rows = None
-        if rule.name == PRIOR_ROWS and self._everybody is not None:
-            self._prior_rows = _PriorRows(rule, self._everybody, contributions)
+        self._needs_global = rule.strategy.mixes_global_model or self._has_own_global
 
     @property
     def distinct(self) -> int:
@@ -133,24 +131,18 @@ class Aggregator:
 
     def outputs(self, part: Part | None = None) -> Iterator[dict[str, Tensor]]:
         """Each output in turn, or one part of each; a repeated output is the same object."""
-        rule, entries = self._rule, self._contributions if part is None else _cut(self._contributions, part)
-        output: dict[str, Tensor] = {}
-        for_all: dict[str, Tensor] = {}
-        if self._prior_rows is not None:
-            output = for_all = self._prior_rows.output(part or dict.fromkeys(entries[0].sent), entries)
-        elif self._everybody is not None:
-            output = for_all = _stepped_combination(rule, self._everybody, entries)
+        entries = self._contributions if part is None else parts_of(self._contributions, part)
+        part = part or dict.fromkeys(entries[0].sent)
+        output = for_all = self._algorithm.global_model(part, entries) if self._needs_global else {}
         for cluster in self._clusters:
-            output = _stepped_combination(rule, cluster, entries)
-            if self._prior_rows is not None:
-                representation = {name: output[name] for name in output if name not in self._prior_rows.widths}
-                output = moved(representation, for_all, rule.shared)
+            output = self._algorithm.cluster_model(cluster, entries, for_all)
             yield output
         for _ in range(len(self._clusters), self._count):
             yield for_all if self._has_own_global else output
 
 
-def _cut(contributions: Sequence[Contribution], part: Part) -> list[Contribution]:
+def parts_of(contributions: Sequence[Contribution], part: Part) -> list[Contribution]:
+    """The contributions with only one part of each model."""
     bases = {id(entry.received): entry.received for entry in contributions}
     cut = {key: part_of(base, part) if base else base for key, base in bases.items()}
     return [
@@ -162,7 +154,7 @@ def _cut(contributions: Sequence[Contribution], part: Part) -> list[Contribution
 
 
 @dataclass(frozen=True, slots=True)
-class _Group:
+class Group:
     """Clients whose models are combined, with the decisions that depend on their whole models."""
 
     members: Sequence[int]
@@ -170,12 +162,14 @@ class _Group:
     has_one_base: bool
 
     @staticmethod
-    def of(rule: AggregationRule, contributions: Sequence[Contribution], members: Sequence[int]) -> "_Group":
+    def of(rule: AggregationRule, contributions: Sequence[Contribution], members: Sequence[int]) -> "Group":
+        """The group of the contributions at these indices."""
         chosen = [contributions[index] for index in members]
         has_one_base = not rule.needs_received or all(_is_same(one.received, chosen[0].received) for one in chosen)
-        return _Group(members, _combination(rule, chosen), has_one_base)
+        return Group(members, fitted_combination(rule, chosen), has_one_base)
 
     def combined(self, entries: Sequence[Contribution]) -> dict[str, Tensor]:
+        """The aggregation function's result for the members, given one part of every client's contribution."""
         chosen = [entries[index] for index in self.members]
         return self.combine([one.sent for one in chosen], [one.received for one in chosen])
 
@@ -187,94 +181,51 @@ class _Group:
         return mean([one.received for one in chosen], [one.weight for one in chosen])
 
 
-class _PriorRows:
-    """The rows of the decision layer each combined over the holders of its class, all else over everybody.
+class ClusterAveraging:
+    """The strategy `paa`, and the base class of all: base + server step * (combined models - base) in each cluster.
 
-    A row without holders becomes the mean of those that have some, so that its class never has the largest logit: left
-    as it was, it would soon, since the other rows learn to say no. With fewer than two of them it stays as received.
-    Norm clipping and Krum judge a client by its whole model where everybody is combined, and by the row alone in a row.
+    Large models are aggregated part by part: `entries` holds the same part of every client's contribution. So the
+    output methods must work elementwise. Whatever depends on whole models is decided in the constructor.
 
     Attributes:
-        widths: the number of elements in a row, for each tensor of the decision layer.
+        rule: the task's settings.
+        contributions: of all clients, with whole models.
+        roles: of the model's tensors.
     """
 
-    def __init__(self, rule: AggregationRule, group: _Group, everybody: Sequence[Contribution]) -> None:
-        self._rule, self._group, self._everybody = rule, group, everybody
-        first = everybody[0].sent
-        class_rows = _roles(rule, first).class_rows
-        layer = [name for name, size in sizes(first).items() if size and name in class_rows]
-        self.widths = {name: prod(shape_of(first, name)[1:]) for name in layer}
-        classes = range(len(everybody[0].holds) if self.widths else 0)
-        self._combines = {
-            category: _combination(rule, [self._row(entry, category) for entry in holders])
-            for category in classes
-            if (holders := [entry for entry in everybody if entry.holds[category]])
-        }
-        self._unheld = set(classes) - set(self._combines)
-        self._mean_rows: dict[str, Tensor] = {}
-        if self._unheld and len(self._combines) >= 2:
-            self._mean_rows = {name: self._mean_row(name) for name in self.widths}
+    def __init__(self, rule: AggregationRule, contributions: Sequence[Contribution]) -> None:
+        self.rule, self.contributions = rule, contributions
+        self.roles = roles_by_name(contributions[0].sent) if rule.roles is None else rule.roles
 
-    def output(self, part: Part, entries: Sequence[Contribution]) -> dict[str, Tensor]:
-        """A part of the model for everybody, given that part of each contribution."""
-        result = self._stepped(part, entries)
-        for name in self._mean_rows.keys() & part.keys():
-            flat = result[name].reshape(-1)
-            for category, place, columns in rows_in(part[name] or slice(0, flat.size), self.widths[name]):
-                if category in self._unheld:
-                    flat[place] = self._mean_rows[name][columns]
-        return result
+    @cached_property
+    def everybody(self) -> Group:
+        """All clients as one group."""
+        return Group.of(self.rule, self.contributions, range(len(self.contributions)))
 
-    def _stepped(self, part: Part, entries: Sequence[Contribution]) -> dict[str, Tensor]:
-        """A part of the model for everybody, in which rows without holders are still as received."""
-        if self.widths.keys().isdisjoint(part):
-            return _stepped_combination(self._rule, self._group, entries)
-        others = {name: None for name in part if name not in self.widths}
-        received = self._group.received(entries)
-        rest = self._group.combined(_cut(entries, others)) if others else {}
-        combined = {name: rest[name] if name in others else received[name].copy() for name in part}
-        for name in self.widths.keys() & part.keys():
-            flat = combined[name].reshape(-1)
-            for category, place, _ in rows_in(part[name] or slice(0, flat.size), self.widths[name]):
-                if category in self._combines:
-                    holders = _cut([entry for entry in entries if entry.holds[category]], {name: place})
-                    rows = self._combines[category]([one.sent for one in holders], [one.received for one in holders])
-                    flat[place] = rows[name]
-        if self._rule.server_step == 1:
+    def group_model(self, group: Group, entries: Sequence[Contribution]) -> dict[str, Tensor]:
+        """One part of the model that a group of clients yields by itself."""
+        combined = group.combined(entries)
+        if self.rule.server_step == 1:
             return combined
-        return stepped(received, combined, self._rule.server_step, _roles(self._rule, combined).statistics)
+        return stepped(group.received(entries), combined, self.rule.server_step, self.roles.statistics)
 
-    def _mean_row(self, name: str) -> Tensor:
-        """The mean of a tensor's rows that have holders, flat."""
-        width = self.widths[name]
-        result = np.empty(width, elements(self._everybody[0].sent, name, slice(0, 1)).dtype)
-        for columns in spans(width):
-            parts = ({name: slice(row * width + columns.start, row * width + columns.stop)} for row in self._combines)
-            rows = [self._stepped(part, _cut(self._everybody, part)) for part in parts]
-            result[columns] = mean(rows, [1] * len(rows))[name]
-        return result
+    def global_model(self, part: Part, entries: Sequence[Contribution]) -> dict[str, Tensor]:
+        """One part of the global model."""
+        del part
+        return self.group_model(self.everybody, entries)
 
-    def _row(self, entry: Contribution, category: int) -> Contribution:
-        sent, received = (row_of(model, self.widths, category) for model in (entry.sent, entry.received))
-        return Contribution(sent=sent, received=received, weight=entry.weight)
+    def cluster_model(self, cluster: Group, entries: Sequence[Contribution], common: Tensors) -> dict[str, Tensor]:
+        """One part of a cluster's model. `common` is that part of the global model, if the strategy mixes it in."""
+        del common
+        return self.group_model(cluster, entries)
 
 
-def _combination(rule: AggregationRule, members: Sequence[Contribution]) -> Combine:
+def fitted_combination(rule: AggregationRule, members: Sequence[Contribution]) -> Combine:
+    """The task's aggregation function for these clients."""
     if rule.combination.name == "mean":
         weights = [member.weight for member in members]
         return lambda sent, _: mean(sent, weights)
     return rule.combination.fitted([member.sent for member in members], [member.received for member in members])
-
-
-def _stepped_combination(rule: AggregationRule, group: _Group, entries: Sequence[Contribution]) -> dict[str, Tensor]:
-    combined = group.combined(entries)
-    if rule.server_step == 1:
-        return combined
-    return stepped(group.received(entries), combined, rule.server_step, _roles(rule, combined).statistics)
-
-
-def _roles(rule: AggregationRule, tensors: Tensors) -> TensorRoles:
-    return roles_by_name(tensors) if rule.roles is None else rule.roles
 
 
 def _is_same(one: Tensors, other: Tensors) -> bool:

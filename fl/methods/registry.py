@@ -9,8 +9,10 @@ A package offers one by an entry point of the group `bflnode.methods` that names
 import sys
 from collections.abc import Mapping
 from dataclasses import fields
+from pkgutil import resolve_name
 from typing import Any, get_type_hints
 
+from bflnode.fl.aggregate.registry import STRATEGIES
 from bflnode.fl.data.samples import printable
 from bflnode.fl.support.extensions import entry_points
 
@@ -31,12 +33,17 @@ ENTRY_POINTS = "bflnode.methods"
 KINDS: Mapping[type, str] = {int: "a whole number", float: "a number", bool: "true or false", str: "text in quotes"}
 """Types of settings as people call them."""
 
-BUILT_IN: tuple[type[Method], ...] = (
+_LISTED: tuple[type[Method], ...] = (
     *(FedAvg, FedProx, FedProto, FedHkd),
     *(Paa, LabelClusters, RandomClusters, Ifca),
     *(FedPer, FedRep, FedRod, FedBn, Apfl, Ditto),
     *(PriorRows, Private, LocalOnly, Centralised),
 )
+
+BUILT_IN: tuple[type[Method], ...] = tuple(
+    dict.fromkeys((*_LISTED, *(resolve_name(f"{__package__}.{strategy.method}") for strategy in STRATEGIES.values())))
+)
+"""The method of an aggregation strategy is included whether it is listed above or not."""
 
 
 def methods() -> Mapping[str, type[Method]]:

@@ -2,9 +2,11 @@
 
 from dataclasses import dataclass, field
 
+from .analysis_registry import ANALYSIS_KINDS, AnalysisKind
+
 MEAN = "mean"
 NEWTON = "newton"
-ANALYSES = ("describe", "linear", "logistic", "cox", "evaluate")
+ANALYSES = tuple(ANALYSIS_KINDS)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -38,3 +40,8 @@ class SumTask:
     min_sites: int = 3
     version: int = 1
     report_times: tuple[float, ...] = ()
+
+    @property
+    def analysis(self) -> AnalysisKind:
+        """The registry's entry for `method`, which must be one of `ANALYSES`."""
+        return ANALYSIS_KINDS[self.method]

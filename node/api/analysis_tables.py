@@ -5,13 +5,14 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 
 from bflnode.fl.sums.analyses.results import Bin, Coefficient, Curve, Findings, Variable
+from bflnode.fl.sums.analysis_registry import ANALYSIS_KINDS
 
 MAX_DECIMALS = 10
 
 SMALLEST_P = 0.001
 """Journals print smaller p-values as an inequality."""
 
-RATIOS = {"logistic": "odds ratio", "cox": "hazard ratio"}
+RATIOS = {name: kind.ratio for name, kind in ANALYSIS_KINDS.items() if kind.ratio}
 
 _METRICS = {
     "auc": "AUC",
@@ -40,32 +41,25 @@ def title(found: Findings) -> str:
     """The method and the outcome."""
     outcome = found["target"] if found["event"] is None else f"{found['target'] or 'class'} = {found['event']}"
     subject = f" of {outcome}" if outcome else ""
-    match found["analysis"]:
-        case "describe":
-            return "Descriptive statistics"
-        case "evaluate":
-            return f"Evaluation of predictions{subject} on the sites' test data"
-        case "cox":
-            return f"Cox regression{subject}, stratified by site, with Efron's method for ties"
-        case method:
-            intercept = "an intercept for each site" if found["site_effects"] else "a common intercept"
-            return f"{method.capitalize()} regression{subject}, with {intercept}"
+    intercept = "an intercept for each site" if found["site_effects"] else "a common intercept"
+    return ANALYSIS_KINDS[found["analysis"]].title.format(subject=subject, intercept=intercept)
 
 
 def summary(found: Findings) -> list[tuple[str, str]]:
     """Rows, events and metrics, each with its name."""
     lines, metrics = [("rows used", f"{found['rows_used']:,} at {found['sites']} sites")], found["metrics"]
-    if found["analysis"] != "evaluate":
-        reason = "missing outcome" if found["analysis"] == "describe" else "missing values; complete-case analysis"
+    kind = ANALYSIS_KINDS[found["analysis"]]
+    if not kind.evaluates_model:
+        reason = "missing values; complete-case analysis" if kind.uses_complete_cases else "missing outcome"
         lines.append(("rows dropped", f"{found['rows_dropped']:,} ({reason})" if found["rows_dropped"] else "0"))
     if found["events"] is not None:
         lines.append(("events", f"{found['events']:,}"))
-    for key, name in _METRICS.items():
+    for key, name in {**_METRICS, **kind.metrics}.items():
         if key in metrics:
             text = number_text(metrics[key], metrics[key])
             if key == "auc" and "auc_low" in metrics:
                 text += f" (95 % CI {metrics['auc_low']:.3f} to {metrics['auc_high']:.3f})"
-            is_within = key == "r_squared" and found["analysis"] == "linear" and found["site_effects"]
+            is_within = key == "r_squared" and kind.is_regression and found["site_effects"]
             lines.append((f"{name} within sites" if is_within else name, text))
     if "log_likelihood" in metrics:
         null = f"{metrics['null_log_likelihood']:,.2f} without covariates"

@@ -7,9 +7,10 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Protocol
 
-from bflnode.consensus.chain.specification import PERMILLE, Rule, Similarity, TaskSpecification, Weighting
+from bflnode.consensus.chain.specification import PERMILLE, Similarity, TaskSpecification, Weighting
 from bflnode.consensus.chain.task import SettledClient
 from bflnode.consensus.chain.terms import Terms, compresses
+from bflnode.fl.aggregate.registry import STRATEGIES, Strategy
 from bflnode.fl.train.interpolation import MEMORY
 from bflnode.storage.blob_store import BlobStore
 
@@ -88,9 +89,14 @@ def shares_by_steps(specification: TaskSpecification) -> bool:
     return specification.shared_permille < PERMILLE and specification.similarity is Similarity.UPDATES
 
 
+def strategy_of(specification: TaskSpecification) -> Strategy:
+    """The registry's entry for a task's aggregation strategy."""
+    return STRATEGIES[choice_name(specification.rule.name)]
+
+
 def has_prior(specification: TaskSpecification) -> bool:
     """Whether clients train, and predict for themselves, with their label prior."""
-    return specification.rule is Rule.PRIOR_ROWS
+    return strategy_of(specification).has_prior
 
 
 def stored_memory(blobs: BlobStore, last: SettledClient | None, terms: Terms | None) -> Memory | None:

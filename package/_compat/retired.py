@@ -16,6 +16,9 @@ RETIRED = {
     "consensus.chain.block": {
         "Commit": "consensus.chain.block:BlockCommit",
     },
+    "consensus.chain.genesis": {
+        "RuleDefaults": "consensus.chain.specification:StrategyDefaults",
+    },
     "consensus.chain.task": {
         "Combination": "consensus.chain.specification",
         "Deadlines": "consensus.chain.specification",
@@ -83,6 +86,12 @@ RETIRED = {
     },
     "fl.serving.export": {
         "FORMATS": "_compat.names.serving_export",
+    },
+    "fl.sums.analyses.engine": {
+        "Analysis": "_compat.names.analyses_engine",
+    },
+    "fl.sums.analyses.limits": {
+        "MIN_ROUNDS": "_compat.names.analyses_limits",
     },
     "fl.tables.draft.drafting": {
         "LIMIT_SCALES": "_compat.names.draft_drafting",

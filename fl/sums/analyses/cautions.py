@@ -7,7 +7,7 @@ from bflnode.fl.tables.schemas.columns import CategoryColumn, SchemaColumn
 
 from .cells import SUPPRESSED
 from .changes import ChangeCounts, other_codes
-from .curves import MAX_LEVELS, MIN_POINTS, SurvivalCurves
+from .curves.kaplan_meier import MAX_LEVELS, MIN_POINTS, SurvivalCurves
 from .limits import MIN_CELL, ROWS_PER_BIN
 from .results import Change, Curve, CurvePoint, Findings
 from .state import State

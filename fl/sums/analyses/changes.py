@@ -37,26 +37,27 @@ class ChangeCounts:
     """
 
     def __init__(self, task: SumTask) -> None:
-        self._method, self._selection = task.method, Selection(task)
+        self._is_of_test_rows, self._selection = task.analysis.evaluates_model, Selection(task)
         columns, time = self._selection.columns, self._selection.schema.time
-        times = [time.name] if time is not None and task.method not in ("logistic", "evaluate") else []
+        times = [time.name] if time is not None and task.analysis.has_curves else []
         self.names = (*(column.name for column in columns), *times)
         width = len(self._selection.schema.columns) - EXACT_TARGET
         self._positions = [*self._selection.positions, *(width + EXACT_TIME for _ in times)]
         self._other_codes = other_codes(columns)
+        self._reports_levels = task.analysis.reports_levels
         per_variable = dict.fromkeys(("merged", "listed_as_other", "made_missing"), len(self.names))
         self.layout: Layout = {**per_variable, "repeated": 1, "unrecorded_sites": 1}
 
     def counts(self, shard: Shard) -> Parts:
         """A site's counts. Values that became missing count in all rows, since their rows may have been dropped."""
-        parts = [held_out(shard)] if self._method == "evaluate" else [shard.train, held_out(shard)]
+        parts = [held_out(shard)] if self._is_of_test_rows else [shard.train, held_out(shard)]
         records = [(part.changes, part.exact) for part in parts if part.changes is not None and part.exact is not None]
         if len(records) < len(parts):
             return {"unrecorded_sites": 1}
         changes = np.concatenate([codes for codes, _ in records])
         if changes.shape[1] != len(self._selection.schema.columns) - EXACT_TARGET + 1:
             raise DatasetError("the dataset's record of changed values is damaged: add it again")
-        is_used = np.ones(len(changes), np.bool_) if self._method == "evaluate" else self._selection.rows(shard).is_used
+        is_used = np.ones(len(changes), np.bool_) if self._is_of_test_rows else self._selection.rows(shard).is_used
         merged = np.count_nonzero(changes[is_used] == MERGED, axis=0)[self._positions]
         listed = np.zeros(len(self.names))
         for index, code in self._other_codes.items():
@@ -72,7 +73,7 @@ class ChangeCounts:
     def published(self, counted: State, final: State) -> Parts:
         """The counts for the final state, without those that are small or would reveal a small one by subtraction."""
         reveals = (counted["listed_as_other"] > 0) & (counted["listed_as_other"] < MIN_CELL)
-        if self._method == "describe":
+        if self._reports_levels:
             for index in self._other_codes:
                 reveals[index] |= SUPPRESSED in final.arrays.get(f"levels {index}", [SUPPRESSED])
         parts: Parts = {"unrecorded_sites": counted["unrecorded_sites"]}

@@ -1,6 +1,7 @@
 """Descriptive statistics in three rounds: counts of values, then moments and levels, then histograms."""
 
 import math
+from typing import ClassVar
 
 import numpy as np
 
@@ -11,7 +12,7 @@ from bflnode.fl.tables.schemas.columns import CategoryColumn, NumberColumn
 from bflnode.fl.tensors.weights import Tensors
 
 from .cells import mean_and_deviation, merged_ends, power_sums, round_step, run_totals, suppressed
-from .curves import survival_curves
+from .curves.kaplan_meier import survival_curves
 from .layout import Layout, Parts, Sums, as_counts
 from .limits import MIN_CELL, ROWS_PER_BIN
 from .rows import Rows, Selection, standardised, varying_rows
@@ -24,6 +25,8 @@ MAX_BINS = 20
 
 class Description:
     """Summaries of the selected columns, the target and the follow-up time, which together are `variables`."""
+
+    ROWS_NEEDED: ClassVar[str] = f"{ROWS_PER_BIN} are needed: add data"
 
     def __init__(self, task: SumTask) -> None:
         self.task, self.selection = task, Selection(task)

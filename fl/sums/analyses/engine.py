@@ -1,31 +1,56 @@
 """Runs an analysis as a method on sums. The first round only counts, and nothing else leaves until the counts pass."""
 
 from dataclasses import replace
-from typing import TypeAlias
+from typing import ClassVar, Protocol
 
 import numpy as np
 
 from bflnode.fl.data.samples import DatasetError, Shard
 from bflnode.fl.data.splitting import held_out
+from bflnode.fl.sums.analysis_registry import load
 from bflnode.fl.sums.engine import RoundResult, RoundStart, Statistic, UnsupportedTaskError
 from bflnode.fl.sums.ring import SpoiltSumError, Total
 from bflnode.fl.sums.task import ANALYSES, SumTask
+from bflnode.fl.tables.schemas.schema import Schema
+from bflnode.fl.tensors.weights import Tensors
 
 from .changes import ChangeCounts
-from .curves import check_report_times
-from .description import Description
-from .evaluation import ModelEvaluation
-from .layout import Layout, Parts, as_counts, pack, packed_length, unpack
-from .limits import MIN_ROUNDS, ROUNDS
-from .regression import Regression
+from .curves.kaplan_meier import check_report_times
+from .layout import Layout, Parts, Sums, as_counts, pack, packed_length, unpack
 from .state import AnalysisError, State, Status
-
-Analysis: TypeAlias = Description | Regression | ModelEvaluation
-
-_KINDS: dict[str, type[Analysis]] = {"describe": Description, "evaluate": ModelEvaluation}
 
 LAYOUTS = 3
 """No later round sums more than one of the first three."""
+
+
+class AnalysisSteps(Protocol):
+    """The interface of an analysis. Its constructor takes the `SumTask`, and raises `UnsupportedTaskError`.
+
+    Sites run `counts` and `statistic`. Validators run `check` and `advance` and must all get the same bytes, so these
+    two use only exactly rounded operations; see `fl.sums.linalg`.
+    """
+
+    ROWS_NEEDED: ClassVar[str]
+    """Completes the failure message "only N rows are usable, but ..." with the limit and the next step."""
+
+    @property
+    def schema(self) -> Schema | None:
+        """The task's schema, if it has one."""
+
+    def layout(self, rounds: int) -> Layout:
+        """The parts that are summed after this many rounds. The counting round must have `rows` and `dropped`."""
+
+    def counts(self, shard: Shard) -> Parts:
+        """A site's parts in the counting round."""
+
+    def check(self, state: State) -> None:
+        """Apply the disclosure checks to the pooled counts; raises `AnalysisError`."""
+
+    def statistic(self, state: State, model: Tensors, shard: Shard, /) -> Parts:
+        """A site's parts in a later round."""
+
+    def advance(self, state: State, sums: Sums, *, is_last: bool) -> State:
+        """The state after a round, or `state.ended(...)` with the result; raises `AnalysisError`."""
 
 
 class AnalysisEngine:
@@ -36,14 +61,14 @@ class AnalysisEngine:
             raise UnsupportedTaskError(f"there is no analysis {task.method!r}: choose from {', '.join(ANALYSES)}")
         if task.is_private:
             raise UnsupportedTaskError("an analysis uses exact sums, which have no epsilon: remove it")
-        if task.rounds < MIN_ROUNDS[task.method]:
+        if task.rounds < task.analysis.min_rounds:
             raise UnsupportedTaskError(
-                f"the analysis {task.method} needs at least {MIN_ROUNDS[task.method]} rounds: allow "
-                f"{ROUNDS[task.method]}, it ends as soon as it has a result"
+                f"the analysis {task.method} needs at least {task.analysis.min_rounds} rounds: allow "
+                f"{task.analysis.rounds}, it ends as soon as it has a result"
             )
         check_report_times(task)
         self.task = task
-        self.analysis = _KINDS.get(task.method, Regression)(task)
+        self.analysis: AnalysisSteps = load(task.analysis.implementation)(task)
         self.changes = None if task.version == 1 or not task.schema else ChangeCounts(task)
         self.length = max(packed_length(self.layout(rounds)) for rounds in range(LAYOUTS))
 
@@ -81,7 +106,7 @@ class AnalysisEngine:
         if state.status is not Status.RUNNING:
             raise AnalysisError(state.status)
         self.analysis.check(state)
-        own_rows = len(held_out(shard)) + (0 if self.task.method == "evaluate" else len(shard.train))
+        own_rows = len(held_out(shard)) + (0 if self.task.analysis.evaluates_model else len(shard.train))
         if state.number("rows") + state.number("dropped") < own_rows:
             raise DatasetError("the pooled counts do not include this dataset's rows: publish the analysis again")
         return self.analysis.statistic(state, start.model, shard)

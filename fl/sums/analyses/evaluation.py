@@ -2,6 +2,7 @@
 
 import math
 from statistics import NormalDist
+from typing import ClassVar
 
 import numpy as np
 
@@ -35,6 +36,8 @@ MIN_ROWS = 2 * ROWS_PER_BIN
 
 class ModelEvaluation:
     """Metrics of a classifier, or of a model with a numeric target."""
+
+    ROWS_NEEDED: ClassVar[str] = f"the test data needs {MIN_ROWS} persons: add data"
 
     def __init__(self, task: SumTask) -> None:
         model = task_model(task.architecture_id, task.manifest)

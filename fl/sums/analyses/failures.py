@@ -3,12 +3,12 @@
 from collections.abc import Sequence
 from itertools import groupby
 
+from bflnode.fl.sums.analysis_registry import load
 from bflnode.fl.sums.task import SumTask
 
 from .design import Term
-from .evaluation import MIN_ROWS
 from .fitting import END_OF_GROUP
-from .limits import MIN_CELL, ROWS_PER_BIN, ROWS_PER_TERM
+from .limits import MIN_CELL
 from .state import State, Status
 
 _MESSAGES = {
@@ -29,13 +29,6 @@ _MESSAGES = {
     Status.OUT_OF_ROUNDS: "failed rounds left too few of the task's {rounds}: publish it again",
 }
 
-_NEEDED_ROWS = {
-    "describe": f"{ROWS_PER_BIN} are needed: add data",
-    "evaluate": f"the test data needs {MIN_ROWS} persons: add data",
-}
-
-_NEEDED_PER_TERM = f"each term needs {ROWS_PER_TERM}: remove columns, especially those with missing values"
-
 
 def failure_message(task: SumTask, state: State, terms: Sequence[Term]) -> str:
     """One line for a failed state."""
@@ -51,7 +44,7 @@ def failure_message(task: SumTask, state: State, terms: Sequence[Term]) -> str:
         names=", ".join(name for group in groups for name in group) or "the columns",
         dependencies="; ".join(dependencies),
         rows=int(state.number("rows")),
-        needed=_NEEDED_ROWS.get(task.method, _NEEDED_PER_TERM),
+        needed=load(task.analysis.implementation).ROWS_NEEDED,
         sites=task.min_sites,
         rounds=task.rounds,
         cell=MIN_CELL,

@@ -33,7 +33,7 @@ def footprint(task: SumTask, shard: Shard) -> dict[str, str]:
     Raises:
         DatasetError: the analysis cannot use this dataset.
     """
-    if task.method == "evaluate":
+    if task.analysis.evaluates_model:
         test = shard.test
         return {"test rows": _digest(test.inputs, test.labels if test.targets is None else test.targets)}
     selection = Selection(task)

@@ -1,10 +1,9 @@
-"""Round limits and disclosure thresholds of analyses. Validators apply them, so they are consensus rules."""
+"""Disclosure thresholds and size limits of analyses. Validators apply them, so they are consensus rules."""
 
-ROUNDS = {"describe": 4, "linear": 3, "logistic": 25, "cox": 25, "evaluate": 4}
-"""Default round limits. They allow for a failed round; an analysis ends as soon as it has a result."""
+from bflnode.fl.sums.analysis_registry import ANALYSIS_KINDS
 
-MIN_ROUNDS = {"describe": 3, "linear": 2, "logistic": 3, "cox": 3, "evaluate": 3}
-"""The counting round, and the fewest further rounds that can give a result."""
+ROUNDS = {name: kind.rounds for name, kind in ANALYSIS_KINDS.items()}
+"""Default round limits."""
 
 MIN_CELL = 5
 """The fewest rows, over all sites, behind a term, a mean or a reported count."""

@@ -1,17 +1,24 @@
-"""Linear, logistic and Cox regression on complete cases: a counting round, and then one round per Newton step."""
+"""Regression on complete cases: a counting round, and then one round per Newton step.
+
+`Regression` is common to all types of regression. A `Family` has the outcome and the likelihood of one type.
+"""
 
 import math
+from abc import ABC, abstractmethod
+from typing import ClassVar
 
 import numpy as np
 
 from bflnode.fl.data.samples import Shard
+from bflnode.fl.sums.analysis_registry import load
 from bflnode.fl.sums.engine import UnsupportedTaskError
 from bflnode.fl.sums.linalg import dot, symmetric, upper, upper_length
+from bflnode.fl.sums.ring import Vector
 from bflnode.fl.sums.task import SumTask
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tensors.weights import Tensors
 
-from .curves import survival_curves
+from .curves.kaplan_meier import survival_curves
 from .design import candidate_terms, design_matrix, fitted_terms
 from .fitting import Fit, covariance_in_original_units, first_step, in_original_units, iterate
 from .layout import Layout, Parts, Sums
@@ -28,15 +35,19 @@ MIN_RESIDUAL = 1e-12
 class Regression:
     """The sums of a regression, and the fit that follows from them."""
 
+    ROWS_NEEDED: ClassVar[str] = (
+        f"each term needs {ROWS_PER_TERM}: remove columns, especially those with missing values"
+    )
+
     def __init__(self, task: SumTask) -> None:
         self.task, self.selection = task, Selection(task)
         self.schema = self.selection.schema
-        _check_outcome(task, self.schema)
+        self.family: Family = load(task.analysis.family)(task, self.schema)
         self.terms = candidate_terms(self.selection.columns, has_intercept=not task.has_site_effects)
         self._size = sum(term.code != 0 for term in self.terms)
         if not 0 < self._size <= MAX_TERMS:
             raise UnsupportedTaskError(f"the regression has {self._size} terms: select 1 to {MAX_TERMS} with `columns`")
-        time = self.schema.time if task.method == "cox" else None
+        time = self.schema.time if task.analysis.has_curves else None
         self.survival = None if time is None else survival_curves(task, time, self.selection.columns)
 
     def layout(self, rounds: int) -> Layout:
@@ -55,8 +66,8 @@ class Regression:
         return {
             "rows": len(rows),
             "dropped": rows.dropped,
-            "events": 0 if self.task.method == "linear" else rows.target.sum(),
-            "varying_outcome": rows.target.sum() if self.task.method == "cox" else varying_rows(rows.target),
+            "events": self.family.events(rows),
+            "varying_outcome": self.family.varying_outcomes(rows),
             "sites_with_rows": len(rows) > 0,
             "informative_sites": is_informative,
             "counts": [len(rows) if term.level is None else term.values(rows).sum() for term in self.terms],
@@ -81,10 +92,11 @@ class Regression:
 
     def statistic(self, state: State, _model: Tensors, shard: Shard) -> Parts:
         """The site's likelihood at the state's coefficients."""
-        rows = self.selection.rows(shard, by_time=self.task.method == "cox")
+        rows = self.selection.rows(shard, by_time=self.survival is not None)
         parts = self.survival.statistic(state, rows, [True] * len(rows.values)) if self.survival else {}
         if self._is_informative(rows):
-            own = self._likelihood(state, rows)
+            design = design_matrix([self.terms[index] for index in fitted_terms(self.terms, state["counts"])], rows)
+            own = self.family.likelihood(design, rows, state)
             parts |= {"likelihood": own.value, "underflows": own.has_underflow}
             parts |= {"gradient": own.gradient, "information": upper(own.information)}
         return parts
@@ -96,7 +108,7 @@ class Regression:
             return state.updated({"coefficients": np.zeros(len(fitted))})
         gradient, information = sums["gradient"][: len(fitted)], sums["information"][: upper_length(len(fitted))]
         pooled = Likelihood(float(sums["likelihood"][0]), gradient, symmetric(information), bool(sums["underflows"][0]))
-        if self.task.method == "linear":
+        if self.family.is_least_squares:
             return self._least_squares(state, pooled, fitted)
         state = self.survival.advance(state, sums) if self.survival else state
         result = iterate(state, pooled, fitted, is_last=is_last)
@@ -107,31 +119,15 @@ class Regression:
 
     def offset(self, state: State) -> float:
         """The part of a common intercept that is not fitted. It needs a logarithm, so validators never use it."""
-        if self.schema.numeric_target is not None:
-            return self.schema.numeric_target.centre
-        return math.log(state.number("events") / (state.number("rows") - state.number("events")))
+        return self.family.offset(state)
 
     def _is_informative(self, rows: Rows) -> bool:
         """Whether the site's likelihood depends on the coefficients."""
-        if not self.task.has_site_effects:
-            return len(rows) > 0
-        if self.task.method == "logistic":
-            return bool(0 < rows.target.sum() < len(rows))
-        return len(rows) > 1 and (self.task.method == "linear" or bool(rows.target.any()))
+        return self.family.is_informative(rows) if self.task.has_site_effects else len(rows) > 0
 
     def _parameters(self, state: State) -> float:
-        has_intercepts = self.task.has_site_effects and self.task.method != "cox"
+        has_intercepts = self.task.has_site_effects and self.family.has_intercept
         return len(fitted_terms(self.terms, state["counts"])) + has_intercepts * state.number("sites_with_rows")
-
-    def _likelihood(self, state: State, rows: Rows) -> Likelihood:
-        design = design_matrix([self.terms[index] for index in fitted_terms(self.terms, state["counts"])], rows)
-        if self.schema.numeric_target is not None:
-            target = standardised(rows.target, self.schema.numeric_target)
-            return least_squares(design, target, has_own_intercept=self.task.has_site_effects)
-        if self.task.method == "cox":
-            return cox(design, rows.target, rows.time, state["coefficients"])
-        offset = None if self.task.has_site_effects else self.offset(state)
-        return logistic(design, rows.target, state["coefficients"], offset)
 
     def _least_squares(self, state: State, pooled: Likelihood, fitted: list[int]) -> State:
         assert self.schema.numeric_target is not None, "the constructor checked the outcome"
@@ -159,21 +155,136 @@ class Regression:
         return {**kept, "estimates": estimates, "errors": errors}
 
 
-def _check_outcome(task: SumTask, schema: Schema) -> None:
-    if task.method == "linear" and schema.numeric_target is None:
-        raise UnsupportedTaskError(
-            f"linear regression needs a numeric target, but {schema.target} has classes: give the schema a "
-            "numeric_target, or use the analysis logistic"
-        )
-    if task.method == "logistic" and len(schema.classes) != 2:
-        kind = f"has {len(schema.classes)}" if schema.classes else "is numeric"
-        raise UnsupportedTaskError(
-            f"logistic regression needs two classes, but {schema.target} {kind}: define two in schema.classes"
-        )
-    if task.method == "cox" and schema.time is None:
-        raise UnsupportedTaskError("Cox regression needs a follow-up time: name its column in schema.time")
-    if task.method == "cox" and not task.has_site_effects:
-        raise UnsupportedTaskError(
-            "Cox regression is always stratified by site, because common risk sets would expose single event times: "
-            "remove site_effects = false"
-        )
+class Family(ABC):
+    """The outcome and the likelihood of one type of regression.
+
+    The constructor raises `UnsupportedTaskError` if the task does not suit the family. Only sites and reports call the
+    methods, so they may use any floating-point function.
+    """
+
+    is_least_squares: ClassVar[bool] = False
+    """One round solves it, and the errors follow from the residuals. Otherwise Newton's method runs to convergence."""
+
+    has_intercept: ClassVar[bool] = True
+    """False if a site effect is not a parameter, such as a baseline hazard."""
+
+    def __init__(self, task: SumTask, schema: Schema) -> None:
+        self.task, self.schema = task, schema
+
+    def events(self, rows: Rows) -> float:
+        """A site's number of events, a whole number."""
+        return float(rows.target.sum())
+
+    def varying_outcomes(self, rows: Rows) -> float:
+        """The number of a site's rows that the disclosure check for rare outcomes counts."""
+        return varying_rows(rows.target)
+
+    def effective_events(self, events: int, rows: int) -> int:
+        """The pooled count for the rule of thumb on events per term."""
+        del rows
+        return events
+
+    def offset(self, state: State) -> float:
+        """The part of a common intercept that is not fitted."""
+        del state
+        return 0.0
+
+    @abstractmethod
+    def is_informative(self, rows: Rows) -> bool:
+        """Whether a site's likelihood depends on the coefficients, given that the site has its own effect."""
+
+    @abstractmethod
+    def likelihood(self, design: Vector, rows: Rows, state: State) -> Likelihood:
+        """A site's likelihood at the state's coefficients; `design` is (terms, rows)."""
+
+
+class LinearFamily(Family):
+    """Ordinary least squares on the standardised target."""
+
+    is_least_squares = True
+
+    def __init__(self, task: SumTask, schema: Schema) -> None:
+        super().__init__(task, schema)
+        if schema.numeric_target is None:
+            raise UnsupportedTaskError(
+                f"linear regression needs a numeric target, but {schema.target} has classes: give the schema a "
+                "numeric_target, or use the analysis logistic"
+            )
+        self._target = schema.numeric_target
+
+    def events(self, rows: Rows) -> float:
+        """A numeric target has none."""
+        del rows
+        return 0
+
+    def offset(self, state: State) -> float:
+        """The target's centre in the schema."""
+        del state
+        return self._target.centre
+
+    def is_informative(self, rows: Rows) -> bool:
+        """The site's intercept fits a single row."""
+        return len(rows) > 1
+
+    def likelihood(self, design: Vector, rows: Rows, state: State) -> Likelihood:
+        """The cross-products, which do not depend on the state."""
+        del state
+        target = standardised(rows.target, self._target)
+        return least_squares(design, target, has_own_intercept=self.task.has_site_effects)
+
+
+class LogisticFamily(Family):
+    """A binary outcome with the logit link."""
+
+    def __init__(self, task: SumTask, schema: Schema) -> None:
+        super().__init__(task, schema)
+        if len(schema.classes) != 2:
+            kind = f"has {len(schema.classes)}" if schema.classes else "is numeric"
+            raise UnsupportedTaskError(
+                f"logistic regression needs two classes, but {schema.target} {kind}: define two in schema.classes"
+            )
+
+    def effective_events(self, events: int, rows: int) -> int:
+        """The rarer of the two outcomes."""
+        return min(events, rows - events)
+
+    def offset(self, state: State) -> float:
+        """The pooled log odds."""
+        return math.log(state.number("events") / (state.number("rows") - state.number("events")))
+
+    def is_informative(self, rows: Rows) -> bool:
+        """The site needs both outcomes."""
+        return bool(0 < rows.target.sum() < len(rows))
+
+    def likelihood(self, design: Vector, rows: Rows, state: State) -> Likelihood:
+        """The binomial likelihood."""
+        offset = None if self.task.has_site_effects else self.offset(state)
+        return logistic(design, rows.target, state["coefficients"], offset)
+
+
+class CoxFamily(Family):
+    """Proportional hazards, stratified by site."""
+
+    has_intercept = False
+
+    def __init__(self, task: SumTask, schema: Schema) -> None:
+        super().__init__(task, schema)
+        if schema.time is None:
+            raise UnsupportedTaskError("Cox regression needs a follow-up time: name its column in schema.time")
+        if not task.has_site_effects:
+            raise UnsupportedTaskError(
+                "Cox regression is always stratified by site, because common risk sets would expose single event "
+                "times: remove site_effects = false"
+            )
+
+    def varying_outcomes(self, rows: Rows) -> float:
+        """All events count, since their times differ."""
+        return self.events(rows)
+
+    def is_informative(self, rows: Rows) -> bool:
+        """The site needs an event and another row."""
+        return len(rows) > 1 and bool(rows.target.any())
+
+    def likelihood(self, design: Vector, rows: Rows, state: State) -> Likelihood:
+        """The partial likelihood of the site's stratum."""
+        return cox(design, rows.target, rows.time, state["coefficients"])

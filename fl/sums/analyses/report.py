@@ -6,13 +6,14 @@ from statistics import NormalDist
 
 import numpy as np
 
+from bflnode.fl.sums.analysis_registry import load
 from bflnode.fl.sums.linalg import symmetric
 from bflnode.fl.sums.task import SumTask
 from bflnode.fl.tables.schemas.columns import CategoryColumn, SchemaColumn
 
 from .cautions import add_changes, curve_notes, mark_first_version_curves, uncounted_merges
 from .cells import SUPPRESSED
-from .curves import SurvivalCurves
+from .curves.kaplan_meier import SurvivalCurves
 from .description import Description
 from .design import fitted_terms, reference_levels
 from .engine import AnalysisEngine
@@ -87,25 +88,35 @@ def _findings(task: SumTask, state: State) -> Findings:
     found["metrics"] = {shown: state.number(name) for name, shown in _METRICS.items() if name in state.arrays}
     if engine.changes is not None:
         add_changes(found, engine.changes, state)
-    if isinstance(analysis, ModelEvaluation):
-        _add_evaluation(found, analysis, state)
-        return found
+    load(task.analysis.reporter)(found, analysis, state)
+    return found
+
+
+def add_regression(found: Findings, regression: Regression, state: State) -> None:
+    """Add the coefficients, curves and notes of a finished regression."""
+    _add_coefficients(found, regression, state)
+    found["notes"] += _regression_notes(found, regression, state)
+    _add_curves_and_cautions(found, regression, state)
+
+
+def add_description(found: Findings, description: Description, state: State) -> None:
+    """Add the variables, curves and notes of finished descriptive statistics."""
+    found["variables"] = [_variable(column, index, state) for index, column in enumerate(description.variables)]
+    if withheld := ", ".join(one["name"] for one in found["variables"] if one["is_withheld"]):
+        sites = description.task.min_sites
+        reason = f"fewer than {MIN_CELL} rows vary within sites, or fewer than {sites} sites have values"
+        found["notes"].append(f"Withheld because {reason}: {withheld}.")
+    _add_curves_and_cautions(found, description, state)
+
+
+def _add_curves_and_cautions(found: Findings, analysis: Regression | Description, state: State) -> None:
     found["curves"] = _curves(analysis, state)
-    if isinstance(analysis, Regression):
-        _add_coefficients(found, analysis, state)
-        found["notes"] += _regression_notes(found, analysis, state)
-    else:
-        found["variables"] = [_variable(column, index, state) for index, column in enumerate(analysis.variables)]
-        if withheld := ", ".join(one["name"] for one in found["variables"] if one["is_withheld"]):
-            reason = f"fewer than {MIN_CELL} rows vary within sites, or fewer than {task.min_sites} sites have values"
-            found["notes"].append(f"Withheld because {reason}: {withheld}.")
-    if task.version == 1:
+    if analysis.task.version == 1:
         found["notes"] += uncounted_merges(analysis.selection.columns)
     if isinstance(analysis.survival, SurvivalCurves):
         found["notes"] += curve_notes(found, analysis.survival, analysis.selection.columns)
     elif found["curves"]:
         mark_first_version_curves(found)
-    return found
 
 
 def _add_coefficients(found: Findings, regression: Regression, state: State) -> None:
@@ -163,7 +174,7 @@ def _regression_notes(found: Findings, regression: Regression, state: State) -> 
         reason = "they have no complete rows, or their outcome does not vary"
         notes.append(f"{idle} of {state.sites} sites do not affect the estimates: {reason}.")
     if (events := found["events"]) is not None:
-        rarer = events if found["analysis"] == "cox" else min(events, found["rows_used"] - events)
+        rarer = regression.family.effective_events(events, found["rows_used"])
         if rarer < EVENTS_PER_TERM * len(found["coefficients"]):
             notes.append(f"With fewer than {EVENTS_PER_TERM} events per term, the intervals may be unreliable.")
     return notes
@@ -217,7 +228,8 @@ def _variable(column: SchemaColumn, index: int, state: State) -> Variable:
     return variable
 
 
-def _add_evaluation(found: Findings, evaluation: ModelEvaluation, state: State) -> None:
+def add_evaluation(found: Findings, evaluation: ModelEvaluation, state: State) -> None:
+    """Add the intervals, calibration and notes of a finished evaluation."""
     metrics, rows, persons = found["metrics"], found["rows_used"], int(state.number("persons"))
     if persons < rows:
         found["notes"].append(f"The rows belong to {persons:,} persons. Each row counts once, so no interval is given.")

@@ -82,9 +82,9 @@ class Selection:
         return Rows(table[:-2], table[-2], table[-1], is_used, shard.dropped + len(order) - used)
 
     def _is_usable(self, block: Vector) -> NDArray[np.bool_]:
-        required = block[-2:-1] if self._task.method == "describe" else block[:-1]
+        required = block[:-1] if self._task.analysis.uses_complete_cases else block[-2:-1]
         is_usable = np.asarray(np.isfinite(required).all(axis=0))
-        needs_time = self.schema.time is not None and self._task.method != "logistic"
+        needs_time = self.schema.time is not None and self._task.analysis.has_curves
         return is_usable & (block[-1] >= 0) if needs_time else is_usable
 
 

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from bflnode.fl.sums.analysis_registry import analyses_with
 from bflnode.node.commands.console.options import (
     CommandError,
     OwnPath,
@@ -63,7 +64,7 @@ INITIAL_FILE = "initial.safetensors"
 @click.option("--founders", metavar="NAME,NAME", help="Names of the founders, for --draft or --continue.")
 @click.option(
     "--analysis",
-    type=click.Choice(["describe", "linear", "logistic", "cox"]),
+    type=click.Choice(analyses_with("columns")),
     help="Make the first task this statistical analysis, for --draft=SCHEMA.toml.",
 )
 @click.option("--encoder", metavar="NAME", help="Installed pretrained encoder, for --draft.")

@@ -1,0 +1,1 @@
+"""Survival curves from binned times, in the current version of the statistics. Start at `kaplan_meier`."""

@@ -1,0 +1,139 @@
+"""The statistical analyses, by name. Imports neither NumPy nor torch.
+
+Choices, validation, help texts, workers and reports read this table instead of comparing names. The numbers on the
+chain and the edition flags are in `consensus.chain.sum_terms`.
+"""
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from pkgutil import resolve_name
+from types import MappingProxyType
+from typing import Any, Literal
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class AnalysisKind:
+    """One analysis. Sites and validators act on the fields from `implementation` on, so released values never change.
+
+    Attributes:
+        label: a noun phrase for task summaries.
+        title: the heading of a result. `{subject}` becomes " of OUTCOME", and `{intercept}` names the site effects.
+        reporter: `module:function` in `fl.sums.analyses`, which adds a finished state's results to the `Findings`.
+        ratio: the name of an exponentiated coefficient; empty if there is none.
+        metrics: labels of the keys in `Findings["metrics"]` that only this analysis has.
+        target: the type of target that a drafted schema needs.
+        rounds: the default round limit, which allows for a failed round. An analysis ends as soon as it has a result.
+        implementation: `module:Class` in `fl.sums.analyses`; see `engine.AnalysisSteps`.
+        family: `module:Class` of a regression's `regression.Family`; empty for other analyses.
+        min_rounds: the counting round, and the fewest further rounds that can give a result.
+        follow_up: the use of the schema's follow-up time. An analysis that uses it reports survival curves.
+        uses_complete_cases: rows with a missing value in a selected column are dropped.
+        reports_levels: the result has each level's row count, of which small ones are suppressed.
+        evaluates_model: it scores the task's model on the test rows, and needs no schema. Every other analysis reads
+            selected columns of all rows.
+    """
+
+    label: str
+    title: str
+    reporter: str
+    ratio: str = ""
+    metrics: Mapping[str, str] = field(default_factory=dict)
+    target: Literal["numeric", "classes", "any"] = "any"
+    rounds: int
+    implementation: str
+    family: str = ""
+    min_rounds: int
+    follow_up: Literal["required", "optional", "unused"] = "unused"
+    uses_complete_cases: bool = False
+    reports_levels: bool = False
+    evaluates_model: bool = False
+
+    @property
+    def is_regression(self) -> bool:
+        """Whether it fits coefficients, with or without site effects."""
+        return bool(self.family)
+
+    @property
+    def has_curves(self) -> bool:
+        """Whether it reports survival curves if the schema has a follow-up time."""
+        return self.follow_up != "unused"
+
+    @property
+    def settings(self) -> tuple[str, ...]:
+        """The keys of a task file that apply to this analysis, but not to all."""
+        return (
+            "evaluate" if self.evaluates_model else "columns",
+            *(["site_effects"] if self.is_regression else []),
+            *(["report_times"] if self.has_curves else []),
+        )
+
+
+ANALYSIS_KINDS: Mapping[str, AnalysisKind] = MappingProxyType(
+    {
+        "describe": AnalysisKind(
+            label="descriptive statistics",
+            title="Descriptive statistics",
+            reporter="report:add_description",
+            rounds=4,
+            implementation="description:Description",
+            min_rounds=3,
+            follow_up="optional",
+            reports_levels=True,
+        ),
+        "linear": AnalysisKind(
+            label="linear regression",
+            title="Linear regression{subject}, with {intercept}",
+            reporter="report:add_regression",
+            target="numeric",
+            rounds=3,
+            implementation="regression:Regression",
+            family="regression:LinearFamily",
+            min_rounds=2,
+            uses_complete_cases=True,
+        ),
+        "logistic": AnalysisKind(
+            label="logistic regression",
+            title="Logistic regression{subject}, with {intercept}",
+            reporter="report:add_regression",
+            ratio="odds ratio",
+            target="classes",
+            rounds=25,
+            implementation="regression:Regression",
+            family="regression:LogisticFamily",
+            min_rounds=3,
+            uses_complete_cases=True,
+        ),
+        "cox": AnalysisKind(
+            label="Cox regression",
+            title="Cox regression{subject}, stratified by site, with Efron's method for ties",
+            reporter="report:add_regression",
+            ratio="hazard ratio",
+            rounds=25,
+            implementation="regression:Regression",
+            family="regression:CoxFamily",
+            min_rounds=3,
+            follow_up="required",
+            uses_complete_cases=True,
+        ),
+        "evaluate": AnalysisKind(
+            label="evaluation of a model on the sites' test data",
+            title="Evaluation of predictions{subject} on the sites' test data",
+            reporter="report:add_evaluation",
+            rounds=4,
+            implementation="evaluation:ModelEvaluation",
+            min_rounds=3,
+            evaluates_model=True,
+        ),
+    }
+)
+"""A name is the member of the consensus enum `Method` in lower case."""
+
+
+def analyses_with(setting: str) -> tuple[str, ...]:
+    """The analyses that take one of the `AnalysisKind.settings`."""
+    return tuple(name for name, kind in ANALYSIS_KINDS.items() if setting in kind.settings)
+
+
+def load(reference: str) -> Any:
+    """Import the class or function that a field of an `AnalysisKind` names."""
+    return resolve_name(f"bflnode.fl.sums.analyses.{reference}")

@@ -1,0 +1,5 @@
+"""Retired names of `bflnode.fl.sums.analyses.limits`."""
+
+from bflnode.fl.sums.analysis_registry import ANALYSIS_KINDS
+
+MIN_ROUNDS = {name: kind.min_rounds for name, kind in ANALYSIS_KINDS.items()}

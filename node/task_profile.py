@@ -7,6 +7,7 @@ instead of adding a branch to each caller. The privacy gate is the exception: it
 
 from dataclasses import dataclass
 from enum import StrEnum
+from typing import Protocol
 
 from bflnode.consensus.chain.specification import Rule, Similarity, TaskSpecification
 from bflnode.consensus.chain.sum_terms import Method
@@ -45,14 +46,28 @@ class Personalisation(StrEnum):
     """Local Newton steps, which need no torch."""
 
 
+class TaskLike(Protocol):
+    """A task, a duty, a publication, or anything else that has a task's two records."""
+
+    @property
+    def specification(self) -> TaskSpecification:
+        """The task's model, rounds and aggregation."""
+
+    @property
+    def terms(self) -> Terms | None:
+        """The task's further settings; None for a task of the first edition."""
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class TaskProfile:
-    """The consequences of a task's kind."""
+    """The consequences of a task's kind. No field has a default: a new kind must decide each of them."""
 
     method: str
     """`gradient`, `newton` or the name of an analysis, as in a task file. For display."""
     label: str
     """The method in a few words."""
+    trains_locally: bool
+    """A round starts with local training. Otherwise a site computes its vector straight from its dataset."""
     update_format: UpdateFormat
     has_clusters: bool
     """The aggregator compares and clusters the clients' models. Otherwise a round has one output for all clients."""
@@ -64,6 +79,22 @@ class TaskProfile:
     """The task states its classes and input shape, so bflnode can prepare data for it and apply its model."""
     publishes_count: bool
     """A registration states the site's number of samples. Otherwise the field holds a placeholder."""
+    publishes_class_counts: bool
+    """A registration states the site's exact number of samples in each class."""
+    colluders: int | None
+    """How many sites may collude without learning another's update; None if every member can read each update."""
+    offers_shared_noise: bool
+    """A site whose policy allows it adds only its share of the noise."""
+    pins_cohort: bool
+    """The sites of the first round are those of all rounds."""
+    pins_data: bool
+    """A site must not change its data during the task: the difference of two rounds would show the changed rows."""
+    needs_current_chain: bool
+    """A site takes part only after catching up, because the chain shows its spent budget and its pins."""
+    needs_exact_consent: bool
+    """The task publishes statistics without noise, to which a data owner consents with `--exact`."""
+    needs_code_approval: bool
+    """Training runs code from outside bflnode, which a data owner has to install and approve."""
     personalisation: Personalisation
     allows_memory: bool
     """A site may average the model that it receives with the model that it last revealed."""
@@ -88,18 +119,28 @@ def task_profile(specification: TaskSpecification, terms: Terms | None) -> TaskP
     sums = sums_of(terms)
     method = Method.MEAN if sums is None else sums.method
     is_analysis = sums is not None and sums.is_analysis
+    is_masked = sums is not None and sums.is_masked
     is_private = terms is not None and terms.epsilon_milli > 0
-    has_recipe = specification.architecture.startswith(RECIPE_PREFIX)
+    has_recipe = not defines_inputs(specification.architecture)
     trains_network = method is Method.MEAN and not has_recipe
     return TaskProfile(
         method="gradient" if method is Method.MEAN else method.name.lower(),
         label=method_label(terms),
+        trains_locally=method is Method.MEAN,
         update_format=_update_format(terms),
         has_clusters=sums is None,
-        needs_all_updates=sums is not None and sums.is_masked,
+        needs_all_updates=is_masked,
         has_model=not is_analysis,
         defines_inputs=not has_recipe,
         publishes_count=not is_analysis,
+        publishes_class_counts=not (is_private or is_masked or has_recipe),
+        colluders=sums.colluders if sums is not None and is_masked else None,
+        offers_shared_noise=sums is not None and sums.shares_noise,
+        pins_cohort=is_masked and not is_private,
+        pins_data=sums is not None and not is_private,
+        needs_current_chain=is_private or is_masked,
+        needs_exact_consent=method is not Method.MEAN and not is_private,
+        needs_code_approval=has_recipe,
         personalisation=choose_personalisation(
             is_newton=method is Method.NEWTON, is_private=is_private, has_prior=specification.rule is Rule.PRIOR_ROWS
         ),
@@ -112,6 +153,16 @@ def task_profile(specification: TaskSpecification, terms: Terms | None) -> TaskP
         torch_validation=_torch_validation(specification, terms) if sums is None and not has_recipe else "",
         valuation_needs_approval=is_valued_by_recipe(specification, terms),
     )
+
+
+def profile_of(task: TaskLike) -> TaskProfile:
+    """`task_profile` for an object that has both records."""
+    return task_profile(task.specification, task.terms)
+
+
+def defines_inputs(architecture_id: str) -> bool:
+    """`TaskProfile.defines_inputs` for a model file, which names its architecture but no task."""
+    return not architecture_id.startswith(RECIPE_PREFIX)
 
 
 def method_label(terms: Terms | None) -> str:

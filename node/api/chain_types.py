@@ -515,7 +515,8 @@ class Participation(TypedDict):
     misses: int
     is_leaving: bool
     is_analysis: NotRequired[bool]
-    """If true, `samples` and `histogram` are placeholders: an analysis publishes no site's counts."""
+    publishes_count: bool
+    """If false, `samples` and `histogram` are placeholders."""
 
 
 class BalanceChange(TypedDict):

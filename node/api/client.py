@@ -11,6 +11,7 @@ from bflnode.node.formatting import without_password
 from .chain_types import Snapshot
 from .errors import InspectionError, RpcError, UnreachableError
 from .methods import Questions
+from .task_kinds import complete_answer
 
 TIMEOUT_S = 10.0
 """A node that is busy with a large block answers within a second; one that takes longer is stuck."""
@@ -95,7 +96,7 @@ class RpcClient(Questions):
         self._http = _http(url, httpx.Timeout(TIMEOUT_S, connect=CONNECT_TIMEOUT_S), token)
 
     def call(self, method: str, *, timeout_s: float | None = TIMEOUT_S, **params: Any) -> Any:
-        """Ask a method.
+        """Ask a method. The answer of an older node gets the keys of `task_kinds.complete_answer`.
 
         Args:
             method: its name.
@@ -124,7 +125,7 @@ class RpcClient(Questions):
             case {"error": {"code": int(code), "message": str(message), **details}}:
                 raise RpcError(code, message, details.get("data"))
             case {"result": result}:
-                return result
+                return complete_answer(method, result)
         text = response.text.strip()[:200]
         raise UnreachableError(
             f"{without_password(self._url)} answers {response.status_code} ({text}): is that a bflnode?"

@@ -104,7 +104,24 @@ ENDED = ("valuing", "done", "cancelled")
 """What `status` of a task is once its last learning round is over."""
 
 
-class TaskLine(TypedDict):
+class Consequences(TypedDict):
+    """What follows from a task's kind. Prefer these to `method` and `is_analysis`: they also hold for future kinds."""
+
+    has_model: bool
+    """The result is a model; otherwise the method `analysis` has it."""
+    publishes_count: bool
+    """If false, the participants' `samples` are placeholders."""
+    defines_inputs: bool
+    """The task states its classes and input shape, so bflnode can apply its model."""
+    needs_code_approval: bool
+    """A site has to approve the task's training code."""
+    trains_locally: bool
+    """Sites train by gradient steps; otherwise the specification's training settings do not apply."""
+    scores_after_round: bool
+    """The journal gets a round's metrics once the round is settled, as a `comparison`."""
+
+
+class TaskLine(Consequences):
     """A task in a list."""
 
     id: str
@@ -187,6 +204,8 @@ class TaskDetails(TaskLine):
     acceptance: Acceptance | None
     closes_ms: int | None
     """When a task that waits for validators or participants gives up, in header time."""
+    colluders: int | None
+    """The collusion threshold of secure aggregation; None if every member can read each update."""
     cohort: list[str]
     """The accounts to which a task with secure aggregation and without noise is pinned; otherwise empty."""
     is_cancelled: bool
@@ -302,7 +321,8 @@ class RoundDetails(TypedDict):
     rule: str
     attempt: int
     is_analysis: bool
-    """If so, the clients' `samples` are placeholders."""
+    publishes_count: bool
+    """If false, the clients' `samples` are placeholders."""
     problem: str
     """Why it ended without a result; else empty."""
     opened_height: int
@@ -610,7 +630,7 @@ class Memory(TypedDict):
     """Where `path` is a compressed update: the file of its base model."""
 
 
-class Model(TypedDict):
+class Model(Consequences):
     """A model; `path` is its checked file at the node, None if it isn't there."""
 
     id: str
@@ -629,7 +649,10 @@ class Model(TypedDict):
     method: str
     """As in `TaskLine`."""
     origin: str
+    personalisation: str
+    """How a site adapts the model to its data: `none`, `label-prior`, `fine-tuning` or `newton-steps`."""
     has_prior: bool
+    """Whether `personalisation` is other than `none`."""
     is_private: bool
     is_initial: bool
     """Whether the task started from it, so that no learning round has changed it."""

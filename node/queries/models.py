@@ -8,9 +8,7 @@ from bflnode.consensus.chain.terms import (
     NO_BLOB,
     compresses,
     input_version,
-    is_analysis,
     manifest_id,
-    sums_of,
     task_files,
 )
 from bflnode.consensus.codec.keys import account_text
@@ -18,15 +16,14 @@ from bflnode.consensus.codec.types import AccountId, BlobId
 from bflnode.consensus.rounds.sums import has_failed, state_among
 from bflnode.consensus.store.tables import SETTLED, round_of, settled_key
 from bflnode.consensus.store.tree import StateReader
-from bflnode.fl.sums.task import NEWTON
 from bflnode.fl.train.interpolation import MEMORY
 from bflnode.node.api.learning_types import Memory, Model, ModelLine
+from bflnode.node.api.task_kinds import consequences
 from bflnode.node.privacy.guarantee import epsilon_asked
-from bflnode.node.workers.aggregation_jobs import has_prior
+from bflnode.node.task_profile import Personalisation, profile_of
 from bflnode.storage.blob_store import BlobStore
 
 from .manifests import known_model, model_label, stored_manifest, task_class_names
-from .sum_tasks import method_name
 
 NOT_MODELS = ("vector", "solver-state")
 """Kinds of files that only tasks on sums have."""
@@ -42,7 +39,7 @@ def models_json(
             kind = "initial" if name == INITIAL_MODEL else name.replace(" ", "-")
             rows.append(_row(blobs, kind, blob, f"{kind.replace('-', ' ')} of task {task.specification.name}"))
     for found in rounds:
-        rows += _round_rows(blobs, found) if sums_of(task.terms) is None else _sum_rows(blobs, task, found)
+        rows += _round_rows(blobs, found) if profile_of(task).has_clusters else _sum_rows(blobs, task, found)
     return rows
 
 
@@ -109,12 +106,12 @@ def model_json(
         base: the base model, if `identifier` is a compressed update.
         memory_base: the base model, if `remembered` is a compressed update.
     """
-    is_private = epsilon_asked(task.terms) > 0
+    profile = profile_of(task)
     schema = NO_BLOB if task.terms is None else task.terms.schema
     blob = BlobId(bytes.fromhex(identifier))
     manifest, model = manifest_id(task.terms), known_model(blobs, task)
     memory: Memory | None = None
-    if remembered is not None and not is_private and sums_of(task.terms) is None and blobs.has(remembered):
+    if remembered is not None and profile.allows_memory and blobs.has(remembered):
         memory = {"path": str(blobs.path(remembered).absolute()), "share": MEMORY}
         if memory_base is not None:
             memory = {**memory, "base_path": path} if (path := _stored_path(blobs, memory_base)) else None
@@ -131,11 +128,13 @@ def model_json(
         "manifest_path": str(blobs.path(manifest).absolute()) if stored_manifest(blobs, task) else None,
         "input_version": input_version(task.terms),
         "model_label": model_label(task, model),
-        "method": method_name(task),
+        "method": profile.method,
+        **consequences(profile),
         "origin": origin,
         "is_initial": blob == task.specification.initial_model,
-        "has_prior": is_private or has_prior(task.specification) or method_name(task) == NEWTON,
-        "is_private": is_private,
+        "personalisation": profile.personalisation.value,
+        "has_prior": profile.personalisation is not Personalisation.NONE,
+        "is_private": epsilon_asked(task.terms) > 0,
         "memory": memory,
         "is_stored": False,
         "path": None,
@@ -198,7 +197,7 @@ def _sum_rows(blobs: BlobStore, task: Task, found: LearningRound | SettledRound)
     outputs = () if found.aggregation is None else found.aggregation.outputs
     if (state := state_among(outputs)) != NO_BLOB:
         rows.append({**_row(blobs, "solver-state", state, f"solver state of round {number}"), "round": number})
-    if outputs and not is_analysis(task.terms):
+    if outputs and profile_of(task).has_model:
         row = _row(blobs, "cluster", outputs[0], f"global model of round {number}")
         rows.append({**row, "round": number, "cluster": 0})
     return rows

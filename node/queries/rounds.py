@@ -19,7 +19,6 @@ from bflnode.consensus.chain.task import (
     Task,
     held_classes,
 )
-from bflnode.consensus.chain.terms import is_analysis, is_masked
 from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.codec.types import AccountId
 from bflnode.consensus.rounds.clustering import matrix_from_triangle
@@ -29,7 +28,9 @@ from bflnode.consensus.store.tree import StateReader
 from bflnode.node.api import learning_types
 from bflnode.node.api.chain_types import RoundProgress, RunningRoundLine
 from bflnode.node.api.named_metrics import STAGES
+from bflnode.node.api.task_kinds import analysis_key
 from bflnode.node.state.journal import RoundEntry
+from bflnode.node.task_profile import profile_of
 
 from .rewards import REASONS, round_status
 from .sum_tasks import SPOILT, strategy_text
@@ -124,7 +125,8 @@ def round_json(
         "rounds": task.specification.rounds,
         "rule": strategy_text(task),
         "attempt": found.slot.attempt,
-        "is_analysis": is_analysis(task.terms),
+        **analysis_key(task.terms),
+        "publishes_count": profile_of(task).publishes_count,
         "problem": "" if isinstance(found, LearningRound) else _problem(found, task),
         "opened_height": found.opened_height,
         "opened_ms": found.opened_header_ms,
@@ -173,8 +175,8 @@ def round_json(
 def _problem(settled: SettledRound, task: Task) -> str:
     if settled.aggregation is not None:
         return SPOILT if has_failed(settled) else ""
-    masked = sum(client.committed is not None for client in settled.clients) if is_masked(task.terms) else 0
-    return why_void(settled, max(task.fewest_clients, masked))
+    committed = sum(client.committed is not None for client in settled.clients)
+    return why_void(settled, max(task.fewest_clients, committed if profile_of(task).needs_all_updates else 0))
 
 
 def why_void(settled: SettledRound, needed: int) -> str:

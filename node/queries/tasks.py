@@ -9,7 +9,6 @@ from dataclasses import replace
 from typing import cast
 
 from bflnode.consensus.chain.task import Participant, Task, TaskStatus
-from bflnode.consensus.chain.terms import is_analysis, is_masked, is_valued_by_recipe
 from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.codec.record_json import record_to_json
 from bflnode.consensus.codec.types import AccountId, Hash
@@ -20,17 +19,18 @@ from bflnode.consensus.rounds.publication import MAX_TASKS_OF_REQUESTER, can_ope
 from bflnode.consensus.store.tables import PARTICIPANTS, SETTLED, TASKS, all_tasks, current_validators, settled_key
 from bflnode.consensus.store.task_tables import MAX_OPEN_TASKS, VALUATIONS
 from bflnode.consensus.store.tree import StateReader
-from bflnode.fl.data.manifest import is_recipe
 from bflnode.fl.models.architectures import UnknownArchitecture, architecture
 from bflnode.node.api import chain_types, learning_types
+from bflnode.node.api.task_kinds import analysis_key, consequences, kind_keys
 from bflnode.node.formatting import plain_tokens
 from bflnode.node.privacy.guarantee import epsilons_told, privacy_text
 from bflnode.node.state.journal import RoundEntry
 from bflnode.node.state.participation import awaited_sites
+from bflnode.node.task_profile import profile_of
 from bflnode.storage.blob_store import BlobStore
 
 from .manifests import known_model, model_label, task_class_names
-from .sum_tasks import method_name, strategy_text
+from .sum_tasks import strategy_text
 
 RECIPE_APPROVAL = (
     "pay by contribution needs validators with more than two thirds of the stake, and a computing centre if the task "
@@ -47,7 +47,7 @@ def rounds_ended(state: StateReader, task: Task) -> int:
 
 def task_line(task: Task, blobs: BlobStore | None = None) -> learning_types.TaskLine:
     """A task in a list."""
-    specification = task.specification
+    specification, profile = task.specification, profile_of(task)
     return {
         "id": task.id.hex(),
         "number": task.number,
@@ -56,9 +56,9 @@ def task_line(task: Task, blobs: BlobStore | None = None) -> learning_types.Task
         "architecture": specification.architecture,
         "model_label": model_label(task, known_model(blobs, task)),
         "rule": strategy_text(task),
-        "method": method_name(task),
-        "is_analysis": is_analysis(task.terms),
-        "secure_aggregation": is_masked(task.terms),
+        "method": profile.method,
+        **kind_keys(task.terms),
+        **consequences(profile),
         "clients": task.clients,
         "round": task.round,
         "rounds": specification.rounds,
@@ -89,6 +89,7 @@ def task_json(state: StateReader, task: Task, blobs: BlobStore | None = None) ->
         "terms": None if task.terms is None else record_to_json(task.terms),
         "acceptance": None if task.terms is None else _acceptance(state, task),
         "closes_ms": task.header_ms + task.registration_deadline_ms - task.clock_ms if is_waiting else None,
+        "colluders": profile_of(task).colluders,
         "cohort": [account_text(account) for account in task.cohort],
         "is_cancelled": task.is_cancelled,
         "reserved": task.reserved,
@@ -104,13 +105,13 @@ def status_reason(state: StateReader, task: Task) -> str:
     """Why a task waits for validators or has expired without their acceptance; empty in all other cases."""
     if task.terms is None:
         return ""
-    needs_recipe = is_valued_by_recipe(task.specification, task.terms)
+    needs_approval = profile_of(task).valuation_needs_approval
     if task.status is TaskStatus.PROPOSED:
-        return RECIPE_APPROVAL if needs_recipe else ""
+        return RECIPE_APPROVAL if needs_approval else ""
     if not _has_expired_unaccepted(state, task):
         return ""
     refund = f"the escrow of {plain_tokens(task.specification.rounds * task.specification.reward)} tokens was refunded"
-    if needs_recipe:
+    if needs_approval:
         lacking = (
             "no computing centre" if is_accepted(current_validators(state), task.accepted) else "too few validators"
         )
@@ -140,7 +141,8 @@ def participation(task: Task, entry: Participant) -> chain_types.Participation:
         "reputation": entry.reputation,
         "misses": entry.misses,
         "is_leaving": entry.is_leaving,
-        "is_analysis": is_analysis(task.terms),
+        **analysis_key(task.terms),
+        "publishes_count": profile_of(task).publishes_count,
     }
 
 
@@ -157,7 +159,7 @@ def latest_entry(state: StateReader, entries: Iterable[RoundEntry]) -> RoundEntr
         settled = SETTLED.get(state, settled_key(task, last[task].number))
         return math.inf if settled is None else settled.settled_header_ms
 
-    known = [task for task in last if (found := TASKS.get(state, task)) and not is_analysis(found.terms)]
+    known = [task for task in last if (found := TASKS.get(state, task)) and profile_of(found).has_model]
     return last[max(known, key=settled_ms)] if known else None
 
 
@@ -177,7 +179,9 @@ def publishing(
     contracts = [task for task in open_tasks(state) if task.terms is not None]
     own = sum(task.requester == account for task in contracts)
     alike = [
-        task for task in all_tasks(state) if not is_analysis(task.terms) and _is_alike(task, architecture_id, names)
+        task
+        for task in all_tasks(state)
+        if profile_of(task).publishes_count and _is_alike(task, architecture_id, names)
     ]
     samples = {entry.account: entry.samples for task in alike for _, entry in PARTICIPANTS.scan(state, task.id)}
     return {
@@ -214,7 +218,7 @@ def _participant_json(
 
 def _is_alike(task: Task, architecture_id: str, names: Sequence[str]) -> bool:
     """Whether a task is learnt from data as another one is."""
-    if is_recipe(architecture_id):
+    if not profile_of(task).defines_inputs:
         return task.specification.architecture == architecture_id
     try:
         one, other = architecture(task.specification.architecture), architecture(architecture_id)

@@ -204,15 +204,6 @@ def open_next(work: Workspace) -> bool:
     return False
 
 
-def waits(reader: StateReader) -> tuple[tuple[int, int], ...]:
-    """For each task that waits for somebody the header time of its clock, and how far off its deadline was then."""
-    return tuple(
-        (task.header_ms, task.registration_deadline_ms - task.clock_ms)
-        for task in _waiting(reader)
-        if not _has_enough(task)
-    )
-
-
 def block_times_ms(parameters: Parameters, reader: StateReader) -> Iterator[int]:
     """For each task that waits for somebody, the header time at which its deadline or its clock needs a block."""
     rules = current_rules(reader)

@@ -236,9 +236,6 @@ class Contradiction:
     second: Vote | Proposal
 
 
-Evidence = Contradiction
-"""As released; the record that a block takes is `transaction.Evidence`."""
-
 Effect: TypeAlias = (
     Persist
     | SignProposal

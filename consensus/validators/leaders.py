@@ -14,16 +14,12 @@ from bflnode.consensus.codec.hashing import tagged_hash
 from bflnode.consensus.codec.types import AccountId, Hash
 from bflnode.consensus.store.tables import (
     TASKS,
-    current_beacon,
     current_queue,
-    current_round,
     current_rules,
     current_validators,
     is_contract,
     present_validators,
-    round_of,
     running_rounds,
-    task_beacon,
 )
 from bflnode.consensus.store.tree import StateReader
 
@@ -146,18 +142,3 @@ def aggregator_line(
         digest = int.from_bytes(tagged_hash("line", beacon, slot.to_bytes(), len(line).to_bytes(1, "big")), "big")
         line.append(left.owner_of(digest % left.total if earlier is None else digest * left.total >> 256))
     return tuple(line)
-
-
-def aggregators(reader: StateReader, slot: Slot) -> tuple[AccountId, ...]:
-    """The line of aggregators of a learning round: the recorded one while it runs, else what it would be now."""
-    current, task = round_of(reader, slot.task) or current_round(reader), TASKS.get(reader, slot.task)
-    if current is not None and current.slot == slot:
-        return tuple(member.account for member in current.line)
-    earlier = () if current is None else current.committee
-    return aggregator_line(
-        current_queue(reader),
-        current_validators(reader),
-        current_beacon(reader) if task is None else task_beacon(reader, task),
-        slot,
-        earlier if current_rules(reader).draws_line_by_scale else None,
-    )

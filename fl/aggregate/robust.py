@@ -107,16 +107,8 @@ def trimmed_mean(models: Sequence[Tensors], trimmed: int) -> dict[str, Tensor]:
     return _by_coordinate(models, combine)
 
 
-def krum(models: Sequence[Tensors], hostile: int) -> dict[str, Tensor]:
-    """Krum (Blanchard et al. 2017, section 4): the model nearest to its n - f - 2 nearest others; needs n >= 2f + 3.
-
-    Raises:
-        RobustRuleError: there are fewer than 2f + 3 models.
-    """
-    return _krum_choice(models, hostile)(models, ())
-
-
 def _krum_choice(models: Sequence[Tensors], hostile: int) -> Combine:
+    """Krum (Blanchard et al. 2017, section 4): the model nearest to its n - f - 2 nearest others; needs n >= 2f + 3."""
     best = int(np.argmin(_krum_scores(models, hostile)))
     return lambda sent, _: {name: tensor.copy() for name, tensor in sent[best].items()}
 

@@ -60,11 +60,6 @@ def epsilon_at(cost: float, delta: float) -> float:
     return _largest(lambda epsilon: _delta(epsilon, known) > delta, known / 2 + 10 * sqrt(known))
 
 
-def exposure_of(epsilon: float, samples: int) -> float:
-    """What may be told with this epsilon, by all steps together."""
-    return cost_at(epsilon, delta_of(samples))
-
-
 @lru_cache(maxsize=1024)
 def cost_at(epsilon: float, delta: float) -> float:
     """The largest privacy loss mu² that satisfies (epsilon, delta)."""
@@ -106,11 +101,6 @@ def task_cost(epsilon: float, count: int, *, is_fixed: bool) -> TaskCost:
 def noisy_count(units: int, cost: float, secret: bytes) -> int:
     """A unit count by the Gaussian mechanism, with privacy loss mu² = `cost`."""
     return max(MIN_COUNT, units + round(float(noise_from(secret, 1)[0]) / sqrt(cost)))
-
-
-def noise_of(epsilon: float, samples: int, steps: int) -> float:
-    """Standard deviation of the noise, as a multiple of `CLIP`, with which so many steps have this epsilon together."""
-    return sqrt(steps / exposure_of(epsilon, samples))
 
 
 def right_picks(exposure: float) -> float:

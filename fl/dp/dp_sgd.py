@@ -32,9 +32,6 @@ from bflnode.fl.train.local import TrainingResult, measure, refuse_unfit_data, t
 from . import clipping
 from .accounting import CLIP, noise_from
 
-CHUNK = clipping.CHUNK
-"""Rows in a batch without padding."""
-
 LARGEST_WEIGHT = float(np.finfo(np.float32).max)
 """Weights saturate here after the noise is added, so that no learning rate makes training fail."""
 

@@ -82,11 +82,6 @@ class DecodedImage:
     extent: Intensity | None = None
 
 
-def decode(content: bytes, shape: tuple[int, int, int] | None, *, grey_bits: int = 16) -> NDArray[np.uint8]:
-    """The pixels of `decode_image`, with white at `grey_bits` bits in 16-bit images other than DICOM."""
-    return _decode(content, partial(_in_shape, shape=shape), None, (0, 2**grey_bits - 1)).pixels
-
-
 def decode_image(
     content: bytes, shape: tuple[int, int, int] | None, intensity: Intensity | None = None, version: int = ANY_VERSION
 ) -> DecodedImage:

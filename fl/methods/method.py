@@ -17,7 +17,6 @@ from dataclasses import dataclass, field
 from typing import ClassVar
 
 import numpy as np
-import torch
 from torch import nn
 
 from bflnode.fl.aggregate.prototypes import CorrelationMatrix
@@ -296,8 +295,3 @@ def prefixed(prefix: str, tensors: Tensors) -> dict[str, Tensor]:
 def stripped(prefix: str, tensors: Tensors) -> dict[str, Tensor]:
     """The tensors whose name starts with `prefix`, without it."""
     return {name.removeprefix(prefix): tensor for name, tensor in tensors.items() if name.startswith(prefix)}
-
-
-def frozen(module: nn.Module) -> dict[str, torch.Tensor]:
-    """Copies of a module's parameters, by name, that no gradient goes into."""
-    return {name: parameter.detach().clone() for name, parameter in module.named_parameters()}

@@ -30,21 +30,17 @@ def read_lines(path: Path) -> list[str]:
     return [line.removesuffix("\r") for line in content.removesuffix("\n").split("\n")]
 
 
-def read_text_rows(path: Path, column: str, encoder: Encoder, progress: Progress, keep: tuple[str, ...] = ()) -> Rows:
-    """Encode one column of every row: by default the column `text`, or the only one.
+def read_flagged_rows(
+    path: Path, column: str, encoder: Encoder, progress: Progress, keep: tuple[str, ...] = ()
+) -> tuple[Rows, TextFlags]:
+    """Encode one column of every row, and flag the truncated and the unreadable texts.
 
-    The columns in `keep` are looked up first, so that a misspelt name is reported before the slow part.
+    The default column is `text`, or the only one. The columns in `keep` are looked up first, so that a misspelt name is
+    reported before the slow part.
 
     Raises:
         DatasetError: the table cannot be read, or lacks a column.
     """
-    return read_flagged_rows(path, column, encoder, progress, keep)[0]
-
-
-def read_flagged_rows(
-    path: Path, column: str, encoder: Encoder, progress: Progress, keep: tuple[str, ...] = ()
-) -> tuple[Rows, TextFlags]:
-    """As `read_text_rows`, with the flags of the truncated and the unreadable texts."""
     mapping_file = answers_beside(path)
     answers = parse_answers(read_mapping_file(mapping_file, is_needed=False), mapping_file)
     table = read_table(path, replace(answers.reading, for_prediction=True), progress)

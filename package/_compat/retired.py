@@ -47,14 +47,22 @@ RETIRED = {
         "NO_AGGREGATOR": "consensus.rounds.replacement",
         "dismiss": "consensus.rounds.replacement",
     },
+    "consensus.rounds.registration": {
+        "waits": "_compat.names.rounds_registration",
+    },
     "consensus.tendermint.messages": {
+        "Evidence": "consensus.tendermint.messages:Contradiction",
         "Status": "consensus.tendermint.messages:AgreementStatus",
+    },
+    "consensus.validators.leaders": {
+        "aggregators": "_compat.names.validators_leaders",
     },
     "fl.aggregate.prototypes": {
         "Probe": "fl.aggregate.prototypes:ProbeChoice",
     },
     "fl.aggregate.robust": {
         "clipped_mean": "_compat.names.aggregate_robust",
+        "krum": "_compat.names.aggregate_robust",
         "multi_krum": "_compat.names.aggregate_robust",
     },
     "fl.aggregate.strategies": {
@@ -62,9 +70,15 @@ RETIRED = {
     },
     "fl.dp.accounting": {
         "epsilon_of": "_compat.names.dp_accounting",
+        "exposure_of": "_compat.names.dp_accounting",
+        "noise_of": "_compat.names.dp_accounting",
+    },
+    "fl.dp.dp_sgd": {
+        "CHUNK": "fl.dp.clipping",
     },
     "fl.images.file": {
         "FAINT": "_compat.names.images_file",
+        "decode": "_compat.names.images_file",
     },
     "fl.images.file_tree": {
         "files_of": "_compat.names.images_file_tree",
@@ -77,6 +91,7 @@ RETIRED = {
         "read_records": "fl.loaders.datasets",
     },
     "fl.methods.method": {
+        "frozen": "_compat.names.methods_method",
         "squared_distance": "fl.train.fitting",
     },
     "fl.methods.prior_rows": {
@@ -86,6 +101,9 @@ RETIRED = {
     },
     "fl.serving.export": {
         "FORMATS": "_compat.names.serving_export",
+    },
+    "fl.serving.unlabelled_text": {
+        "read_text_rows": "_compat.names.serving_unlabelled_text",
     },
     "fl.sums.analyses.engine": {
         "Analysis": "_compat.names.analyses_engine",

@@ -2,7 +2,7 @@
 
 from collections.abc import Sequence
 
-from bflnode.fl.aggregate.robust import _clipping, _multi_krum_choice
+from bflnode.fl.aggregate.robust import _clipping, _krum_choice, _multi_krum_choice
 from bflnode.fl.tensors.weights import Tensor, Tensors
 
 
@@ -18,3 +18,12 @@ def multi_krum(models: Sequence[Tensors], hostile: int) -> dict[str, Tensor]:
 def clipped_mean(models: Sequence[Tensors], received: Sequence[Tensors], clip: float) -> dict[str, Tensor]:
     """The mean of steps of bounded norm (Sun et al. 2019, section 3): none is longer than `clip` median steps."""
     return _clipping(models, received, clip)(models, received)
+
+
+def krum(models: Sequence[Tensors], hostile: int) -> dict[str, Tensor]:
+    """Krum (Blanchard et al. 2017, section 4): the model nearest to its n - f - 2 nearest others; needs n >= 2f + 3.
+
+    Raises:
+        RobustRuleError: there are fewer than 2f + 3 models.
+    """
+    return _krum_choice(models, hostile)(models, ())

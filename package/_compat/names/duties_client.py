@@ -2,8 +2,9 @@
 
 from bflnode.consensus.chain.specification import TaskSpecification
 from bflnode.consensus.codec.types import Hash
-from bflnode.fl.dp.accounting import noise_of
 from bflnode.node.workers.worker_protocol import Noise
+
+from .dp_accounting import noise_of
 
 
 def private_noise(specification: TaskSpecification, epsilon: float, samples: int, secret: Hash) -> Noise:

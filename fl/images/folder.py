@@ -15,30 +15,11 @@ from bflnode.fl.data.samples import DatasetError, printable
 from bflnode.fl.models.architectures import MAX_SIDE
 from bflnode.fl.support.progress import Progress, silent
 
-from .file import GREY_MODES, IMAGE_FORMATS, IMAGE_SUFFIXES, MAX_IMAGE_PIXELS
-from .file_tree import MAX_ARCHIVE_SIZE, MAX_IMAGE_FILE_SIZE
+from .file import MAX_IMAGE_PIXELS
 from .intensity import Intensity
 from .labels import NO_LABELS, LabelOptions
-from .layout import SPLITS
 from .listing import ImageListing, list_images, list_unlabelled
-from .reader import MAX_THREADS, ImageFolder, ImageReader, Rows, require_channels
-
-__all__ = [
-    "GREY_MODES",
-    "IMAGE_FORMATS",
-    "IMAGE_SUFFIXES",
-    "MAX_ARCHIVE_SIZE",
-    "MAX_DATA_SIZE",
-    "MAX_IMAGES",
-    "MAX_IMAGE_FILE_SIZE",
-    "MAX_IMAGE_PIXELS",
-    "MAX_THREADS",
-    "SPLITS",
-    "ImageFolder",
-    "load_image_folder",
-    "load_images",
-    "load_images_with_notes",
-]
+from .reader import ImageFolder, ImageReader, Rows, require_channels
 
 MAX_IMAGES = 2_000_000
 """ImageNet has 1.3 million."""

@@ -11,12 +11,12 @@ from numpy.typing import NDArray
 from bflnode.fl.data.class_names import number_of
 from bflnode.fl.data.samples import MAX_CLASS_NAME, DatasetError, Labels, printable
 from bflnode.fl.models.architectures import MAX_CLASSES
-from bflnode.fl.tables.checks.checking import Finding
 from bflnode.fl.tables.checks.parsing import close_votes
 from bflnode.fl.tables.checks.questions import log_questions, open_questions
 from bflnode.fl.tables.checks.rules import check_row_rules
 from bflnode.fl.tables.loading import check_privacy_unit, read_mapping_file
 from bflnode.fl.tables.readers.reading import read_table
+from bflnode.fl.tables.schemas.findings import Finding
 from bflnode.fl.tables.schemas.labels import LabelRules, ReadLabels, read_labels
 from bflnode.fl.tables.schemas.mapping import Answers, answers_beside, parse_answers
 from bflnode.fl.tables.schemas.persons import hash_identifiers

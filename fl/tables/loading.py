@@ -13,7 +13,7 @@ from bflnode.fl.data.samples import DatasetError, LabelledData
 from bflnode.fl.support.progress import Progress, silent
 from bflnode.fl.support.text_file import TextFileError, read_text
 
-from .checks.checking import Checked, Finding, checked
+from .checks.checking import Checked, checked
 from .checks.guessing import FEW
 from .checks.losses import row_notes
 from .checks.number_checks import UNIT_QUESTION
@@ -26,6 +26,7 @@ from .encoding import encoded, encoded_inputs
 from .readers.limits import MAX_DRAFT_COLUMNS
 from .readers.reading import read_table
 from .schemas.derived import can_derive
+from .schemas.findings import Finding
 from .schemas.mapping import MAX_BYTES, Answers, answers_beside, parse_answers
 from .schemas.persons import BLANK, hash_identifiers, repetition_warning
 from .schemas.schema import Schema

@@ -84,6 +84,13 @@ RETIRED = {
         "files_of": "_compat.names.images_file_tree",
     },
     "fl.images.folder": {
+        "GREY_MODES": "fl.images.file",
+        "IMAGE_FORMATS": "fl.images.file",
+        "IMAGE_SUFFIXES": "fl.images.file",
+        "MAX_ARCHIVE_SIZE": "fl.images.file_tree",
+        "MAX_IMAGE_FILE_SIZE": "fl.images.file_tree",
+        "MAX_THREADS": "fl.images.reader",
+        "SPLITS": "fl.images.layout",
         "UNREAD_SUFFIXES": "_compat.names.images_folder",
     },
     "fl.loaders.encoded": {
@@ -110,6 +117,11 @@ RETIRED = {
     },
     "fl.sums.analyses.limits": {
         "MIN_ROUNDS": "_compat.names.analyses_limits",
+    },
+    "fl.tables.checks.checking": {
+        "FEWEST": "fl.tables.schemas.findings",
+        "MOST": "fl.tables.schemas.findings",
+        "SHOWN_VALUES": "fl.tables.schemas.findings",
     },
     "fl.tables.draft.drafting": {
         "LIMIT_SCALES": "_compat.names.draft_drafting",

@@ -13,7 +13,7 @@ import numpy as np
 from bflnode.fl.data.samples import DatasetError, printable
 from bflnode.fl.tables.schemas.columns import CategoryColumn, NumberColumn, SchemaColumn, comparable
 from bflnode.fl.tables.schemas.derived import operands
-from bflnode.fl.tables.schemas.findings import FEWEST, MOST, SHOWN_VALUES, Finding, counts_text, mapping_line, rows_text
+from bflnode.fl.tables.schemas.findings import Finding, counts_text, mapping_line, rows_text
 from bflnode.fl.tables.schemas.mapping import NOTHING_ANSWERED, Answers
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tables.schemas.schema_text import toml_key, toml_value
@@ -26,8 +26,6 @@ from .coding import CodingCheck, target_values
 from .losses import unread_cells
 from .number_checks import check_numbers
 from .parsing import ensure_parsed
-
-__all__ = ["FEWEST", "MOST", "SHOWN_COLUMNS", "SHOWN_VALUES", "Checked", "Finding", "checked"]
 
 SHOWN_COLUMNS = 20
 """Columns that a message names."""

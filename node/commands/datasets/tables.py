@@ -23,10 +23,10 @@ from bflnode.node.commands.console.output import emit, printable, reading_bar
 from .text_check import check_texts
 
 if TYPE_CHECKING:
-    from bflnode.fl.tables.checks.checking import Finding
     from bflnode.fl.tables.draft.draft_options import DraftOptions
     from bflnode.fl.tables.draft.drafting import Draft
     from bflnode.fl.tables.loading import TableOptions
+    from bflnode.fl.tables.schemas.findings import Finding
     from bflnode.fl.tables.schemas.schema import Schema
     from bflnode.fl.tables.values.table import Table
     from bflnode.node.config.home import Home

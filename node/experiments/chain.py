@@ -11,7 +11,6 @@ out: each block is signed by all validators at once. So are the models: here the
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
-from typing import Any
 
 from bflnode.consensus.chain.block import (
     MAX_BLOCK_BYTES,
@@ -24,9 +23,7 @@ from bflnode.consensus.chain.block import (
     genesis_commit,
     sign_vote,
 )
-from bflnode.consensus.chain.edition import FIRST_EDITION
 from bflnode.consensus.chain.genesis import (
-    DEFAULT_HOSTILE_PERMILLE,
     Genesis,
     GenesisAccount,
     GenesisError,
@@ -35,7 +32,6 @@ from bflnode.consensus.chain.genesis import (
     default_parameters,
     task_id,
 )
-from bflnode.consensus.chain.specification import PERMILLE, Combination, Rule, Similarity
 from bflnode.consensus.chain.task import LearningRound, Phase, SettledRound
 from bflnode.consensus.chain.transaction import (
     AggregateBody,
@@ -60,9 +56,9 @@ from bflnode.consensus.chain.transaction import (
 )
 from bflnode.consensus.codec.bitmaps import bitmap
 from bflnode.consensus.codec.hashing import tagged_hash
-from bflnode.consensus.codec.keys import SecretKey
+from bflnode.consensus.codec.keys import SecretKey, account_text
 from bflnode.consensus.codec.rejection import Rejection
-from bflnode.consensus.codec.types import MAX_CLIENTS, MAX_VALIDATORS, TOKEN, AccountId, BlobId, Hash
+from bflnode.consensus.codec.types import MAX_VALIDATORS, TOKEN, AccountId, BlobId, Hash
 from bflnode.consensus.economy.valuation import valued_rounds
 from bflnode.consensus.ledger import Execution, build_block, genesis_state, validate_block
 from bflnode.consensus.rounds import duties as owed
@@ -82,12 +78,12 @@ from bflnode.consensus.store.tables import (
 from bflnode.consensus.store.task_tables import VALUATIONS, WORTH, Stage
 from bflnode.consensus.store.workspace import BlockContext, EventKind
 from bflnode.consensus.validators.leaders import current_leader
-from bflnode.node.tasks.builder import TaskInputs, build_specification, optional_terms, task_deadlines
-from bflnode.node.tasks.task_file import MICRO, TaskSettings, Training
-from bflnode.node.workers.aggregation_jobs import choice_name
+from bflnode.node.tasks.assembly import assemble
+from bflnode.node.tasks.builder import OrderError, TaskInputs
+from bflnode.node.tasks.task_file import TaskSettings
+from bflnode.node.tasks.venues import EXPERIMENT
 
 from .file import ExperimentError
-from .task import TASK_EDITION
 
 START_MS = 1_700_000_000_000
 """Time of every experiment's genesis: results must not depend on when they were made."""
@@ -102,72 +98,26 @@ VALIDATION_KEY = tagged_hash("experiment-validation")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class ChainOptions:
-    """What the ledger of a run is about.
+class ChainSetup:
+    """The task and the accounts of a run's ledger.
 
     Attributes:
-        name: of the run.
-        seed: of keys and of the first beacon.
+        name: the run's name.
+        seed: random seed for the keys and the first beacon.
         clients: number of accounts; the first 256 of them are the validators.
-        per_round: clients in a learning round.
-        rounds: learning rounds.
-        clusters: that clustering looks for.
-        psi: samples of a probe.
-        reward: micro-tokens a learning round.
-        rho: exponent of the cluster size in payouts.
-        architecture: id of the models.
-        classes: of the data.
-        model_bytes: size of a model.
-        initial_model: its id.
-        probe_set: its id.
-        epochs: of local training, as is the rest: advice that a task carries.
-        batch_size: of local training.
-        learning_rate_micro: of local training.
-        rule: what becomes of models, as is the rest: settings of the task.
-        combination: how one model is made of several.
-        hostile_permille: share of the models that it counts on being hostile.
-        clip_permille: longest step under norm clipping.
-        step_permille: how far an output goes from what was received.
-        momentum_permille: how far clients look ahead before they train.
-        shared_permille: part of everybody's model in each cluster's output.
-        similarity: what clients are compared by.
-        settings: the task's settings, which replace those above; the ledger then has `TASK_EDITION`.
-        validation_set: id of the samples for contribution evaluation.
+        task: the task's settings.
+        inputs: the model, and the ids of the task's files.
+        edition: the consensus rules version.
         own_probe: gives the id of a client's probe samples in a round, if aggregators use their own data.
-        manifest: id of the task's manifest, if it has one.
-        compressed_bytes: size of an update, if the settings ask for compression.
     """
 
     name: str
     seed: int
     clients: int
-    per_round: int
-    rounds: int
-    clusters: int
-    psi: int
-    reward: int
-    rho: int
-    architecture: str
-    classes: int
-    model_bytes: int
-    initial_model: BlobId
-    probe_set: BlobId
-    epochs: int
-    batch_size: int
-    learning_rate_micro: int
-    rule: Rule = Rule.PAA
-    combination: Combination = Combination.MEAN
-    hostile_permille: int = DEFAULT_HOSTILE_PERMILLE
-    clip_permille: int = PERMILLE
-    step_permille: int = PERMILLE
-    momentum_permille: int = 0
-    shared_permille: int = PERMILLE
-    similarity: Similarity = Similarity.PROTOTYPES
-    settings: TaskSettings | None = None
-    validation_set: BlobId = NO_BLOB
+    task: TaskSettings
+    inputs: TaskInputs
+    edition: int
     own_probe: Callable[[int, int], BlobId] | None = None
-    manifest: BlobId = NO_BLOB
-    compressed_bytes: int = 0
 
 
 @dataclass(frozen=True, slots=True)
@@ -222,7 +172,7 @@ class VirtualChain:
         header: of the last block, None before the first.
     """
 
-    def __init__(self, options: ChainOptions, registration: Callable[[int], Registration]) -> None:
+    def __init__(self, options: ChainSetup, registration: Callable[[int], Registration]) -> None:
         """Start at the genesis.
 
         Raises:
@@ -230,24 +180,24 @@ class VirtualChain:
         """
         seed = options.seed.to_bytes(8, "big")
         keys = (SecretKey(tagged_hash("experiment-key", seed, n.to_bytes(8, "big"))) for n in range(options.clients))
-        named = dict.fromkeys(() if options.settings is None else options.settings.centres)
+        named = dict.fromkeys(options.task.centres)
         centres = (SecretKey(tagged_hash("experiment-centre", seed, name.encode())) for name in named)
         self._keys = (*sorted(keys, key=lambda key: key.account), *centres)
         self._own_probe = options.own_probe
         self._accounts = tuple(key.account for key in self._keys)
         self._numbers = {account: number for number, account in enumerate(self._accounts)}
         self._registration = registration
-        self._genesis = _genesis(options, self._accounts, seed)
-        self._task = task_id(0, self._genesis.tasks[0])
+        try:
+            self._genesis = _genesis(options, self._accounts, seed)
+            self.tree = genesis_state(self._genesis)
+        except (OrderError, GenesisError) as error:
+            raise ExperimentError(f"the chain rejects this experiment: {error}") from error
+        self._task = task_id(0, self.task)
         self._commit = genesis_commit(self._genesis.chain_id)
         self._unsaved: list[bytes] = []
         self._trouble = ""
-        self.clusters = options.clusters
+        self.clusters = self.task.specification.clusters
         self.header: Header | None = None
-        try:
-            self.tree = genesis_state(self._genesis)
-        except GenesisError as error:
-            raise ExperimentError(f"the chain rejects this experiment: {error}") from error
 
     @property
     def task(self) -> GenesisTask:
@@ -510,22 +460,10 @@ class VirtualChain:
         return BlockCommit(header.height, header.round, header.id, signatures)
 
 
-def _genesis(options: ChainOptions, accounts: Sequence[AccountId], seed: bytes) -> Genesis:
+def _genesis(options: ChainSetup, accounts: Sequence[AccountId], seed: bytes) -> Genesis:
     validators = tuple(Validator(account, STAKE) for account in accounts[: min(options.clients, MAX_VALIDATORS)])
-    settings = options.settings or _settings(options)
-    inputs = TaskInputs(
-        options.architecture,
-        options.classes,
-        options.model_bytes,
-        options.initial_model,
-        options.probe_set,
-        options.validation_set,
-    )
-    # Nobody is late here, and deadlines that follow the model's size would change the heads of stored runs.
-    task = replace(build_specification(settings, inputs), deadlines=task_deadlines(settings, model_bytes=0))
-    terms = optional_terms(settings, VALIDATION_KEY, options.manifest)
-    if terms is not None:
-        terms = replace(terms, centres=tuple(accounts[options.clients :]), compressed_bytes=options.compressed_bytes)
+    settings = options.task.model_copy(update={"centres": tuple(map(account_text, accounts[options.clients :]))})
+    task, terms = assemble(settings, replace(options.inputs, key=VALIDATION_KEY), EXPERIMENT)
     return Genesis(
         name=options.name[:64],
         time_ms=START_MS,
@@ -537,34 +475,6 @@ def _genesis(options: ChainOptions, accounts: Sequence[AccountId], seed: bytes) 
         admission_key=SecretKey(tagged_hash("experiment-admission", seed)).account,
         admission_pool=0,
         tasks=(GenesisTask(task, accounts[0], task.reward * task.rounds, terms),),
-        edition=FIRST_EDITION if options.settings is None else TASK_EDITION,
+        edition=options.edition,
         beacon=tagged_hash("first-beacon", seed),
-    )
-
-
-def _settings(options: ChainOptions) -> TaskSettings:
-    """The options as task settings. They are not validated here, because the ledger validates its genesis."""
-    choices: dict[str, Any] = {
-        key: choice_name(getattr(options, key).name) for key in ("rule", "combination", "similarity")
-    }
-    return TaskSettings.model_construct(
-        name=options.name[:64],
-        architecture=options.architecture,
-        rounds=options.rounds,
-        reward=options.reward / TOKEN,
-        participants=options.per_round,
-        min_participants=1,
-        max_participants=MAX_CLIENTS,
-        clusters=options.clusters,
-        rho=options.rho,
-        psi=options.psi,
-        hostile=options.hostile_permille / PERMILLE,
-        clip=options.clip_permille / PERMILLE,
-        server_step=options.step_permille / PERMILLE,
-        momentum=options.momentum_permille / PERMILLE,
-        shared=options.shared_permille / PERMILLE,
-        training=Training.model_construct(
-            epochs=options.epochs, batch_size=options.batch_size, learning_rate=options.learning_rate_micro / MICRO
-        ),
-        **choices,
     )

@@ -32,6 +32,7 @@ from bflnode.node.tasks.task_file import (
     parse_settings,
     setting_schemas,
 )
+from bflnode.node.tasks.venues import EXPERIMENT
 
 from .task import expand_task
 
@@ -178,7 +179,7 @@ class Chain(Section):
 
     use: Literal["auto", "never"] = "auto"
     """`never` runs their aggregation alone, as that of other methods."""
-    reward: Annotated[int, Field(ge=0, le=1_000_000)] = int(DEFAULTS.reward)
+    reward: Annotated[int, Field(ge=0, le=1_000_000)] = int(EXPERIMENT.defaults["reward"])
     """Tokens that a learning round pays (BFLN, section 4.3.1)."""
     rho: Rho = DEFAULTS.rho
 
@@ -188,7 +189,7 @@ class Experiment(Section):
 
     name: Name
     rounds: Rounds = DEFAULTS.rounds
-    clients: Annotated[int, Field(ge=1, le=MAX_EXPERIMENT_CLIENTS)] = 20
+    clients: Annotated[int, Field(ge=1, le=MAX_EXPERIMENT_CLIENTS)] = EXPERIMENT.defaults["participants"]
     sample: Annotated[int, Field(ge=0)] = 0
     """Clients in a learning round, drawn anew for each; 0 for all."""
     seeds: Annotated[tuple[Annotated[int, Field(ge=0, lt=2**31)], ...], Listed] = (DEFAULTS.seed,)

@@ -13,10 +13,11 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
-from bflnode.consensus.chain.specification import PERMILLE, Combination, Rule, Similarity
+from bflnode.consensus.chain.edition import FIRST_EDITION
+from bflnode.consensus.chain.specification import PERMILLE, Similarity
 from bflnode.consensus.codec.blob import BlobHasher
 from bflnode.consensus.codec.hashing import tagged_hash
-from bflnode.consensus.codec.types import MAX_CLIENTS, TOKEN, BlobId, Hash
+from bflnode.consensus.codec.types import BlobId, Hash
 from bflnode.consensus.rounds.clustering import cluster, triangle_from_matrix
 from bflnode.consensus.rounds.registration import largest_cluster
 from bflnode.fl.aggregate.prototypes import CorrelationMatrix, choose_probe, own_probe, serialize_samples
@@ -26,18 +27,18 @@ from bflnode.fl.data.manifest import TaskManifest
 from bflnode.fl.data.partition import subset
 from bflnode.fl.data.samples import LabelledData
 from bflnode.fl.models.architectures import Architecture
-from bflnode.fl.models.task_model import TaskModel, compressed_format, task_model
+from bflnode.fl.models.task_model import TaskModel, compressed_format, manifest_bytes, task_model
 from bflnode.fl.simulation.population import Cohort, Population, default_architecture, fitting_architecture
 from bflnode.fl.tensors.weights import Tensors, parse
 from bflnode.node.data.datasets import uniform_histogram
-from bflnode.node.tasks.builder import OrderError, check_settings, uses_prototypes
+from bflnode.node.tasks.builder import OrderError, TaskInputs, uses_prototypes
 from bflnode.node.tasks.publish import MOST_VALIDATION_SAMPLES, complete_architecture, initial_weights, samples_for
-from bflnode.node.tasks.task_file import MICRO, MILLI, TaskSettings
-from bflnode.node.workers.aggregation_jobs import choice_name, choice_value
+from bflnode.node.tasks.task_file import MICRO, MILLI
+from bflnode.node.workers.aggregation_jobs import choice_name
 
-from .chain import NO_BLOB, ChainOptions, FinalPayout, Offer, Outcome, Registration, VirtualChain
+from .chain import NO_BLOB, ChainSetup, FinalPayout, Offer, Outcome, Registration, VirtualChain
 from .compression import Residuals, compressed_updates
-from .file import CENTRALISED, CHAIN_METHODS, Experiment, ExperimentError, RunPlan, Training, permille
+from .file import CENTRALISED, CHAIN_METHODS, Experiment, ExperimentError, RunPlan, Training
 from .pool import Pool
 from .results import (
     ClientMeasures,
@@ -50,6 +51,7 @@ from .results import (
     payout_rows,
     round_row,
 )
+from .run_task import method_settings, run_settings
 from .store import ExperimentFolder, RunFolder, RunState
 from .task import TASK_EDITION, TASK_LABEL
 
@@ -102,7 +104,7 @@ class Simulation(ABC):
         self._pool = pool
         self._model = model
         self._folder: RunFolder = folder.run(plan)
-        self._settings = self._task_settings()
+        self._settings = run_settings(folder.experiment, model, plan.seed)
         self._task = self._settings if folder.experiment.task is not None and plan.entry.title == TASK_LABEL else None
         self._format = compressed_format(model) if self._task and self._task.compression != "none" else None
         self._initial = self._validation = b""
@@ -113,7 +115,7 @@ class Simulation(ABC):
         saved = self._folder.state()
         self._folder.prepare(saved)
         is_on_chain = self._experiment.is_on_chain(self._plan.entry)
-        self.chain = VirtualChain(self._chain_options(), self._registration) if is_on_chain else None
+        self.chain = VirtualChain(self._chain_setup(), self._registration) if is_on_chain else None
         self._private = self._private_client()
         self._state = self._first_state() if saved is None else saved
         self._saved_round, self._saved_s = self._state.round, -CHECKPOINT_INTERVAL_S
@@ -149,21 +151,6 @@ class Simulation(ABC):
         if self._saved_round < self._state.round:
             self._folder.save(self._state)
             self._saved_round, self._saved_s = self._state.round, time.monotonic()
-
-    def _task_settings(self) -> TaskSettings:
-        """The experiment's task settings, completed for this run."""
-        settings = self._experiment.task_settings
-        own = {
-            "architecture": "" if self._model.manifest.recipe else self._model.id,
-            "seed": self._plan.seed,
-            "participants": min(self._experiment.clients_per_round, MAX_CLIENTS),
-            "min_participants": settings.min_participants or 1,
-            # The ledger bounds evaluated rounds times this maximum.
-            "max_participants": settings.max_participants or (None if settings.pay == "shapley" else MAX_CLIENTS),
-        }
-        settings = settings.model_copy(update=own)
-        check_settings(settings)
-        return settings
 
     def _private_client(self) -> "PrivateClient | None":
         """The local training of a task with epsilon, which replaces that of the aggregation strategy."""
@@ -390,40 +377,25 @@ class Simulation(ABC):
         head = tagged_hash("experiment", *self._place(0), bytes.fromhex(first))
         return RunState(round=0, head=head.hex(), newcomers=first)
 
-    def _chain_options(self) -> ChainOptions:
-        experiment, initial, manifest = self._experiment, self._initial, self._model.manifest
-        has_manifest = self._task is not None and manifest != TaskManifest()
-        clusters = getattr(self._method, "clusters", 1)
-        return ChainOptions(
+    def _chain_setup(self) -> ChainSetup:
+        experiment, model = self._experiment, self._model
+        manifest = b"" if self._task is None else manifest_bytes(model)
+        inputs = TaskInputs(
+            model.id,
+            model.classes,
+            len(self._initial),
+            model_id(self._initial),
+            validation_set=model_id(self._validation) if self._validation else NO_BLOB,
+            manifest=model_id(manifest) if manifest else NO_BLOB,
+            compressed_bytes=0 if self._format is None else self._format.size_bytes,
+        )
+        return ChainSetup(
             name=experiment.name,
             seed=self._plan.seed,
             clients=experiment.clients,
-            per_round=experiment.clients_per_round,
-            rounds=experiment.rounds,
-            clusters=clusters,
-            psi=experiment.probe.psi,
-            reward=experiment.chain.reward * TOKEN,
-            rho=experiment.chain.rho,
-            architecture=self._model.id,
-            classes=self._model.classes,
-            model_bytes=len(initial),
-            initial_model=model_id(initial),
-            probe_set=NO_BLOB,
-            manifest=model_id(manifest.to_bytes()) if has_manifest else NO_BLOB,
-            epochs=experiment.training.epochs,
-            batch_size=experiment.training.batch_size,
-            learning_rate_micro=max(1, round(experiment.training.learning_rate * 10**6)),
-            rule=Rule[choice_value(self._plan.entry.name)],
-            combination=Combination[choice_value(experiment.robust.name)],
-            hostile_permille=permille(experiment.robust.hostile),
-            clip_permille=permille(experiment.robust.clip),
-            step_permille=permille(getattr(self._method, "server_step", 1.0)),
-            momentum_permille=permille(getattr(self._method, "momentum", 0.0)),
-            shared_permille=permille(getattr(self._method, "shared", 1.0)),
-            similarity=Similarity[choice_value(self._similarity)],
-            settings=self._task,
-            compressed_bytes=0 if self._format is None else self._format.size_bytes,
-            validation_set=model_id(self._validation) if self._validation else NO_BLOB,
+            task=self._task or method_settings(experiment, self._plan.entry, self._method, self._similarity),
+            inputs=inputs,
+            edition=FIRST_EDITION if self._task is None else TASK_EDITION,
         )
 
     def _resume_chain(self, chain: VirtualChain) -> None:
@@ -502,11 +474,12 @@ class Run(Simulation):
     def _start(self) -> Tensors:
         return self._method.start(self._architecture, parse(self._initial, self._model.table), self._plan.seed)
 
-    def _chain_options(self) -> ChainOptions:
-        options = super()._chain_options()
+    def _chain_setup(self) -> ChainSetup:
+        setup = super()._chain_setup()
         if self._task is not None and self._task.probe_mode == "aggregator":
-            return replace(options, own_probe=self._own_probe_id)
-        return replace(options, probe_set=model_id(serialize_samples(self._probe.inputs, self._probe.labels)))
+            return replace(setup, own_probe=self._own_probe_id)
+        probe_set = model_id(serialize_samples(self._probe.inputs, self._probe.labels))
+        return replace(setup, inputs=replace(setup.inputs, probe_set=probe_set))
 
     def _combine(self, number: int, sent: "tuple[Sent, ...]", /) -> "Given":
         seed = tagged_hash("experiment-probe", *self._place(number))

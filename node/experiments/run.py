@@ -39,6 +39,7 @@ from bflnode.fl.tables.loading import TableOptions
 from bflnode.fl.tensors.weights import InvalidWeights
 from bflnode.node.config.home import expanded
 from bflnode.node.tasks.builder import OrderError
+from bflnode.node.tasks.conflicts import NUMERIC_TARGET
 from bflnode.node.tasks.publish import fixed_input_shape
 from bflnode.storage.errors import InUseError, StorageError
 from bflnode.storage.home_lock import HomeLock
@@ -48,7 +49,7 @@ from .pool import Pool, make_pool
 from .results import combine_tables
 from .round import RoundRecord, Run, Simulation, training_config
 from .store import ExperimentFolder
-from .task import NUMERIC_TARGET, warn_of_other_solver
+from .task import warn_of_other_solver
 
 if TYPE_CHECKING:
     from bflnode.fl.methods.method import Method

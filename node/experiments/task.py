@@ -1,21 +1,24 @@
 """The `[task]` table of an experiment: task-file settings, simulated as one more method."""
 
 import logging
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping
+from dataclasses import replace
 from typing import Any
 
 from bflnode.consensus.chain.specification import PERMILLE
 from bflnode.consensus.codec.types import MAX_CLIENTS
-from bflnode.node.tasks.builder import (
-    OrderError,
-    aggregation_fields,
-    check_settings,
-    manifest_setting,
-    optional_terms,
-    unused_settings,
-)
+from bflnode.node.tasks.assembly import resolve
+from bflnode.node.tasks.builder import OrderError, aggregation_fields
 from bflnode.node.tasks.sums import resolve_method
-from bflnode.node.tasks.task_file import DEFAULTS, TaskSettings, flatten, merge_settings, nest, parse_settings
+from bflnode.node.tasks.task_file import (
+    TaskSettings,
+    flatten,
+    merge_settings,
+    nest,
+    parse_settings,
+    setting_schemas,
+)
+from bflnode.node.tasks.venues import EXPERIMENT
 from bflnode.node.workers.aggregation_jobs import choice_name
 
 _log = logging.getLogger(__name__)
@@ -25,11 +28,6 @@ TASK_LABEL = "task"
 
 TASK_EDITION = 4
 """The edition that is simulated. It is fixed, so that stored runs keep their heads."""
-
-NUMERIC_TARGET = (
-    "a numeric target needs Newton's method, which experiments do not simulate: bin it into classes with data.cuts or "
-    "in the schema, or use `bflnode testnet run`"
-)
 
 EXPERIMENT_KEYS: Mapping[str, str] = {
     **{key: key for key in ("name", "architecture", "rounds", "encoder", "intensity", "recipe")},
@@ -59,15 +57,16 @@ def expand_task(document: Mapping[str, Any], default_clients: int) -> dict[str, 
         inherited.pop("target", None)  # the target of tabular data is part of the schema
     per_round = outer.get("sample") or inherited.get("participants", default_clients)
     inherited["participants"] = min(per_round, MAX_CLIENTS) if isinstance(per_round, int) else per_round
-    base = {"name": TASK_LABEL, "reward": DEFAULTS.reward} | ({} if "schema" in given else {"architecture": ""})
+    base = {"name": TASK_LABEL, "reward": EXPERIMENT.defaults["reward"]} | (
+        {} if "schema" in given else {"architecture": ""}
+    )
     table = merge_settings(base | nest(inherited), document["task"])
-    settings = parse_settings(table)
-    for reason in _unsupported(settings, outer):
-        raise OrderError(reason)
-    check_settings(settings)
-    for key, message in unused_settings(settings):
-        if key in given:
-            raise OrderError(message)
+    inherited_only = frozenset(setting_schemas().keys() - given.keys())  # other methods may use these
+    settings = resolve(parse_settings(table), replace(EXPERIMENT, tolerated=inherited_only), has_sums=False)
+    if settings.columns is not None and outer.get("data.kind") != "sites":
+        raise OrderError('a schema describes the sites\' tables: set data.kind = "sites", or leave it out')
+    if outer.get("chain.use") == "never":
+        raise OrderError('a task runs on a ledger: leave out chain.use = "never", or list a method instead')
     shared: dict[str, Any] = {"rounds": settings.rounds, "architecture": settings.architecture}
     for key, own in EXPERIMENT_KEYS.items():
         # Rewards may be fractions here, and learning rates for DP-SGD would not suit the other methods.
@@ -89,34 +88,6 @@ def warn_of_other_solver(settings: TaskSettings) -> None:
             "this experiment simulates gradient steps, but a network would run the task with Newton's method: set "
             'solver = "gradient" for both, or try the task with `bflnode testnet run`'
         )
-
-
-def _unsupported(settings: TaskSettings, outer: Mapping[str, Any]) -> Iterator[str]:
-    remedy = "leave it out, or use `bflnode testnet run`"
-    if settings.times.model_fields_set or settings.wait_for_all:
-        key = "times" if settings.times.model_fields_set else "wait_for_all"
-        yield f"{key} has no effect in an experiment, whose clients are never late: {remedy}"
-    for setting, is_set in (
-        *((key, getattr(settings, key)) for key in ("evaluate", "analysis", "shared_noise", "secure_aggregation")),
-        *((key, settings.is_given(key)) for key in ("colluders", "columns", "site_effects")),
-        ("report_times", bool(settings.report_times)),
-        ('solver = "newton"', settings.solver == "newton"),
-    ):
-        if is_set:
-            yield f"{setting} is for tasks on sums, and experiments simulate only unmasked gradient steps: {remedy}"
-    if settings.columns is not None and settings.columns.numeric_target is not None:
-        yield NUMERIC_TARGET
-    if settings.recipe and settings.pay == "shapley":
-        yield f"Shapley pay for a recipe needs nodes that have approved it: {remedy}"
-    if settings.recipe and settings.initial:
-        yield f"initial is not read here, because the recipe builds the initial model of each seed: {remedy}"
-    if settings.probe_mode != "public" and (optional_terms(settings) is not None or manifest_setting(settings)):
-        risk = "would publish raw samples" if settings.epsilon else "could void rounds whose models are known"
-        yield f"an aggregator's own probe {risk}: leave out probe_mode"
-    if settings.columns is not None and outer.get("data.kind") != "sites":
-        yield 'a schema describes the sites\' tables: set data.kind = "sites", or leave it out'
-    if outer.get("chain.use") == "never":
-        yield 'a task runs on a ledger: leave out chain.use = "never", or list a method instead'
 
 
 def _method_entry(settings: TaskSettings) -> dict[str, Any]:

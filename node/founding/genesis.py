@@ -21,7 +21,8 @@ from bflnode.node.config.home import HomeError
 from bflnode.node.formatting import duration, listed
 from bflnode.node.p2p.transport.hosts import is_loopback
 from bflnode.node.tasks.analysis_version import with_analysis_version
-from bflnode.node.tasks.builder import manifest_setting, task_deadlines, unsupported_setting
+from bflnode.node.tasks.builder import manifest_setting, unsupported_setting
+from bflnode.node.tasks.venues import FOUNDING
 
 from .member import Member, SignedMember
 from .network_file import Agreement, first_task
@@ -94,14 +95,14 @@ def _founded(agreement: Agreement, members: tuple[SignedMember, ...], beacon: Ha
     accounts = [signed.member.account for signed in members]
     participants = sum(signed.member.rows > 0 for signed in members)
     rules, seed = rules_of(edition), int.from_bytes(beacon[:7], "big")
-    task = first_task(network, agreement.folder, max(1, participants), seed, has_sums=rules.has_sums)
+    # `join` must find the genesis again that an earlier release made, whose deadlines did not grow with the model.
+    venue = replace(FOUNDING, sizes_deadlines=rules.has_compression)
+    task = first_task(network, agreement.folder, max(1, participants), seed, has_sums=rules.has_sums, venue=venue)
     task = with_analysis_version(task, rules)
     if setting := unsupported_setting(task.body.terms, rules):
         setting = manifest_setting(network) or setting
         raise FoundingError(f"edition {edition} does not support {setting}: use the latest edition")
     specification = task.body.specification
-    if not rules.has_compression:  # `join` must find the genesis again that an earlier release made
-        specification = replace(specification, deadlines=task_deadlines(network, model_bytes=0))
     escrow = specification.rounds * specification.reward
     parameters = default_parameters()
     pool = network.newcomers * parameters.admission_amount

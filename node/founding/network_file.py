@@ -21,7 +21,7 @@ import tomli_w
 from pydantic import AfterValidator, Field, model_validator
 
 from bflnode.consensus.codec.hashing import tagged_hash
-from bflnode.consensus.codec.types import MAX_CLIENTS, TOKEN, Hash
+from bflnode.consensus.codec.types import MAX_CLIENTS, Hash
 from bflnode.fl.aggregate.prototypes import SampleLimits, parse_samples
 from bflnode.fl.data.class_names import in_ascii, unknown
 from bflnode.fl.data.samples import LabelledData, Shard, numbered_classes
@@ -35,31 +35,32 @@ from bflnode.fl.tensors.weights import InvalidWeights
 from bflnode.node.config.home import Home, expanded
 from bflnode.node.config.toml_file import parse_table, parse_toml, read_bytes, shown
 from bflnode.node.data.datasets import MAX_SAMPLE_FILES_BYTES
-from bflnode.node.tasks.builder import RECIPE_PHASE_MS, OrderError, fit_on_chain, needs_probe_set
+from bflnode.node.tasks.assembly import resolve
+from bflnode.node.tasks.builder import RECIPE_PHASE_MS, OrderError, fit_on_chain
+from bflnode.node.tasks.conditions import violations
+from bflnode.node.tasks.conflicts import CONFLICTS, Scope
 from bflnode.node.tasks.inputs import encoder_setting
 from bflnode.node.tasks.publish import (
     Draft,
     Samples,
-    check_publishable,
     draft_recipe,
     draft_with_samples,
     read_samples,
     warn_of_unused,
 )
 from bflnode.node.tasks.recipe_task import described_model, described_start
-from bflnode.node.tasks.sums import resolve_method
 from bflnode.node.tasks.task_file import (
     DEFAULTS,
     FOR_TABLES,
     MILLI,
     PRIVATE_TRAINING,
-    STANDARD_TASK,
     Reward,
     Rounds,
     TaskSettings,
     Text,
     parse_settings,
 )
+from bflnode.node.tasks.venues import FOUNDING, Venue
 from bflnode.storage.blob_store import BlobStore
 
 _log = logging.getLogger(__name__)
@@ -144,8 +145,8 @@ class NetworkFile(TaskSettings):
 
     founders: Annotated[tuple[FounderName, ...], Field(strict=False, min_length=1, max_length=MOST_FOUNDERS)]
     """The organisations that begin, each by the name that it gives itself."""
-    rounds: Rounds = STANDARD_TASK.rounds
-    reward: Reward = STANDARD_TASK.reward // TOKEN
+    rounds: Rounds = FOUNDING.defaults["rounds"]
+    reward: Reward = FOUNDING.defaults["reward"]
     private: bool = True
     """Whether strangers are kept out by a key of the network."""
     admits: str = ""
@@ -165,21 +166,8 @@ class NetworkFile(TaskSettings):
 
     @model_validator(mode="after")
     def _founding_task(self) -> Self:
-        if self.pay == "shapley" or self.validation:
-            raise ValueError(
-                'pay = "shapley" needs a requester who keeps the validation set secret, and the founding task has '
-                "none: leave out pay and validation, and publish such a task once the network runs"
-            )
-        if self.probe and self.encoder:
-            raise ValueError(
-                "founders cannot agree on a probe set of embeddings, which differ slightly between machines: leave "
-                "out probe, so that updates are compared"
-            )
-        if self.probe and not self.recipe and not (needs_probe_set(self) and "/" in self.architecture):
-            raise ValueError(
-                'probe needs similarity = "prototypes" and a full architecture id other than linear, such as '
-                "mlp/1x8x8/10: change these, or leave out probe"
-            )
+        for _, message in violations(CONFLICTS[Scope.FOUNDING], self):
+            raise ValueError(message)
         members = len(self.founders) + self.newcomers
         for key in sorted(self.model_fields_set & {"participants", "min_participants"}):
             if (getattr(self, key) or 0) > members:
@@ -256,7 +244,13 @@ def provisional_task(network: NetworkFile, folder: Path) -> Draft:
 
 
 def first_task(
-    network: NetworkFile, folder: Path, participants: int = 1, seed: int = 1, *, has_sums: bool = False
+    network: NetworkFile,
+    folder: Path,
+    participants: int = 1,
+    seed: int = 1,
+    *,
+    has_sums: bool = False,
+    venue: Venue = FOUNDING,
 ) -> Draft:
     """The founding task. Somebody else may have written the settings, so nothing is run or downloaded.
 
@@ -266,6 +260,7 @@ def first_task(
         participants: the number of founders with data, unless the file sets `participants`.
         seed: the seed of the initial weights, unless the file sets `seed`.
         has_sums: whether the chain can sum vectors, which makes Newton's method the default for tables.
+        venue: `FOUNDING`, or its variant for an earlier edition.
 
     Raises:
         OrderError: no task can be built from the settings.
@@ -273,10 +268,7 @@ def first_task(
     expected = min(max(participants, network.min_participants or 1), network.max_participants or MAX_CLIENTS)
     defaults = {"participants": expected, "seed": seed}
     filled = network.model_copy(update={key: defaults[key] for key in defaults.keys() - network.model_fields_set})
-    settings = resolve_method(filled, has_sums)
-    if settings.analysis and not settings.architecture:
-        raise OrderError("founders prepare their data by the network file: add the model's schema or architecture")
-    check_publishable(settings)
+    settings = resolve(filled, venue, has_sums)
     if settings.recipe:
         start = described_start(settings, folder)
         if start is None:
@@ -284,8 +276,8 @@ def first_task(
                 "founding does not run a recipe, so initial must name a model file of exactly this recipe: its author "
                 "writes one with `bflnode found --draft --recipe FOLDER`"
             )
-        return draft_recipe(settings, *start)
-    return draft_with_samples(settings, folder, Samples(_probe_set(network, folder), None))
+        return draft_recipe(settings, *start, venue=venue)
+    return draft_with_samples(settings, folder, Samples(_probe_set(network, folder), None), venue=venue)
 
 
 def _probe_set(network: NetworkFile, folder: Path) -> LabelledData | None:
@@ -343,7 +335,7 @@ def draft_text(
     learnt = LEARNT.format(architecture=json.dumps(architecture), classes=json.dumps(classes, ensure_ascii=False))
     if intensity is not None:
         learnt += f"intensity = {json.dumps(intensity)}  # the grey values that become black and white\n"
-    settings = {"rounds": STANDARD_TASK.rounds, "epsilon": DEFAULTS.epsilon, **DEFAULTS.training.model_dump()}
+    settings = {"rounds": FOUNDING.defaults["rounds"], "epsilon": DEFAULTS.epsilon, **DEFAULTS.training.model_dump()}
     return DRAFT.format(learnt=learnt, **_named(founders), **settings)
 
 

@@ -41,7 +41,8 @@ from bflnode.fl.tables.values.table import name_key
 from bflnode.node.config.toml_file import parse_table, parse_toml, read_bytes
 from bflnode.node.data.datasets import FOLDER, IMAGES, TABLE, kind_of, shown
 from bflnode.node.data.ingest import Source
-from bflnode.node.tasks.builder import Spelling, check_model_settings, toml_spelling
+from bflnode.node.tasks.builder import Spelling, toml_spelling
+from bflnode.node.tasks.conflicts import check_model_settings
 from bflnode.node.tasks.evaluation import with_model_description
 from bflnode.node.tasks.inputs import drafted_intensity, load_options, open_dataset
 from bflnode.node.tasks.publish import complete_architecture, fixed_input_shape, with_absolute_paths

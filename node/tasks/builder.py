@@ -1,13 +1,12 @@
-"""Builds a task's specification and terms from its settings, for every entry point.
+"""Builds a task's specification and terms from its settings.
 
-Defaults that depend on other settings are resolved here, and conflicting settings are refused. Callers supply the model
-and the files; nothing here reads a disk.
+Defaults that depend on other settings are resolved here. `conflicts` refuses settings, and `assembly` puts the parts
+together for an entry point. Nothing here reads a disk.
 """
 
 import json
-import logging
-from collections.abc import Callable, Iterator, Mapping
-from dataclasses import dataclass, replace
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, field, replace
 from typing import Any
 
 from bflnode.consensus.chain.edition import Rules
@@ -32,22 +31,17 @@ from bflnode.consensus.chain.terms import (
     Election,
     Pay,
     Terms,
-    compresses,
     contract_faults,
     seal_of,
     unsupported_term,
 )
 from bflnode.consensus.codec.keys import parse_account
 from bflnode.consensus.codec.types import MAX_CLIENTS, TOKEN, BlobId, Hash
-from bflnode.fl.models.architectures import DENSE, NAMES
-from bflnode.fl.models.task_model import TaskModel, compressed_format
 from bflnode.node.config.home import HomeError
 from bflnode.node.workers.aggregation_jobs import choice_value
 
-from .sizing import sized_deadlines, with_valuation_time
-from .task_file import DEFAULTS, MICRO, MILLI, PERCENT, STANDARD_TASK, TaskSettings
-
-_log = logging.getLogger(__name__)
+from .sizing import sized_deadlines
+from .task_file import MICRO, MILLI, PERCENT, STANDARD_TASK, TaskSettings
 
 MOST_PARTICIPANTS = STANDARD_TASK.clients_max
 """Default of `max_participants`, unless more participants are expected."""
@@ -91,7 +85,13 @@ class OrderError(HomeError):
 
 @dataclass(frozen=True, slots=True)
 class TaskInputs:
-    """The model's architecture id, classes and size, and the ids of the task's files."""
+    """The facts about a task that its entry point supplies: the model, and the ids of the task's files.
+
+    Attributes:
+        key: seals the validation set.
+        compressed_bytes: size of an update, if the settings ask for compression.
+        files: the id and content of each file, in the order of the fields. Only tasks on sums need them.
+    """
 
     architecture: str
     classes: int
@@ -99,122 +99,16 @@ class TaskInputs:
     initial_model: BlobId
     probe_set: BlobId = NO_BLOB
     validation_set: BlobId = NO_BLOB
+    schema: BlobId = NO_BLOB
+    manifest: BlobId = NO_BLOB
+    key: Hash | None = None
+    compressed_bytes: int = 0
+    files: tuple[tuple[BlobId, bytes], ...] = field(default=(), repr=False)
 
 
 def toml_spelling(key: str, value: str) -> str:
     """The `Spelling` of TOML files."""
     return f"{key} = {json.dumps(value)}" if value else key
-
-
-def check_settings(settings: TaskSettings, spell: Spelling = toml_spelling) -> None:
-    """Refuse settings that cannot work together.
-
-    Raises:
-        OrderError: names the first conflict.
-    """
-    check_model_settings(settings, spell)
-    for conflict in (*_aggregation_conflicts(settings, spell), *_task_conflicts(settings, spell)):
-        raise OrderError(conflict)
-    if settings.model_kind == "linear" and uses_prototypes(settings):
-        _log.warning(
-            "linear models have no feature extractor, so their prototypes are equal and all clients form one cluster: "
-            "compare updates, or use %s",
-            spell("architecture", "mlp"),
-        )
-
-
-def check_model_settings(settings: TaskSettings, spell: Spelling = toml_spelling) -> None:
-    """The part of `check_settings` about encoders and recipes, which does not depend on data or participants."""
-    for conflict in (*_recipe_conflicts(settings, spell), *_input_conflicts(settings, spell)):
-        raise OrderError(conflict)
-
-
-def _recipe_conflicts(settings: TaskSettings, spell: Spelling) -> Iterator[str]:
-    if not settings.recipe:
-        return
-    own_inputs = "a recipe reads and prepares its own data"
-    prototypes = "every validator would have to run the recipe to compute prototypes"
-    for key, value, is_set, reason in (
-        ("schema", "", settings.columns is not None, own_inputs),
-        *(
-            (key, "", getattr(settings, key), own_inputs)
-            for key in ("encoder", "intensity", "text", "target", "classes")
-        ),
-        ("architecture", "", settings.architecture, "a recipe defines its own model"),
-        ("epsilon", "", settings.epsilon, "the node cannot enforce differential privacy in a recipe's training code"),
-        ("rule", "prior-rows", settings.rule == "prior-rows", "that strategy needs a built-in classifier head"),
-        ("similarity", "prototypes", settings.similarity == "prototypes", prototypes),
-        ("probe", "", settings.probe, prototypes),
-        ("probe_mode", "", settings.probe_mode != "public", prototypes),
-        ("shared", "", settings.shared not in (None, 1), "only prior-rows mixes cluster models with the global model"),
-    ):
-        if is_set:
-            yield f"{spell(key, value)} cannot be used with {spell('recipe', '')}, because {reason}: leave it out"
-
-
-def _input_conflicts(settings: TaskSettings, spell: Spelling) -> Iterator[str]:
-    for key in ("encoder", "intensity"):
-        if getattr(settings, key) and settings.columns is not None:
-            yield f"{spell(key, '')} cannot be used with a schema, which defines the inputs itself: leave one out"
-    for key in ("text", "target"):
-        if getattr(settings, key) and not settings.encoder:
-            remedy = f"add {spell('encoder', 'minilm')}, or leave it out"
-            for_images = "; for images, each site gives --target to `init` or `data add`" if key == "target" else ""
-            yield f"{spell(key, '')} is a column for a text encoder: {remedy}{for_images}"
-    if settings.text and settings.text == settings.target:
-        yield f"{spell('text', '')} and {spell('target', '')} name the same column: change one of them"
-    if settings.encoder and settings.model_kind not in DENSE:
-        yield f"an encoder's head is {' or '.join(DENSE)}: change {spell('architecture', '')}, or leave it out"
-
-
-def _aggregation_conflicts(settings: TaskSettings, spell: Spelling) -> Iterator[str]:
-    if settings.weighting == "samples" and settings.combination != "mean":
-        yield (
-            f"{settings.combination} counts clients equally: leave out {spell('weighting', 'samples')}, "
-            f"or use {spell('combination', 'mean')}"
-        )
-    if _permille(settings.shared) not in (None, PERMILLE) and settings.rule != "prior-rows":
-        remedy = f"leave out {spell('shared', '')}, or use {spell('rule', 'prior-rows')}"
-        yield f"{settings.rule} has no global model to share: {remedy}"
-    is_own_probe = settings.probe_mode == "aggregator"
-    if is_own_probe and not uses_prototypes(settings):
-        remedy = f"leave out {spell('probe_mode', '')}, or use {spell('similarity', 'prototypes')}"
-        yield f"updates are compared without probe samples: {remedy}"
-
-
-def _task_conflicts(settings: TaskSettings, spell: Spelling) -> Iterator[str]:
-    if settings.pay != "shapley":
-        given = settings.model_fields_set & {"valued", "centres", "split"}
-        for key in ["validation"] if settings.validation else sorted(given):
-            yield f"{key} is for {spell('pay', 'shapley')}: leave it out, or set {spell('pay', '')}"
-    if (settings.min_participants or 0) > settings.participants:
-        yield f"min_participants is above participants, {settings.participants}: change one of them"
-    if (settings.max_participants or settings.participants) < settings.participants:
-        yield f"max_participants is below participants, {settings.participants}: change one of them"
-    if settings.epsilon and settings.model_kind in set(NAMES) - set(DENSE) and not settings.initial:
-        yield (
-            f"with epsilon only the classifier head of a {settings.model_kind} is trained, so it needs pretrained "
-            f"weights: name a model in `{spell('initial', '')}` that was trained on public images, or use linear or mlp"
-        )
-
-
-def unused_settings(settings: TaskSettings, spell: Spelling = toml_spelling) -> Iterator[tuple[str, str]]:
-    """The key and a message for each setting that differs from its default, but has no effect beside the others."""
-    counts_attackers = settings.combination in ("trimmed-mean", "krum", "multi-krum")
-    requirements = {
-        "hostile": (counts_attackers, f"{spell('combination', 'trimmed-mean')}, krum or multi-krum"),
-        "clip": (settings.combination == "norm-clipping", spell("combination", "norm-clipping")),
-        "psi": (uses_prototypes(settings), spell("similarity", "prototypes")),
-        "rho": (settings.pay == "bfln", spell("pay", "bfln")),
-    }
-    for key, (is_met, requirement) in requirements.items():
-        if not is_met and getattr(settings, key) != getattr(DEFAULTS, key):
-            yield key, f"{spell(key, '')} has no effect without {requirement}: set that, or leave it out"
-    if settings.probe and not needs_probe_set(settings):
-        yield "probe", "the samples in probe are not published: this task does not compare models on a probe set"
-    if settings.epsilon and settings.training.batch_size != DEFAULTS.training.batch_size:
-        key = "training.batch_size"
-        yield key, f"{spell(key, '')} has no effect with epsilon: DP-SGD takes full-batch steps"
 
 
 def uses_prototypes(settings: TaskSettings) -> bool:
@@ -327,6 +221,11 @@ def build_specification(
     )
 
 
+def allows_short_deadlines(settings: TaskSettings) -> bool:
+    """Whether a venue may shorten the deadlines. A recipe's models may take minutes to transfer and aggregate."""
+    return not settings.recipe
+
+
 def task_deadlines(
     settings: TaskSettings, model_bytes: int, deadlines: Deadlines = STANDARD_TASK.deadlines
 ) -> Deadlines:
@@ -390,12 +289,6 @@ def build_terms(
         centres=tuple(map(parse_account, settings.centres)),
         **{part: round(percent * PERCENT) for part, percent in settings.split},
     )
-
-
-def sized_terms(terms: Terms, specification: TaskSpecification, model: TaskModel) -> Terms:
-    """The terms with what follows from the model: the size of compressed updates, and the time for valuation."""
-    terms = with_valuation_time(terms, specification)
-    return replace(terms, compressed_bytes=compressed_format(model).size_bytes) if compresses(terms) else terms
 
 
 def optional_terms(settings: TaskSettings, key: Hash | None = None, manifest: BlobId = NO_BLOB) -> Terms | None:

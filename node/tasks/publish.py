@@ -1,4 +1,4 @@
-"""Drafts a task for publication: reads the samples and the model that its settings name, and calls the builder.
+"""Drafts a task for publication: reads the samples and the model that its settings name, and assembles it.
 
 A draft is complete before anything is written or sent, so that the requester can review it.
 """
@@ -13,8 +13,7 @@ from typing import Any
 from bflnode.consensus.chain.edition import Rules
 from bflnode.consensus.chain.terms import approval_time_ms
 from bflnode.consensus.chain.transaction import TaskPublish
-from bflnode.consensus.codec.blob import manifest_of
-from bflnode.consensus.codec.types import BlobId, Hash
+from bflnode.consensus.codec.types import Hash
 from bflnode.fl.aggregate.prototypes import serialize_samples
 from bflnode.fl.data.class_names import in_ascii
 from bflnode.fl.data.manifest import ANY_VERSION, EncoderSpec, Preprocessing, RecipeSpec
@@ -33,24 +32,15 @@ from bflnode.node.data.datasets import MAX_SAMPLE_FILES_BYTES, kind_and_place
 from bflnode.node.formatting import duration
 from bflnode.node.keys.sealing import seal
 
-from .builder import (
-    OrderError,
-    TaskInputs,
-    build_specification,
-    build_terms,
-    check_settings,
-    check_task,
-    fit_on_chain,
-    needs_probe_set,
-    sized_terms,
-    unused_settings,
-)
+from .assembly import assemble, resolve, task_inputs
+from .builder import OrderError, Spelling, fit_on_chain, needs_probe_set, toml_spelling
+from .conflicts import unused_settings
 from .evaluation import with_evaluated_model
 from .initial_model import initial_model
 from .inputs import classifier_manifest, load_options, open_dataset, preprocessing_of
 from .recipe_task import RECIPE_HASH, checked_recipe_start, recipe_validation
-from .sums import resolve_method, with_sum_terms
 from .task_file import TaskSettings
+from .venues import PUBLISHED, Venue
 
 _log = logging.getLogger(__name__)
 
@@ -124,8 +114,7 @@ def draft(
     Raises:
         OrderError: the settings conflict, or the samples or the initial model cannot be used.
     """
-    order = resolve_method(with_evaluated_model(order, folder), has_sums)
-    check_publishable(order)
+    order = resolve(with_evaluated_model(order, folder), PUBLISHED, has_sums)
     warn_of_unused(order)
     if order.recipe:
         validation = recipe_validation(order, folder)
@@ -135,27 +124,9 @@ def draft(
     return draft_with_samples(order, folder, samples, has_manifests=has_manifests, input_version=input_version)
 
 
-def check_publishable(settings: TaskSettings) -> None:
-    """Refuse settings that conflict, have no effect, or lack the samples that they need.
-
-    Raises:
-        OrderError: names the setting.
-    """
-    if settings.probe_mode != "public":
-        raise OrderError("an aggregator could cancel a round by withholding its probe: leave out probe_mode")
-    check_settings(settings)
-    if settings.pay == "shapley" and not settings.validation:
-        raise OrderError('pay = "shapley" needs a validation set: name a file or folder in validation')
-    if needs_probe_set(settings) and not settings.probe:
-        raise OrderError('prototypes need samples: name a file or folder in probe, or set similarity = "updates"')
-    for key, message in unused_settings(settings):
-        if key not in ("probe", "training.batch_size"):  # files written for a release may have these
-            raise OrderError(message)
-
-
-def warn_of_unused(settings: TaskSettings) -> None:
+def warn_of_unused(settings: TaskSettings, spell: Spelling = toml_spelling) -> None:
     """Log the settings that have no effect."""
-    for _, message in unused_settings(settings):
+    for _, message in unused_settings(settings, spell):
         _log.warning("%s", message)
 
 
@@ -166,6 +137,7 @@ def draft_with_samples(
     *,
     has_manifests: bool = False,
     input_version: int = ANY_VERSION,
+    venue: Venue = PUBLISHED,
 ) -> Draft:
     """Like `draft`, for the checked settings of a classifier whose samples have been read."""
     preprocessing, manifest = preprocessing_of(order, folder), b""
@@ -183,26 +155,25 @@ def draft_with_samples(
         raise OrderError(str(error)) from error
     probe = b"" if samples.probe is None or not needs_probe_set(order) else _serialized(samples.probe)
     validation = b"" if samples.validation is None else _serialized(samples.validation)
-    task = _assemble(order.model_copy(update={"classes": names}), model, initial.weights, probe, validation)
+    task = _draft(order.model_copy(update={"classes": names}), model, (initial.weights, probe, validation), venue)
     return replace(task, warnings=initial.warnings)
 
 
-def draft_recipe(order: TaskSettings, recipe: RecipeSpec, initial: bytes, validation: bytes = b"") -> Draft:
+def draft_recipe(
+    order: TaskSettings, recipe: RecipeSpec, initial: bytes, validation: bytes = b"", *, venue: Venue = PUBLISHED
+) -> Draft:
     """Like `draft`, for the checked settings of a recipe that has been described."""
-    return _assemble(order, RecipeModel(recipe, recipe.table), initial, b"", validation)
+    return _draft(order, RecipeModel(recipe, recipe.table), (initial, b"", validation), venue)
 
 
-def _assemble(order: TaskSettings, model: TaskModel, initial: bytes, probe: bytes, validation: bytes) -> Draft:
+def _draft(settings: TaskSettings, model: TaskModel, files: tuple[bytes, bytes, bytes], venue: Venue) -> Draft:
+    initial, probe, validation = files
     key = Hash(secrets.token_bytes(32)) if validation else None
-    sealed = b"" if key is None else seal(validation, key)
-    schema, manifest = b"" if order.columns is None else order.columns.to_bytes(), manifest_bytes(model)
-    inputs = TaskInputs(model.id, model.classes, model.size_bytes, *map(_blob_id, (initial, probe, sealed)))
-    specification = build_specification(order, inputs)
-    terms = sized_terms(build_terms(order, key, _blob_id(schema), _blob_id(manifest)), specification, model)
-    terms = with_sum_terms(order, specification, terms, {terms.schema: schema, terms.manifest: manifest}.__getitem__)
-    check_task(specification, terms)
-    files = tuple(filter(None, (initial, probe, sealed, schema, manifest)))
-    return Draft(TaskPublish(specification, terms), files, key, manifest)
+    inputs = task_inputs(settings, model, initial, probe, b"" if key is None else seal(validation, key), key)
+    specification, terms = assemble(settings, inputs, venue)
+    assert terms is not None, "the venues of drafts keep default terms"
+    contents = tuple(content for _, content in inputs.files)
+    return Draft(TaskPublish(specification, terms), contents, key, manifest_bytes(model))
 
 
 def waiting_text(body: TaskPublish, rules: Rules) -> str:
@@ -374,8 +345,3 @@ def _interface(
 
 def _serialized(data: LabelledData) -> bytes:
     return serialize_samples(data.inputs, data.labels, data.targets)
-
-
-def _blob_id(content: bytes) -> BlobId:
-    """The id that a file will have; zero where there is none."""
-    return manifest_of([content]).id if content else BlobId(bytes(32))

@@ -20,6 +20,7 @@ from bflnode.fl.support.text_file import read_text
 from bflnode.node.config.home import Home, HomeError
 from bflnode.node.tasks.builder import default_minimum
 from bflnode.node.tasks.task_file import DEFAULTS, STANDARD_TASK
+from bflnode.node.tasks.venues import TESTNET
 from bflnode.node.workers.aggregation_jobs import choice_name
 from bflnode.node.workers.process_messages import MAX_SOCKET_PATH_BYTES
 
@@ -83,7 +84,7 @@ class TestnetOptions:
     """
 
     validators: int = DEFAULTS.participants
-    rounds: int = 5
+    rounds: int = TESTNET.defaults["rounds"]
     dataset: str = "digits"
     dataset_path: str = ""
     alpha: float = 0.5

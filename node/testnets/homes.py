@@ -12,7 +12,6 @@
 Starting and stopping processes is `processes`'s business.
 """
 
-import logging
 import secrets
 import shutil
 import time
@@ -32,23 +31,21 @@ from bflnode.consensus.chain.genesis import (
     GenesisTask,
     Mode,
     Parameters,
-    default_deadlines,
     default_parameters,
     format_genesis,
 )
-from bflnode.consensus.chain.specification import Deadlines
 from bflnode.consensus.chain.sum_terms import MAX_COHORT
-from bflnode.consensus.chain.terms import BFLN_TERMS, NO_BLOB, Terms, is_analysis
+from bflnode.consensus.chain.terms import is_analysis
 from bflnode.consensus.codec.hashing import tagged_hash
 from bflnode.consensus.codec.keys import account_text
-from bflnode.consensus.codec.types import MAX_SUPPLY, TOKEN, BlobId, Hash
+from bflnode.consensus.codec.types import MAX_SUPPLY, TOKEN, Hash
 from bflnode.fl.aggregate import prototypes
 from bflnode.fl.data import partition
 from bflnode.fl.data.manifest import FIRST_VERSION, LATEST_VERSION
 from bflnode.fl.data.samples import DatasetError, LabelledData, Shard, without_empty_numbers
 from bflnode.fl.loaders import datasets
 from bflnode.fl.loaders.options import TEST_SHARE
-from bflnode.fl.models.task_model import RecipeModel, TaskModel, manifest_bytes, task_model
+from bflnode.fl.models.task_model import RecipeModel, TaskModel, task_model
 from bflnode.fl.recipes.validation import pack_arrays
 from bflnode.fl.simulation import population
 from bflnode.fl.support.progress import Progress, silent
@@ -62,23 +59,19 @@ from bflnode.node.keys.sealing import seal
 from bflnode.node.p2p.transport.peer_identity import peer_id_text
 from bflnode.node.privacy.guarantee import limit_agreed
 from bflnode.node.privacy.setup import consent_to_sums
-from bflnode.node.tasks.builder import (
-    MOST_PARTICIPANTS,
-    TaskInputs,
-    build_specification,
-    check_settings,
-    check_task,
-    manifest_setting,
-    needs_probe_set,
-    optional_terms,
-    sized_terms,
-    unused_settings,
-)
+from bflnode.node.tasks.assembly import assemble, check_for_venue, task_inputs
+from bflnode.node.tasks.builder import MOST_PARTICIPANTS, manifest_setting, needs_probe_set
 from bflnode.node.tasks.inputs import classifier_manifest, drafted_intensity, load_options, open_dataset
-from bflnode.node.tasks.publish import complete_architecture, fixed_input_shape, initial_weights, samples_for
+from bflnode.node.tasks.publish import (
+    complete_architecture,
+    fixed_input_shape,
+    initial_weights,
+    samples_for,
+    warn_of_unused,
+)
 from bflnode.node.tasks.recipe_task import recipe_validation
-from bflnode.node.tasks.sums import with_sum_terms
 from bflnode.node.tasks.task_file import TaskSettings
+from bflnode.node.tasks.venues import TESTNET, Venue
 from bflnode.storage.blob_store import BlobStore
 
 from .folder import (
@@ -100,9 +93,7 @@ from .models import (
     with_model_settings,
 )
 from .sites import make_of_sites
-from .task import REGISTRATION_S, effective_options, flag_spelling, task_settings
-
-_log = logging.getLogger(__name__)
+from .task import effective_options, flag_spelling, task_settings
 
 STAKE = 5 * TOKEN
 """Initial stake of a client (Li et al., table 1): bonded for validators, free for newcomers."""
@@ -336,9 +327,8 @@ def _completed(settings: TaskSettings, options: TestnetOptions, whole: Shard) ->
         or (min(most, MAX_COHORT) if settings.secure_aggregation else most),
     }
     settings = settings.model_copy(update=defaults)
-    check_settings(settings, flag_spelling)
-    for _, message in unused_settings(settings, flag_spelling):
-        _log.warning("%s", message)
+    check_for_venue(settings, TESTNET, flag_spelling)
+    warn_of_unused(settings, flag_spelling)
     return settings
 
 
@@ -348,27 +338,17 @@ def _make_genesis(
     write_seed(directory / "admission.key", secrets.token_bytes(32))
     admission = read_secret_key(directory / "admission.key").account
     accounts = sorted(home.load_account() for home in homes)
-    settings, model, key = data.settings, data.model, Hash(secrets.token_bytes(32))
+    settings, key = data.settings, Hash(secrets.token_bytes(32))
     validation = data.validation
     if settings.pay == "shapley":
         validation = seal(validation, key)
         requester = next(home for home in homes if home.load_account() == accounts[0])
         SealKeys(requester.seals).keep(key)
-    *files, manifest = (
-        blobs.put(file) if file else NO_BLOB for file in (data.initial, data.probe, validation, manifest_bytes(model))
-    )
+    inputs = task_inputs(settings, data.model, data.initial, data.probe, validation, key)
+    specification, terms = assemble(settings, inputs, _venue(options.validators, data.test.preprocessing.version))
+    for _, content in inputs.files:
+        blobs.put(content)
     _save_test_set(directory / "test.npz", data.test)
-    deadlines = _local_deadlines(options.validators)
-    if settings.recipe:  # its models may take minutes to transfer and aggregate
-        deadlines = default_deadlines()
-    inputs = TaskInputs(model.id, model.classes, model.size_bytes, *files)
-    specification, terms = build_specification(settings, inputs, deadlines), _local_terms(settings, key, manifest)
-    if terms is None and data.test.preprocessing.version > FIRST_VERSION:  # only terms can state an input version
-        terms = BFLN_TERMS
-    if terms is not None:
-        terms = sized_terms(terms, specification, model)
-        terms = with_sum_terms(settings, specification, terms, lambda _: manifest_bytes(model))
-    check_task(specification, terms)
     genesis = Genesis(
         name=f"testnet-{_in_ascii(directory.name)}"[:64],
         time_ms=int(time.time() * 1000),
@@ -402,14 +382,10 @@ def _in_ascii(name: str) -> str:
     return normalize("NFKD", name).encode("ascii", "ignore").decode()
 
 
-def _local_terms(settings: TaskSettings, key: Hash, manifest: BlobId) -> Terms | None:
-    """Terms with deadlines for one machine, where a silent node is noticed within minutes."""
-    terms = optional_terms(settings, key, manifest)
-    return (
-        terms
-        if terms is None or settings.recipe
-        else replace(terms, unseal_ms=60_000, value_ms=300_000, judge_ms=300_000)
-    )
+def _venue(nodes: int, input_version: int) -> Venue:
+    """An aggregator that shares the machine with many nodes needs longer, and only terms can state an input version."""
+    deadlines = replace(TESTNET.deadlines, aggregate_ms=max(TESTNET.deadlines.aggregate_ms, 1_000 * nodes))
+    return replace(TESTNET, deadlines=deadlines, omits_default_terms=input_version <= FIRST_VERSION)
 
 
 def _local_parameters(validators: int) -> Parameters:
@@ -428,23 +404,6 @@ def _local_parameters(validators: int) -> Parameters:
         propose_timeout_ms=1_500 + 100 * validators,
         vote_timeout_ms=500 + 100 * validators,
         timeout_step_ms=500 + 50 * validators,
-    )
-
-
-def _local_deadlines(nodes: int) -> Deadlines:
-    """Deadlines for one machine: a node that is gone is noticed in seconds, one that trains has minutes.
-
-    An aggregator that shares the machine with many others isn't late after two seconds.
-    """
-    return replace(
-        default_deadlines(),
-        registration_ms=1_000 * REGISTRATION_S,
-        commit_ms=600_000,
-        reveal_ms=30_000,
-        available_ms=60_000,
-        aggregate_ms=1_000 * max(20, nodes),
-        attest_ms=60_000,
-        grace_floor_ms=5_000,
     )
 
 

@@ -7,18 +7,12 @@ from typing import Any
 from bflnode.consensus.chain.edition import rules_of
 from bflnode.consensus.chain.specification import PERMILLE
 from bflnode.consensus.codec.types import MAX_CLIENTS
-from bflnode.node.tasks.builder import (
-    OrderError,
-    aggregation_fields,
-    check_model_settings,
-    check_settings,
-    manifest_setting,
-    optional_terms,
-    unsupported_setting,
-)
+from bflnode.node.tasks.assembly import resolve
+from bflnode.node.tasks.builder import OrderError, aggregation_fields
+from bflnode.node.tasks.conflicts import check_edition
 from bflnode.node.tasks.evaluation import with_model_description
-from bflnode.node.tasks.sums import resolve_method
-from bflnode.node.tasks.task_file import DEFAULTS, MICRO, TaskSettings, flatten, merge_settings, nest, parse_settings
+from bflnode.node.tasks.task_file import MICRO, TaskSettings, flatten, merge_settings, nest, parse_settings
+from bflnode.node.tasks.venues import TESTNET
 from bflnode.node.workers.aggregation_jobs import choice_name
 
 from .folder import TestnetOptions
@@ -34,16 +28,13 @@ OPTION_FIELDS: Mapping[str, str] = {
     "training.batch_size": "batch_size",
     "training.learning_rate": "learning_rate_micro",
 }
-"""The field of `TestnetOptions` for each setting that has one. `agreed` takes any setting."""
+"""The field of `TestnetOptions` for each setting that has one. The list is closed: `agreed` takes any setting."""
 
 SETTING_FLAGS = (
     *("epsilon", "encoder", "text", "recipe", "solver", "wait_for_all", "compression"),
     *("secure_aggregation", "colluders", "shared_noise", "analysis", "columns", "site_effects", "evaluate"),
 )
 """Further settings that have a flag. They change other defaults, so they are passed in `agreed`."""
-
-REGISTRATION_S = 120
-"""Default of `times.registration`: all nodes start together."""
 
 _SCALES = {"permille": PERMILLE, "micro": MICRO}
 """Units of integer fields, by the last word of their names."""
@@ -84,14 +75,13 @@ def task_settings(options: TestnetOptions) -> TaskSettings:
     """
     defaults = option_values(TestnetOptions())
     changed = nest({key: value for key, value in option_values(options).items() if value != defaults[key]})
-    base = {
+    own = {
         "name": options.dataset[:64],
         "architecture": "",
         "rounds": options.rounds,
-        "reward": DEFAULTS.reward,
         "participants": min(options.validators, MAX_CLIENTS),
-        "times": {"registration": REGISTRATION_S},
     }
+    base = nest({**TESTNET.defaults, **own})
     settings = parse_settings(merge_settings(base | changed, with_model_description(options.agreed)))
     needed = max(settings.min_participants or 0, settings.participants)
     if needed > options.validators:
@@ -99,16 +89,8 @@ def task_settings(options: TestnetOptions) -> TaskSettings:
             f"a round needs {needed} clients but there are {options.validators} nodes: "
             "lower --min-clients or participants, or raise -v"
         )
-    if settings.columns is not None:
-        raise OrderError("a schema describes the sites' tables: name their folder with --sites, or leave it out")
-    if settings.text or settings.target:
-        raise OrderError("text comes from the sites' tables: name their folder with --sites")
-    if settings.analysis not in (None, "evaluate"):
-        raise OrderError(f"--analysis {settings.analysis} is for the sites' tables: name their folder with --sites")
-    check_model_settings(settings, flag_spelling)
-    settings = resolve_method(settings, rules_of(options.edition).has_sums, flag_spelling)
-    _check_terms(settings, options.edition)
-    check_settings(settings, flag_spelling)
+    settings = resolve(settings, TESTNET, rules_of(options.edition).has_sums, flag_spelling)
+    check_edition(settings, options.edition)
     return settings
 
 
@@ -119,25 +101,3 @@ def effective_options(options: TestnetOptions, settings: TaskSettings) -> Testne
     fields = aggregation_fields(settings)
     resolved = {"clusters": fields["clusters"], "weighting": choice_name(fields["weighting"].name)}
     return replace(options, **option_fields(flatten(settings.model_dump(exclude_none=True)) | resolved))
-
-
-def _check_terms(settings: TaskSettings, edition: int) -> None:
-    terms, rules = optional_terms(settings), rules_of(edition)
-    if terms is None and not manifest_setting(settings):
-        return
-    if manifest_setting(settings) and not rules.has_manifests:
-        raise OrderError(
-            f"edition {edition} does not support {manifest_setting(settings)}: leave out --edition, or publish the "
-            "task after `bflnode chain upgrade`"
-        )
-    for feature, is_missing in (
-        ("differential privacy", settings.epsilon > 0 and not rules.has_tables),
-        ("secure aggregation", settings.secure_aggregation and not rules.has_sums),
-        (setting := unsupported_setting(terms, rules), bool(setting)),
-        ("--pay, --election or classes", not rules.has_contracts),
-    ):
-        if is_missing:
-            raise OrderError(f"edition {edition} does not support {feature}: leave out --edition")
-    if settings.probe_mode != "public":
-        risk = "would publish raw samples" if settings.epsilon else "could cancel a round by withholding its probe"
-        raise OrderError(f"an aggregator {risk}: leave out --probe-mode")

@@ -205,11 +205,17 @@ RETIRED = {
     "node.duties.runner": {
         "Participant": "node.duties.runner:DutyRunner",
     },
+    "node.experiments.chain": {
+        "ChainOptions": "_compat.names.experiments_chain",
+    },
     "node.experiments.file": {
         "MAX_FILE_BYTES": "node.config.toml_file",
         "MAX_SHOWN": "node.config.toml_file",
         "Probe": "node.experiments.file:ProbeOptions",
         "REMEDIES": "node.config.toml_file",
+    },
+    "node.experiments.task": {
+        "NUMERIC_TARGET": "node.tasks.conflicts",
     },
     "node.founding.initialisation": {
         "NO_BLOB": "consensus.chain.terms",
@@ -264,11 +270,21 @@ RETIRED = {
         "TELL_PAUSE_S": "node.sync.announcements",
         "check_commit": "node.sync.announcements",
     },
+    "node.tasks.builder": {
+        "check_model_settings": "node.tasks.conflicts",
+        "check_settings": "node.tasks.conflicts",
+        "sized_terms": "_compat.names.tasks_builder",
+        "unused_settings": "node.tasks.conflicts",
+    },
     "node.tasks.publish": {
         "AS_ONE_MODEL": "node.tasks.builder",
         "LARGEST_START": "node.tasks.initial_model",
         "MOST_PARTICIPANTS": "node.tasks.builder",
+        "check_publishable": "_compat.names.tasks_publish",
         "read_start": "_compat.names.tasks_publish",
+    },
+    "node.tasks.sums": {
+        "REGRESSIONS": "node.tasks.conflicts",
     },
     "node.tasks.task_file": {
         "ClassName": "_compat.names.tasks_task_file",
@@ -285,6 +301,9 @@ RETIRED = {
     },
     "node.testnets.processes": {
         "end_processes": "_compat.names.testnets_processes",
+    },
+    "node.testnets.task": {
+        "REGISTRATION_S": "node.tasks.venues",
     },
     "node.workers.launcher": {
         "LAUNCHER_VARIABLE": "node.workers.launcher_client",

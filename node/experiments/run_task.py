@@ -1,0 +1,59 @@
+"""The task settings of one run of an experiment, from its `[task]` table or from one of its methods."""
+
+from typing import TYPE_CHECKING, Any
+
+from bflnode.consensus.codec.types import MAX_CLIENTS
+from bflnode.fl.models.task_model import TaskModel
+from bflnode.node.tasks.conflicts import check_settings
+from bflnode.node.tasks.task_file import MICRO, TaskSettings, Training
+from bflnode.node.tasks.venues import EXPERIMENT
+
+from .file import Experiment, MethodEntry
+
+if TYPE_CHECKING:
+    from bflnode.fl.methods.method import Method
+
+
+def run_settings(experiment: Experiment, model: TaskModel, seed: int) -> TaskSettings:
+    """The settings in `[task]`, completed for a run; raises `OrderError`."""
+    settings, defaults = experiment.task_settings, EXPERIMENT.defaults
+    # The ledger bounds evaluated rounds times the maximum number of participants.
+    most = None if settings.pay == "shapley" else defaults["max_participants"]
+    own = {
+        "architecture": "" if model.manifest.recipe else model.id,
+        "seed": seed,
+        "participants": min(experiment.clients_per_round, MAX_CLIENTS),
+        "min_participants": settings.min_participants or defaults["min_participants"],
+        "max_participants": settings.max_participants or most,
+    }
+    settings = settings.model_copy(update=own)
+    check_settings(settings)
+    return settings
+
+
+def method_settings(experiment: Experiment, entry: MethodEntry, method: "Method", similarity: str) -> TaskSettings:
+    """The task that an entry of `[[methods]]` stands for. It is not validated here: the ledger checks its genesis."""
+    training = experiment.training
+    values: dict[str, Any] = {
+        **EXPERIMENT.defaults,
+        "name": experiment.name,
+        "architecture": experiment.architecture,
+        "rounds": experiment.rounds,
+        "reward": experiment.chain.reward,
+        "participants": experiment.clients_per_round,
+        "rho": experiment.chain.rho,
+        "psi": experiment.probe.psi,
+        "rule": entry.name,
+        "similarity": similarity,
+        "combination": experiment.robust.name,
+        "hostile": experiment.robust.hostile,
+        "clip": experiment.robust.clip,
+        "clusters": getattr(method, "clusters", 1),
+        "server_step": getattr(method, "server_step", 1.0),
+        "momentum": getattr(method, "momentum", 0.0),
+        "shared": getattr(method, "shared", 1.0),
+        "training": Training(
+            epochs=training.epochs, batch_size=training.batch_size, learning_rate=max(1 / MICRO, training.learning_rate)
+        ),
+    }
+    return TaskSettings.model_construct(**values)

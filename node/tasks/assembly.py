@@ -1,0 +1,118 @@
+"""Turns settings into a task, in the same two steps for publishing, founding, testnets and experiments.
+
+    settings --resolve--> checked settings --(the entry point reads data, builds the model)--> inputs --assemble--> task
+
+The entry points differ only in their `Venue`. Nothing here reads a disk or draws a key.
+"""
+
+from collections.abc import Mapping
+from dataclasses import replace
+
+from bflnode.consensus.chain.specification import TaskSpecification
+from bflnode.consensus.chain.terms import BFLN_TERMS, NO_BLOB, Terms
+from bflnode.consensus.codec.blob import manifest_of
+from bflnode.consensus.codec.types import BlobId, Hash
+from bflnode.fl.models.task_model import TaskModel, compressed_format, manifest_bytes
+
+from .builder import (
+    OrderError,
+    Spelling,
+    TaskInputs,
+    allows_short_deadlines,
+    build_specification,
+    build_terms,
+    check_task,
+    task_deadlines,
+    toml_spelling,
+)
+from .conditions import refuse
+from .conflicts import check_model_settings, check_settings, unused_settings
+from .sizing import with_valuation_time
+from .sums import resolve_method, with_sum_terms
+from .task_file import STANDARD_TASK, TaskSettings
+from .venues import Venue
+
+
+def resolve(settings: TaskSettings, venue: Venue, has_sums: bool, spell: Spelling = toml_spelling) -> TaskSettings:
+    """Choose the method, apply the defaults that follow from it, and refuse conflicts.
+
+    Args:
+        settings: with the final number of participants.
+        venue: the entry point.
+        has_sums: whether the chain can sum vectors, which makes Newton's method the default for tables.
+        spell: for messages.
+
+    Raises:
+        OrderError: names the first setting that conflicts, has no effect or is missing.
+    """
+    refuse(venue.unsupported, settings, spell)
+    check_model_settings(settings, spell)
+    settings = resolve_method(settings, has_sums, spell)
+    check_for_venue(settings, venue, spell)
+    return settings
+
+
+def check_for_venue(settings: TaskSettings, venue: Venue, spell: Spelling = toml_spelling) -> None:
+    """The checks of `resolve` that follow the choice of the method; raises `OrderError`."""
+    check_settings(settings, spell)
+    refuse(venue.refused_last, settings, spell)
+    for key, message in unused_settings(settings, spell):
+        if key not in venue.tolerated:
+            raise OrderError(message)
+
+
+def task_inputs(
+    settings: TaskSettings, model: TaskModel, initial: bytes, probe: bytes, sealed: bytes, key: Hash | None
+) -> TaskInputs:
+    """The inputs for a model and the content of its task's files; a file that the task lacks is empty.
+
+    Args:
+        settings: the task's.
+        model: the task's.
+        initial: the initial weights.
+        probe: the probe set.
+        sealed: the validation set, sealed with `key`.
+        key: None without contribution evaluation.
+    """
+    schema, manifest = b"" if settings.columns is None else settings.columns.to_bytes(), manifest_bytes(model)
+    contents = (initial, probe, sealed, schema, manifest)
+    ids = tuple(manifest_of([content]).id if content else NO_BLOB for content in contents)
+    return TaskInputs(
+        model.id,
+        model.classes,
+        model.size_bytes,
+        *ids[:3],
+        schema=ids[3],
+        manifest=ids[4],
+        key=key,
+        compressed_bytes=0 if settings.compression == "none" else compressed_format(model).size_bytes,
+        files=tuple((blob, content) for blob, content in zip(ids, contents, strict=True) if content),
+    )
+
+
+def assemble(settings: TaskSettings, inputs: TaskInputs, venue: Venue) -> tuple[TaskSpecification, Terms | None]:
+    """The specification and terms for resolved settings. The terms are None only if the venue omits default ones.
+
+    Raises:
+        OrderError: the method cannot run with this model, or the chain would reject the task.
+    """
+    if not allows_short_deadlines(settings):
+        venue = replace(venue, deadlines=STANDARD_TASK.deadlines, valuation_deadlines={})
+    specification = build_specification(settings, inputs, venue.deadlines)
+    if not venue.sizes_deadlines:
+        specification = replace(specification, deadlines=task_deadlines(settings, 0, venue.deadlines))
+    terms = _terms(settings, inputs, venue, specification)
+    check_task(specification, terms)
+    return specification, terms
+
+
+def _terms(settings: TaskSettings, inputs: TaskInputs, venue: Venue, specification: TaskSpecification) -> Terms | None:
+    terms = build_terms(settings, inputs.key, inputs.schema, inputs.manifest)
+    if terms != BFLN_TERMS:
+        terms = replace(terms, compressed_bytes=inputs.compressed_bytes, **venue.valuation_deadlines)
+    elif venue.omits_default_terms:
+        return None
+    if venue.sizes_deadlines:
+        terms = with_valuation_time(terms, specification)
+    files: Mapping[BlobId, bytes] = dict(inputs.files)
+    return with_sum_terms(settings, specification, terms, files.__getitem__)

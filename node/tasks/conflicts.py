@@ -1,0 +1,513 @@
+"""The one table of settings that cannot be combined, with each other, with a venue or with an edition.
+
+"Unsupported combinations" in docs/reference/task-file.md is generated from it: after a change, run
+`python -m tests.node.tasks.reference_page`. `conditions` explains the templates.
+"""
+
+import logging
+from collections.abc import Iterator, Mapping
+from dataclasses import replace
+from enum import Enum, auto
+
+from bflnode.consensus.chain.edition import rules_of
+from bflnode.consensus.chain.specification import PERMILLE
+from bflnode.consensus.chain.sum_terms import MAX_COHORT
+from bflnode.fl.models.architectures import DENSE, NAMES
+from bflnode.fl.sums import newton
+
+from .builder import (
+    OrderError,
+    Spelling,
+    fit_on_chain,
+    manifest_setting,
+    needs_probe_set,
+    optional_terms,
+    toml_spelling,
+    unsupported_setting,
+    uses_prototypes,
+)
+from .conditions import ALWAYS, Condition, Conflict, changed, chosen, equals, given, refuse, used, violations, without
+from .task_file import TaskSettings, Training
+
+_log = logging.getLogger(__name__)
+
+REGRESSIONS = ("linear", "logistic", "cox")
+
+NUMERIC_TARGET = (
+    "a numeric target needs Newton's method, which experiments do not simulate: bin it into classes with data.cuts or "
+    "in the schema, or use `bflnode testnet run`"
+)
+
+
+class Scope(Enum):
+    """When a part of the table is checked."""
+
+    MODEL = auto()
+    """Everywhere, before any data is read."""
+    METHOD = auto()
+    """Everywhere, before the method is chosen, which changes defaults."""
+    NEWTON = auto()
+    """For tasks that train a model. Where Newton's method is only the default, the task takes gradient steps."""
+    TASK = auto()
+    """Everywhere, once the method and the number of participants are known."""
+    UNUSED = auto()
+    """Settings without effect; a venue may only warn of them."""
+    NETWORK = auto()
+    """Where the validators belong to different owners."""
+    SAMPLES = auto()
+    """Where no samples can be held out from a dataset."""
+    FOUNDING = auto()
+    """While a network file is read."""
+    FOUNDERS_DATA = auto()
+    """Once a network file's model is known."""
+    ONE_MACHINE = auto()
+    """Where one owner runs all validators."""
+    PARTITION = auto()
+    """Where a testnet partitions one dataset."""
+    SIMULATION = auto()
+    """In experiments."""
+
+
+def _analysis(*names: str) -> Condition:
+    return Condition(f"<analysis> {', '.join(names)}", lambda s: s.analysis in names)
+
+
+_RECIPE, _ENCODER, _EPSILON, _PROBE, _INITIAL = used("recipe", "encoder", "epsilon", "probe", "initial")
+_SCHEMA = Condition("<schema>", lambda s: s.columns is not None)
+_NUMERIC = Condition("a numeric target", lambda s: s.columns is not None and s.columns.numeric_target is not None)
+_MASKED = Condition("secure aggregation", lambda s: s.secure_aggregation, "<secure_aggregation>")
+_ANALYSIS = Condition("<analysis={s.analysis}>", lambda s: s.analysis, "<analysis>")
+_STATISTICS = replace(_ANALYSIS, holds=lambda s: s.analysis not in (None, "evaluate"), title="<analysis> of tables")
+_COMPRESSION = Condition("<compression={s.compression}>", lambda s: s.compression != "none", "<compression>")
+_ROBUST = Condition("<combination={s.combination}>", lambda s: s.combination != "mean", "robust aggregation")
+_SHARED = Condition("<shared>", lambda s: s.shared not in (None, 1), "<shared> below 1")
+_OWN_PROBE = Condition("<probe_mode>", lambda s: s.probe_mode != "public", "<probe_mode=aggregator>")
+_PROTOTYPES = Condition("<similarity=prototypes>", uses_prototypes, "prototypes")
+_SHAPLEY = equals("pay", "shapley")
+_TERMS = Condition(
+    "<pay>, <election> or classes", lambda s: optional_terms(s) is not None, "<pay>, <election>, <classes>"
+)
+_MANIFEST = (
+    *used("recipe", "encoder", "intensity"),
+    Condition("long, non-ASCII or over 100 class names", lambda s: not fit_on_chain(s.classes)),
+)
+
+_NEEDS_NEWTON = (
+    equals("solver", "newton"),
+    *used("shared_noise"),
+    replace(_NUMERIC, advice=", or draft classes with --cut"),
+)
+_BEYOND_LINEAR = (
+    Condition("<architecture={s.architecture}>", lambda s: s.model_kind != "linear", "a non-linear <architecture>"),
+    _INITIAL,
+)
+_GRADIENT_SETTINGS = (
+    equals("solver", "gradient"),
+    _COMPRESSION,
+    *(replace(one, title="<training>") for one in given(*(f"training.{key}" for key in Training.model_fields))),
+    *given("server_step", "momentum", "weighting"),
+)
+_SINGLE_UPDATES: Mapping[str, tuple[Condition, ...]] = {
+    "clustering": (
+        Condition("<clusters>", lambda s: s.clusters not in (None, 1), "several <clusters>"),
+        _SHARED,
+        chosen("similarity", "prototypes"),
+        _PROBE,
+        _OWN_PROBE,
+    ),
+    "electing cluster centroids": (chosen("election", "cacc"),),
+    "averaging by class": (chosen("rule", "prior-rows"),),
+    "robust aggregation": (_ROBUST,),
+}
+"""The settings that compare the sites' models, by the technique that they select."""
+
+_FOR_NEWTON = "{setting} uses Newton's method, which "
+_ONLY_FOR = "{setting} is only for {other}: leave it out"
+_NO_MODEL = "{setting} trains no model, so it cannot use {other}: leave that out"
+_NO_EFFECT = "{setting} has no effect without {other}: set that, or leave it out"
+_USE_SITES = ": name their folder with --sites"
+_USE_TESTNET = ": leave it out, or use `bflnode testnet run`"
+_TOO_MANY = f"more than {MAX_COHORT} sites"
+_ONLY_GRADIENTS = "experiments simulate only unmasked gradient steps"
+_WITHHELD = "an aggregator could cancel a round by withholding its probe"
+
+CONFLICTS: Mapping[Scope, tuple[Conflict, ...]] = {
+    Scope.MODEL: (
+        Conflict(
+            (_SCHEMA, *used("encoder", "intensity", "text", "target", "classes")),
+            (_RECIPE,),
+            "a recipe reads and prepares its own data",
+        ),
+        Conflict(used("architecture"), (_RECIPE,), "a recipe defines its own model"),
+        Conflict((_EPSILON,), (_RECIPE,), "the node cannot enforce differential privacy in a recipe's training code"),
+        Conflict((equals("rule", "prior-rows"),), (_RECIPE,), "that strategy needs a built-in classifier head"),
+        Conflict(
+            (equals("similarity", "prototypes"), _PROBE, _OWN_PROBE),
+            (_RECIPE,),
+            "every validator would have to run the recipe to compute prototypes",
+        ),
+        Conflict((_SHARED,), (_RECIPE,), "only prior-rows mixes cluster models with the global model"),
+        Conflict(
+            used("encoder", "intensity"),
+            (_SCHEMA,),
+            "the schema defines the inputs",
+            "{setting} cannot be used with a schema, which defines the inputs itself: leave one out",
+        ),
+        Conflict(
+            (
+                *used("text"),
+                replace(*used("target"), advice="; for images, each site gives --target to `init` or `data add`"),
+            ),
+            (without(_ENCODER),),
+            "it is a column for a text encoder",
+            "{setting} is a column for a text encoder: add <encoder=minilm>, or leave it out",
+        ),
+        Conflict(
+            used("text"),
+            (Condition("the same <target>", lambda s: s.text == s.target),),
+            "inputs and labels must differ",
+            "<text> and <target> name the same column: change one of them",
+        ),
+        Conflict(
+            (_ENCODER,),
+            (Condition("convolutions", lambda s: s.model_kind not in DENSE),),
+            f"an encoder's head is {' or '.join(DENSE)}",
+            "{reason}: change <architecture>, or leave it out",
+        ),
+    ),
+    Scope.METHOD: (
+        Conflict(given("columns"), (without(_analysis("describe", *REGRESSIONS)),), "", _ONLY_FOR),
+        Conflict(given("site_effects"), (without(_analysis(*REGRESSIONS)),), "", _ONLY_FOR),
+        Conflict(given("evaluate"), (without(_analysis("evaluate")),), "", _ONLY_FOR),
+        Conflict(used("report_times"), (without(_analysis("describe", "cox")),), "", _ONLY_FOR),
+        Conflict(
+            (_ANALYSIS,),
+            (_EPSILON,),
+            "noise would invalidate its results",
+            "{setting} uses exact sums, since {reason}: leave out {other}",
+        ),
+        Conflict(
+            (equals("analysis", "evaluate"),),
+            (without(replace(_INITIAL, title="<evaluate>")),),
+            "",
+            "{setting} needs a model: name a finished task or a model file in <evaluate>",
+        ),
+        Conflict(
+            (_STATISTICS,),
+            (without(_SCHEMA),),
+            "",
+            "{setting} is for tables: give their schema, which `bflnode data schema` drafts",
+        ),
+        Conflict((_ANALYSIS,), (*_GRADIENT_SETTINGS, _RECIPE), "it trains no model", _NO_MODEL),
+        Conflict((_STATISTICS,), _BEYOND_LINEAR, "it trains no model", _NO_MODEL),
+        Conflict(
+            (*used("analysis", "shared_noise"), *given("colluders")),
+            (without(_MASKED),),
+            "",
+            "{setting} needs secure aggregation: turn <secure_aggregation> on",
+        ),
+        Conflict(
+            (_COMPRESSION,),
+            (_MASKED,),
+            "masked updates look random and cannot be compressed",
+            "{setting} cannot be used with {other}, because {reason}: leave one of them out",
+        ),
+        *(
+            Conflict(
+                settings,
+                (_MASKED,),
+                "they need each site's update",
+                f"{{setting}} cannot be used with {{other}}, because {technique} needs each site's update and members "
+                "see only the sum: leave it out",
+            )
+            for technique, settings in {**_SINGLE_UPDATES, "contribution evaluation": (_SHAPLEY,)}.items()
+        ),
+        Conflict(
+            (Condition("<shared_noise>", lambda s: s.shared_noise and s.columns is not None),),
+            (without(_EPSILON),),
+            "",
+            "{setting} has no noise to share without {other}: leave it out",
+        ),
+        *(
+            Conflict(
+                (_MASKED,),
+                (Condition(label, holds, "fewer than <colluders> + 2 sites"),),
+                "a site's update would follow from the sum",
+                "secure aggregation needs at least {s.min_cohort} sites (colluders + 2), or a site's update follows "
+                "from the sum, but {other}: raise it",
+            )
+            for label, holds in {
+                "<min_participants> is {s.min_participants}": lambda s: 0 < (s.min_participants or 0) < s.min_cohort,
+                "the number of participants is {s.participants}": (
+                    lambda s: not s.min_participants and s.participants < s.min_cohort
+                ),
+            }.items()
+        ),
+        Conflict(
+            (_MASKED,),
+            (
+                Condition("{s.max_participants}", lambda s: (s.max_participants or 0) > MAX_COHORT, _TOO_MANY),
+                Condition("{s.participants}", lambda s: (s.max_participants or s.participants) > MAX_COHORT, _TOO_MANY),
+            ),
+            "",
+            f"secure aggregation takes at most {MAX_COHORT} participants, not {{other}}: allow fewer",
+        ),
+    ),
+    Scope.NEWTON: (
+        Conflict(
+            _NEEDS_NEWTON,
+            (without(_SCHEMA),),
+            "Newton's method is for tables",
+            _FOR_NEWTON + "is for tables: give a schema, or leave that setting out",
+        ),
+        Conflict(
+            _NEEDS_NEWTON,
+            (*_BEYOND_LINEAR, *_GRADIENT_SETTINGS, *(one for group in _SINGLE_UPDATES.values() for one in group)),
+            "Newton's method fits one linear model to sums",
+            _FOR_NEWTON + "cannot be combined with {other}: leave that out",
+        ),
+        Conflict(
+            _NEEDS_NEWTON,
+            (
+                Condition(
+                    f"more than {newton.MAX_INPUTS} inputs ({newton.MAX_INPUTS}/√K for K > 2 classes) or "
+                    f"{newton.MAX_CLASSES} classes",
+                    lambda s: s.columns and not newton.supports(s.columns.features, len(s.columns.class_names)),
+                ),
+            ),
+            "the Hessian grows quadratically",
+            f"{_FOR_NEWTON}takes {newton.MAX_INPUTS} inputs, and fewer with 3 to {newton.MAX_CLASSES} classes: shorten "
+            "the schema",
+        ),
+    ),
+    Scope.TASK: (
+        Conflict(
+            (equals("weighting", "samples"),),
+            (_ROBUST,),
+            "it counts clients equally",
+            "{s.combination} counts clients equally: leave out {setting}, or use <combination=mean>",
+        ),
+        Conflict(
+            (replace(_SHARED, holds=lambda s: s.shared is not None and round(s.shared * PERMILLE) != PERMILLE),),
+            (without(equals("rule", "prior-rows")),),
+            "there is no global model to share",
+            "{s.rule} has no global model to share: leave out {setting}, or use {other}",
+        ),
+        Conflict(
+            (_OWN_PROBE,),
+            (without(_PROTOTYPES),),
+            "",
+            "updates are compared without probe samples: leave out {setting}, or use {other}",
+        ),
+        Conflict(
+            (*used("validation"), *given("centres", "split", "valued")),
+            (without(_SHAPLEY),),
+            "",
+            "{setting} is for {other}: leave it out, or set <pay>",
+        ),
+        Conflict(
+            (Condition("<min_participants>", lambda s: s.min_participants),),
+            (Condition("fewer <participants>", lambda s: (s.min_participants or 0) > s.participants),),
+            "",
+            "{setting} is above participants, {s.participants}: change one of them",
+        ),
+        Conflict(
+            used("max_participants"),
+            (Condition("more <participants>", lambda s: (s.max_participants or 0) < s.participants),),
+            "",
+            "{setting} is below participants, {s.participants}: change one of them",
+        ),
+        Conflict(
+            (Condition("<epsilon> for convolutions", lambda s: s.epsilon and s.model_kind in {*NAMES} - {*DENSE}),),
+            (without(_INITIAL),),
+            "only the classifier head is trained",
+            "with epsilon only the classifier head of a {s.model_kind} is trained, so it needs pretrained weights: "
+            "name a model in `{other}` that was trained on public images, or use linear or mlp",
+        ),
+    ),
+    Scope.UNUSED: (
+        Conflict(
+            (changed("hostile"),),
+            (
+                without(
+                    Condition(
+                        "<combination=trimmed-mean>, krum or multi-krum",
+                        lambda s: s.combination in ("trimmed-mean", "krum", "multi-krum"),
+                    )
+                ),
+            ),
+            "",
+            _NO_EFFECT,
+        ),
+        Conflict((changed("clip"),), (without(equals("combination", "norm-clipping")),), "", _NO_EFFECT),
+        Conflict((changed("psi"),), (without(_PROTOTYPES),), "", _NO_EFFECT),
+        Conflict((changed("rho"),), (without(equals("pay", "bfln")),), "", _NO_EFFECT),
+        Conflict(
+            (_PROBE,),
+            (without(Condition("prototypes", needs_probe_set)),),
+            "",
+            "the samples in probe are not published: this task does not compare models on a probe set",
+        ),
+        Conflict(
+            (changed("training.batch_size"),),
+            (_EPSILON,),
+            "",
+            "{setting} has no effect with epsilon: DP-SGD takes full-batch steps",
+        ),
+    ),
+    Scope.NETWORK: (Conflict((_OWN_PROBE,), (ALWAYS,), _WITHHELD, "{reason}: leave out {setting}"),),
+    Scope.SAMPLES: (
+        Conflict(
+            (_SHAPLEY,),
+            (without(*used("validation")),),
+            "",
+            "{setting} needs a validation set: name a file or folder in validation",
+        ),
+        Conflict(
+            (Condition("prototypes", needs_probe_set),),
+            (without(_PROBE),),
+            "",
+            "prototypes need samples: name a file or folder in probe, or set <similarity=updates>",
+        ),
+    ),
+    Scope.FOUNDING: (
+        Conflict(
+            (_SHAPLEY, *used("validation")),
+            (ALWAYS,),
+            "no requester keeps the validation set secret",
+            "<pay=shapley> needs a requester who keeps the validation set secret, and the founding task has none: "
+            "leave out <pay> and validation, and publish such a task once the network runs",
+        ),
+        Conflict(
+            (_PROBE,),
+            (_ENCODER,),
+            "embeddings differ slightly between machines, and so would the genesis",
+            "founders cannot agree on a probe set of embeddings, which differ slightly between machines: leave out "
+            "probe, so that updates are compared",
+        ),
+        Conflict(
+            (Condition("<probe>", lambda s: s.probe and not s.recipe),),
+            (
+                without(
+                    Condition(
+                        "prototypes and a full architecture id", lambda s: needs_probe_set(s) and "/" in s.architecture
+                    )
+                ),
+            ),
+            "",
+            "probe needs <similarity=prototypes> and a full architecture id other than linear, such as mlp/1x8x8/10: "
+            "change these, or leave out probe",
+        ),
+    ),
+    Scope.FOUNDERS_DATA: (
+        Conflict(
+            (_ANALYSIS,),
+            (without(Condition("<schema> or <architecture>", lambda s: s.architecture)),),
+            "founders prepare their data by the network file",
+            "{reason}: add the model's schema or architecture",
+        ),
+    ),
+    Scope.ONE_MACHINE: (
+        Conflict(
+            (_OWN_PROBE,),
+            (_EPSILON,),
+            "an aggregator would publish raw samples",
+            "{reason}: leave out {setting}",
+        ),
+        Conflict(
+            (_OWN_PROBE,),
+            (Condition("any setting that edition 1 lacks", lambda s: _TERMS.holds(s) or manifest_setting(s)),),
+            _WITHHELD,
+            "{reason}: leave out {setting}",
+        ),
+    ),
+    Scope.PARTITION: tuple(
+        Conflict(settings, (ALWAYS,), "a partitioned dataset is not read from tables", message)
+        for settings, message in (
+            ((_SCHEMA,), f"a schema describes the sites' tables{_USE_SITES}, or leave it out"),
+            (used("text", "target"), f"text comes from the sites' tables{_USE_SITES}"),
+            ((_STATISTICS,), f"{{setting}} is for the sites' tables{_USE_SITES}"),
+        )
+    ),
+    Scope.SIMULATION: (
+        Conflict(
+            (Condition("<times>", lambda s: s.times.model_fields_set), *used("wait_for_all")),
+            (ALWAYS,),
+            "simulated clients are never late",
+            "{setting} has no effect in an experiment, whose clients are never late" + _USE_TESTNET,
+        ),
+        Conflict(
+            (
+                *used("evaluate", "analysis", "shared_noise", "secure_aggregation"),
+                *given("colluders", "columns", "site_effects"),
+                *used("report_times"),
+                equals("solver", "newton"),
+            ),
+            (ALWAYS,),
+            _ONLY_GRADIENTS,
+            "{setting} is for tasks on sums, and {reason}" + _USE_TESTNET,
+        ),
+        Conflict((_NUMERIC,), (ALWAYS,), _ONLY_GRADIENTS, NUMERIC_TARGET),
+        Conflict(
+            (_SHAPLEY,),
+            (_RECIPE,),
+            "Shapley pay for a recipe needs nodes that have approved it",
+            "{reason}" + _USE_TESTNET,
+        ),
+        Conflict(
+            (_INITIAL,),
+            (_RECIPE,),
+            "the recipe builds the initial model of each seed",
+            "initial is not read here, because {reason}" + _USE_TESTNET,
+        ),
+    ),
+}
+"""All conflicts, in the order in which they are reported. A row that only says "A needs B" has no reason."""
+
+NEEDED_RULES: Mapping[str, tuple[Condition, ...]] = {
+    "has_manifests": tuple(
+        replace(one, advice=", or publish the task after `bflnode chain upgrade`") for one in _MANIFEST
+    ),
+    "has_tables": (replace(_EPSILON, label="differential privacy", title="<epsilon>"), _SCHEMA),
+    "has_sums": (_MASKED, _ANALYSIS, Condition("Newton's method", lambda s: s.solver == "newton")),
+    "waits_for_approvals": used("times.approval"),
+    "skips_leavers": used("wait_for_all"),
+    "has_compression": (replace(_COMPRESSION, label="<compression>"),),
+    "has_analysis_versions": used("report_times"),
+    "has_contracts": (_TERMS,),
+}
+"""The settings that need a consensus rule, by the rule's flag in `edition.Rules`."""
+
+
+def check_model_settings(settings: TaskSettings, spell: Spelling = toml_spelling) -> None:
+    """The part of `check_settings` about encoders and recipes, which does not depend on data or participants."""
+    refuse(CONFLICTS[Scope.MODEL], settings, spell)
+
+
+def check_settings(settings: TaskSettings, spell: Spelling = toml_spelling) -> None:
+    """Refuse settings that cannot work together.
+
+    Raises:
+        OrderError: names the first conflict.
+    """
+    refuse(CONFLICTS[Scope.MODEL] + CONFLICTS[Scope.TASK], settings, spell)
+    if settings.model_kind == "linear" and uses_prototypes(settings):
+        _log.warning(
+            "linear models have no feature extractor, so their prototypes are equal and all clients form one cluster: "
+            "compare updates, or use %s",
+            spell("architecture", "mlp"),
+        )
+
+
+def unused_settings(settings: TaskSettings, spell: Spelling = toml_spelling) -> Iterator[tuple[str, str]]:
+    """The key and a message for each setting that differs from its default, but has no effect beside the others."""
+    return violations(CONFLICTS[Scope.UNUSED], settings, spell)
+
+
+def check_edition(settings: TaskSettings, edition: int) -> None:
+    """Refuse settings that the edition of a new chain lacks; raises `OrderError`."""
+    rules, message = rules_of(edition), f"edition {edition} does not support {{setting}}: leave out --edition"
+    missing = (needing for flag, needing in NEEDED_RULES.items() if not getattr(rules, flag))
+    refuse((Conflict(needing, (ALWAYS,), "", message) for needing in missing), settings)
+    if setting := unsupported_setting(optional_terms(settings), rules):
+        raise OrderError(message.format(setting=setting))

@@ -1,0 +1,115 @@
+"""The differences between the entry points that create tasks, as data. `assembly` applies them.
+
+"Defaults by entry point" in docs/reference/task-file.md is generated from here: after a change, run
+`python -m tests.node.tasks.reference_page`.
+"""
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field, replace
+from typing import Any
+
+from bflnode.consensus.chain.specification import Deadlines
+from bflnode.consensus.codec.types import MAX_CLIENTS
+
+from .conditions import Conflict
+from .conflicts import CONFLICTS, Scope
+from .task_file import DEFAULTS, MILLI, STANDARD_TASK
+
+REGISTRATION_S = 120
+"""A testnet's default of `times.registration`: all nodes start together."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Venue:
+    """An entry point that creates tasks.
+
+    Attributes:
+        name: in the reference.
+        defaults: by dotted key; they replace those of a task file.
+        computed: for the reference, the defaults that the entry point computes from its data or members.
+        deadlines: of a round, where neither the settings nor the model need longer ones.
+        valuation_deadlines: fields of `Terms` that replace the usual deadlines of contribution evaluation.
+        sizes_deadlines: whether deadlines grow with the model.
+        omits_default_terms: whether a task with only default terms gets none, and so runs on every edition.
+        unsupported: the settings that it refuses.
+        refused_last: further refusals, which wait for the general conflicts and their more specific messages.
+        tolerated: the settings that only give a warning if they have no effect.
+    """
+
+    name: str
+    defaults: Mapping[str, Any] = field(default_factory=dict)
+    computed: Mapping[str, str] = field(default_factory=dict)
+    deadlines: Deadlines = STANDARD_TASK.deadlines
+    valuation_deadlines: Mapping[str, Any] = field(default_factory=dict)
+    sizes_deadlines: bool = True
+    omits_default_terms: bool = False
+    unsupported: tuple[Conflict, ...] = ()
+    refused_last: tuple[Conflict, ...] = ()
+    tolerated: frozenset[str] = frozenset({"probe", "training.batch_size"})  # files written for a release have these
+
+
+_HELD_OUT = "held out from the dataset"
+
+PUBLISHED = Venue(name="`task publish`", unsupported=CONFLICTS[Scope.NETWORK], refused_last=CONFLICTS[Scope.SAMPLES])
+
+FOUNDING = Venue(
+    name="founding",
+    defaults={"rounds": STANDARD_TASK.rounds, "reward": int(DEFAULTS.reward)},
+    computed={
+        "name": "with `--sites`, the folder's name",
+        "architecture": "with `--sites`, chosen by the data",
+        "rounds": "unless [other settings](#defaults-that-depend-on-other-settings) change it",
+        "participants": "founders with data, within the minimum and maximum",
+        "seed": "derived from the founders' signatures",
+    },
+    unsupported=CONFLICTS[Scope.FOUNDING] + CONFLICTS[Scope.NETWORK],
+    refused_last=CONFLICTS[Scope.FOUNDERS_DATA] + CONFLICTS[Scope.SAMPLES],
+)
+"""`network.toml`, also in a testnet of sites."""
+
+TESTNET = Venue(
+    name="testnets",
+    defaults={"rounds": 5, "reward": DEFAULTS.reward, "times.registration": REGISTRATION_S},
+    computed={
+        "name": "the dataset's name",
+        "architecture": "chosen by the data; `linear` with `epsilon` and no `initial`",
+        "participants": "the number of nodes",
+        "max_participants": "20, or the nodes plus 3 if larger",
+        "probe": _HELD_OUT,
+        "validation": _HELD_OUT,
+    },
+    # On one machine, a node that is gone is noticed in seconds, and one that trains has minutes.
+    deadlines=replace(
+        STANDARD_TASK.deadlines,
+        registration_ms=MILLI * REGISTRATION_S,
+        commit_ms=600_000,
+        reveal_ms=30_000,
+        available_ms=60_000,
+        aggregate_ms=20_000,
+        attest_ms=60_000,
+        grace_floor_ms=5_000,
+    ),
+    valuation_deadlines={"unseal_ms": 60_000, "value_ms": 300_000, "judge_ms": 300_000},
+    omits_default_terms=True,
+    unsupported=CONFLICTS[Scope.PARTITION],
+    refused_last=CONFLICTS[Scope.ONE_MACHINE],
+    tolerated=PUBLISHED.tolerated | {"hostile", "clip", "psi", "rho"},  # released flags
+)
+"""A testnet that partitions one dataset."""
+
+EXPERIMENT = Venue(
+    name="experiments",
+    defaults={"reward": DEFAULTS.reward, "participants": 20, "min_participants": 1, "max_participants": MAX_CLIENTS},
+    computed={
+        "architecture": "chosen by the data",
+        "max_participants": "except with `shapley`",
+        "probe": _HELD_OUT,
+        "validation": f"{_HELD_OUT}, or from the sites' test sets",
+    },
+    sizes_deadlines=False,  # nobody is late, and other deadlines would change the heads of stored runs
+    omits_default_terms=True,
+    unsupported=CONFLICTS[Scope.SIMULATION] + CONFLICTS[Scope.ONE_MACHINE],
+    tolerated=frozenset(),
+)
+
+VENUES = (PUBLISHED, FOUNDING, TESTNET, EXPERIMENT)

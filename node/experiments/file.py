@@ -19,6 +19,7 @@ from pydantic import AfterValidator, BaseModel, ConfigDict, Field, model_validat
 from bflnode.consensus.chain.genesis import MAX_GENESIS_ACCOUNTS
 from bflnode.consensus.chain.specification import PERMILLE
 from bflnode.consensus.codec.types import MAX_CLIENTS, MAX_SUPPLY, TOKEN
+from bflnode.fl.aggregate.registry import STRATEGIES
 from bflnode.node.config.home import HomeError
 from bflnode.node.config.toml_file import Section, TomlFileError, parse_table, parse_toml, read_bytes, shown
 from bflnode.node.tasks import task_file
@@ -42,10 +43,7 @@ MAX_RUNS = 1000
 MAX_EXPERIMENT_CLIENTS = 100_000
 """Each has a line in every checkpoint."""
 
-CHAIN_METHODS: Mapping[str, frozenset[str]] = {
-    "paa": frozenset({"clusters", "momentum"}),
-    "prior-rows": frozenset({"clusters", "server_step", "momentum", "shared"}),
-}
+CHAIN_METHODS: Mapping[str, frozenset[str]] = {name: one.method_settings for name, one in sorted(STRATEGIES.items())}
 """Methods whose aggregation is a rule of the chain, which run on a real ledger in virtual time; with those of their
 settings that a task of the chain has."""
 
@@ -262,6 +260,16 @@ class Experiment(Section):
     def is_on_chain(self, entry: MethodEntry) -> bool:
         """Whether a method runs on a ledger; the ablation of `prior-rows` without its rows is no rule of the chain."""
         return self.chain.use == "auto" and entry.name in CHAIN_METHODS and entry.settings.get("rows", True) is True
+
+    @property
+    def defines_inputs(self) -> bool:
+        """As in `TaskProfile`: bflnode knows the classes and the input shape, and so measures accuracies."""
+        return not self.recipe
+
+    @property
+    def needs_code_approval(self) -> bool:
+        """As in `TaskProfile`: the model and its training are code from outside bflnode."""
+        return bool(self.recipe)
 
     @property
     def has_sites(self) -> bool:

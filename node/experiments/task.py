@@ -7,6 +7,7 @@ from typing import Any
 
 from bflnode.consensus.chain.specification import PERMILLE
 from bflnode.consensus.codec.types import MAX_CLIENTS
+from bflnode.fl.aggregate.registry import STRATEGIES
 from bflnode.node.tasks.assembly import resolve
 from bflnode.node.tasks.builder import OrderError, aggregation_fields
 from bflnode.node.tasks.sums import resolve_method
@@ -83,7 +84,7 @@ def expand_task(document: Mapping[str, Any], default_clients: int) -> dict[str, 
 
 def warn_of_other_solver(settings: TaskSettings) -> None:
     """Warn if a network would run this task with Newton's method. Experiments always take gradient steps."""
-    if resolve_method(settings, has_sums=True).solver == "newton":
+    if not resolve_method(settings, has_sums=True).trains_locally:
         _log.warning(
             "this experiment simulates gradient steps, but a network would run the task with Newton's method: set "
             'solver = "gradient" for both, or try the task with `bflnode testnet run`'
@@ -92,12 +93,12 @@ def warn_of_other_solver(settings: TaskSettings) -> None:
 
 def _method_entry(settings: TaskSettings) -> dict[str, Any]:
     fields = aggregation_fields(settings)
-    entry = {"name": settings.rule, "label": TASK_LABEL, "clusters": fields["clusters"]}
-    entry["momentum"] = fields["momentum_permille"] / PERMILLE
-    if settings.rule == "paa":
-        return entry
-    return entry | {
+    values = {
+        "clusters": fields["clusters"],
+        "momentum": fields["momentum_permille"] / PERMILLE,
         "server_step": fields["step_permille"] / PERMILLE,
         "shared": fields["shared_permille"] / PERMILLE,
-        "similarity": choice_name(fields["similarity"].name),
     }
+    entry = {"name": settings.rule, "label": TASK_LABEL}
+    entry |= {key: value for key, value in values.items() if key in STRATEGIES[settings.rule].method_settings}
+    return entry if settings.rule == "paa" else entry | {"similarity": choice_name(fields["similarity"].name)}

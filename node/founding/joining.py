@@ -12,13 +12,13 @@ from pathlib import Path
 from typing import Any
 
 from bflnode.consensus.chain.genesis import Genesis
-from bflnode.consensus.chain.terms import sums_of
 from bflnode.consensus.codec.keys import account_text
 from bflnode.node.config.account_names import add_names
 from bflnode.node.config.home import Home, HomeError, write_seed
 from bflnode.node.config.settings import change_settings
 from bflnode.node.privacy.guarantee import limit_agreed
 from bflnode.node.privacy.setup import consent_to_sums
+from bflnode.node.task_profile import profile_of
 from bflnode.storage.blob_store import BlobStore
 from bflnode.storage.durable import write_durably
 
@@ -111,10 +111,11 @@ def record_consent(joining: Joining, *, exact: bool) -> None:
     A founder has signed `shared_noise` and `colluders` in the network file and has seen the other founders, so they
     become its peers. Exact analyses need the separate consent `exact`.
     """
-    sums = sums_of(joining.founded.genesis.tasks[0].terms)
-    if sums is not None and sums.shares_noise and joining.own.rows:
+    profile = profile_of(joining.founded.genesis.tasks[0])
+    if profile.offers_shared_noise and joining.own.rows:
+        assert profile.colluders is not None, "shared noise needs masks"
         peers = tuple(signed.member.account for signed in joining.file.members if signed.member != joining.own)
-        consent_to_sums(joining.home, exact=exact, peers=peers, min_colluders=sums.colluders)
+        consent_to_sums(joining.home, exact=exact, peers=peers, min_colluders=profile.colluders)
     elif exact and joining.own.rows:
         consent_to_sums(joining.home, exact=True)
 

@@ -227,7 +227,8 @@ def kept_copy(path: Path, agreement: Agreement, home: Home) -> bytes:
     content, manifest = path.read_bytes(), agreement.task.model.manifest
     files = dict(zip(("initial", "probe"), agreement.task.files, strict=False))
     places = {}
-    if manifest.recipe is not None:
+    if agreement.network.needs_code_approval:
+        assert manifest.recipe is not None, "the manifest describes the code"
         places["recipe"], files["initial"] = manifest.recipe.digest, described_model(manifest.recipe, files["initial"])
     if (encoder := manifest.preprocessing.encoder) is not None:
         places["encoder"] = encoder_setting(encoder)
@@ -240,7 +241,7 @@ def kept_copy(path: Path, agreement: Agreement, home: Home) -> bytes:
 
 def provisional_task(network: NetworkFile, folder: Path) -> Draft:
     """The founding task before the members and the edition are known; it defines the data that founders need."""
-    return first_task(network, folder, len(network.founders) if network.secure_aggregation else 1)
+    return first_task(network, folder, len(network.founders) if network.needs_all_updates else 1)
 
 
 def first_task(
@@ -269,7 +270,7 @@ def first_task(
     defaults = {"participants": expected, "seed": seed}
     filled = network.model_copy(update={key: defaults[key] for key in defaults.keys() - network.model_fields_set})
     settings = resolve(filled, venue, has_sums)
-    if settings.recipe:
+    if settings.needs_code_approval:
         start = described_start(settings, folder)
         if start is None:
             raise OrderError(
@@ -344,7 +345,7 @@ def draft_for_model(model: Mapping[str, Any], founders: Sequence[str] = SOME_FOU
     settings = parse_settings({"name": DEFAULTS.name, "reward": DEFAULTS.reward, **model})
     values = {"rounds": settings.rounds, "epsilon": settings.epsilon, **settings.training.model_dump()}
     comment, template = "The pretrained encoder, and the classes of all sites together in label order.", DRAFT
-    if settings.recipe:
+    if settings.needs_code_approval:
         comment = "The recipe's hash and initial model. Every founder needs that file and the recipe's folder."
         template = re.sub(r"(?m)^# (epsilon|initial) = .*\n", "", template)
         template = re.sub(r"(?m)^# training = .*", f"# training = {RECIPE_PHASE_MS // MILLI}", template)

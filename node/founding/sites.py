@@ -26,6 +26,7 @@ from bflnode.fl.data.samples import DatasetError, Shard, printable
 from bflnode.fl.images.labels import LabelOptions
 from bflnode.fl.loaders.datasets import load
 from bflnode.fl.loaders.options import LoadOptions, split_off_tests
+from bflnode.fl.sums.analysis_registry import analyses_with
 from bflnode.fl.support.progress import Progress
 from bflnode.fl.tables.checks.checking import checked
 from bflnode.fl.tables.checks.questions import log_questions
@@ -190,7 +191,7 @@ def agreed_by(
     file, agreed = folder / NETWORK_FILE, stated_settings(folder, wish)
     settings = model_settings(agreed)
     tables = [site for site in sites if site.kind == TABLE]
-    is_open = not (settings.recipe or "schema" in agreed)
+    is_open = settings.defines_inputs and "schema" not in agreed
     has_shape = "/" in settings.architecture or settings.encoder
     needs_schema = is_open and bool(tables) and not settings.encoder
     schema = schema_beside(file) if needs_schema else None
@@ -219,17 +220,19 @@ def agreed_by(
 
 
 def _draft_options(wish: Wish, settings: TaskSettings) -> DraftOptions:
-    if settings.analysis == "cox" and "time" not in wish.drafting:
+    kind = settings.analysis_kind
+    if kind is not None and kind.follow_up == "required" and "time" not in wish.drafting:
         raise DatasetError(
-            "Cox regression needs the follow-up time: name its column in --time, and the event in --target"
+            f"{kind.label} needs the follow-up time: name its column in --time, and the event in --target"
         )
-    if settings.analysis not in ("cox", "describe") and "time" in wish.drafting:
-        raise DatasetError("--time is for survival analysis: give --analysis cox or describe, or leave it out")
+    if (kind is None or not kind.has_curves) and "time" in wish.drafting:
+        analyses = " or ".join(sorted(analyses_with("report_times")))
+        raise DatasetError(f"--time is for survival analysis: give --analysis {analyses}, or leave it out")
     options = DraftOptions(
-        regression={"linear": True, "logistic": False}.get(settings.analysis or ""),
+        regression=None if kind is None or kind.target == "any" else kind.target == "numeric",
         columns=settings.selected_columns,
-        for_analysis=settings.analysis is not None,
-        is_descriptive=settings.analysis == "describe",
+        for_analysis=kind is not None,
+        is_descriptive=kind is not None and kind.reports_levels,
     )
     return replace(options, **wish.drafting)
 

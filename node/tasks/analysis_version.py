@@ -5,6 +5,7 @@ from dataclasses import replace
 from bflnode.consensus.chain.edition import Rules
 from bflnode.consensus.chain.sum_terms import LATEST_VERSION
 from bflnode.consensus.codec.blob import manifest_of
+from bflnode.node.task_profile import profile_of
 
 from .builder import OrderError
 from .publish import Draft
@@ -17,9 +18,10 @@ def with_analysis_version(draft: Draft, rules: Rules) -> Draft:
     Raises:
         OrderError: the analysis has a setting that the chain's version lacks.
     """
-    terms, sums = draft.body.terms, draft.body.terms.sums
-    if sums is None or not sums.is_analysis:
+    if profile_of(draft.body).has_model:
         return draft
+    terms, sums = draft.body.terms, draft.body.terms.sums
+    assert sums is not None, "statistics are sums"
     if not rules.has_analysis_versions:
         if sums.report_times_milli:
             raise OrderError("report_times needs edition 5: leave it out, or see `bflnode chain upgrade status`")

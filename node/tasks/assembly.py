@@ -18,7 +18,6 @@ from .builder import (
     OrderError,
     Spelling,
     TaskInputs,
-    allows_short_deadlines,
     build_specification,
     build_terms,
     check_task,
@@ -96,7 +95,7 @@ def assemble(settings: TaskSettings, inputs: TaskInputs, venue: Venue) -> tuple[
     Raises:
         OrderError: the method cannot run with this model, or the chain would reject the task.
     """
-    if not allows_short_deadlines(settings):
+    if settings.needs_code_approval:  # its models may take minutes to transfer and aggregate, even on one machine
         venue = replace(venue, deadlines=STANDARD_TASK.deadlines, valuation_deadlines={})
     specification = build_specification(settings, inputs, venue.deadlines)
     if not venue.sizes_deadlines:

@@ -38,6 +38,7 @@ from bflnode.consensus.chain.terms import (
 from bflnode.consensus.codec.keys import parse_account
 from bflnode.consensus.codec.types import MAX_CLIENTS, TOKEN, BlobId, Hash
 from bflnode.node.config.home import HomeError
+from bflnode.node.task_profile import task_profile
 from bflnode.node.workers.aggregation_jobs import choice_value
 
 from .sizing import sized_deadlines
@@ -71,9 +72,6 @@ the usual few seconds one crash would cost the following rounds too."""
 
 MASKED_REVEAL_MS = 180_000
 """Time for a site to restart between COMMIT and REVEAL: without its masked update, the attempt is lost for all."""
-
-COMPRESSED_SHARE = 0.3
-"""Size of a compressed update relative to its model, with room for statistics. A masked vector has twice the size."""
 
 Spelling = Callable[[str, str], str]
 """Writes a setting, with a value unless that is empty, as the user of an entry point would type it."""
@@ -113,7 +111,7 @@ def toml_spelling(key: str, value: str) -> str:
 
 def uses_prototypes(settings: TaskSettings) -> bool:
     """Whether the similarity metric is prototypes. It is never the default for linear models, which have equal ones."""
-    if settings.similarity is not None or settings.recipe:
+    if settings.similarity is not None or not settings.defines_inputs:
         return settings.similarity == "prototypes"
     by_rule = DEFAULTS_BY_RULE[Rule[choice_value(settings.rule)]]["similarity"]
     is_possible = settings.model_kind != "linear" or settings.probe_mode == "aggregator"
@@ -139,10 +137,11 @@ def manifest_setting(settings: TaskSettings) -> str:
 def unsupported_setting(terms: Terms | None, rules: Rules) -> str:
     """The setting behind a term that these rules lack; empty if there is none."""
     term = unsupported_term(terms, rules)
-    if term == "sums" and terms is not None and terms.sums is not None:
-        newton = "Newton's method (solver, or a numeric target)"
-        return "analysis" if terms.sums.is_analysis else "secure_aggregation" if terms.sums.is_masked else newton
-    return {"approval_ms": "times.approval", "waits_for_all": "wait_for_all"}.get(term, term)
+    if term == "sums":
+        profile = task_profile(STANDARD_TASK, terms)  # these fields depend on the terms alone
+        method = "secure_aggregation" if profile.needs_all_updates else "Newton's method (solver, or a numeric target)"
+        return method if profile.has_model else "analysis"
+    return {"approval_ms": "times.approval", "waits_for_all": "wait_for_all", "sums.method": "analysis"}.get(term, term)
 
 
 def noise_warning(epsilon: float, classes: int) -> str:
@@ -164,7 +163,7 @@ def with_default_participants(settings: TaskSettings, sites: int) -> TaskSetting
     """The settings for a network of so many sites. No task expects more, and a masked one expects them all."""
     if settings.is_given("participants"):
         return settings
-    expected = sites if settings.secure_aggregation else min(sites, settings.participants)
+    expected = sites if settings.needs_all_updates else min(sites, settings.participants)
     expected = min(max(expected, settings.min_participants or 1), settings.max_participants or MAX_CLIENTS)
     return settings.model_copy(update={"participants": expected})
 
@@ -173,7 +172,7 @@ def aggregation_fields(settings: TaskSettings) -> dict[str, Any]:
     """The fields of a specification that define aggregation, with all defaults resolved."""
     rule = Rule[choice_value(settings.rule)]
     fields = {"clusters": STANDARD_TASK.clusters, "weighting": STANDARD_TASK.weighting, **DEFAULTS_BY_RULE[rule]}
-    if settings.columns is not None or settings.epsilon or settings.recipe or settings.secure_aggregation:
+    if settings.prefers_one_model:
         fields |= AS_ONE_MODEL
     if settings.combination != "mean":  # robust aggregation needs many clients, and cannot trust their sample counts
         fields |= {"shared_permille": PERMILLE, "weighting": Weighting.UNIFORM}
@@ -221,20 +220,15 @@ def build_specification(
     )
 
 
-def allows_short_deadlines(settings: TaskSettings) -> bool:
-    """Whether a venue may shorten the deadlines. A recipe's models may take minutes to transfer and aggregate."""
-    return not settings.recipe
-
-
 def task_deadlines(
     settings: TaskSettings, model_bytes: int, deadlines: Deadlines = STANDARD_TASK.deadlines
 ) -> Deadlines:
     """The deadlines for the settings and the model's size; a size of 0 gives those of the released versions."""
-    if settings.recipe:
+    if settings.needs_code_approval:
         deadlines = replace(
             deadlines, commit_ms=max(deadlines.commit_ms, RECIPE_PHASE_MS), grace_floor_ms=RECIPE_GRACE_MS
         )
-    if settings.secure_aggregation:
+    if settings.needs_all_updates:
         deadlines = replace(
             deadlines,
             reveal_ms=max(deadlines.reveal_ms, MASKED_REVEAL_MS),
@@ -243,11 +237,10 @@ def task_deadlines(
     times = settings.times.model_dump(exclude_unset=True)
     phases = {"registration": "registration_ms", "training": "commit_ms"}
     chosen = {phase: MILLI * times[key] for key, phase in phases.items() if key in times}
-    share = 2 if settings.secure_aggregation else 1 if settings.compression == "none" else COMPRESSED_SHARE
     deadlines = sized_deadlines(
         replace(deadlines, **chosen),
         model_bytes,
-        round(share * model_bytes),
+        round(settings.update_share * model_bytes),
         expected=settings.participants,
         most=_most_participants(settings),
         keeps_commit="training" in times,
@@ -264,7 +257,7 @@ def build_terms(
 ) -> Terms:
     """The terms of a task; `key` seals its validation set, and `schema` and `manifest` are the ids of those files."""
     # Without noise, the first masked round fixes the cohort, so a site that is late once would be out for good.
-    pins_cohort = settings.secure_aggregation and not settings.epsilon
+    pins_cohort = settings.needs_all_updates and not settings.epsilon
     terms = replace(
         BFLN_TERMS,
         waits_for_all=settings.wait_for_all if settings.is_given("wait_for_all") else pins_cohort,
@@ -278,7 +271,7 @@ def build_terms(
     )
     if settings.pay != "shapley":
         return terms
-    if settings.recipe:
+    if settings.needs_code_approval:
         phase_ms = max(RECIPE_PHASE_MS, MILLI * settings.times.training)
         terms = replace(terms, value_ms=phase_ms, judge_ms=phase_ms)
     return replace(

@@ -76,9 +76,11 @@ def changed(key: str) -> Condition:
     return Condition(f"<{key}>", lambda settings: value(settings) != value(DEFAULTS))
 
 
-def equals(key: str, value: str) -> Condition:
-    """The setting has this value, also by default."""
-    return Condition(f"<{key}={value}>", lambda settings: getattr(settings, key) == value)
+def equals(key: str, first: str, *others: str) -> Condition:
+    """The setting has one of these values, also by default."""
+    *names, last = (f"<{key}={first}>", *others)
+    label = f"{', '.join(names)} or {last}" if names else last
+    return Condition(label, lambda settings: getattr(settings, key) in (first, *others))
 
 
 def chosen(key: str, value: str) -> Condition:

@@ -12,8 +12,10 @@ from enum import Enum, auto
 from bflnode.consensus.chain.edition import rules_of
 from bflnode.consensus.chain.specification import PERMILLE
 from bflnode.consensus.chain.sum_terms import MAX_COHORT
+from bflnode.fl.aggregate.registry import STRATEGIES, combinations_with
 from bflnode.fl.models.architectures import DENSE, NAMES
 from bflnode.fl.sums import newton
+from bflnode.fl.sums.analysis_registry import analyses_with
 
 from .builder import (
     OrderError,
@@ -30,8 +32,6 @@ from .conditions import ALWAYS, Condition, Conflict, changed, chosen, equals, gi
 from .task_file import TaskSettings, Training
 
 _log = logging.getLogger(__name__)
-
-REGRESSIONS = ("linear", "logistic", "cox")
 
 NUMERIC_TARGET = (
     "a numeric target needs Newton's method, which experiments do not simulate: bin it into classes with data.cuts or "
@@ -68,16 +68,19 @@ class Scope(Enum):
     """In experiments."""
 
 
-def _analysis(*names: str) -> Condition:
-    return Condition(f"<analysis> {', '.join(names)}", lambda s: s.analysis in names)
+def _only_for_analyses(setting: Condition, key: str) -> Conflict:
+    names = analyses_with(key)
+    analyses = Condition(f"<analysis> {', '.join(names)}", lambda s: s.analysis in names)
+    return Conflict((setting,), (without(analyses),), "", "{setting} is only for {other}: leave it out")
 
 
+_MIXING = tuple(name for name, strategy in STRATEGIES.items() if strategy.mixes_global_model)
 _RECIPE, _ENCODER, _EPSILON, _PROBE, _INITIAL = used("recipe", "encoder", "epsilon", "probe", "initial")
 _SCHEMA = Condition("<schema>", lambda s: s.columns is not None)
 _NUMERIC = Condition("a numeric target", lambda s: s.columns is not None and s.columns.numeric_target is not None)
 _MASKED = Condition("secure aggregation", lambda s: s.secure_aggregation, "<secure_aggregation>")
 _ANALYSIS = Condition("<analysis={s.analysis}>", lambda s: s.analysis, "<analysis>")
-_STATISTICS = replace(_ANALYSIS, holds=lambda s: s.analysis not in (None, "evaluate"), title="<analysis> of tables")
+_STATISTICS = replace(_ANALYSIS, holds=lambda s: s.analysis in analyses_with("columns"), title="<analysis> of tables")
 _COMPRESSION = Condition("<compression={s.compression}>", lambda s: s.compression != "none", "<compression>")
 _ROBUST = Condition("<combination={s.combination}>", lambda s: s.combination != "mean", "robust aggregation")
 _SHARED = Condition("<shared>", lambda s: s.shared not in (None, 1), "<shared> below 1")
@@ -107,22 +110,16 @@ _GRADIENT_SETTINGS = (
     *(replace(one, title="<training>") for one in given(*(f"training.{key}" for key in Training.model_fields))),
     *given("server_step", "momentum", "weighting"),
 )
-_SINGLE_UPDATES: Mapping[str, tuple[Condition, ...]] = {
-    "clustering": (
-        Condition("<clusters>", lambda s: s.clusters not in (None, 1), "several <clusters>"),
-        _SHARED,
-        chosen("similarity", "prototypes"),
-        _PROBE,
-        _OWN_PROBE,
-    ),
-    "electing cluster centroids": (chosen("election", "cacc"),),
-    "averaging by class": (chosen("rule", "prior-rows"),),
-    "robust aggregation": (_ROBUST,),
-}
-"""The settings that compare the sites' models, by the technique that they select."""
+_SINGLE_UPDATES: tuple[tuple[Condition, str], ...] = (
+    (Condition("<clusters>", lambda s: s.clusters not in (None, 1), "several <clusters>"), "clustering"),
+    *((one, "clustering") for one in (_SHARED, chosen("similarity", "prototypes"), _PROBE, _OWN_PROBE)),
+    (chosen("election", "cacc"), "electing cluster centroids"),
+    *((chosen("rule", name), strategy.technique) for name, strategy in STRATEGIES.items() if name != "paa"),
+    (_ROBUST, "robust aggregation"),
+)
+"""The settings that compare the sites' models, each with the technique that it selects."""
 
 _FOR_NEWTON = "{setting} uses Newton's method, which "
-_ONLY_FOR = "{setting} is only for {other}: leave it out"
 _NO_MODEL = "{setting} trains no model, so it cannot use {other}: leave that out"
 _NO_EFFECT = "{setting} has no effect without {other}: set that, or leave it out"
 _USE_SITES = ": name their folder with --sites"
@@ -140,13 +137,21 @@ CONFLICTS: Mapping[Scope, tuple[Conflict, ...]] = {
         ),
         Conflict(used("architecture"), (_RECIPE,), "a recipe defines its own model"),
         Conflict((_EPSILON,), (_RECIPE,), "the node cannot enforce differential privacy in a recipe's training code"),
-        Conflict((equals("rule", "prior-rows"),), (_RECIPE,), "that strategy needs a built-in classifier head"),
+        Conflict(
+            tuple(equals("rule", name) for name, strategy in STRATEGIES.items() if strategy.needs_class_rows),
+            (_RECIPE,),
+            "that strategy needs a built-in classifier head",
+        ),
         Conflict(
             (equals("similarity", "prototypes"), _PROBE, _OWN_PROBE),
             (_RECIPE,),
             "every validator would have to run the recipe to compute prototypes",
         ),
-        Conflict((_SHARED,), (_RECIPE,), "only prior-rows mixes cluster models with the global model"),
+        Conflict(
+            (replace(_SHARED, holds=lambda s: _SHARED.holds(s) and s.rule not in _MIXING),),
+            (_RECIPE,),
+            f"only {' or '.join(_MIXING)} mixes cluster models with the global model",
+        ),
         Conflict(
             used("encoder", "intensity"),
             (_SCHEMA,),
@@ -176,10 +181,8 @@ CONFLICTS: Mapping[Scope, tuple[Conflict, ...]] = {
         ),
     ),
     Scope.METHOD: (
-        Conflict(given("columns"), (without(_analysis("describe", *REGRESSIONS)),), "", _ONLY_FOR),
-        Conflict(given("site_effects"), (without(_analysis(*REGRESSIONS)),), "", _ONLY_FOR),
-        Conflict(given("evaluate"), (without(_analysis("evaluate")),), "", _ONLY_FOR),
-        Conflict(used("report_times"), (without(_analysis("describe", "cox")),), "", _ONLY_FOR),
+        *(_only_for_analyses(*given(key), key=key) for key in ("columns", "site_effects", "evaluate")),
+        _only_for_analyses(*used("report_times"), key="report_times"),
         Conflict(
             (_ANALYSIS,),
             (_EPSILON,),
@@ -214,13 +217,13 @@ CONFLICTS: Mapping[Scope, tuple[Conflict, ...]] = {
         ),
         *(
             Conflict(
-                settings,
+                (setting,),
                 (_MASKED,),
                 "they need each site's update",
                 f"{{setting}} cannot be used with {{other}}, because {technique} needs each site's update and members "
                 "see only the sum: leave it out",
             )
-            for technique, settings in {**_SINGLE_UPDATES, "contribution evaluation": (_SHAPLEY,)}.items()
+            for setting, technique in (*_SINGLE_UPDATES, (_SHAPLEY, "contribution evaluation"))
         ),
         Conflict(
             (Condition("<shared_noise>", lambda s: s.shared_noise and s.columns is not None),),
@@ -262,7 +265,7 @@ CONFLICTS: Mapping[Scope, tuple[Conflict, ...]] = {
         ),
         Conflict(
             _NEEDS_NEWTON,
-            (*_BEYOND_LINEAR, *_GRADIENT_SETTINGS, *(one for group in _SINGLE_UPDATES.values() for one in group)),
+            (*_BEYOND_LINEAR, *_GRADIENT_SETTINGS, *(setting for setting, _ in _SINGLE_UPDATES)),
             "Newton's method fits one linear model to sums",
             _FOR_NEWTON + "cannot be combined with {other}: leave that out",
         ),
@@ -289,7 +292,7 @@ CONFLICTS: Mapping[Scope, tuple[Conflict, ...]] = {
         ),
         Conflict(
             (replace(_SHARED, holds=lambda s: s.shared is not None and round(s.shared * PERMILLE) != PERMILLE),),
-            (without(equals("rule", "prior-rows")),),
+            (without(equals("rule", *_MIXING)),),
             "there is no global model to share",
             "{s.rule} has no global model to share: leave out {setting}, or use {other}",
         ),
@@ -326,20 +329,10 @@ CONFLICTS: Mapping[Scope, tuple[Conflict, ...]] = {
         ),
     ),
     Scope.UNUSED: (
-        Conflict(
-            (changed("hostile"),),
-            (
-                without(
-                    Condition(
-                        "<combination=trimmed-mean>, krum or multi-krum",
-                        lambda s: s.combination in ("trimmed-mean", "krum", "multi-krum"),
-                    )
-                ),
-            ),
-            "",
-            _NO_EFFECT,
+        *(
+            Conflict((changed(key),), (without(equals("combination", *combinations_with(key))),), "", _NO_EFFECT)
+            for key in ("hostile", "clip")
         ),
-        Conflict((changed("clip"),), (without(equals("combination", "norm-clipping")),), "", _NO_EFFECT),
         Conflict((changed("psi"),), (without(_PROTOTYPES),), "", _NO_EFFECT),
         Conflict((changed("rho"),), (without(equals("pay", "bfln")),), "", _NO_EFFECT),
         Conflict(
@@ -386,7 +379,7 @@ CONFLICTS: Mapping[Scope, tuple[Conflict, ...]] = {
             "probe, so that updates are compared",
         ),
         Conflict(
-            (Condition("<probe>", lambda s: s.probe and not s.recipe),),
+            (Condition("<probe>", lambda s: s.probe and s.defines_inputs),),
             (
                 without(
                     Condition(
@@ -469,7 +462,7 @@ NEEDED_RULES: Mapping[str, tuple[Condition, ...]] = {
         replace(one, advice=", or publish the task after `bflnode chain upgrade`") for one in _MANIFEST
     ),
     "has_tables": (replace(_EPSILON, label="differential privacy", title="<epsilon>"), _SCHEMA),
-    "has_sums": (_MASKED, _ANALYSIS, Condition("Newton's method", lambda s: s.solver == "newton")),
+    "has_sums": (_MASKED, _ANALYSIS, replace(equals("solver", "newton"), label="Newton's method")),
     "waits_for_approvals": used("times.approval"),
     "skips_leavers": used("wait_for_all"),
     "has_compression": (replace(_COMPRESSION, label="<compression>"),),

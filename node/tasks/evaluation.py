@@ -10,6 +10,7 @@ from bflnode.fl.models.model_file import ModelFileError, read_model
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tensors.weights import MAX_FILE_SIZE
 from bflnode.node.config.home import expanded
+from bflnode.node.task_profile import defines_inputs
 
 from .builder import OrderError
 from .inputs import encoder_setting
@@ -52,7 +53,7 @@ def _described_settings(path: Path) -> dict[str, Any]:
         raise OrderError(f"{path} {error}") from error
     except ValueError as error:
         raise OrderError(f"{path}: {error}") from error
-    if manifest.recipe is not None:
+    if not defines_inputs(description.architecture):
         raise OrderError("a recipe's model cannot be evaluated, because its metrics stay at each site: ask the sites")
     names, encoder = description.class_names, manifest.preprocessing.encoder
     settings = {

@@ -58,15 +58,15 @@ def initial_model(settings: TaskSettings, folder: Path, model: Architecture, tas
     """
     if not settings.initial:
         weights = model.initial_weights(settings.seed)
-        if settings.solver == "newton" or settings.analysis:
+        if not settings.trains_locally:
             weights = weights[: header_size(weights)].ljust(len(weights), b"\0")
         return InitialModel(weights)
     path = folder / expanded(settings.initial)
     try:
-        stored = read_stored(path, model, task, may_adapt=not settings.analysis)
+        stored = read_stored(path, model, task, may_adapt=settings.has_model)
         if stored.is_published:
             return InitialModel(stored.weights)
-        weights, warnings = _fitted(stored, model, task, is_evaluated=bool(settings.analysis))
+        weights, warnings = _fitted(stored, model, task, is_evaluated=not settings.has_model)
     except MismatchError as error:
         raise OrderError(f"the model in {path.name} {error}") from error
     return InitialModel(weights, tuple(f"Warning: the model in {path.name} {text}." for text in warnings))

@@ -42,7 +42,7 @@ def preprocessing_of(settings: TaskSettings, folder: Path, spell: Spelling = tom
         raise OrderError(f"{encoder.name} encodes images: leave out {columns}, or use {spell('encoder', 'minilm')}")
     if encoder.modality == "text" and settings.intensity:
         raise OrderError(f"{encoder.name} encodes text: leave out intensity, which is for images")
-    if encoder.modality == "text" and not (settings.text and settings.target) and not settings.analysis:
+    if encoder.modality == "text" and not (settings.text and settings.target) and settings.has_model:
         raise OrderError(f"{encoder.name} encodes text from a table: name its text and label columns in {columns}")
     return Preprocessing(encoder=encoder, intensity=settings.intensity)
 

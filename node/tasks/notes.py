@@ -3,25 +3,16 @@
 from collections.abc import Iterator
 
 from bflnode.consensus.chain.specification import TaskSpecification
-from bflnode.consensus.chain.sum_terms import FIRST_VERSION, Method
-from bflnode.consensus.chain.terms import NO_BLOB, Terms, compresses, is_valued_by_recipe, sums_of
+from bflnode.consensus.chain.sum_terms import FIRST_VERSION, METHOD_RULES
+from bflnode.consensus.chain.terms import NO_BLOB, Terms, is_valued_by_recipe, sums_of
 from bflnode.fl.data.manifest import RecipeSpec, TaskManifest
 from bflnode.node.config.settings import Tasks
 from bflnode.node.formatting import duration
+from bflnode.node.task_profile import method_label
 
 from .builder import noise_warning
 from .policy import costs_against
 from .task_file import MILLI
-
-_METHODS = {
-    Method.MEAN: "local gradient steps and FedAvg",
-    Method.NEWTON: "Newton's method on sums",
-    Method.DESCRIBE: "descriptive statistics",
-    Method.LINEAR: "linear regression",
-    Method.LOGISTIC: "logistic regression",
-    Method.COX: "Cox regression",
-    Method.EVALUATE: "evaluation of a model on the sites' test data",
-}
 
 LONG_VALUATION_MS = 3_600_000
 """A requester is told of a longer deadline for contribution evaluation."""
@@ -29,10 +20,7 @@ LONG_VALUATION_MS = 3_600_000
 
 def method_text(terms: Terms | None) -> str:
     """The name of a task's method."""
-    sums = sums_of(terms)
-    if sums is None:
-        return "local gradient steps" + (", with 8-bit compressed updates" if compresses(terms) else "")
-    return _METHODS[sums.method] + (", with secure aggregation" if sums.is_masked else "")
+    return method_label(terms)
 
 
 def visibility_text(terms: Terms | None) -> str:
@@ -56,7 +44,7 @@ def publishing_notes(specification: TaskSpecification, terms: Terms) -> Iterator
         curves = "its Kaplan-Meier curves can be wrong, and are marked or omitted, and "
         yield (
             "Warning: before edition 5, a chain computes version 1 of an analysis: "
-            f"{curves if terms.sums.method in (Method.DESCRIBE, Method.COX) else ''}its result does not count merged "
+            f"{curves if METHOD_RULES[terms.sums.method].has_curves else ''}its result does not count merged "
             "levels or repeated persons. See `bflnode chain upgrade status`."
         )
     if 0 < terms.valued_rounds < specification.rounds:

@@ -116,7 +116,7 @@ def draft(
     """
     order = resolve(with_evaluated_model(order, folder), PUBLISHED, has_sums)
     warn_of_unused(order)
-    if order.recipe:
+    if order.needs_code_approval:
         validation = recipe_validation(order, folder)
         spec, weights, warnings = checked_recipe_start(order, folder, python, recipe_data)
         return replace(draft_recipe(order, spec, weights, validation), warnings=warnings)
@@ -191,11 +191,11 @@ def waiting_text(body: TaskPublish, rules: Rules) -> str:
 def with_absolute_paths(table: Mapping[str, Any], folder: Path) -> dict[str, Any]:
     """Settings whose paths no longer depend on the folder of their file."""
     resolved = dict(table)
-    encoder, recipe = table.get("encoder"), table.get("recipe")
+    encoder, code = table.get("encoder"), table.get("recipe")
     if encoder and isinstance(encoder, str) and not built_in(encoder) and (folder / expanded(encoder)).is_dir():
         resolved["encoder"] = str(folder.absolute() / expanded(encoder))
-    if recipe and isinstance(recipe, str) and not RECIPE_HASH.fullmatch(recipe):
-        resolved["recipe"] = str(folder.absolute() / expanded(recipe))
+    if code and isinstance(code, str) and not RECIPE_HASH.fullmatch(code):
+        resolved["recipe"] = str(folder.absolute() / expanded(code))
     for key in ("initial", "evaluate", "probe", "validation"):
         if (source := table.get(key)) and isinstance(source, str):
             kind, separator, path = source.partition(":")

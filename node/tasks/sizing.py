@@ -3,9 +3,10 @@
 from dataclasses import dataclass, replace
 
 from bflnode.consensus.chain.genesis import default_deadlines
-from bflnode.consensus.chain.specification import MAX_PHASE_MS, PERMILLE, Deadlines, Rule, TaskSpecification
-from bflnode.consensus.chain.terms import FETCHED_BYTES_PER_MS, Terms, sums_of, update_bytes, valued_round_count
+from bflnode.consensus.chain.specification import MAX_PHASE_MS, PERMILLE, STRATEGY_RULES, Deadlines, TaskSpecification
+from bflnode.consensus.chain.terms import FETCHED_BYTES_PER_MS, Terms, update_bytes, valued_round_count
 from bflnode.node.config.settings import Tasks
+from bflnode.node.task_profile import task_profile
 
 from .policy import longest_round_ms
 
@@ -89,7 +90,7 @@ def footprint(specification: TaskSpecification, terms: Terms | None, clients: in
 
 def _distinct_outputs(specification: TaskSpecification, terms: Terms | None, clients: int) -> int:
     clusters = min(specification.clusters, clients)
-    is_one_model = specification.rule is Rule.PRIOR_ROWS and specification.shared_permille == PERMILLE
-    if clusters == 1 or is_one_model or sums_of(terms) is not None:
+    is_one_model = STRATEGY_RULES[specification.rule].mixes_global_model and specification.shared_permille == PERMILLE
+    if clusters == 1 or is_one_model or not task_profile(specification, terms).has_clusters:
         return 1
     return clusters + (terms is not None)

@@ -1,15 +1,15 @@
 """The settings of a task: one model for task files, `network.toml`, testnets and experiments.
 
 Each setting's type, range and plain default is declared here. `builder` resolves the defaults that are None, and turns
-the settings into a task.
+the settings into a task. There is no `TaskProfile` before that, so the settings have some of its fields themselves.
 """
 
 from collections import Counter
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import suppress
 from functools import cache
 from pathlib import Path
-from typing import Annotated, Any, Literal, Self, cast
+from typing import TYPE_CHECKING, Annotated, Any, Literal, Self
 
 from pydantic import (
     AfterValidator,
@@ -35,9 +35,10 @@ from bflnode.consensus.chain.sum_terms import MAX_COHORT, MAX_REPORT_TIME_MILLI,
 from bflnode.consensus.chain.terms import MAX_CENTRES, MAX_EPSILON_MILLI, NO_BLOB, SHAPLEY_TERMS, WHOLE
 from bflnode.consensus.codec.keys import account_text, parse_account
 from bflnode.consensus.codec.types import MAX_CLIENTS, MAX_SUPPLY, TOKEN
+from bflnode.fl.aggregate.registry import COMBINATIONS, STRATEGIES
 from bflnode.fl.data.manifest import MAX_NAME, Preprocessing
 from bflnode.fl.models.architectures import MAX_CLASSES
-from bflnode.fl.sums.analyses.limits import ROUNDS as ANALYSIS_ROUNDS
+from bflnode.fl.sums.analysis_registry import ANALYSIS_KINDS, AnalysisKind
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.node.config.toml_file import Section, TomlFileError, first_fault, parse_toml, read_bytes, shown
 from bflnode.node.workers.aggregation_jobs import choice_name
@@ -56,6 +57,9 @@ STANDARD_TASK = default_task(
 PERCENT = WHOLE // 100
 """Basis points of a percent."""
 
+COMPRESSED_SHARE = 0.3
+"""Size of a compressed update relative to its model, with room for statistics. A masked vector has twice the size."""
+
 Percent = Annotated[float, Field(ge=0, le=100)]
 
 Rounds = Annotated[int, Field(ge=1, le=1_000_000)]
@@ -63,8 +67,15 @@ Reward = Annotated[float, Field(ge=0, le=MAX_SUPPLY // TOKEN)]
 Participants = Annotated[int, Field(ge=1, le=MAX_CLIENTS)]
 Psi = Annotated[int, Field(ge=1, le=4096)]
 Rho = Annotated[int, Field(ge=1, le=8)]
-RuleName = Literal["prior-rows", "paa"]
-CombinationName = Literal["mean", "median", "trimmed-mean", "krum", "multi-krum", "norm-clipping"]
+
+if TYPE_CHECKING:
+    RuleName = str
+    CombinationName = str
+    AnalysisName = str
+else:
+    RuleName = Literal[tuple(STRATEGIES)]
+    CombinationName = Literal[tuple(COMBINATIONS)]
+    AnalysisName = Literal[tuple(ANALYSIS_KINDS)]
 
 _ANY_CASE = BeforeValidator(lambda value: value.strip().lower() if isinstance(value, str) else value)
 """For optional choices; `Section` does the same for all others."""
@@ -191,8 +202,8 @@ def _implied_settings(values: Mapping[str, Any]) -> dict[str, Any]:
     model = values.get("evaluate")
     implied: dict[str, Any] = {"analysis": "evaluate", "initial": model} if model and isinstance(model, str) else {}
     analysis = str(values.get("analysis", implied.get("analysis"))).strip().lower()
-    if analysis in ANALYSIS_ROUNDS:
-        implied |= {"secure_aggregation": True, "epsilon": 0, "rounds": ANALYSIS_ROUNDS[analysis]}
+    if analysis in ANALYSIS_KINDS:
+        implied |= {"secure_aggregation": True, "epsilon": 0, "rounds": ANALYSIS_KINDS[analysis].rounds}
         implied |= {} if "schema" in values else {"architecture": ""}
     return implied | ({"secure_aggregation": True} if values.get("shared_noise") else {})
 
@@ -254,7 +265,7 @@ class TaskSettings(Section):
     shared_noise: bool = False
     """Sites whose policy allows it add only their share of the noise."""
 
-    analysis: Annotated[Literal["describe", "linear", "logistic", "cox", "evaluate"] | None, _ANY_CASE] = None
+    analysis: Annotated[AnalysisName | None, _ANY_CASE] = None
     """Exact statistics instead of a prediction model."""
     selected_columns: Annotated[
         tuple[str, ...], Field(alias="columns", strict=False, max_length=MAX_SELECTED_COLUMNS)
@@ -277,7 +288,7 @@ class TaskSettings(Section):
     wait_for_all: bool = False
     """Whether each round waits for every participant until the deadline."""
 
-    rule: RuleName = cast(RuleName, choice_name(STANDARD_TASK.rule.name))
+    rule: RuleName = choice_name(STANDARD_TASK.rule.name)
     combination: CombinationName = "mean"
     weighting: Annotated[Literal["uniform", "samples"] | None, _ANY_CASE] = None
     hostile: Annotated[float, Field(ge=0, le=MAX_HOSTILE_PERMILLE / PERMILLE)] = (
@@ -329,6 +340,56 @@ class TaskSettings(Section):
     def min_cohort(self) -> int:
         """The fewest participants with whom a round can run."""
         return self.colluders + 2 if self.secure_aggregation else 1
+
+    @property
+    def max_cohort(self) -> int:
+        """The most participants with whom a round can run."""
+        return MAX_COHORT if self.secure_aggregation else MAX_CLIENTS
+
+    @property
+    def analysis_kind(self) -> AnalysisKind | None:
+        """The registry's entry for `analysis`."""
+        return ANALYSIS_KINDS.get(self.analysis or "")
+
+    @property
+    def has_model(self) -> bool:
+        """As in `TaskProfile`: the result is a model, not a table of statistics."""
+        return self.analysis is None
+
+    @property
+    def needs_exact_consent(self) -> bool:
+        """As in `TaskProfile`: data owners must consent to statistics without noise."""
+        return self.analysis is not None
+
+    @property
+    def trains_locally(self) -> bool:
+        """As in `TaskProfile`, once the method is resolved: a round starts with local training."""
+        return self.analysis is None and self.solver != "newton"
+
+    @property
+    def needs_all_updates(self) -> bool:
+        """As in `TaskProfile`: one missing update voids the attempt."""
+        return self.secure_aggregation
+
+    @property
+    def defines_inputs(self) -> bool:
+        """As in `TaskProfile`: the task states its classes and input shape."""
+        return not self.recipe
+
+    @property
+    def needs_code_approval(self) -> bool:
+        """As in `TaskProfile`: the model and its training are code from outside bflnode."""
+        return bool(self.recipe)
+
+    @property
+    def prefers_one_model(self) -> bool:
+        """Whether aggregation defaults to one global model instead of clusters; see `builder.AS_ONE_MODEL`."""
+        return bool(self.columns is not None or self.epsilon or self.recipe or self.secure_aggregation)
+
+    @property
+    def update_share(self) -> float:
+        """The size of an update relative to its model, which `COMPRESSED_SHARE` explains."""
+        return 2 if self.secure_aggregation else 1 if self.compression == "none" else COMPRESSED_SHARE
 
     @property
     def model_kind(self) -> str:
@@ -392,6 +453,12 @@ def require_valid_values(
         TomlFileError: names the file and the setting.
     """
     flat = {key: value for key, value in flatten(table).items() if key not in overridden}
+    for where, fault in value_faults(kind, flat):
+        raise TomlFileError(f"{path}: {where}: {fault}")
+
+
+def value_faults(kind: type[TaskSettings], flat: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
+    """The place and the fault of each setting that is invalid whatever the others are; `flat` has dotted keys."""
     base = {"name": DEFAULTS.name, "architecture": "", "reward": DEFAULTS.reward}
     for key, value in flat.items():
         try:
@@ -399,7 +466,7 @@ def require_valid_values(
         except ValidationError as error:
             where, fault = first_fault(error)
             if f"{where}.".startswith(f"{key}."):
-                raise TomlFileError(f"{path}: {where}: {fault}") from error
+                yield where, fault
 
 
 @cache

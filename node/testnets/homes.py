@@ -34,8 +34,6 @@ from bflnode.consensus.chain.genesis import (
     default_parameters,
     format_genesis,
 )
-from bflnode.consensus.chain.sum_terms import MAX_COHORT
-from bflnode.consensus.chain.terms import is_analysis
 from bflnode.consensus.codec.hashing import tagged_hash
 from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.codec.types import MAX_SUPPLY, TOKEN, Hash
@@ -59,6 +57,7 @@ from bflnode.node.keys.sealing import seal
 from bflnode.node.p2p.transport.peer_identity import peer_id_text
 from bflnode.node.privacy.guarantee import limit_agreed
 from bflnode.node.privacy.setup import consent_to_sums
+from bflnode.node.task_profile import profile_of
 from bflnode.node.tasks.assembly import assemble, check_for_venue, task_inputs
 from bflnode.node.tasks.builder import MOST_PARTICIPANTS, manifest_setting, needs_probe_set
 from bflnode.node.tasks.inputs import classifier_manifest, drafted_intensity, load_options, open_dataset
@@ -159,7 +158,7 @@ def _write(directory: Path, options: TestnetOptions, data: "_Data") -> Testnet:
         _fill_home(directory, home, earlier, (ports[2 * index], ports[2 * index + 1]), options)
         datasets.save_shard(home.shard, data.shards[index])
         approve_recipe(home, options, index, len(homes))
-        if is_analysis(genesis.tasks[0].terms):
+        if profile_of(genesis.tasks[0]).needs_exact_consent:
             consent_to_sums(home, exact=True)
     log_notes(homes[0])
     for index, shard in enumerate(data.shards[options.validators :]):
@@ -236,7 +235,9 @@ def _load_data(options: TestnetOptions, settings: TaskSettings, progress: Progre
         settings = settings.model_copy(update={"intensity": whole.preprocessing.intensity})
     settings = _completed(settings, options, whole)
     network = (
-        None if settings.recipe else population.fitting_architecture(settings.architecture, options.dataset, whole)
+        population.fitting_architecture(settings.architecture, options.dataset, whole)
+        if settings.defines_inputs
+        else None
     )
     shards, held = _partition(whole, options, settings)
     needed, names = _needed(settings, options.edition), whole.train.class_names
@@ -276,14 +277,14 @@ def _read_dataset(options: TestnetOptions, settings: TaskSettings, progress: Pro
     try:
         whole, encode = open_dataset(options.dataset, path, how)
     except DatasetError as error:
-        if not settings.recipe:
+        if settings.defines_inputs:
             raise
         raise DatasetError(f"{error}; data in a recipe's own format needs --sites, with one file per node") from error
-    if rules_of(options.edition).has_manifests and not settings.recipe and (drafted := drafted_intensity([whole])):
+    if rules_of(options.edition).has_manifests and settings.defines_inputs and (drafted := drafted_intensity([whole])):
         return _read_dataset(options, settings.model_copy(update=drafted), progress)
-    if whole.preprocessing.encoder is not None and not (settings.encoder or settings.recipe):
+    if whole.preprocessing.encoder is not None and settings.defines_inputs and not settings.encoder:
         raise DatasetError(f"{path} holds embeddings: give --encoder {whole.preprocessing.encoder.name}")
-    whole = whole if settings.classes or settings.recipe else without_empty_numbers(whole)
+    whole = whole if settings.classes or not settings.defines_inputs else without_empty_numbers(whole)
     if options.samples and options.samples < len(whole.train):
         tests = max(1, min(len(whole.test), options.samples))
         whole = replace(
@@ -322,9 +323,8 @@ def _completed(settings: TaskSettings, options: TestnetOptions, whole: Shard) ->
     name = complete_architecture(name, population.default_architecture(options.dataset, whole))
     most = max(MOST_PARTICIPANTS, options.validators + SPARE_SHARDS)
     defaults = {
-        "architecture": "" if settings.recipe else name,
-        "max_participants": settings.max_participants
-        or (min(most, MAX_COHORT) if settings.secure_aggregation else most),
+        "architecture": name if settings.defines_inputs else "",
+        "max_participants": settings.max_participants or min(most, settings.max_cohort),
     }
     settings = settings.model_copy(update=defaults)
     check_for_venue(settings, TESTNET, flag_spelling)

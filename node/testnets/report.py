@@ -14,7 +14,7 @@ from typing import Any
 
 from bflnode.consensus.chain.specification import TaskSpecification
 from bflnode.consensus.chain.task import SettledClient, SettledRound, Task, TaskStatus
-from bflnode.consensus.chain.terms import Terms, is_analysis, sums_of
+from bflnode.consensus.chain.terms import Terms
 from bflnode.consensus.chain.transaction import model_commitment
 from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.codec.rejection import Rejection
@@ -36,20 +36,21 @@ from bflnode.consensus.store.supply import money
 from bflnode.consensus.store.tables import SETTLED, TASKS, all_tasks, stake_of
 from bflnode.consensus.store.task_tables import VALUATIONS, Stage
 from bflnode.consensus.store.tree import StateReader, StateTree
-from bflnode.fl.data.manifest import is_recipe
 from bflnode.fl.scoring.comparison import Comparison, mean_comparison
 from bflnode.fl.scoring.evaluation import Means, means_of
 from bflnode.fl.scoring.metrics import Metrics
 from bflnode.node.api.analysis_types import AnalysisInfo
+from bflnode.node.api.task_kinds import report_keys
 from bflnode.node.audit.verify import verify_chain
 from bflnode.node.config.home import Home
 from bflnode.node.privacy.guarantee import founding_privacy_text
 from bflnode.node.queries.analyses import analysis
 from bflnode.node.queries.inspector import Inspector, Sources
 from bflnode.node.queries.manifests import known_model
-from bflnode.node.queries.sum_tasks import method_name, strategy_text
+from bflnode.node.queries.sum_tasks import strategy_text
 from bflnode.node.state.journal import EVALUATIONS, Journal, RoundEntry
 from bflnode.node.state.stored_chain import open_store
+from bflnode.node.task_profile import profile_of
 from bflnode.node.tasks.notes import privacy_note
 from bflnode.storage.blob_store import BlobStore
 from bflnode.storage.chain_store import ChainStore
@@ -442,16 +443,14 @@ class _Reporter:
         model = next(filter(None, (known_model(node.blobs, first) for node in self._nodes)), None)
         return {
             "model": first.specification.architecture if model is None else model.label,
-            "method": method_name(first),
-            "strategy": "" if sums_of(first.terms) is None else strategy_text(first),
-            "is_analysis": is_analysis(first.terms),
-            "is_recipe": is_recipe(first.specification.architecture),
+            **report_keys(first),
+            "strategy": "" if profile_of(first).has_clusters else strategy_text(first),
             "privacy_note": "" if model is None else privacy_note(first.terms, model.manifest),
         }
 
     def _analysis(self) -> AnalysisInfo | None:
         task, node = all_tasks(self._state)[0], self._first
-        if not is_analysis(task.terms):
+        if profile_of(task).has_model:
             return None
         return analysis(
             Inspector(Sources(node.store, self._state, node.blobs, node.journal, node.account)), task.id.hex()
@@ -572,7 +571,7 @@ def _unfinished(state: StateReader, task: Task) -> str:
     """What a task lacks; nothing when it is done. A task on sums may end early, or outlast a failed round."""
     settled = [record for _, record in SETTLED.scan(state, task.id)]
     done = sum(record.aggregation is not None for record in settled)
-    if task.status is TaskStatus.DONE and (done == task.specification.rounds or sums_of(task.terms) is not None):
+    if task.status is TaskStatus.DONE and (done == task.specification.rounds or not profile_of(task).has_clusters):
         return ""
     return f"is {task.status.name.lower()} with {done} of {task.specification.rounds} rounds aggregated"
 

@@ -13,11 +13,12 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Protocol
 
-from bflnode.consensus.chain.terms import NO_BLOB, is_analysis
+from bflnode.consensus.chain.terms import NO_BLOB
 from bflnode.fl.support.progress import Progress
 from bflnode.node.api.client import RpcClient
 from bflnode.node.api.errors import RpcError, UnreachableError
 from bflnode.node.config.home import HomeError
+from bflnode.node.task_profile import TaskProfile, profile_of
 from bflnode.node.workers.launcher_client import LauncherClient, begin_launcher
 from bflnode.node.workers.launcher_messages import StartProcess
 
@@ -93,7 +94,7 @@ def run_testnet(directory: Path, options: TestnetOptions, view: View) -> dict[st
         view.step("learning")
         _watch(testnet, view)
         timings.lap("learning")
-        if not (options.recipe or is_analysis(testnet.homes[0].load_genesis().tasks[0].terms)):  # no baselines
+        if _profile(testnet).has_baseline:
             view.step("evaluating the last local-only baselines")
             _wait_for_measurements(testnet)
         timings.lap("measuring")
@@ -145,6 +146,10 @@ def _uninterrupted() -> Iterator[None]:
             signal.signal(number, handler)
 
 
+def _profile(testnet: Testnet) -> TaskProfile:
+    return profile_of(testnet.homes[0].load_genesis().tasks[0])
+
+
 def _watch(testnet: Testnet, view: View) -> None:
     """Show the nodes until the tasks have ended at all of them; one that died is started again at the end.
 
@@ -153,7 +158,7 @@ def _watch(testnet: Testnet, view: View) -> None:
     """
     height, last_block = -1, time.monotonic()
     needed = testnet.homes[0].load_genesis().tasks[0].specification.clients_min
-    failures = RecipeFailures(testnet) if testnet.options.recipe else None
+    failures = RecipeFailures(testnet) if _profile(testnet).needs_code_approval else None
     while True:
         statuses = processes.statuses(testnet)
         view.update(testnet, statuses)

@@ -5,11 +5,13 @@ What belongs here: the steps of `founding` for all sites at once.
 
 import logging
 import secrets
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
+from typing import Any
 
 import tomli_w
+from pydantic import ValidationError
 
 from bflnode.fl.support.progress import Progress
 from bflnode.fl.tables.draft.drafting import DRAFT_WARNING
@@ -17,13 +19,14 @@ from bflnode.fl.tables.schemas.schema_text import schema_beside
 from bflnode.node.clock import now_ms
 from bflnode.node.config.home import Home, HomeError, expanded
 from bflnode.node.config.settings import change_settings
+from bflnode.node.config.toml_file import first_fault
 from bflnode.node.data.datasets import IMAGES, TABLE
 from bflnode.node.founding.founding_file import founding_text
 from bflnode.node.founding.genesis import found
 from bflnode.node.founding.introducing import NewFounder, introduce
 from bflnode.node.founding.joining import check_genesis, join, record_consent
 from bflnode.node.founding.member import SignedMember, read_members
-from bflnode.node.founding.network_file import read_agreement
+from bflnode.node.founding.network_file import NetworkFile, read_agreement
 from bflnode.node.founding.sites import (
     NETWORK_FILE,
     Site,
@@ -35,11 +38,13 @@ from bflnode.node.founding.sites import (
     stated_settings,
 )
 from bflnode.node.keys.private_files import make_private_folder
-from bflnode.node.tasks.builder import with_default_participants
+from bflnode.node.tasks.assembly import resolve
+from bflnode.node.tasks.builder import OrderError, with_default_participants
 from bflnode.node.tasks.inputs import drafted_intensity, preprocessing_of
 from bflnode.node.tasks.recipe_task import described_model
 from bflnode.node.tasks.sums import resolve_method
 from bflnode.node.tasks.task_file import TaskSettings
+from bflnode.node.tasks.venues import FOUNDING
 
 from .folder import (
     RUN_FOLDER,
@@ -76,12 +81,12 @@ def make_of_sites(directory: Path, options: TestnetOptions, progress: Progress) 
     require_approval(options, stated)
     settings = model_settings(stated, flag_spelling)
     _check_columns(options, settings, sites)
-    if settings.analysis and not options.agreed.keys() & {"analysis", "evaluate"}:
+    if settings.needs_exact_consent and not options.agreed.keys() & {"analysis", "evaluate"}:
         raise HomeError(
             f"{folder / NETWORK_FILE} asks for an analysis, which has no differential privacy: consent with "
             f"--analysis {settings.analysis}"
         )
-    if settings.encoder or settings.recipe:  # before the slow steps; tables must wait for their schema
+    if settings.encoder or settings.needs_code_approval:  # before the slow steps; tables must wait for their schema
         _check_method(settings, sites)
     fetch_if_missing(options)
     preprocessing_of(settings, folder, flag_spelling)
@@ -91,10 +96,10 @@ def make_of_sites(directory: Path, options: TestnetOptions, progress: Progress) 
             network = directory / NETWORK_FILE
             agreed, sites = agreed_by(folder, sites, wish, progress)
             agreed = {**agreed, **drafted_intensity(site.read for site in sites if site.read is not None)}
-            _check_method(model_settings(agreed), sites)
-            if settings.recipe:
+            if settings.needs_code_approval:
                 sites = recipe_sites(folder, directory / SITE_FILES)
                 agreed = {**agreed, **_describe_recipe(directory, settings, options.python, sites[0])}
+            _check_founding(agreed, sites)
             if "schema" in agreed and "schema" not in stated and schema_beside(folder / NETWORK_FILE) is None:
                 _log.warning("%s: %s", network, DRAFT_WARNING)
             network.write_text(tomli_w.dumps(agreed), encoding="utf-8")
@@ -102,7 +107,7 @@ def make_of_sites(directory: Path, options: TestnetOptions, progress: Progress) 
             homes = [Home(directory / site.name) for site in sites]
             for index, home in enumerate(homes):
                 joining = check_genesis(home, genesis)
-                record_consent(joining, exact=settings.analysis is not None)
+                record_consent(joining, exact=settings.needs_exact_consent)
                 join(joining)
                 change_settings(home, settings_to_look_at(options))
                 approve_recipe(home, options, index, len(homes))
@@ -121,8 +126,17 @@ def _check_method(settings: TaskSettings, sites: Sequence[Site]) -> None:
     resolve_method(with_default_participants(settings, len(sites)), True, flag_spelling)
 
 
+def _check_founding(agreed: Mapping[str, Any], sites: Sequence[Site]) -> None:
+    """Refuse all that founding would, in terms of flags: the user has not written the file that founding reads."""
+    resolve(with_default_participants(model_settings(agreed), len(sites)), FOUNDING, True, flag_spelling)
+    try:
+        NetworkFile.model_validate(agreed)
+    except ValidationError as error:
+        raise OrderError(": ".join(filter(None, first_fault(error)))) from error
+
+
 def _check_columns(options: TestnetOptions, settings: TaskSettings, sites: Sequence[Site]) -> None:
-    if settings.recipe and (options.target or options.unit or options.cuts):
+    if not settings.defines_inputs and (options.target or options.unit or options.cuts):
         raise HomeError("a recipe reads its own data: leave out --target, --unit and --cut")
     if settings.encoder and options.cuts:
         raise HomeError("--cut is for tables with a schema, and an encoder takes labels as they are: leave it out")

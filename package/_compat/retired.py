@@ -271,6 +271,7 @@ RETIRED = {
         "check_commit": "node.sync.announcements",
     },
     "node.tasks.builder": {
+        "COMPRESSED_SHARE": "node.tasks.task_file",
         "check_model_settings": "node.tasks.conflicts",
         "check_settings": "node.tasks.conflicts",
         "sized_terms": "_compat.names.tasks_builder",
@@ -284,7 +285,7 @@ RETIRED = {
         "read_start": "_compat.names.tasks_publish",
     },
     "node.tasks.sums": {
-        "REGRESSIONS": "node.tasks.conflicts",
+        "REGRESSIONS": "_compat.names.tasks_sums",
     },
     "node.tasks.task_file": {
         "ClassName": "_compat.names.tasks_task_file",

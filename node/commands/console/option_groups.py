@@ -8,14 +8,37 @@ import click
 
 OptionGroups = Mapping[str, Sequence[click.Parameter]]
 
+_SHOWS_ALL = f"{__name__}.shows_all"
+"""Key in the context's `meta`."""
+
+
+def _help_all(context: click.Context, _option: click.Parameter, is_given: bool) -> None:
+    if is_given and not context.resilient_parsing:
+        context.meta[_SHOWS_ALL] = True
+        click.echo(context.get_help(), color=context.color)
+        context.exit()
+
 
 class GroupedCommand(click.Command):
-    """Takes further options from `groups`, which is called on first use so that it may import slow modules."""
+    """Takes further options from `groups`, which is called on first use so that it may import slow modules.
 
-    def __init__(self, *arguments: Any, groups: Callable[[], OptionGroups], **options: Any) -> None:
+    If `common` names some of them, `--help` lists only those, and `--help-all` lists all groups.
+    """
+
+    def __init__(
+        self, *arguments: Any, groups: Callable[[], OptionGroups], common: Sequence[str] = (), **options: Any
+    ) -> None:
+        self._common = common
         self._load_groups = groups
         super().__init__(*arguments, **options)
         self._ungrouped: list[click.Parameter] = vars(self).pop("params")
+        if common:
+            text = "Show all options, by topic, and exit."
+            self._ungrouped.append(
+                click.Option(
+                    ["--help-all"], is_flag=True, is_eager=True, expose_value=False, callback=_help_all, help=text
+                )
+            )
 
     @cached_property
     def groups(self) -> OptionGroups:
@@ -28,8 +51,12 @@ class GroupedCommand(click.Command):
         return [*self._ungrouped, *(option for group in self.groups.values() for option in group)]
 
     def format_options(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
-        """Write the command's own options, then each group."""
+        """Write the command's own options, then the common ones or each group."""
         own = [*self._ungrouped, *filter(None, [self.get_help_option(ctx)])]
-        for heading, options in {"Options": own, **self.groups}.items():
+        groups = self.groups
+        if self._common and not ctx.meta.get(_SHOWS_ALL):
+            by_name = {option.name: option for option in self.params}
+            groups = {"Common options (--help-all shows the rest)": [by_name[name] for name in self._common]}
+        for heading, options in {"Options": own, **groups}.items():
             with formatter.section(heading):
                 formatter.write_dl([record for option in options if (record := option.get_help_record(ctx))])

@@ -22,6 +22,12 @@ Function = TypeVar("Function", bound=Callable[..., Any])
 
 DATASETS = ("digits", "fashion-mnist", "mnist", "cifar10", "cifar100", "svhn", "imagefolder", "npz")
 
+COMMON_OPTIONS = (
+    *("validators", "rounds", "dataset", "dataset_path", "sites", "target"),
+    *("epsilon", "secure_aggregation", "encoder", "recipe", "task", "assignments"),
+)
+"""The dozen options in `--help`, by parameter name. A new task setting needs no option: `--set` takes every one."""
+
 MAX_NODES = 64
 """Processes of one machine: each takes some 100 MiB of its own."""
 
@@ -79,6 +85,7 @@ def _names(name: str | None) -> tuple[str, ...]:
 @testnet.command(
     cls=GroupedCommand,
     groups=_option_groups,
+    common=COMMON_OPTIONS,
     epilog=examples("bflnode testnet init -v 4 -o net", "bflnode testnet init -v 20 --alpha 0.1 -o net"),
 )
 @click.option("-o", "--output", type=OwnPath(), required=True, help="New folder for the testnet's files.")
@@ -87,27 +94,28 @@ def init(output: Path, compose: bool, **values: Any) -> None:
     """Create the genesis, and a home with data for each node."""
     from bflnode.consensus.chain.terms import compresses
     from bflnode.node.privacy.guarantee import founding_privacy_text
-    from bflnode.node.tasks.notes import method_text, privacy_note, visibility_text
+    from bflnode.node.task_profile import profile_of
+    from bflnode.node.tasks.notes import privacy_note, visibility_text
     from bflnode.node.testnets.compose import write_compose_file
     from bflnode.node.testnets.homes import make_testnet
-    from bflnode.node.testnets.models import founding_model
+    from bflnode.node.testnets.models import founding_model, runs_in_containers
     from bflnode.node.workers.aggregation_jobs import rule_text
 
     from .testnet_options import parse_options
 
     options = parse_options(values)
-    if compose and options.recipe and (options.sites or options.python):
+    if compose and not runs_in_containers(options):
         raise click.UsageError("containers cannot reach a recipe's --sites or --python: leave out --compose.")
     with _complaining(values["task"]), reading_bar() as progress:
         made = make_testnet(output, options, progress)
     genesis = made.homes[0].load_genesis()
     task, model = genesis.tasks[0].specification, founding_model(made.homes[0])
     click.echo(f"made {output}: {len(made.nodes)} nodes ({made.nodes[0]} to {made.nodes[-1]}), chain {genesis.name}")
-    terms = genesis.tasks[0].terms
-    method = method_text(terms) if terms and terms.sums else f"{rule_text(task)}, clusters {task.clusters}"
+    terms, profile = genesis.tasks[0].terms, profile_of(genesis.tasks[0])
+    method = f"{rule_text(task)}, clusters {task.clusters}" if profile.has_clusters else profile.label
     method += ", compressed updates" if compresses(terms) else ""
     click.echo(f"  task {task.name}: {task.rounds} rounds, {model.label}, {method}")
-    if terms and terms.sums:
+    if not profile.has_clusters:
         click.echo(f"  visibility: {visibility_text(terms)}")
     if privacy := founding_privacy_text(genesis) or privacy_note(terms, model.manifest):
         click.echo(f"  privacy: {privacy}")
@@ -243,6 +251,7 @@ def add(directory: Path) -> None:
 @testnet.command(
     cls=GroupedCommand,
     groups=_option_groups,
+    common=COMMON_OPTIONS,
     epilog=examples(
         "bflnode testnet run",
         "bflnode testnet run -v 10 --rounds 20 --alpha 0.1 --clusters 4 --keep net",

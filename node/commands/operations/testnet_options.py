@@ -10,11 +10,14 @@ from click.core import ParameterSource
 from bflnode.consensus.chain.edition import FIRST_EDITION, LATEST_EDITION
 from bflnode.consensus.chain.genesis import DEFAULTS_BY_RULE
 from bflnode.consensus.chain.specification import MAX_CLUSTERS, PERMILLE
+from bflnode.fl.aggregate.registry import STRATEGIES, STRATEGY_HELP
 from bflnode.fl.encoders import BUILT_IN
+from bflnode.fl.sums.analysis_registry import analyses_with
 from bflnode.fl.support.text_file import parse_toml_text
 from bflnode.node.commands.console.option_groups import OptionGroups
 from bflnode.node.commands.console.options import FiniteRange, OwnPath
 from bflnode.node.commands.datasets.tables import EVENT_HELP, REFERENCE_HELP
+from bflnode.node.config.home import HomeError
 from bflnode.node.config.toml_file import parse_table, read_bytes
 from bflnode.node.founding.network_file import NetworkFile
 from bflnode.node.tasks.publish import with_absolute_paths
@@ -29,6 +32,7 @@ from bflnode.node.tasks.task_file import (
     nest,
     require_valid_values,
     setting_schemas,
+    value_faults,
 )
 from bflnode.node.testnets.folder import MAX_PORT, TestnetOptions
 from bflnode.node.testnets.task import OPTION_FIELDS, SETTING_FLAGS, flag_spelling, option_fields, option_values
@@ -211,7 +215,8 @@ def _analysis_options() -> list[click.Option]:
         "Compute exact statistics under secure aggregation instead of training a model. This gives every site's "
         "consent to results without differential privacy."
     )
-    time = "Column with the follow-up time, for cox and describe; --target is then the event."
+    curves = " and ".join(sorted(analyses_with("report_times")))
+    time = f"Column with the follow-up time, for {curves}; --target is then the event."
     return [
         _setting("analysis", analysis),
         _option("--time", "time", str, time, metavar="COLUMN"),
@@ -223,12 +228,9 @@ def _analysis_options() -> list[click.Option]:
 
 
 def _aggregation_options() -> list[click.Option]:
+    mixing = " or ".join(name for name, strategy in STRATEGIES.items() if strategy.mixes_global_model)
     return [
-        _setting(
-            "rule",
-            "Aggregation strategy. paa: FedAvg within each cluster, as in the BFLN paper. prior-rows: cluster models "
-            "mixed with the global model, and each classifier row averaged over the clients that have its class.",
-        ),
+        _setting("rule", f"Aggregation strategy. {STRATEGY_HELP}"),
         _setting("combination", "Aggregation function; all except mean are robust aggregation."),
         _setting("weighting", "Client weights in the mean: equal, or by number of samples."),
         _setting("hostile", "Proportion of malicious clients that trimmed mean and Krum assume."),
@@ -239,19 +241,21 @@ def _aggregation_options() -> list[click.Option]:
         _setting("momentum", f"Look-ahead momentum of the clients. Default: {_by_rule('momentum_permille')}."),
         _setting(
             "shared",
-            "Minimum weight of the global model in each cluster's model under prior-rows; 1 gives one global model. "
+            f"Minimum weight of the global model in each cluster's model under {mixing}; 1 gives one global model. "
             f"Default: {_by_rule('shared_permille')}; 1 with robust aggregation.",
         ),
     ]
 
 
 def _clustering_options(max_nodes: int) -> list[click.Option]:
+    defaults: Mapping[Any, Mapping[str, Any]] = DEFAULTS_BY_RULE
+    metrics = (f"{choice_name(own['similarity'].name)} with {choice_name(rule.name)}" for rule, own in defaults.items())
     return [
         _option("--clusters", "clusters", _ClusterRange(1, max_nodes), "Number of client clusters."),
         _setting(
             "similarity",
             "Similarity metric for clustering: correlation of prototypes (mean embeddings) or of model updates. "
-            "Default: prototypes with paa, updates with prior-rows and for linear models.",
+            f"Default: {', '.join(metrics)}; updates for linear models.",
         ),
         _setting("probe_mode", "Source of the samples for prototypes: a public probe set, or the aggregator's data."),
         _setting("psi", "Number of probe samples per round for computing prototypes."),
@@ -274,7 +278,7 @@ def parse_options(values: Mapping[str, Any]) -> TestnetOptions:
 
     Raises:
         click.UsageError: an option does not fit the source of the data.
-        HomeError: the task file cannot be read.
+        HomeError: the task file cannot be read, or a flag has a value that no task can have.
     """
     context = click.get_current_context()
     given: dict[str, Any] = {
@@ -294,6 +298,8 @@ def parse_options(values: Mapping[str, Any]) -> TestnetOptions:
         del flags["min_participants"]
     given["drafting"] = {name: given.pop(name) for name in _DRAFT_OPTIONS if name in given}
     assigned = with_absolute_paths(dict(map(_parse_assignment, given.pop("assignments", ()))), Path())
+    for key, fault in value_faults(TaskSettings, {key: flags[key] for key in flags if key not in assigned}):
+        raise HomeError(f"{flag_spelling(key)}: {fault}")
     typed = flags | assigned
     from_file = _read_task(Path(given.pop("task")), typed, has_sites) if "task" in given else {}
     given |= {key: typed[key] for key in ("encoder", "recipe") if key in typed}

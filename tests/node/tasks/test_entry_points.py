@@ -345,8 +345,35 @@ def test_a_testnet_names_the_task_file_with_the_mistake(folder, entry, settings)
         entry(folder, settings)
 
 
+@pytest.mark.parametrize(
+    ("flags", "reason"),
+    [
+        ("--clusters 40", "--clusters: give at most 32"),
+        ("--set clusters=40", "clusters: give at most 32"),
+        ("--sites sites --clusters 40", "--clusters: give at most 32"),
+        ("--sites sites --pay shapley", "--pay shapley needs a requester"),
+        ("--sites sites --combination krum --weighting samples", "krum counts .* --weighting samples"),
+        ("--sites sites --clip 2", "--clip has no effect without --combination norm-clipping"),
+        ("--sites sites --min-clients 20", "min_participants is above the 7 founders and newcomers"),
+        ("--secure-aggregation --min-clients 2", "secure aggregation needs .* --min-clients is 2"),
+    ],
+)
+def test_errors_name_what_was_typed_and_no_file(folder, monkeypatch, flags, reason):
+    monkeypatch.chdir(folder)
+    with pytest.raises(HomeError, match=f"^bflnode: {reason}"):
+        initialised(folder, *flags.split())
+
+
+@pytest.mark.parametrize("command", ["init", "run"])
+def test_help_shows_a_dozen_options_and_names_the_flag_for_the_rest(command: str) -> None:
+    own, _, common = run("testnet", command, "--help").stdout.partition("\nCommon options")
+    assert "\n  --help-all " in own
+    assert len(re.findall(r"(?m)^  -", common)) == 12
+    assert "None" not in run("testnet", command, "--help-all").stdout
+
+
 def test_help_lists_each_flag_under_a_heading() -> None:
-    text = run("testnet", "run", "--help").stdout
+    text = run("testnet", "run", "--help-all").stdout
     assert "\nAggregation:\n  --rule " in text
     assert re.search(r"(?s)--clusters.*?x<=(\d+)", text)[1] == "32"
     flags = [flag for flag in map(flag_spelling, setting_schemas()) if flag.startswith("--")]

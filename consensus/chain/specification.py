@@ -14,7 +14,7 @@ from bflnode.consensus.codec.blob import MAX_BLOB_BYTES
 from bflnode.consensus.codec.records import Record
 from bflnode.consensus.codec.types import MAX_CLASSES, MAX_CLIENTS, Amount, AtMost, Between, BlobId
 
-from .edition import Rules, in_every_edition
+from .edition import FIRST_EDITION, LATEST_EDITION, Rules, in_every_edition, rules_of
 
 MAX_CLUSTERS = 32
 """Clusters of a task: every node clusters 256 clients within a second, which takes three at 60 clusters."""
@@ -237,6 +237,13 @@ def unsupported_choice(specification: TaskSpecification, rules: Rules) -> str:
     if not STRATEGY_RULES[specification.rule].is_enabled(rules):
         return "rule"
     return "" if COMBINATION_FLAGS[specification.combination](rules) else "combination"
+
+
+def earliest_edition(rule: Rule, combination: Combination) -> int:
+    """The first edition in which a task may choose this strategy and aggregation function."""
+    flags = STRATEGY_RULES[rule].is_enabled, COMBINATION_FLAGS[combination]
+    editions = range(FIRST_EDITION, LATEST_EDITION + 1)
+    return next(edition for edition in editions if all(is_enabled(rules_of(edition)) for is_enabled in flags))
 
 
 def specification_faults(specification: TaskSpecification) -> Iterator[FieldFault]:

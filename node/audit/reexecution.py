@@ -1,10 +1,8 @@
-"""Executing again what stands on chain of models: a learning round's aggregation, and the losses of a contract.
+"""Recomputes a settled round's aggregation and a task's losses from stored files, and reports the first fault.
 
-What belongs here: comparing one of them with the stored models, and naming the first fault. The walk over the chain is
-in `verify`, the arithmetic in `worker_jobs`.
+The task's `RoundScheme` says what is computed and compared; `verify` walks over the chain.
 """
 
-import struct
 import tempfile
 from collections.abc import Sequence
 from dataclasses import dataclass, field
@@ -12,43 +10,27 @@ from enum import StrEnum
 from math import inf
 from pathlib import Path
 
-from bflnode.consensus.chain.specification import ProbeMode, TaskSpecification
+from bflnode.consensus.chain.specification import TaskSpecification
 from bflnode.consensus.chain.task import Aggregation, SettledClient, SettledRound
 from bflnode.consensus.chain.terms import NO_BLOB, Terms
-from bflnode.consensus.codec.blob import manifest_of
 from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.codec.types import BlobId
 from bflnode.consensus.economy.contribution import TOLERANCE, Coalition, agree, coalitions, packed, unpacked
 from bflnode.consensus.economy.valuation import players
 from bflnode.consensus.store.task_tables import Valuation
-from bflnode.fl.data.manifest import is_recipe
 from bflnode.fl.models.task_model import task_model
-from bflnode.node.workers.aggregation_jobs import (
-    AggregationFiles,
-    aggregate_job,
-    needs_bases,
-    needs_probe,
-    without_unsettled,
-)
+from bflnode.node.task_profile import task_profile
 from bflnode.node.workers.coalition_jobs import UnusableError, coalitions_job, open_samples, round_files
-from bflnode.node.workers.sum_jobs import sum_files, sum_task
+from bflnode.node.workers.round_schemes import Paths, RoundInputs, RoundScheme, round_scheme
 from bflnode.node.workers.worker_protocol import (
     CoalitionsResult,
     Job,
-    MatrixJob,
     MatrixResult,
-    ProbeSamples,
-    PublicProbe,
     Result,
-    UnsettledJob,
     UnsettledResult,
-    UpdateMatrixJob,
 )
 from bflnode.storage.blob_store import BlobStore
 from bflnode.storage.errors import CorruptBlobError, MissingError, from_os_error
-
-COPY_BYTES = 1024 * 1024
-"""Piece in which output models are hashed."""
 
 
 class Check(StrEnum):
@@ -120,22 +102,18 @@ class _Audit:
         """What is executed again, for people."""
         raise NotImplementedError
 
-    def _find(self, needed: Sequence[BlobId]) -> tuple[tuple[str, ...], tuple[BlobId, ...]]:
+    def _find(self, needed: Sequence[BlobId]) -> tuple[dict[BlobId, str], tuple[BlobId, ...]]:
         """Files of the blobs that are here, and the others."""
-        paths: list[str] = []
+        paths: dict[BlobId, str] = {}
         missing: list[BlobId] = []
         for blob in needed:
             try:
-                paths.append(str(self.blobs.path(blob).absolute()))
+                paths[blob] = str(self.blobs.path(blob).absolute())
             except CorruptBlobError as error:
                 raise self._found(Check.MODEL, "content-id", blob.hex(), blob.hex(), error.cause) from error
             except MissingError:
                 missing.append(blob)
-        return tuple(paths), tuple(missing)
-
-    def _manifest_content(self) -> bytes:
-        """The manifest, once `_find` has found it."""
-        return b"" if self.manifest == NO_BLOB else self.blobs.get(self.manifest)
+        return paths, tuple(missing)
 
     def _run(self, job: Job, place: Path) -> Result:
         from bflnode.node.workers.worker_jobs import run_job
@@ -154,91 +132,77 @@ class _Audit:
 
 
 @dataclass(frozen=True, slots=True)
-class RoundAudit(_Audit):
-    """Levels 2 and 3 of one settled learning round."""
+class AggregationAudit(_Audit):
+    """Checks one settled learning round: its outputs (level 2) and its similarities (level 3)."""
 
     settled: SettledRound
     aggregation: Aggregation
-    is_compressed: bool = field(default=False, kw_only=True)
+    scheme: RoundScheme
 
     def run(self) -> tuple[BlobId, ...]:
-        """Check what can be checked; returns the blobs that it takes and that aren't here.
+        """Check as much as the stored files allow; returns the files that are missing.
 
         Raises:
             FaultError: the first fault.
         """
-        models = [(client.revealed.model if client.revealed else None) for client in self._clients()]
-        needed = [model for model in models if model is not None]
-        assert len(needed) == len(models), "an included client has revealed its model"
-        paths, missing = self._find(needed)
-        missing += self._find([] if self.manifest == NO_BLOB else [self.manifest])[1]
-        bases = (
-            [client.base for client in self._clients()] if self.is_compressed or needs_bases(self.specification) else []
-        )
-        base_paths, missing_bases = self._find(bases)
-        if not missing and not missing_bases:
-            self._check_outputs(paths, base_paths)
-        # Not needed for the aggregation: one that is gone is no gap, one that has changed is a fault.
-        self._find(list(self.aggregation.outputs))
-        probe_paths, missing_probes = self._find([self._probe()] if needs_probe(self.specification) else [])
-        if not missing and not missing_bases and not missing_probes:
-            self._check_matrix(paths, base_paths, probe_paths)
-        return (*missing, *dict.fromkeys(missing_bases), *missing_probes)
+        inputs = self._inputs()
+        paths, missing = self._find([*inputs.updates, *self.scheme.input_files(inputs)])
+        if not missing:
+            self._check_outputs(inputs, paths)
+        self._find(self.aggregation.outputs)  # a pruned output is no gap, but a changed one is a fault
+        probe = self.scheme.probe_file(inputs)
+        probe_paths, missing_probes = self._find([] if probe is None else [probe])
+        if not missing and not missing_probes:
+            if probe is not None and inputs.opening is not None:
+                self._check_published(Path(probe_paths[probe]))
+            self._check_similarities(inputs, paths | probe_paths)
+        return missing + missing_probes
 
     def _clients(self) -> list[SettledClient]:
         """The included clients, in the order of the matrix."""
         return [self.settled.clients[position] for position in self.settled.included]
 
-    def _probe(self) -> BlobId:
-        """The task's probe set, or the samples that the aggregator published."""
-        if self.specification.probe_mode is ProbeMode.PUBLIC:
-            return self.specification.probe_set
-        assert self.aggregation.opening is not None, "the ledger takes no AGGREGATE without its opening in this mode"
-        return self.aggregation.opening.samples
+    def _inputs(self) -> RoundInputs:
+        clients, claim = self._clients(), self.aggregation
+        updates = tuple(client.revealed.model for client in clients if client.revealed)
+        assert len(updates) == len(clients), "an included client has revealed its model"
+        return RoundInputs(
+            slot=self.settled.slot,
+            clients=clients,
+            updates=updates,
+            bases=tuple(client.base for client in clients),
+            probe_seed=self.settled.probe_seed,
+            opening=claim.opening,
+            state=self.settled.state,
+            has_global_model=len(claim.outputs) > len(claim.centroids),  # the ledger has checked their number
+        )
 
-    def _check_outputs(self, paths: tuple[str, ...], base_paths: tuple[str, ...]) -> None:
-        """Level 2: the output for each cluster, bit for bit."""
+    def _check_outputs(self, inputs: RoundInputs, paths: Paths) -> None:
+        scheme, claim = self.scheme, self.aggregation
         with tempfile.TemporaryDirectory(prefix="bflnode-verify-") as folder:
-            outputs = tuple(str(Path(folder) / str(label)) for label in range(len(self.aggregation.outputs)))
-            files = AggregationFiles(paths, base_paths, outputs)
-            triangle, labels = self.aggregation.triangle, self.aggregation.labels
-            job = aggregate_job(self.specification, self._clients(), triangle, labels, files, self._manifest_content())
-            self._run(job, Path(folder))
-            for label, (output, claimed) in enumerate(zip(outputs, self.aggregation.outputs, strict=True)):
-                computed = file_id(Path(output))
-                if computed != claimed:
-                    subject = f"{self._name()}, output of cluster {label}"
-                    raise self._found(Check.OUTPUT, "level-2", subject, computed.hex(), claimed.hex())
+            plan = scheme.plan_outputs(
+                inputs, paths, claim.triangle, claim.labels, lambda name: Path(folder, f"output{name}")
+            )
+            computed, _ = scheme.collect(inputs, plan, self._run(plan.job, Path(folder)))
+        if wrong := scheme.wrong_output(computed, claim):
+            subject = f"{self._name()}, {wrong.subject}"
+            raise self._found(Check.OUTPUT, "level-2", subject, wrong.computed, wrong.claimed)
 
-    def _matrix_job(self, paths: tuple[str, ...], base_paths: tuple[str, ...], probe_paths: tuple[str, ...]) -> Job:
-        chosen = self.specification.architecture
-        if not probe_paths:
-            return UpdateMatrixJob(chosen, paths, base_paths, self._manifest_content())
-        if self.specification.probe_mode is ProbeMode.PUBLIC:
-            probe = PublicProbe(probe_paths[0], self.settled.probe_seed, self.specification.psi)
-            return MatrixJob(chosen, paths, probe, base_paths)
-        self._check_published(Path(probe_paths[0]))
-        return MatrixJob(chosen, paths, ProbeSamples(probe_paths[0], self.specification.psi), base_paths)
-
-    def _check_matrix(self, paths: tuple[str, ...], base_paths: tuple[str, ...], probe_paths: tuple[str, ...]) -> None:
-        """Level 3: every similarity that rounding doesn't decide within the tolerance."""
-        tolerance, theirs = self.specification.tolerance, self.aggregation.triangle
-        job = self._matrix_job(paths, base_paths, probe_paths)
-        result = self._run(job, Path(paths[0]))
+    def _check_similarities(self, inputs: RoundInputs, paths: Paths) -> None:
+        scheme, claim, place = self.scheme, self.aggregation, Path(paths[inputs.updates[0]])
+        if (job := scheme.similarity_job(inputs, paths)) is None:
+            return
+        result, exempt = self._run(job, place), b""
         assert isinstance(result, MatrixResult), result
-        computed = _entries(result.triangle)
-        is_wrong = any(abs(a - b) > tolerance for a, b in zip(_entries(theirs), computed, strict=True))
-        if is_wrong and isinstance(job, MatrixJob):
-            unsettled = self._run(UnsettledJob(job, result.triangle, tolerance), Path(paths[0]))
+        if exemption := scheme.exemption_job(job, result.triangle, claim):
+            unsettled = self._run(exemption, place)
             assert isinstance(unsettled, UnsettledResult), unsettled
-            theirs = without_unsettled(theirs, result.triangle, unsettled.entries)
-        claimed, clients = _entries(theirs), self._clients()
-        pairs = ((i, j) for i in range(len(clients)) for j in range(i + 1, len(clients)))
-        for (i, j), is_, should_be in zip(pairs, claimed, computed, strict=True):
-            if abs(is_ - should_be) > tolerance:
-                names = f"{account_text(clients[i].account)} and {account_text(clients[j].account)}"
-                expected = f"{should_be} within {tolerance}, in units of 1e-4"
-                raise self._found(Check.MATRIX, "level-3", f"{self._name()}, similarity of {names}", expected, str(is_))
+            exempt = unsettled.entries
+        if wrong := next(scheme.wrong_similarities(result.triangle, claim, exempt), None):
+            names = " and ".join(account_text(self._clients()[at].account) for at in (wrong.first, wrong.second))
+            subject = f"{self._name()}, similarity of {names}"
+            expected = f"{wrong.computed} within {self.specification.tolerance}, in units of 1e-4"
+            raise self._found(Check.MATRIX, "level-3", subject, expected, str(wrong.claimed))
 
     def _check_published(self, path: Path) -> None:
         """An aggregator's own probe must be samples of one category, and no more than the task says."""
@@ -276,11 +240,11 @@ class ValueAudit(_Audit):
             FaultError: the first that is wrong.
         """
         sealed, missing = self._find([self.specification.validation_set])
-        if missing or is_recipe(self.specification.architecture):
+        if missing or not task_profile(self.specification, self.terms).defines_inputs:
             return 0
         with tempfile.TemporaryDirectory(prefix="bflnode-verify-") as folder:
             data = Path(folder) / "validation.safetensors"
-            if not self._open(Path(sealed[0]), data):
+            if not self._open(Path(sealed[self.specification.validation_set]), data):
                 return 0
             losses, found = self.valuation.losses, 0
             claimed = tuple(zip(coalitions(players(self.rounds), losses), unpacked(losses), strict=True))
@@ -306,14 +270,11 @@ class ValueAudit(_Audit):
 
     def _check_round(self, data: Path, claimed: Sequence[tuple[Coalition, int]]) -> int:
         wanted = [coalition for coalition, _ in claimed]
-        needed = round_files(self.rounds, wanted[0].round)
-        paths, missing = self._find(needed)
-        terms = self.terms if self.terms is not None and self.terms.sums is not None else None
-        if missing or (terms is not None and self._find(sum_files(terms))[1]):
+        scheme = round_scheme(self.specification, self.terms, self.blobs)
+        paths, missing = self._find(round_files(self.rounds, wanted[0].round))
+        if missing or self._find(scheme.method_files)[1]:
             return 0
-        sums = None if terms is None else sum_task(self.specification, terms, self.blobs.get)
-        files = dict(zip(needed, paths, strict=True))
-        job = coalitions_job(self.specification, self.rounds, wanted, files, data, time_s=inf, sums=sums)
+        job = coalitions_job(self.specification, self.rounds, wanted, paths, data, time_s=inf, sums=scheme.sum_task())
         result = self._run(job, data)
         assert isinstance(result, CoalitionsResult), result
         for (coalition, loss), computed in zip(claimed, result.losses, strict=True):
@@ -347,13 +308,3 @@ class ValueAudit(_Audit):
 def fault_at(height: int, check: Check, rule: str, subject: str, expected: str, got: str) -> FaultError:
     """The exception for a fault of a block."""
     return FaultError(ChainFault(height, check, rule, subject, expected, got))
-
-
-def _entries(triangle: bytes) -> tuple[int, ...]:
-    return struct.unpack(f">{len(triangle) // 2}h", triangle)
-
-
-def file_id(path: Path) -> BlobId:
-    """The blob id of a file's content."""
-    with path.open("rb") as file:
-        return manifest_of(iter(lambda: file.read(COPY_BYTES), b"")).id

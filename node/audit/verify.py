@@ -15,7 +15,7 @@ from typing import cast
 from bflnode.consensus.chain.block import Block, BlockCommit, Header
 from bflnode.consensus.chain.finality import verify_final
 from bflnode.consensus.chain.task import Task
-from bflnode.consensus.chain.terms import LOSS_BYTES, compresses, manifest_id
+from bflnode.consensus.chain.terms import LOSS_BYTES
 from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.codec.rejection import Rejection
 from bflnode.consensus.codec.types import AccountId, BlobId, Hash
@@ -25,12 +25,12 @@ from bflnode.consensus.store.tables import ACCOUNTS, SETTLED, TASKS, current_val
 from bflnode.consensus.store.task_tables import VALUATIONS, Stage
 from bflnode.consensus.store.tree import Changes, StateReader, StateTree
 from bflnode.node.api import chain_types
+from bflnode.node.workers.round_schemes import round_scheme
 from bflnode.storage.blob_store import BlobStore
 from bflnode.storage.chain_store import ChainStore
 from bflnode.storage.errors import CorruptStore, MissingError
 
-from .reexecution import ChainFault, Check, FaultError, RoundAudit, ValueAudit, fault_at
-from .sum_audit import SumAudit
+from .reexecution import AggregationAudit, ChainFault, Check, FaultError, ValueAudit, fault_at
 
 Progress = Callable[[int, int], None]
 """Called with the height that was checked last, and the tip's."""
@@ -276,10 +276,8 @@ class _Walk:
                 if settled.aggregation is None:
                     continue
                 task = self._task(settled.slot.task)
-                subject = (height, task.specification, blobs, settled, settled.aggregation)
-                audit = RoundAudit(*subject, manifest=manifest_id(task.terms), is_compressed=compresses(task.terms))
-                if task.terms is not None and task.terms.sums is not None:
-                    audit = SumAudit(*subject, task.terms)
+                scheme = round_scheme(task.specification, task.terms, blobs)
+                audit = AggregationAudit(height, task.specification, blobs, settled, settled.aggregation, scheme)
                 self._rounds_of(settled.slot.task).missing[settled.slot.number] = audit.run()
             elif key.startswith(VALUATIONS.prefix):
                 valuation = VALUATIONS.get(self._tree, key[len(VALUATIONS.prefix) :])

@@ -5,14 +5,11 @@ Not to accept is to refuse. What a person chooses to judge is said in `tasks.pol
 
 import trio
 
-from bflnode.consensus.chain.specification import Rule, Similarity, TaskSpecification
+from bflnode.consensus.chain.specification import TaskSpecification
 from bflnode.consensus.chain.terms import (
     INITIAL_MODEL,
     NO_BLOB,
     Terms,
-    compresses,
-    is_valued_by_recipe,
-    manifest_id,
     task_files,
 )
 from bflnode.consensus.chain.transaction import TaskAccept
@@ -21,15 +18,16 @@ from bflnode.consensus.codec.types import BlobId
 from bflnode.consensus.rounds.duties import AcceptTask
 from bflnode.fl.aggregate.prototypes import SampleLimits, parse_samples
 from bflnode.fl.models.architectures import Architecture
-from bflnode.fl.models.task_model import TaskModel, compressed_format
+from bflnode.fl.models.task_model import TaskModel
 from bflnode.fl.tensors.weights import check_weights
 from bflnode.node.data.datasets import MAX_SAMPLE_FILES_BYTES
 from bflnode.node.data.task_dependencies import validation_obstacle
+from bflnode.node.task_profile import task_profile
 from bflnode.storage.blob_store import BlobStore
 
 from .context import Tools
 from .errors import CannotFulfilError
-from .models import approved_recipe, fetch_sum_task, fetch_task_model
+from .models import approved_recipe, check_model, fetch_method, fetch_task_model
 
 
 class Acceptance:
@@ -50,11 +48,10 @@ class Acceptance:
         try:
             model = await fetch_task_model(self._tools, specification, duty.terms)
             check_model(specification, duty.terms, model)
-            if is_valued_by_recipe(specification, duty.terms):
+            if task_profile(specification, duty.terms).valuation_needs_approval:
                 await approved_recipe(self._tools, duty.task, model)
             await self._fetch(duty)
-            if duty.terms is not None and duty.terms.sums is not None:
-                await fetch_sum_task(self._tools, specification, duty.terms)
+            await fetch_method(self._tools, specification, duty.terms)
             await trio.to_thread.run_sync(check_files, self._tools.blobs, specification, model)
         except (ValueError, Rejection) as error:
             raise CannotFulfilError(f"task {specification.name!r} is not accepted: {error}") from error
@@ -73,34 +70,6 @@ class Acceptance:
             left_bytes -= self._tools.blobs.size(blob)
             if left_bytes < 0:
                 raise ValueError(f"its {' and '.join(files)} have more than {MAX_SAMPLE_FILES_BYTES} bytes")
-
-
-def check_model(specification: TaskSpecification, terms: Terms | None, model: TaskModel) -> None:
-    """Refuse a task whose settings its model cannot follow. Requesters need not use our own task builder.
-
-    Raises:
-        ValueError: names the first conflict.
-    """
-    if (model.size_bytes, model.classes) != (specification.model_bytes, specification.classes):
-        raise ValueError(
-            f"models of {model.id} have {model.size_bytes} bytes and {model.classes} classes, its specification says "
-            f"{specification.model_bytes} and {specification.classes}"
-        )
-    if terms is None:
-        return
-    if manifest_id(terms) != NO_BLOB and terms.class_names not in ((), model.manifest.class_names):
-        raise ValueError("its manifest and its terms name different classes")
-    if compresses(terms) and terms.compressed_bytes != (size := compressed_format(model).size_bytes):
-        raise ValueError(f"its compressed updates have {size} bytes, but its terms say {terms.compressed_bytes}")
-    unsupported = {
-        "prototypes": specification.similarity is Similarity.PROTOTYPES or specification.probe_set != NO_BLOB,
-        "prior-rows": specification.rule is Rule.PRIOR_ROWS,
-        "epsilon": terms.epsilon_milli > 0,
-        "a schema": terms.schema != NO_BLOB,
-    }
-    for feature, is_used in unsupported.items():
-        if is_used and model.manifest.recipe is not None:
-            raise ValueError(f"a recipe cannot be used with {feature}")
 
 
 def further_files(specification: TaskSpecification, terms: Terms | None) -> dict[str, BlobId]:

@@ -1,9 +1,11 @@
-"""How a client does its duties in a learning round: it registers with data, trains, and reveals its model.
+"""A client's duties: it registers a dataset, computes an update in each round, commits to it and reveals it.
 
-A model that was trained before is found in the blob store and the journal.
+The update passes the steps in `output_steps`, then the privacy gate. An update that was computed before a restart is
+found again through the journal and the privacy ledger.
 """
 
 import logging
+from collections.abc import Awaitable, Callable
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -11,35 +13,31 @@ from pathlib import Path
 import trio
 
 from bflnode.consensus.chain.specification import PERMILLE, TaskSpecification
-from bflnode.consensus.chain.task import MAX_ATTEMPTS, SettledClient
-from bflnode.consensus.chain.terms import compresses
-from bflnode.consensus.chain.transaction import Commit, Reveal, Slot, TaskRegister, model_commitment
+from bflnode.consensus.chain.task import SettledClient
+from bflnode.consensus.chain.terms import update_bytes
+from bflnode.consensus.chain.transaction import Commit, MaskedCommit, Reveal, Slot, TaskRegister, model_commitment
 from bflnode.consensus.codec.hashing import tagged_hash
 from bflnode.consensus.codec.rejection import Rejection
-from bflnode.consensus.codec.types import BlobId
-from bflnode.consensus.rounds.duties import Register, RevealModel, Train
-from bflnode.fl.models.architectures import UnknownArchitecture
-from bflnode.fl.models.task_model import manifest_bytes
-from bflnode.fl.recipes.installation import SECRET_SEEDS
+from bflnode.consensus.codec.types import BlobId, Hash
+from bflnode.consensus.rounds.duties import MaskUpdate, Register, ReleaseUpdate, RevealModel, Train
 from bflnode.fl.train.interpolation import INTERPOLATION, share_of_training
 from bflnode.fl.train.momentum import share_of_last_round
-from bflnode.node.data.datasets import recipe_input
 from bflnode.node.data.task_dependencies import training_obstacle
-from bflnode.node.privacy.context import TaskView
 from bflnode.node.privacy.enrolment import register_by_node, registered_dataset
 from bflnode.node.privacy.gate import Plan
 from bflnode.node.privacy.guarantee import epsilon_asked
-from bflnode.node.privacy.held import HeldFiles
+from bflnode.node.privacy.held import ensure_folder, own_model_path
 from bflnode.node.state.journal import RoundEntry
 from bflnode.node.state.privacy_ledger import Event
+from bflnode.node.task_profile import UpdateFormat, task_profile
 from bflnode.node.workers.aggregation_jobs import has_prior, stored_memory
-from bflnode.node.workers.job_files import remove_results
-from bflnode.node.workers.worker_protocol import CompressJob, LookAhead, Memory, TrainJob
+from bflnode.node.workers.worker_protocol import LookAhead, Memory, StatisticJob, TrainJob
 from bflnode.storage.errors import MissingError, QuotaError
 
-from .context import Tools, Work
+from .context import Tools, Work, look_at_data
 from .errors import CannotFulfilError
-from .models import approved_recipe, fetch_task_model
+from .models import complete_training, fetch_sum_round
+from .output_steps import Output, OutputSteps, Step
 
 _log = logging.getLogger(__name__)
 
@@ -52,9 +50,21 @@ MEASURED = ("received_accuracy", "post_accuracy", "loss", "training_s", "receive
 NEW_DATA_S = 2.0
 """How often it is looked whether there is new data for tasks that nothing fits yet."""
 
+_Source = Callable[[Train, SettledClient | None], Awaitable[Output]]
+
 
 class ClientWork(Work):
-    """Does what an account owes as a client."""
+    """Does the duties of a client."""
+
+    def __init__(self, tools: Tools) -> None:
+        super().__init__(tools)
+        self._steps = steps = OutputSteps(replace(tools, gate=self._gate))
+        self._pipelines: dict[UpdateFormat, tuple[_Source, tuple[Step, ...]]] = {
+            UpdateFormat.MODEL: (self._trained_model, ()),
+            UpdateFormat.COMPRESSED: (self._trained_model, (steps.compression,)),
+            UpdateFormat.VECTOR: (self._site_vector, (steps.noise,)),
+            UpdateFormat.MASKED_VECTOR: (self._site_vector, (steps.masking,)),
+        }
 
     async def register(self, duty: Register) -> TaskRegister:
         """Register with the approved dataset, or else the first one that fits and whose policy allows the task.
@@ -66,7 +76,7 @@ class ClientWork(Work):
             raise CannotFulfilError(f"cannot join task {duty.specification.name!r}: {obstacle}")
         context, task = self._task(duty.task, duty.specification, duty.terms)
         enrol = partial(register_by_node, self._gate, context, task, self._old_salt(task.id))
-        return await self._look_at_data(duty.specification, enrol)
+        return await look_at_data(duty.specification, enrol)
 
     async def new_data(self) -> None:
         """Return once a data set has come or changed: a command may add one while the node runs."""
@@ -82,27 +92,54 @@ class ClientWork(Work):
         """
         context, task = self._task(duty.slot.task, duty.specification, duty.terms)
         find = partial(registered_dataset, self._gate, context, task, self._old_salt(task.id))
-        return self._gate.store.path(await self._look_at_data(duty.specification, find))
+        return self._gate.store.path(await look_at_data(duty.specification, find))
 
     async def train(self, duty: Train, last: SettledClient | None) -> Commit:
-        """Train from the base model, or find what was trained before; commit to it.
+        """Compute the round's update, or find it again, and commit to it. Under masks, commit to a fresh key instead.
 
         Args:
             duty: what is to be trained.
             last: the part in the settled learning round before, for momentum and memory.
         """
         await self.data_of(duty)
+        source, steps = self._pipelines[task_profile(duty.specification, duty.terms).update_format]
+        if self._steps.masking not in steps:
+            model = await self._released_before(duty) or await self._steps.send(await source(duty, last), steps)
+            assert model is not None, "only masking holds an update"
+            return Commit(duty.slot, await self._commitment(duty.slot, model))
+        if await self._steps.is_held(duty):
+            self._copy_measurements(duty.slot)
+        else:
+            await self._steps.send(await source(duty, last), steps)
+        key = await self._steps.masking_key(duty)
+        return MaskedCommit(duty.slot, await self._commitment(duty.slot, BlobId(key)), key)
+
+    async def mask(self, duty: MaskUpdate) -> Reveal:
+        """Mask the held update, and reveal its id without serving it."""
+        update, salt = await self._steps.mask(duty), await self.derive_salt("commit", duty.slot)
+        return Reveal(duty.slot, update, update_bytes(duty.specification, duty.terms), salt)
+
+    async def release(self, duty: ReleaseUpdate) -> None:
+        """Serve the masked update."""
+        await self._tools.exchange.announce(await self._steps.release(duty))
+
+    async def discard_finished(self) -> None:
+        """Delete the held files and the scratch files of rounds that are over."""
+        await trio.to_thread.run_sync(self._tools.discard_scratch, self._tools.context())
+        await self._steps.discard_finished()
+
+    async def _commitment(self, slot: Slot, blob: BlobId) -> Hash:
+        salt = await self.derive_salt("commit", slot)
+        return model_commitment(self._tools.chain_id, slot, self._tools.key.account, blob, salt)
+
+    async def _released_before(self, duty: Train) -> BlobId | None:
+        """An update of this round that is stored and that the gate has released."""
         model = self._find_trained(duty)
         if model is not None and not await self._is_released(duty.slot, model):
             if epsilon_asked(duty.terms):
-                model = None  # without a ledger entry, nothing shows that it has noise
-            else:
-                await self._release_foreign(duty.slot, model)
-        if model is None:
-            model = await self._train_anew(duty, last)
-        salt = await self.derive_salt("commit", duty.slot)
-        commitment = model_commitment(self._tools.chain_id, duty.slot, self._tools.key.account, model, salt)
-        return Commit(duty.slot, commitment)
+                return None  # without a ledger entry, nothing shows that it has noise
+            await self._release_foreign(duty.slot, model)
+        return model
 
     async def _is_released(self, slot: Slot, model: BlobId) -> bool:
         """Whether the gate has released a model; raises `CannotFulfilError` if the policy forbids it by now."""
@@ -110,7 +147,7 @@ class ClientWork(Work):
         task = context.task(slot.task.hex())
         if task is None:
             return any(entry.blob == model.hex() for entry in self._gate.ledger.entries(slot.task.hex()))
-        return await self._look_at_data(task.specification, partial(self._gate.is_released, context, task, model))
+        return await look_at_data(task.specification, partial(self._gate.is_released, context, task, model))
 
     async def _release_foreign(self, slot: Slot, model: BlobId) -> None:
         """Release a model that the gate did not plan, such as a subclass's: it counts as trained without noise."""
@@ -124,7 +161,7 @@ class ClientWork(Work):
             entry = self._gate.store.describe(Event.MODEL, name)
             self._gate.release(context, task, replace(entry, round=slot.number, blob=model.hex(), cost=None))
 
-        await self._look_at_data(task.specification, release)
+        await look_at_data(task.specification, release)
 
     def _find_trained(self, duty: Train) -> BlobId | None:
         """The model of this attempt, or of a void one of the same learning round from the same base.
@@ -152,51 +189,43 @@ class ClientWork(Work):
         model = None if entry.model is None else BlobId(bytes.fromhex(entry.model))
         return model if model is not None and self._tools.blobs.has(model) else None
 
-    async def _train_anew(self, duty: Train, last: SettledClient | None) -> BlobId:
-        """Train; the model is durable and in the journal before anybody hears of it."""
-        output = self._tools.scratch_file("trained", duty.slot)
-        plan, measured = await self._run_training(duty, last, output)
-        _, task = self._task(duty.slot.task, duty.specification, duty.terms)
-        if compresses(duty.terms):
-            model = await self._release_compressed(duty, task, plan, output)
+    def _copy_measurements(self, slot: Slot) -> None:
+        """Give a repeated attempt the measurements of the attempt that computed the held update."""
+        journal = self._tools.journal
+        entries = (journal.entry(Slot(slot.task, slot.number, attempt)) for attempt in range(slot.attempt, -1, -1))
+        if found := next((entry for entry in entries if entry.base), None):
+            journal.update(slot, base=found.base, **{name: getattr(found, name) for name in MEASURED})
+
+    async def _trained_model(self, duty: Train, last: SettledClient | None) -> Output:
+        """Train into a scratch file."""
+        path = self._tools.scratch_file("trained", duty.slot)
+        plan, measured = await self._run_training(duty, last, path)
+        return Output(duty, plan, path, {"base": duty.base.hex(), **measured})
+
+    async def _site_vector(self, duty: Train, last: SettledClient | None) -> Output:
+        """Compute the round's vector into a held file, from the dataset or from a model that is trained first."""
+        tools, slot = self._tools, duty.slot
+        current = await fetch_sum_round(tools, duty, duty.base)
+        path = self._steps.held.path(slot.task, slot.number, "statistic")
+        if task_profile(duty.specification, duty.terms).trains_locally:
+            trained = own_model_path(self._gate.store.home, slot.task)
+            ensure_folder(trained.parent)
+            plan, measured = await self._run_training(duty, last, trained)
+            await tools.trainer.run(StatisticJob(current, str(trained), str(path)))
         else:
-            model = await self._release(task, plan, output)
-        self._tools.journal.update(
-            duty.slot, base=duty.base.hex(), model=model.hex(), exposure=plan.entry.cost, **measured
-        )
-        return model
-
-    async def _release_compressed(self, duty: Train, task: TaskView, plan: Plan, trained: Path) -> BlobId:
-        """Compress a model that already has its noise, and release the update.
-
-        The rounding error goes into the next round's update. It is kept only once the gate has charged this model:
-        otherwise a model that the gate refused would leak through it.
-        """
-        tools, slot, held = self._tools, duty.slot, HeldFiles(self._gate.store.home)
-        output, pending = tools.scratch_file("update", slot), held.path(slot.task, slot.number, "pending-residual")
-        job = CompressJob(
-            duty.specification.architecture,
-            trained_path=str(trained),
-            base_path=str(await self._path(duty.base)),
-            output_path=str(output),
-            residual_path=str(held.path(slot.task, slot.number, "residual")),
-            next_residual_path=str(pending),
-            manifest=manifest_bytes(await fetch_task_model(tools, duty.specification, duty.terms)),
-        )
-        try:
-            await tools.trainer.run(job)
-            update = await self._release(task, plan, output)
-            await trio.to_thread.run_sync(held.move, pending, held.path(slot.task, slot.number + 1, "residual"))
-        finally:
-            with trio.CancelScope(shield=True):
-                await trio.to_thread.run_sync(remove_results, [trained, output, pending])
-        return update
+            plan = await self._plan(duty)
+            result = await tools.trainer.run(StatisticJob(current, str(plan.path), str(path)))
+            measured = {"training_s": result.seconds}
+            _log.info("learning round %d: computed the site's sums in %.1f s", slot.number, result.seconds)
+        await look_at_data(duty.specification, plan.require_unchanged)
+        tools.journal.update(slot, base=duty.base.hex(), **measured)
+        return Output(duty, plan, path)
 
     async def _plan(self, duty: Train) -> Plan:
         """The gate's plan for a round: its dataset, its noise and its ledger entry."""
         context, task = self._task(duty.slot.task, duty.specification, duty.terms)
         prepare = partial(self._gate.plan_model, context, task, duty.slot.number)
-        plan = await self._look_at_data(duty.specification, prepare)
+        plan = await look_at_data(duty.specification, prepare)
         return replace(plan, entry=replace(plan.entry, base=duty.base.hex()))
 
     async def _run_training(
@@ -213,37 +242,20 @@ class ClientWork(Work):
         if plan.noise is None and has_prior(duty.specification):
             share = share_of_training(INTERPOLATION, slot.number)
             job = replace(job, has_prior=True, memory=await self._memory(duty, last), share=share)
-        job = await self._with_model(job, duty, plan.entry.dataset)
-        if job.recipe is not None:
-            plan = replace(plan, entry=replace(plan.entry, note=SECRET_SEEDS))
-        result = await tools.trainer.run(job)
+        training = await complete_training(tools, duty, job, plan)
+        result = await tools.trainer.run(training.job)
         before, after = dict(result.received_metrics), dict(result.post_metrics)
         changes = "".join(f", {name} {before[name]:.3f} -> {after[name]:.3f}" for name in after if name in before)
         _log.info("learning round %d: trained in %.1f s%s", slot.number, result.seconds, changes)
-        return plan, {
+        return training.plan, {
             "received_accuracy": result.received_accuracy,
             "post_accuracy": result.post_accuracy,
             "loss": result.loss,
             "training_s": result.seconds,
             "received": result.received,
             "post": result.post,
-            "reported": None if job.recipe is None else {"received": before, "post": after},
+            "reported": {"received": before, "post": after} if training.reports_metrics else None,
         }
-
-    async def _with_model(self, job: TrainJob, duty: Train, dataset: str) -> TrainJob:
-        """Complete a job with the task's manifest, and with its recipe if it has one."""
-        try:
-            model = await fetch_task_model(self._tools, duty.specification, duty.terms)
-        except UnknownArchitecture as error:
-            raise CannotFulfilError(f"cannot train the model of task {duty.specification.name!r}: {error}") from error
-        job = replace(job, manifest=manifest_bytes(model))
-        recipe = await approved_recipe(self._tools, duty.slot.task, model, dataset)
-        if recipe is None:
-            return job
-        data = await self._look_at_data(duty.specification, partial(recipe_input, Path(job.shard_path)))
-        # Training may span all attempts at a round, each extended once; it is cancelled when the round ends.
-        timeout_s = 2 * MAX_ATTEMPTS * duty.specification.deadlines.commit_ms / 1000
-        return replace(job, shard_path=str(data), recipe=replace(recipe, round=duty.slot.number, timeout_s=timeout_s))
 
     async def _ahead(self, duty: Train, last: SettledClient | None) -> LookAhead | None:
         """How far to go on before training; without the file of the round before, from what was received."""

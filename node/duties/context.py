@@ -92,6 +92,14 @@ class Tools:
         return Gate(DatasetStore(home, self.shard, self.sets))
 
 
+async def look_at_data(specification: TaskSpecification, look: Callable[[], Seen]) -> Seen:
+    """Read the node's own files for a task, in a thread; raises `DatasetUnusableError` if they cannot be used."""
+    try:
+        return await trio.to_thread.run_sync(look)
+    except (UnknownArchitecture, DatasetError, HomeError) as error:
+        raise DatasetUnusableError(f"cannot take part in task {specification.name!r}: {error}") from error
+
+
 class Work:
     """Work on an account's duties.
 
@@ -111,13 +119,6 @@ class Work:
     async def derive_salt(self, purpose: str, slot: Slot) -> Hash:
         """A salt that nobody else can guess, found again after a restart."""
         return await asked(lambda: self._tools.key.derive_salt(purpose, self._tools.chain_id, slot.to_bytes()))
-
-    async def _look_at_data(self, specification: TaskSpecification, look: Callable[[], Seen]) -> Seen:
-        """Read own files in a thread: large ones take a while."""
-        try:
-            return await trio.to_thread.run_sync(look)
-        except (UnknownArchitecture, DatasetError, HomeError) as error:
-            raise DatasetUnusableError(f"cannot take part in task {specification.name!r}: {error}") from error
 
     def _task(self, task: Hash, specification: TaskSpecification, terms: Terms | None) -> tuple[Context, TaskView]:
         """The gate's context, and in it the task of a duty."""
@@ -142,7 +143,7 @@ class Work:
             finally:
                 path.unlink(missing_ok=True)
 
-        return await self._look_at_data(task.specification, release)
+        return await look_at_data(task.specification, release)
 
     async def _path(self, blob: BlobId) -> Path:
         """The file of a blob; the first time it is read and checked, which takes a while for large ones."""

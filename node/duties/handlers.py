@@ -4,9 +4,9 @@ Every method takes a duty and returns the body of its transaction. All of them c
 found in the blob store and the journal.
 """
 
-from .sum_client import SumClientWork
+from .client import ClientWork
 from .validator import ValidatorWork
 
 
-class DutyWork(SumClientWork, ValidatorWork):
+class DutyWork(ClientWork, ValidatorWork):
     """Does the duties of one account: who is a validator may be a client as well."""

@@ -12,12 +12,12 @@ from pathlib import Path
 import trio
 
 from bflnode.consensus.chain.specification import TaskSpecification
-from bflnode.consensus.chain.sum_terms import Method
-from bflnode.consensus.chain.terms import NO_BLOB, Terms, manifest_id, sums_of
+from bflnode.consensus.chain.terms import NO_BLOB, Terms, manifest_id
 from bflnode.consensus.chain.transaction import Slot
 from bflnode.consensus.codec.types import BlobId
 from bflnode.fl.data.samples import DatasetError
 from bflnode.node.data.datasets import summary
+from bflnode.node.task_profile import task_profile
 from bflnode.node.workers.trainer import Trainer
 from bflnode.node.workers.worker_protocol import EvaluateJob, Noise
 
@@ -61,8 +61,7 @@ class Controls:
 
     def note(self, trained: Trained) -> None:
         """A COMMIT has been sent: measure that round when there is time."""
-        sums = sums_of(trained.terms)
-        if sums is not None and sums.method is not Method.MEAN:  # see `scoring`
+        if not task_profile(trained.specification, trained.terms).trains_baseline:
             return
         try:
             self._send.send_nowait(trained)

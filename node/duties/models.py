@@ -1,27 +1,35 @@
-"""Gives duties the `TaskModel` or `SumTask` of their task, and the recipe that the owner has approved for it."""
+"""Gives duties the definition of their task: its `TaskModel`, its method on sums, and its approved recipe."""
 
+from dataclasses import dataclass, replace
 from functools import partial
+from pathlib import Path
 
 import trio
 
-from bflnode.consensus.chain.specification import TaskSpecification
-from bflnode.consensus.chain.terms import NO_BLOB, Terms, manifest_id, sums_of, update_bytes
+from bflnode.consensus.chain.specification import Similarity, TaskSpecification
+from bflnode.consensus.chain.task import MAX_ATTEMPTS
+from bflnode.consensus.chain.terms import NO_BLOB, Terms, compresses, manifest_id, sums_of, update_bytes
 from bflnode.consensus.codec.rejection import Rejection
 from bflnode.consensus.codec.types import BlobId, Hash
 from bflnode.consensus.rounds.duties import Aggregate, AttestTo, MaskUpdate, Train
 from bflnode.fl.data.manifest import MAX_MANIFEST_BYTES
 from bflnode.fl.data.samples import DatasetError
 from bflnode.fl.models.architectures import UnknownArchitecture
-from bflnode.fl.models.task_model import TaskModel, task_model
+from bflnode.fl.models.task_model import TaskModel, compressed_format, manifest_bytes, task_model
+from bflnode.fl.recipes.installation import SECRET_SEEDS
 from bflnode.fl.sums import methods
 from bflnode.fl.sums.task import SumTask
 from bflnode.node.config.home import HomeError
+from bflnode.node.data.datasets import recipe_input
 from bflnode.node.data.recipes import RecipeStore
 from bflnode.node.data.task_models import model_of
+from bflnode.node.privacy.gate import Plan
+from bflnode.node.workers.aggregation_jobs import choice_name, strategy_of
+from bflnode.node.workers.round_schemes import UpdateCheck, round_scheme
 from bflnode.node.workers.sum_jobs import max_state_bytes, sum_files, sum_task
-from bflnode.node.workers.worker_protocol import RecipeRun, SumRound
+from bflnode.node.workers.worker_protocol import RecipeRun, SumRound, TrainJob
 
-from .context import Tools
+from .context import Tools, look_at_data
 from .errors import CannotFulfilError, DatasetUnusableError
 
 
@@ -36,6 +44,49 @@ async def fetch_task_model(tools: Tools, specification: TaskSpecification, terms
         return task_model(specification.architecture)
     await _fetch_bounded(tools, blob, "manifest", MAX_MANIFEST_BYTES)
     return await trio.to_thread.run_sync(model_of, specification, terms, tools.blobs.get)
+
+
+def check_model(specification: TaskSpecification, terms: Terms | None, model: TaskModel) -> None:
+    """Refuse a task whose settings its model cannot follow. Requesters need not use our own task builder.
+
+    Raises:
+        ValueError: names the first conflict.
+    """
+    if (model.size_bytes, model.classes) != (specification.model_bytes, specification.classes):
+        raise ValueError(
+            f"models of {model.id} have {model.size_bytes} bytes and {model.classes} classes, its specification says "
+            f"{specification.model_bytes} and {specification.classes}"
+        )
+    if terms is None:
+        return
+    if manifest_id(terms) != NO_BLOB and terms.class_names not in ((), model.manifest.class_names):
+        raise ValueError("its manifest and its terms name different classes")
+    if compresses(terms) and terms.compressed_bytes != (size := compressed_format(model).size_bytes):
+        raise ValueError(f"its compressed updates have {size} bytes, but its terms say {terms.compressed_bytes}")
+    unsupported = {
+        "prototypes": specification.similarity is Similarity.PROTOTYPES or specification.probe_set != NO_BLOB,
+        choice_name(specification.rule.name): strategy_of(specification).needs_class_rows,
+        "epsilon": terms.epsilon_milli > 0,
+        "a schema": terms.schema != NO_BLOB,
+    }
+    for feature, is_used in unsupported.items():
+        if is_used and model.manifest.recipe is not None:
+            raise ValueError(f"a recipe cannot be used with {feature}")
+
+
+async def fetch_update_check(tools: Tools, specification: TaskSpecification, terms: Terms | None) -> UpdateCheck:
+    """The check of a task's revealed files; waits as long as nobody serves its manifest.
+
+    Raises:
+        CannotFulfilError: this version does not know the task's model.
+    """
+    scheme = round_scheme(specification, terms, tools.blobs)
+    try:
+        for blob in scheme.format_files:
+            await _fetch_bounded(tools, blob, "manifest", MAX_MANIFEST_BYTES)
+        return await trio.to_thread.run_sync(scheme.update_check)
+    except UnknownArchitecture as error:
+        raise CannotFulfilError(f"cannot validate models of task {specification.name!r}: {error}") from error
 
 
 async def _fetch_bounded(tools: Tools, blob: BlobId, name: str, max_bytes: int) -> None:
@@ -69,6 +120,11 @@ async def fetch_sum_task(tools: Tools, specification: TaskSpecification, terms: 
         raise CannotFulfilError(f"cannot run task {specification.name!r}: {error}") from error
 
 
+async def fetch_method(tools: Tools, specification: TaskSpecification, terms: Terms | None) -> SumTask | None:
+    """Like `fetch_sum_task`, for any task: None if its clients send models."""
+    return None if terms is None or terms.sums is None else await fetch_sum_task(tools, specification, terms)
+
+
 async def fetch_sum_round(tools: Tools, duty: Train | MaskUpdate | Aggregate | AttestTo, base: BlobId) -> SumRound:
     """The round of a duty in a task on sums, with its files in the blob store. Raises as `fetch_sum_task`."""
     terms, sums = duty.terms, sums_of(duty.terms)
@@ -96,3 +152,38 @@ async def approved_recipe(tools: Tools, task: Hash, model: TaskModel, dataset: s
         return RecipeRun(await trio.to_thread.run_sync(partial(store.installation, model.id, task, requester, dataset)))
     except (DatasetError, HomeError) as error:
         raise DatasetUnusableError(f"task {view.specification.name!r} needs {model.label}: {error}") from error
+
+
+@dataclass(frozen=True, slots=True)
+class Training:
+    """A complete training job.
+
+    Attributes:
+        plan: the gate's plan for its result.
+        reports_metrics: whether the result has named metrics, as a recipe's does.
+    """
+
+    job: TrainJob
+    plan: Plan
+    reports_metrics: bool = False
+
+
+async def complete_training(tools: Tools, duty: Train, job: TrainJob, plan: Plan) -> Training:
+    """Give a job the task's manifest, and its recipe if it has one.
+
+    Raises:
+        CannotFulfilError: this version does not know the model, or the recipe is not approved.
+    """
+    try:
+        model = await fetch_task_model(tools, duty.specification, duty.terms)
+    except UnknownArchitecture as error:
+        raise CannotFulfilError(f"cannot train the model of task {duty.specification.name!r}: {error}") from error
+    job = replace(job, manifest=manifest_bytes(model))
+    recipe = await approved_recipe(tools, duty.slot.task, model, plan.entry.dataset)
+    if recipe is None:
+        return Training(job, plan)
+    data = await look_at_data(duty.specification, partial(recipe_input, Path(job.shard_path)))
+    # Training may span all attempts at a round, each extended once; it is cancelled when the round ends.
+    timeout_s = 2 * MAX_ATTEMPTS * duty.specification.deadlines.commit_ms / 1000
+    job = replace(job, shard_path=str(data), recipe=replace(recipe, round=duty.slot.number, timeout_s=timeout_s))
+    return Training(job, replace(plan, entry=replace(plan.entry, note=SECRET_SEEDS)), reports_metrics=True)

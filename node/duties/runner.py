@@ -18,7 +18,7 @@ import trio
 from bflnode.consensus.chain import transaction as bodies
 from bflnode.consensus.chain.specification import TaskSpecification
 from bflnode.consensus.chain.task import Phase, SettledRound, Task
-from bflnode.consensus.chain.terms import Terms, is_masked, sends_statistics
+from bflnode.consensus.chain.terms import Terms
 from bflnode.consensus.chain.transaction import FREE_KINDS, Body, Transaction, sign_transaction
 from bflnode.consensus.codec.rejection import Rejection
 from bflnode.consensus.codec.types import Hash, Signature
@@ -53,7 +53,6 @@ from bflnode.consensus.store.tables import (
     round_of,
 )
 from bflnode.consensus.store.task_tables import VALUATIONS
-from bflnode.fl.data.manifest import is_recipe
 from bflnode.node.bft.transaction_relay import TransactionRelay
 from bflnode.node.config.home import HomeError
 from bflnode.node.config.settings import Tasks
@@ -66,6 +65,7 @@ from bflnode.node.privacy.history import import_history
 from bflnode.node.state.chain import Chain
 from bflnode.node.state.participation import registration_refusal
 from bflnode.node.state.privacy_ledger import Event
+from bflnode.node.task_profile import task_profile
 from bflnode.node.tasks.policy import TaskPolicy
 from bflnode.node.workers.trainer import JobError, TrainerError
 from bflnode.node.workers.worker_protocol import WarmUpJob
@@ -331,7 +331,7 @@ class DutyRunner:
         """
 
         def needs_torch(task: Task) -> bool:
-            return not (sends_statistics(task.terms) or is_recipe(task.specification.architecture))
+            return task_profile(task.specification, task.terms).needs_torch
 
         if not all(map(needs_torch, all_tasks(self._chain.tree))):
             while not any(map(needs_torch, open_tasks(self._chain.tree))):
@@ -427,7 +427,10 @@ class DutyRunner:
             await trio.sleep(LOOK_AGAIN_S)  # in which a duty that the last block has ended is cancelled
 
     async def _do(self, duty: Duty) -> Body:
-        if isinstance(duty, (Register, Train, MaskUpdate)) and (epsilon_asked(duty.terms) or is_masked(duty.terms)):
+        if (
+            isinstance(duty, (Register, Train, MaskUpdate))
+            and task_profile(duty.specification, duty.terms).needs_current_chain
+        ):
             await self._catch_up()
         match duty:
             case Admit():
@@ -489,21 +492,20 @@ class DutyRunner:
         await self._work.precomputations.wait_for_outputs(duty.slot.task)
         task = TASKS.get(self._chain.tree, duty.slot.task)
         assert task is not None, "a learning round has a task"
-        has_recipe = is_recipe(duty.specification.architecture)
+        profile = task_profile(duty.specification, duty.terms)
         try:
             body = await self._work.train(duty, last_part(self._chain.tree, task, self._key.account))
         except CannotFulfilError as error:
             self._unusable[task.id] = str(error)
             raise
         except JobError as error:
-            if has_recipe or sends_statistics(duty.terms):  # their messages quote no data
+            if profile.shows_job_errors:
                 self._unusable[task.id] = f"learning round {duty.slot.number} failed: {error.explanation}"
             raise
         self._unusable.pop(task.id, None)
         if duty in self._overrunning:  # the attempt that commits to the model measures it
             return body
-        # A second copy of a recipe's large model may not fit in memory.
-        if self._controls is not None and not has_recipe and not sends_statistics(duty.terms):
+        if self._controls is not None and profile.trains_baseline:
             data, is_private = await self._work.data_of(duty), epsilon_asked(duty.terms) > 0
             self._controls.note(Trained(duty.slot, duty.base, duty.specification, data, is_private, duty.terms))
         return body

@@ -10,9 +10,8 @@ from pathlib import Path
 
 import trio
 
-from bflnode.consensus.chain.sum_terms import Method
 from bflnode.consensus.chain.task import SettledClient, SettledRound, Task, TaskStatus
-from bflnode.consensus.chain.terms import NO_BLOB, is_analysis, sums_of
+from bflnode.consensus.chain.terms import NO_BLOB
 from bflnode.consensus.codec.types import BlobId, Hash
 from bflnode.consensus.economy.reputation import settled_rounds
 from bflnode.consensus.economy.scheduling import task_index
@@ -25,7 +24,8 @@ from bflnode.fl.tables.schemas.schema import MAX_BYTES as MAX_SCHEMA_BYTES
 from bflnode.node.data.datasets import summary
 from bflnode.node.privacy.guarantee import epsilon_asked
 from bflnode.node.state.chain import Chain
-from bflnode.node.workers.aggregation_jobs import has_prior, stored_memory
+from bflnode.node.task_profile import Personalisation, task_profile
+from bflnode.node.workers.aggregation_jobs import stored_memory
 from bflnode.node.workers.trainer import JobError, Trainer, TrainerError
 from bflnode.node.workers.worker_protocol import CompareJob, CompareResult
 
@@ -111,8 +111,10 @@ class Scorer:
         """Tasks with a new model for this node, the number of their last round, and that model."""
         state = self._chain.tree
         for task in all_tasks(state):
-            is_wanted = task.status in _ENDED or _is_newton(task)
-            if not is_wanted or is_analysis(task.terms) or self._done.get(task.id) == task.round:
+            if self._done.get(task.id) == task.round:
+                continue
+            profile = task_profile(task.specification, task.terms)
+            if not profile.has_model or not (task.status in _ENDED or profile.scores_after_round):
                 continue
             is_closed = task.terms is not None and task.status in (TaskStatus.DONE, TaskStatus.CANCELLED)
             if is_closed and task.id not in task_index(state).ended:  # peers have pruned its files
@@ -135,9 +137,9 @@ class Scorer:
         for number in range(first, last + 1):
             settled = self._unscored(task, number)
             if settled is not None and number == last:
-                await self._record(job, settled, model)
+                await self._record(task, job, settled, model)
             elif settled and settled.aggregation and self._tools.blobs.has(settled.aggregation.outputs[-1]):
-                await self._record(job, settled, settled.aggregation.outputs[-1])
+                await self._record(task, job, settled, settled.aggregation.outputs[-1])
 
     def _unscored(self, task: Task, number: int) -> SettledRound | None:
         settled = SETTLED.get(self._chain.tree, settled_key(task.id, number))
@@ -145,7 +147,8 @@ class Scorer:
 
     def _remembered(self, task: Task) -> SettledClient | None:
         """The node's part in the last round, if its predictions average with the model that it trained there."""
-        if epsilon_asked(task.terms) or sums_of(task.terms) or not has_prior(task.specification):
+        profile = task_profile(task.specification, task.terms)
+        if not profile.allows_memory or profile.personalisation is not Personalisation.LABEL_PRIOR:
             return None
         return last_part(self._chain.tree, task, self._tools.key.account)
 
@@ -155,26 +158,27 @@ class Scorer:
         path = self._gate.store.path(binding.dataset) if binding and binding.dataset else self._tools.shard
         if misfit := summary(path).misfit(specification, task.terms):
             raise DatasetError(f"{path} {misfit}")
-        is_newton, is_private, test_set = _is_newton(task), epsilon_asked(task.terms) > 0, self._test_set
-        has_test_set = is_newton and test_set is not None and not summary(test_set).misfit(specification, task.terms)
+        profile = task_profile(specification, task.terms)
+        test_set = self._test_set if profile.scores_after_round else None
+        has_test_set = test_set is not None and not summary(test_set).misfit(specification, task.terms)
         job = CompareJob(
             specification.architecture,
             "",
             str(path),
-            is_newton=is_newton,
-            is_fitted=is_private,
-            is_personalised=is_newton or is_private or has_prior(specification),
+            is_newton=profile.personalisation is Personalisation.NEWTON_STEPS,
+            is_fitted=epsilon_asked(task.terms) > 0,
+            is_personalised=profile.personalisation is not Personalisation.NONE,
             has_baseline=self._background is not None,
             memory=stored_memory(self._tools.blobs, remembered, task.terms),
             test_set_path=str(test_set) if has_test_set else None,
         )
-        return job, is_newton and path.stat().st_size < LARGE_DATASET_BYTES
+        return job, profile.scores_after_round and path.stat().st_size < LARGE_DATASET_BYTES
 
-    async def _record(self, job: CompareJob, settled: SettledRound, model: BlobId) -> None:
-        base = settled.clients[0].base
-        before = await self._compare(job, base) if job.is_newton and self._tools.blobs.has(base) else None
+    async def _record(self, task: Task, job: CompareJob, settled: SettledRound, model: BlobId) -> None:
+        base, has_stages = settled.clients[0].base, task_profile(task.specification, task.terms).scores_after_round
+        before = await self._compare(job, base) if has_stages and self._tools.blobs.has(base) else None
         after = await self._compare(job, model)
-        stages = _stages(before, after) if job.is_newton else {}
+        stages = _stages(before, after) if has_stages else {}
         self._tools.journal.update(settled.slot, comparison=after.comparison, **stages)
 
     async def _compare(self, job: CompareJob, model: BlobId) -> CompareResult:
@@ -182,11 +186,6 @@ class Scorer:
         if self._last is None or self._last[0] != job:  # a round's base is the output of the round before
             self._last = job, await (self._background or self._tools.trainer).run(job)
         return self._last[1]
-
-
-def _is_newton(task: Task) -> bool:
-    sums = sums_of(task.terms)
-    return sums is not None and sums.method is Method.NEWTON
 
 
 def _stages(before: CompareResult | None, after: CompareResult) -> dict[str, object]:

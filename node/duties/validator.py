@@ -1,16 +1,18 @@
-"""How a validator does its duties in a learning round: it fetches the models, aggregates them, judges aggregations."""
+"""A validator's duties in a learning round: it fetches the revealed updates, aggregates them, and attests.
+
+The task's `RoundScheme` says what is checked, computed and compared. This module adds fetching and deadlines.
+"""
 
 import logging
 from collections.abc import Callable, Hashable
 from contextlib import suppress
-from typing import TypeAlias
+from pathlib import Path
 
 import trio
 
-from bflnode.consensus.chain.specification import ProbeMode, TaskSpecification
-from bflnode.consensus.chain.sum_terms import SumTerms
+from bflnode.consensus.chain.specification import TaskSpecification
 from bflnode.consensus.chain.task import Aggregation
-from bflnode.consensus.chain.terms import compresses, is_masked, sums_of, update_bytes
+from bflnode.consensus.chain.terms import update_bytes
 from bflnode.consensus.chain.transaction import (
     AggregateBody,
     Attest,
@@ -19,54 +21,39 @@ from bflnode.consensus.chain.transaction import (
     Probe,
     ProbeOpening,
     Slot,
-    SumAggregate,
     probe_commitment,
 )
 from bflnode.consensus.codec.bitmaps import bitmap
 from bflnode.consensus.codec.rejection import Rejection
 from bflnode.consensus.codec.types import BlobId
 from bflnode.consensus.rounds.aggregation import clustered
-from bflnode.consensus.rounds.clustering import matrix_from_triangle
 from bflnode.consensus.rounds.duties import Aggregate, AttestTo, FetchAndVote, OfferedModel, PostProbe
-from bflnode.fl.models.architectures import UnknownArchitecture
-from bflnode.fl.models.task_model import TaskModel, compressed_format, manifest_bytes
-from bflnode.fl.sums.ring import SpoiltSumError
-from bflnode.fl.tensors.compression import UpdateFormat
-from bflnode.fl.tensors.weights import InvalidWeights, Sliceable, TensorTable, WeightsFault, check_weights
 from bflnode.node.p2p.messages import MAX_BUNDLED_BYTES
 from bflnode.node.privacy.enrolment import registered_dataset, usable_datasets
 from bflnode.node.privacy.gate import Plan
-from bflnode.node.workers.aggregation_jobs import (
-    AggregationFiles,
-    aggregate_job,
-    needs_bases,
-    needs_probe,
-    without_unsettled,
-)
+from bflnode.node.task_profile import task_profile
 from bflnode.node.workers.job_files import remove_results
+from bflnode.node.workers.round_schemes import (
+    INVALID_UPDATE,
+    Paths,
+    RoundInputs,
+    RoundScheme,
+    SimilarityJob,
+    UpdateCheck,
+    round_scheme,
+)
 from bflnode.node.workers.trainer import JobError
 from bflnode.node.workers.worker_protocol import (
-    MatrixJob,
     OwnProbeJob,
-    ProbeSamples,
-    PublicProbe,
     RefusalReason,
-    UnsettledJob,
-    UpdateMatrixJob,
 )
-from bflnode.storage.blob_files import StagedBlob, stage
 from bflnode.storage.errors import MissingError, QuotaError
 
-from .context import Tools, Work
-from .errors import CannotFulfilError
-from .models import fetch_task_model
+from .context import Tools, Work, look_at_data
+from .models import fetch_method, fetch_update_check
 from .precomputation import Computed, Precomputations
-from .sum_validator import aggregate_sum, check_vector
 
 _log = logging.getLogger(__name__)
-
-Format: TypeAlias = TensorTable | UpdateFormat | SumTerms
-"""The file format of revealed updates: whole models, compressed updates or vectors."""
 
 CUT_OFF = 0.6
 """Share of the time left to the deadline of AVAILABLE after which a member votes with what it has."""
@@ -122,7 +109,7 @@ class ValidatorWork(Work):
                 name = registered_dataset(self._gate, context, task, self._old_salt(task.id))
             return self._gate.plan_probe(context, task, name, slot.number)
 
-        plan = await self._look_at_data(specification, prepare)
+        plan = await look_at_data(specification, prepare)
         await self._tools.trainer.run(OwnProbeJob(str(plan.path), seed, specification.psi, str(output)))
         return await self._release(task, plan, output)
 
@@ -135,18 +122,19 @@ class ValidatorWork(Work):
         Raises:
             CannotFulfilError: this version doesn't know the task's models.
         """
-        model = await self._format(duty)
+        check = await fetch_update_check(self._tools, duty.specification, duty.terms)
+        may_give_up = not task_profile(duty.specification, duty.terms).needs_all_updates
         left_s = self._share_of_time_left_s(duty.deadline_ms)
         judged: set[int] = set()
         good: set[int] = set()
         all_judged = trio.Event()
         with trio.move_on_after(left_s):
             with trio.move_on_after(SHARE_FOR_BUNDLES * left_s):
-                await self._gather(duty, model)
+                await self._gather(duty, check)
             async with trio.open_nursery() as nursery:
 
                 async def fetch(offered: OfferedModel) -> None:
-                    if await self._fetch_model(offered, model):
+                    if await self._fetch_model(offered, check):
                         good.add(offered.index)
                     judged.add(offered.index)
                     if len(judged) == len(duty.models):
@@ -157,7 +145,7 @@ class ValidatorWork(Work):
                 # Ticks are counted, not seconds: who was suspended or starved first hears what came meanwhile.
                 quiet_s, heard_s = 0.0, self._tools.exchange.heard_s
                 while len(judged) < len(duty.models):
-                    if 3 * len(judged) >= 2 * len(duty.models) and quiet_s > QUIET_S and not is_masked(duty.terms):
+                    if 3 * len(judged) >= 2 * len(duty.models) and quiet_s > QUIET_S and may_give_up:
                         nursery.cancel_scope.cancel()
                     with trio.move_on_after(TICK_S):
                         await all_judged.wait()
@@ -167,21 +155,7 @@ class ValidatorWork(Work):
             self.precomputations.start_early(duty.slot)
         return Available(duty.slot, bitmap(good, duty.clients))
 
-    async def _format(self, duty: FetchAndVote | Aggregate | AttestTo) -> Format:
-        """The format of the files that a duty's clients reveal."""
-        if (sums := sums_of(duty.terms)) is not None:
-            return sums
-        model = await self._model(duty)
-        return compressed_format(model) if compresses(duty.terms) else model.table
-
-    async def _model(self, duty: FetchAndVote | Aggregate | AttestTo) -> TaskModel:
-        """The model of a duty's task; refuses the work if this version does not know it."""
-        try:
-            return await fetch_task_model(self._tools, duty.specification, duty.terms)
-        except UnknownArchitecture as error:
-            raise CannotFulfilError(f"cannot validate models of task {duty.specification.name!r}: {error}") from error
-
-    async def _fetch_model(self, offered: OfferedModel, model: Format) -> bool:
+    async def _fetch_model(self, offered: OfferedModel, check: UpdateCheck) -> bool:
         """Have a model in the store; whether it is a model of the task at all."""
         first = self._tools.peers.id_of(offered.account)
 
@@ -191,58 +165,52 @@ class ValidatorWork(Work):
                 await self._tools.exchange.fetch(
                     offered.model, max_bytes=offered.size_bytes, first=first, is_durable=False
                 )
-                if (offered.model, _format_of(model)) not in self._sound:
-                    await trio.to_thread.run_sync(self._check, offered.model, model)
+                if (offered.model, check.format_key) not in self._sound:
+                    await trio.to_thread.run_sync(self._check, offered.model, check)
             except MissingError as error:
                 _log.warning("fetching the model of %s again: %s", offered.account.hex()[:12], error)
             except QuotaError as error:
                 _log.error("the model of %s is not fetched: %s", offered.account.hex()[:12], error)
                 return False
-            except (InvalidWeights, SpoiltSumError, Rejection) as fault:
+            except (*INVALID_UPDATE, Rejection) as fault:
                 _log.warning("the model of %s is not valid for this task: %s", offered.account.hex()[:12], fault)
                 return False
             else:
                 return True
 
-    def _check(self, blob: BlobId, model: Format) -> None:
-        """Read a model and see whether it has the tensors of the task, in a thread.
-
-        Raises:
-            InvalidWeights: it isn't.
-            SpoiltSumError: the task takes vectors, and it is not one.
-            MissingError: it isn't here.
-        """
-        if isinstance(model, SumTerms):
-            check_vector(self._tools.blobs, blob, model)
-        else:
-            with self._tools.blobs.opened(blob) as data:
-                _check_update(data, model)
-        self._sound[blob, _format_of(model)] = None
+    def _check(self, blob: BlobId, check: UpdateCheck) -> None:
+        """Check a stored update and remember that it is valid. Blocks on the disk, and raises as the check does."""
+        check.run(blob)
+        self._sound[blob, check.format_key] = None
         for known in tuple(self._sound)[:-MAX_SOUND]:  # a copy: other threads add to it
             self._sound.pop(known, None)
 
-    async def _gather(self, duty: FetchAndVote, model: Format) -> None:
+    async def _gather(self, duty: FetchAndVote, check: UpdateCheck) -> None:
         """Have most of many small models at once; what is wrong with one is found when it is fetched by itself."""
         if update_bytes(duty.specification, duty.terms) > MAX_BUNDLED_BYTES:
             return
         makers = {offered.model: self._tools.peers.of_account(offered.account) for offered in duty.models}
         came = await self._tools.exchange.gather({blob: peer.id for blob, peer in makers.items() if peer})
 
-        def check() -> None:
+        def check_all() -> None:
             for blob in came:
-                with suppress(MissingError, InvalidWeights, SpoiltSumError):
-                    self._check(blob, model)
+                with suppress(MissingError, *INVALID_UPDATE):
+                    self._check(blob, check)
 
         if came:
-            await trio.to_thread.run_sync(check)
+            await trio.to_thread.run_sync(check_all)
 
-    async def _fetch_all(self, duty: Aggregate | AttestTo) -> None:
-        model = await self._format(duty)
-        expected, blobs = _format_of(model), self._tools.blobs
+    async def _fetch_inputs(self, duty: Aggregate | AttestTo, scheme: RoundScheme, inputs: RoundInputs) -> None:
+        """Have the included updates and the scheme's `input_files` in the blob store."""
+        tools = self._tools
+        check = await fetch_update_check(tools, duty.specification, duty.terms)
         async with trio.open_nursery() as nursery:
             for offered in duty.models:
-                if (offered.model, expected) not in self._sound or not blobs.has(offered.model):
-                    nursery.start_soon(self._fetch_model, offered, model)
+                if (offered.model, check.format_key) not in self._sound or not tools.blobs.has(offered.model):
+                    nursery.start_soon(self._fetch_model, offered, check)
+        await fetch_method(tools, duty.specification, duty.terms)  # refuses a method that cannot run
+        for blob, max_bytes in scheme.input_files(inputs).items():
+            await tools.exchange.fetch(blob, max_bytes=max_bytes)
 
     async def aggregate(self, duty: Aggregate) -> AggregateBody:
         """Compare the included models, cluster them, and make of them what the task's rule says."""
@@ -260,29 +228,30 @@ class ValidatorWork(Work):
         self._aggregated, self._aggregated_in_s = computed.body, trio.current_time() - start_s
         return computed.body
 
-    async def _compute(self, duty: Aggregate, has_inputs: Callable[[], None], purpose: str = "expected") -> Computed:
-        """The aggregation of a round; `purpose` names its scratch files."""
-        if sums_of(duty.terms) is not None:
-            return Computed(await self._sum(duty, has_inputs, purpose))
-        opening = None
-        if duty.specification.probe_mode is ProbeMode.AGGREGATOR:
+    async def _compute(
+        self, duty: Aggregate | AttestTo, has_inputs: Callable[[], None], purpose: str = "expected"
+    ) -> Computed:
+        """This node's own aggregation of a round; `purpose` names its scratch files."""
+        scheme, opening = round_scheme(duty.specification, duty.terms, self._tools.blobs), None
+        if scheme.opens_probe:
             samples = await self._own_samples(duty.slot, duty.specification)
             opening = ProbeOpening(samples, await self.derive_salt("probe", duty.slot))
-        model = await self._model(duty)
-        await self._fetch_all(duty)
-        job = await self._matrix_job(duty, model, opening)
+        inputs = _round_inputs(duty, opening)
+        await self._fetch_inputs(duty, scheme, inputs)
+        job = await self._similarity_job(scheme, inputs)
         has_inputs()
-        triangle = (await self._tools.trainer.run(job)).triangle
-        labels, _ = clustered(triangle, len(duty.models), duty.specification.clusters)  # the ledger reuses it
-        staged = await self._combine(duty, model, triangle, labels, purpose)
-        return Computed(AggregateBody(duty.slot, triangle, tuple(output.id for output in staged), opening), staged)
-
-    async def _sum(
-        self, duty: Aggregate | AttestTo, has_inputs: Callable[[], None] = lambda: None, purpose: str = "output"
-    ) -> SumAggregate:
-        await self._fetch_all(duty)
-        has_inputs()
-        return await aggregate_sum(self._tools, duty, await self._paths(duty.models), purpose)
+        triangle, labels = b"", (0,) * len(duty.models)
+        if job is not None:
+            triangle = (await self._tools.trainer.run(job)).triangle
+            labels, _ = clustered(triangle, len(duty.models), duty.specification.clusters)  # the ledger reuses it
+        computed = await self._outputs(scheme, inputs, triangle, labels, purpose)
+        if not scheme.is_exact:
+            return computed
+        try:  # the chain can name no other outputs
+            await self.precomputations.store(computed, computed.body.outputs)
+        finally:
+            computed.discard()
+        return Computed(computed.body)
 
     async def attest(self, duty: AttestTo) -> Attest:
         """Recompute an aggregation: the outputs must be the same bytes, the similarities within the tolerance.
@@ -297,10 +266,10 @@ class ValidatorWork(Work):
         """What is wrong with an aggregation, and the positions of clients whose similarities are."""
         aggregation, found = duty.aggregation, await self.precomputations.result(duty)
         known = None if found is None else found[0]
-        if sums_of(duty.terms) is not None:
-            ours = known.body if known and isinstance(known.body, SumAggregate) else await self._sum(duty)
-            is_same = (ours.outputs, ours.outcome) == (aggregation.outputs, aggregation.outcome)
-            return Fault.NONE if is_same else Fault.OUTPUT_MISMATCH, set()
+        scheme = round_scheme(duty.specification, duty.terms, self._tools.blobs)
+        if scheme.is_exact:
+            ours = known or await self._compute(duty, lambda: None, "output")
+            return Fault.OUTPUT_MISMATCH if scheme.wrong_output(ours.body, aggregation) else Fault.NONE, set()
         claimed = AggregateBody(duty.slot, aggregation.triangle, aggregation.outputs, aggregation.opening)
         if known is not None and known.body == claimed:
             await self.precomputations.store(known, aggregation.outputs)
@@ -309,11 +278,11 @@ class ValidatorWork(Work):
             if not duty.decides_alone:
                 await trio.sleep(min(self._aggregated_in_s, self._share_of_time_left_s(duty.deadline_ms)))
             return Fault.NONE, set()
-        model = await self._model(duty)
-        await self._fetch_all(duty)
-        computed = Computed(claimed, await self._combine(duty, model, aggregation.triangle, aggregation.labels))
+        inputs = _round_inputs(duty, aggregation.opening)
+        await self._fetch_inputs(duty, scheme, inputs)
+        computed = await self._outputs(scheme, inputs, aggregation.triangle, aggregation.labels, "output")
         try:
-            if tuple(output.id for output in computed.staged) != aggregation.outputs:
+            if scheme.wrong_output(computed.body, aggregation):
                 return Fault.OUTPUT_MISMATCH, set()
             await self.precomputations.store(computed, aggregation.outputs)
         finally:
@@ -321,7 +290,9 @@ class ValidatorWork(Work):
         try:
             if aggregation.opening is not None:
                 await self._fetch_samples(aggregation, duty.deadline_ms)
-            misjudged = await self._misjudged(duty, model, None if known is None else known.body.triangle)
+            misjudged = await self._misjudged(
+                scheme, inputs, aggregation, None if known is None else known.body.triangle
+            )
         except (trio.TooSlowError, Rejection):
             return Fault.PROBE_UNAVAILABLE, set()
         except JobError as error:
@@ -331,18 +302,18 @@ class ValidatorWork(Work):
             return Fault.PROBE_UNAVAILABLE, set()
         return Fault.MATRIX_MISMATCH if misjudged else Fault.NONE, misjudged
 
-    async def _misjudged(self, duty: AttestTo, model: TaskModel, ours: bytes | None = None) -> set[int]:
-        """Positions of clients with a similarity that is out of tolerance, and that rounding doesn't decide."""
-        specification, theirs = duty.specification, duty.aggregation.triangle
-        job = await self._matrix_job(duty, model, duty.aggregation.opening)
+    async def _misjudged(
+        self, scheme: RoundScheme, inputs: RoundInputs, claim: Aggregation, ours: bytes | None
+    ) -> set[int]:
+        """Positions of both clients of each wrong similarity: one number cannot tell which of them was misjudged."""
+        job = await self._similarity_job(scheme, inputs)
+        if job is None:
+            return set()
         if ours is None:
             ours = (await self._tools.trainer.run(job)).triangle
-        flags = differing(ours, theirs, len(duty.models), specification.tolerance)
-        if flags and isinstance(job, MatrixJob):
-            unsettled = await self._tools.trainer.run(UnsettledJob(job, ours, specification.tolerance))
-            theirs = without_unsettled(theirs, ours, unsettled.entries)
-            flags = differing(ours, theirs, len(duty.models), specification.tolerance)
-        return flags
+        exemption = scheme.exemption_job(job, ours, claim)
+        exempt = b"" if exemption is None else (await self._tools.trainer.run(exemption)).entries
+        return {at for wrong in scheme.wrong_similarities(ours, claim, exempt) for at in (wrong.first, wrong.second)}
 
     async def _fetch_samples(self, aggregation: Aggregation, deadline_ms: int) -> None:
         assert aggregation.opening is not None, "only an opened probe has samples"
@@ -356,85 +327,47 @@ class ValidatorWork(Work):
         """How long to try until a deadline in header time."""
         return max(PATIENCE_FLOOR_S, (deadline_ms - self._tools.time_ms()) / 1000 * CUT_OFF)
 
-    async def _matrix_job(
-        self, duty: Aggregate | AttestTo, model: TaskModel, opening: ProbeOpening | None
-    ) -> MatrixJob | UpdateMatrixJob:
-        """What computes the similarity matrix of the models: on the task's probe, or of what was learned."""
-        specification, models, seed = duty.specification, duty.models, duty.probe_seed
-        paths, bases = await self._paths(models), await self._bases(duty)
-        if not needs_probe(specification):
-            return UpdateMatrixJob(specification.architecture, paths, bases, manifest_bytes(model))
-        probe: PublicProbe | ProbeSamples
-        if opening is None:
-            await self._tools.exchange.fetch(specification.probe_set, max_bytes=MAX_SAMPLES_BYTES)
-            probe = PublicProbe(str(await self._path(specification.probe_set)), seed, specification.psi)
-        else:
-            probe = ProbeSamples(str(await self._path(opening.samples)), specification.psi)
-        return MatrixJob(specification.architecture, paths, probe, bases)
-
-    async def _combine(
-        self,
-        duty: Aggregate | AttestTo,
-        model: TaskModel,
-        triangle: bytes,
-        labels: tuple[int, ...],
-        purpose: str = "output",
-    ) -> tuple[StagedBlob, ...]:
-        """The output for each cluster in the order of labels, the global model last."""
-        tools, slot, specification, models = self._tools, duty.slot, duty.specification, duty.models
-        outputs = [tools.scratch_file(f"{purpose}{label}", slot) for label in range(max(labels) + 1 + duty.is_contract)]
-        files = AggregationFiles(
-            models=await self._paths(models),
-            bases=await self._bases(duty),
-            outputs=tuple(map(str, outputs)),
+    async def _similarity_job(self, scheme: RoundScheme, inputs: RoundInputs) -> SimilarityJob | None:
+        """Fetch the probe, if there is one, and plan the comparison of the clients."""
+        probes = [] if (probe := scheme.probe_file(inputs)) is None else [probe]
+        for blob in probes:
+            await self._tools.exchange.fetch(blob, max_bytes=MAX_SAMPLES_BYTES)
+        return await trio.to_thread.run_sync(
+            lambda: scheme.similarity_job(inputs, self._paths(scheme, inputs, *probes))
         )
-        manifest = manifest_bytes(model)
+
+    async def _outputs(
+        self, scheme: RoundScheme, inputs: RoundInputs, triangle: bytes, labels: tuple[int, ...], purpose: str
+    ) -> Computed:
+        """Compute the outputs for these similarities and clusters into scratch files."""
+
+        def place(name: str) -> Path:
+            return self._tools.scratch_file(purpose + name, inputs.slot)
+
+        plan = await trio.to_thread.run_sync(
+            lambda: scheme.plan_outputs(inputs, self._paths(scheme, inputs), triangle, labels, place)
+        )
         try:
-            await tools.trainer.run(aggregate_job(specification, models, triangle, labels, files, manifest))
-            return await trio.to_thread.run_sync(stage, outputs)
+            result = await self._tools.trainer.run(plan.job)
+            return Computed(*await trio.to_thread.run_sync(scheme.collect, inputs, plan, result))
         except BaseException:  # a validator that is always too slow is cancelled here in every round
-            remove_results(outputs)
+            remove_results(plan.files)
             raise
 
-    async def _paths(self, models: tuple[OfferedModel, ...]) -> tuple[str, ...]:
-        """Files of many models, found in one thread at most."""
-        blobs = self._tools.blobs
-        if all(paths := [blobs.checked_path(offered.model) for offered in models]):
-            return tuple(map(str, paths))
-        return await trio.to_thread.run_sync(lambda: tuple([str(blobs.path(offered.model)) for offered in models]))
-
-    async def _bases(self, duty: Aggregate | AttestTo) -> tuple[str, ...]:
-        """Files of what the models were trained from, where they are needed: mostly one and the same."""
-        specification, models = duty.specification, duty.models
-        if not needs_bases(specification, duty.terms):
-            return ()
-        paths: dict[BlobId, str] = {}
-        for base in dict.fromkeys(offered.base for offered in models):
-            await self._tools.exchange.fetch(base, max_bytes=specification.model_bytes)
-            paths[base] = str(await self._path(base))
-        return tuple(paths[offered.base] for offered in models)
+    def _paths(self, scheme: RoundScheme, inputs: RoundInputs, *probes: BlobId) -> Paths:
+        """The files of a round. Blocks on the disk: a blob is read and checked on its first use."""
+        needed = (*inputs.updates, *scheme.input_files(inputs), *probes)
+        return {blob: str(self._tools.blobs.path(blob)) for blob in needed}
 
 
-def _check_update(data: Sliceable, expected: TensorTable | UpdateFormat) -> None:
-    if isinstance(expected, TensorTable):
-        check_weights(data, expected)
-        return
-    expected.check(data)
-    if expected.is_zero(data):  # the chain cannot tell by its id that this is a copy
-        raise InvalidWeights(WeightsFault.WRONG_TENSORS, "it changes no weight of the base model")
-
-
-def _format_of(model: Format) -> Hashable:
-    """Identifies what a client's file is checked against."""
-    if isinstance(model, UpdateFormat):
-        return model.table.layout.prefix, frozenset(model.exact)
-    return model.to_bytes() if isinstance(model, SumTerms) else model.layout.prefix
-
-
-def differing(ours: bytes, theirs: bytes, clients: int, tolerance: int) -> set[int]:
-    """Positions of clients with a similarity that is further from ours than the tolerance.
-
-    Both clients of a pair are named: which of the two was misjudged can't be told from one number.
-    """
-    distance = abs(matrix_from_triangle(ours, clients) - matrix_from_triangle(theirs, clients))
-    return {index for index in range(clients) if (distance[index] > tolerance).any()}
+def _round_inputs(duty: Aggregate | AttestTo, opening: ProbeOpening | None) -> RoundInputs:
+    return RoundInputs(
+        slot=duty.slot,
+        clients=duty.models,
+        updates=tuple(offered.model for offered in duty.models),
+        bases=tuple(offered.base for offered in duty.models),
+        probe_seed=duty.probe_seed,
+        opening=opening,
+        state=duty.state,
+        has_global_model=duty.is_contract,
+    )

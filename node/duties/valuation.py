@@ -16,7 +16,6 @@ from random import Random
 import trio
 
 from bflnode.consensus.chain.task import SettledRound
-from bflnode.consensus.chain.terms import sums_of
 from bflnode.consensus.chain.transaction import TaskJudge, TaskValue
 from bflnode.consensus.codec.rejection import Rejection
 from bflnode.consensus.codec.types import Hash
@@ -28,13 +27,12 @@ from bflnode.node.data.datasets import MAX_SAMPLE_FILES_BYTES
 from bflnode.node.keys.async_signing import asked
 from bflnode.node.tasks.sizing import AGGREGATED_BYTES_PER_MS
 from bflnode.node.workers.coalition_jobs import UnusableError, all_files, coalitions_job, open_validation, round_files
-from bflnode.node.workers.sum_jobs import max_state_bytes
+from bflnode.node.workers.round_schemes import round_scheme
 from bflnode.storage.errors import from_os_error
 
-from .acceptance import check_model
 from .context import Tools
 from .errors import CannotFulfilError
-from .models import approved_recipe, fetch_sum_task, fetch_task_model
+from .models import approved_recipe, check_model, fetch_method, fetch_task_model
 
 _log = logging.getLogger(__name__)
 
@@ -66,7 +64,7 @@ class Valuer:
         try:
             async with self._opened(duty) as data:
                 for blob in all_files(rounds):
-                    await self._tools.exchange.fetch(blob, max_bytes=_max_file_bytes(duty))
+                    await self._tools.exchange.fetch(blob, max_bytes=self._max_file_bytes(duty))
                 while not is_complete(clients, losses):
                     wanted = coalitions(clients, losses)
                     found: dict[Coalition, int] = {}
@@ -103,7 +101,7 @@ class Valuer:
         """Whether this node finds the same losses, as far as it has time and models."""
         with trio.move_on_at(end_s):
             for blob in all_files(rounds):
-                await self._tools.exchange.attempt(blob, max_bytes=_max_file_bytes(duty))
+                await self._tools.exchange.attempt(blob, max_bytes=self._max_file_bytes(duty))
         complete = {
             index for index in range(len(rounds)) if all(map(self._tools.blobs.has, round_files(rounds, index)))
         }
@@ -171,9 +169,7 @@ class Valuer:
         chosen = tuple(dict.fromkeys(one for one in wanted if one.round == wanted[0].round))
         blobs = round_files(rounds, wanted[0].round)
         paths = {blob: str(await trio.to_thread.run_sync(self._tools.blobs.path, blob)) for blob in blobs}
-        sums = None
-        if duty.terms is not None and duty.terms.sums is not None:
-            sums = await fetch_sum_task(self._tools, duty.specification, duty.terms)
+        sums = await fetch_method(self._tools, duty.specification, duty.terms)
         time_s = max(JOB_S, len(blobs) * duty.specification.model_bytes / AGGREGATED_BYTES_PER_MS / 1000)
         job = coalitions_job(duty.specification, rounds, chosen, paths, data, time_s=time_s, sums=sums)
         model = await fetch_task_model(self._tools, duty.specification, duty.terms)
@@ -182,8 +178,5 @@ class Valuer:
         known.update(found)
         return found
 
-
-def _max_file_bytes(duty: ValueModels | JudgeLosses) -> int:
-    """Bound on any of a round's files."""
-    sums = sums_of(duty.terms)
-    return duty.specification.model_bytes + (0 if sums is None else max_state_bytes(sums))
+    def _max_file_bytes(self, duty: ValueModels | JudgeLosses) -> int:
+        return round_scheme(duty.specification, duty.terms, self._tools.blobs).max_file_bytes

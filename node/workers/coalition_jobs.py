@@ -14,12 +14,13 @@ from bflnode.consensus.economy.contribution import Coalition
 from bflnode.fl.aggregate.prototypes import SampleLimits, parse_samples
 from bflnode.fl.models.architectures import Architecture
 from bflnode.fl.models.task_model import TaskModel
-from bflnode.fl.recipes.validation import validation_arrays
 from bflnode.fl.sums.task import SumTask
 from bflnode.fl.train.momentum import share_of_last_round
 from bflnode.node.keys.sealing import open_sealed
 
-from .worker_protocol import CoalitionsJob, LookAhead, SumRound, ValuedClient
+from .learners import check_validation_set
+from .sum_jobs import sum_round
+from .worker_protocol import CoalitionsJob, LookAhead, ValuedClient
 
 
 class UnusableError(ValueError):
@@ -42,11 +43,9 @@ def open_samples(sealed: bytes, key: Hash, model: Architecture) -> bytes:
 
 def open_validation(sealed: bytes, key: Hash, model: TaskModel) -> bytes:
     """Like `open_samples`, for every kind of model: a recipe's validation set holds named arrays."""
-    if model.manifest.recipe is None:
-        return open_samples(sealed, key, model.network)
     try:
         opened = open_sealed(sealed, key)
-        validation_arrays(opened)
+        check_validation_set(opened, model)
     except ValueError as error:
         raise UnusableError(str(error)) from error
     return opened
@@ -82,7 +81,7 @@ def coalitions_job(
     )
     size = (len(clients) + 7) // 8
     masks = tuple(one.members.to_bytes(size, "little") for one in wanted)
-    current = None if sums is None else SumRound(sums, number, clients[0].base_path, paths.get(rounds[index].state, ""))
+    current = sum_round(sums, number, clients[0].base_path, paths.get(rounds[index].state, ""))
     return CoalitionsJob(specification.architecture, clients, str(data), masks, time_s, sums=current)
 
 

@@ -16,13 +16,15 @@ from typing import Literal, Protocol, cast
 
 from bflnode.consensus.economy.contribution import MAX_LOSS
 from bflnode.fl.aggregate.coalitions import Coalitions, coalition_loss
+from bflnode.fl.aggregate.prototypes import SampleLimits, parse_samples
 from bflnode.fl.data.manifest import RecipeSpec
 from bflnode.fl.data.samples import load_shard
 from bflnode.fl.models.task_model import TaskModel, task_model
 from bflnode.fl.recipes.learner import RecipeConfig, RecipeError, RecipeLearner, recipe_learner
-from bflnode.fl.recipes.validation import unpack_validation
+from bflnode.fl.recipes.validation import unpack_validation, validation_arrays
 from bflnode.fl.scoring.evaluation import MICRONATS
 from bflnode.fl.scoring.metrics import Metrics, metrics_of
+from bflnode.fl.serving.site_model import SiteModel
 from bflnode.fl.tensors.parts import ComputedModel, part_of, parts
 from bflnode.fl.tensors.weights import Tensors, parse
 from bflnode.fl.train.momentum import looked_ahead
@@ -37,7 +39,16 @@ from .job_files import (
     write_models,
     write_result,
 )
-from .worker_protocol import CoalitionsJob, EvaluateJob, EvaluateResult, LookAhead, RecipeRun, TrainJob, TrainResult
+from .worker_protocol import (
+    CoalitionsJob,
+    CompareJob,
+    EvaluateJob,
+    EvaluateResult,
+    LookAhead,
+    RecipeRun,
+    TrainJob,
+    TrainResult,
+)
 
 _log = logging.getLogger(__name__)
 
@@ -86,6 +97,19 @@ def learner_for(job: TrainJob | EvaluateJob | CoalitionsJob) -> Learner:
     if job.recipe is None:
         raise ValueError(f"{model.label} is not approved here: see `bflnode recipe add --help`")
     return ExternalLearner(model, model.manifest.recipe, job.recipe)
+
+
+def site_model_for(job: CompareJob) -> SiteModel:
+    """The model of a comparison, with its kind of personalisation."""
+    return SiteModel(task_model(job.architecture_id).network, job.is_newton, job.is_fitted)
+
+
+def check_validation_set(content: bytes, model: TaskModel) -> None:
+    """Raise `ValueError` unless the model's learner can read a validation set: samples, or a recipe's named arrays."""
+    if model.manifest.recipe is None:
+        parse_samples(content, SampleLimits(model.network.input_shape, model.network.classes))
+    else:
+        validation_arrays(content)
 
 
 @dataclass(frozen=True, slots=True)

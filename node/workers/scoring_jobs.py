@@ -7,12 +7,12 @@ from bflnode.fl.data.samples import load_shard
 from bflnode.fl.models.task_model import task_model
 from bflnode.fl.scoring.comparison import compare
 from bflnode.fl.scoring.evaluation import evaluation_of
-from bflnode.fl.serving.site_model import SiteModel
 from bflnode.fl.sums.local import local_only
 from bflnode.fl.sums.scoring import linear_outputs
 from bflnode.fl.tensors.weights import Tensors
 
 from .job_files import combined_model
+from .learners import site_model_for
 from .worker_protocol import CompareJob, CompareResult
 
 
@@ -21,7 +21,7 @@ def run_comparison(job: CompareJob) -> CompareResult:
     path, chosen = Path(job.shard_path), task_model(job.architecture_id)
     stored = path.stat()
     baseline = _baseline(path, (stored.st_ino, stored.st_mtime_ns)) if job.has_baseline else None
-    shard, model = load_shard(path, exact=False), SiteModel(chosen.network, job.is_newton, job.is_fitted)
+    shard, model = load_shard(path, exact=False), site_model_for(job)
     weights, test = Path(job.model_path).read_bytes(), shard.test
     shared = model.function(weights)
     if job.memory is not None:

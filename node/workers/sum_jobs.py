@@ -1,4 +1,4 @@
-"""The validators' jobs in a task on sums: derive the next model and solver state, and evaluate contributions."""
+"""The jobs of a task on sums: a site's vector, the next model and solver state, and the losses of coalitions."""
 
 from collections.abc import Callable
 from functools import partial
@@ -6,21 +6,23 @@ from pathlib import Path
 from time import monotonic
 
 from bflnode.consensus.chain.specification import PERMILLE, TaskSpecification
-from bflnode.consensus.chain.sum_terms import Method, SumTerms
+from bflnode.consensus.chain.sum_terms import MAX_COHORT, Method, SumTerms
 from bflnode.consensus.chain.terms import NO_BLOB, Terms
 from bflnode.consensus.chain.transaction import SumOutcome
 from bflnode.consensus.codec.types import BlobId
+from bflnode.fl.data.samples import load_shard
 from bflnode.fl.models.task_model import task_model
 from bflnode.fl.sums.engine import RoundStart
 from bflnode.fl.sums.mean import MeanOfUpdates
-from bflnode.fl.sums.methods import reducer_for
+from bflnode.fl.sums.methods import engine_for, reducer_for
 from bflnode.fl.sums.ring import SpoiltSumError, check_total, partial_total, total
-from bflnode.fl.sums.task import SumTask
+from bflnode.fl.sums.site_vector import serialize_statistic, serialize_update
+from bflnode.fl.sums.task import ANALYSES, MEAN, SumTask
 from bflnode.fl.tensors.parts import parts
 from bflnode.fl.tensors.weights import parse, serialize
 
-from .job_files import mapped_models, read_samples, write_models, write_result
-from .worker_protocol import CoalitionsJob, CoalitionsResult, SumJob, SumResult, SumRound
+from .job_files import mapped_models, read_samples, write_models, write_pieces, write_result
+from .worker_protocol import CoalitionsJob, CoalitionsResult, StatisticJob, StatisticResult, SumJob, SumResult, SumRound
 
 
 def sum_task(specification: TaskSpecification, terms: Terms, read: Callable[[BlobId], bytes]) -> SumTask:
@@ -54,12 +56,31 @@ def max_state_bytes(sums: SumTerms) -> int:
     return 16 * sums.update_bytes + 2**20
 
 
+def sum_round(task: SumTask | None, number: int, base_path: str, state_path: str) -> SumRound | None:
+    """A round of a task on sums, for a job that also serves tasks on models; None for those."""
+    return None if task is None else SumRound(task, number, base_path, state_path)
+
+
 def round_start(current: SumRound) -> RoundStart:
     """Read the model and the solver state that a round starts from."""
     model = task_model(current.task.architecture_id, current.task.manifest)
     state = Path(current.state_path).read_bytes() if current.state_path else b""
     with mapped_models([current.base_path], model) as (base,):
         return RoundStart(current.number, parse(base, model.table), state)
+
+
+def run_statistic(job: StatisticJob) -> StatisticResult:
+    """Do a `StatisticJob`."""
+    task, start, started_s = job.round.task, round_start(job.round), monotonic()
+    if task.method == MEAN:
+        model = task_model(task.architecture_id, task.manifest)
+        with mapped_models([job.input_path], model) as (trained,):
+            update = MeanOfUpdates(model).update(start.model, parse(trained, model.table))
+        write_pieces(Path(job.output_path), serialize_update(update, max_weight=MAX_COHORT))
+    else:
+        shard = load_shard(Path(job.input_path), exact=task.method in ANALYSES)
+        write_result(Path(job.output_path), serialize_statistic(engine_for(task).statistic(start, shard)))
+    return StatisticResult(monotonic() - started_s)
 
 
 def run_sum(job: SumJob) -> SumResult:

@@ -14,7 +14,7 @@ from bflnode.consensus.chain.specification import PERMILLE
 from bflnode.consensus.chain.task import held_classes
 from bflnode.fl import runtime
 from bflnode.fl.aggregate.robust import RobustRule
-from bflnode.fl.aggregate.strategies import PRIOR_ROWS, AggregationRule, Aggregator, Contribution
+from bflnode.fl.aggregate.strategies import AggregationRule, Aggregator, Contribution
 from bflnode.fl.data.samples import Inputs, load_shard
 from bflnode.fl.loaders.datasets import read_inputs
 from bflnode.fl.models.task_model import TaskModel, compressed_format, task_model
@@ -35,8 +35,7 @@ from .job_files import (
 )
 from .learners import Report, learner_for
 from .scoring_jobs import run_comparison
-from .statistic_jobs import run_statistic
-from .sum_jobs import run_sum, run_sum_coalitions
+from .sum_jobs import run_statistic, run_sum, run_sum_coalitions
 from .valuation_jobs import run_coalitions
 from .worker_protocol import (
     MAX_PREDICTIONS,
@@ -62,6 +61,7 @@ from .worker_protocol import (
     RuleSettings,
     StatisticJob,
     SumJob,
+    SumRound,
     TrainJob,
     UnsettledJob,
     UnsettledResult,
@@ -120,8 +120,10 @@ def run_job(job: Job, report: Report, threads: int) -> Result:
             runtime.preload()
             runtime.set_threads(threads)
             return WarmUpResult()
+        case CoalitionsJob(sums=SumRound() as current):
+            return run_sum_coalitions(job, current)
         case CoalitionsJob():
-            return run_coalitions(job, report) if job.sums is None else run_sum_coalitions(job, job.sums)
+            return run_coalitions(job, report)
         case unknown:
             assert_never(unknown)
 
@@ -200,7 +202,7 @@ def _check_aggregate(job: AggregateJob, chosen: TaskModel, rule: AggregationRule
     if rule.needs_received and len(job.base_paths) != count:
         raise ValueError(f"{count} models with {len(job.base_paths)} bases: this rule needs one each")
     sizes = {len(bitmap) for bitmap in job.classes}
-    if rule.name == PRIOR_ROWS and (len(job.classes) != count or sizes != {(chosen.classes + 7) // 8}):
+    if rule.strategy.needs_class_rows and (len(job.classes) != count or sizes != {(chosen.classes + 7) // 8}):
         raise ValueError(
             f"{count} models with {len(job.classes)} bitmaps of {sorted(sizes)} bytes: this rule needs one each, "
             f"with a bit for each of {chosen.classes} classes"

@@ -198,6 +198,7 @@ MOVED = {
     "node.aggregation": "node.workers.aggregation_jobs",
     "node.agreement_driver": "node.bft.driver",
     "node.amounts": "node.formatting",
+    "node.audit.sum_audit": "_compat.names.audit_sum_audit",
     "node.chain": "node.state.chain",
     "node.client_work": "node.duties.client",
     "node.coalition_jobs": "node.workers.coalition_jobs",
@@ -269,6 +270,8 @@ MOVED = {
     "node.diagnosis.private_data": "node.diagnosis.doctor",
     "node.diagnosis.task_dump": "node.runtime.task_dump",
     "node.diagnosis.watch": "node.runtime.health_monitor",
+    "node.duties.sum_client": "_compat.names.duties_sum_client",
+    "node.duties.sum_validator": "_compat.names.duties_sum_validator",
     "node.duty_tools": "node.duties.context",
     "node.duty_work": "node.duties.handlers",
     "node.figures": "node.formatting",
@@ -365,6 +368,7 @@ MOVED = {
     "node.valuing": "node.duties.valuation",
     "node.verbs": "node.commands",
     "node.verify": "node.audit.verify",
+    "node.workers.statistic_jobs": "node.workers.sum_jobs",
 }
 """Released path to present path, both below `bflnode`. An entry for a package covers its modules."""
 

@@ -142,8 +142,13 @@ RETIRED = {
         "cross_entropy": "fl.train.fitting",
         "fit": "fl.train.fitting",
     },
+    "node.audit.reexecution": {
+        "COPY_BYTES": "_compat.names.audit_reexecution",
+        "RoundAudit": "_compat.names.audit_reexecution",
+        "file_id": "_compat.names.audit_reexecution",
+    },
     "node.audit.verify": {
-        "COPY_BYTES": "node.audit.reexecution",
+        "COPY_BYTES": "_compat.names.audit_reexecution",
     },
     "node.bft.driver": {
         "MAX_EARLY_PROPOSALS": "node.bft.message_filter",
@@ -199,11 +204,15 @@ RETIRED = {
         "MOMENTUM_PATIENCE_S": "node.duties.client",
         "PATIENCE_FLOOR_S": "node.duties.validator",
         "Tools": "node.duties.context",
-        "differing": "node.duties.validator",
+        "differing": "_compat.names.duties_validator",
         "training_job": "node.duties.client",
     },
     "node.duties.runner": {
         "Participant": "node.duties.runner:DutyRunner",
+    },
+    "node.duties.validator": {
+        "Format": "_compat.names.duties_validator",
+        "differing": "_compat.names.duties_validator",
     },
     "node.experiments.chain": {
         "ChainOptions": "_compat.names.experiments_chain",

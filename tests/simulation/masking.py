@@ -22,7 +22,7 @@ import trio
 from bflnode.consensus.chain.sum_terms import Method
 from bflnode.consensus.rounds import phases as learning_round
 from bflnode.fl.sums import ring
-from bflnode.node.duties.sum_client import SumClientWork
+from bflnode.node.duties.client import ClientWork
 from bflnode.node.privacy import budget, cohorts, exact, masking
 from tests.consensus.economy.contract_harness import cancel
 
@@ -41,12 +41,12 @@ SCENARIOS = {
 
 ACCIDENTS = (Site.restart, Site.back_up, Site.back_up, Site.restore, Site.lose_disk, Site.withdraw_patient)
 
-_mask = SumClientWork.mask
+_mask = ClientWork.mask
 
 
 async def _mask_and_serve(work, duty):
     body = await _mask(work, duty)
-    work._tools.blobs.put_file(work._masking._path(duty.slot, ".masked"))
+    work._tools.blobs.put_file(work._steps._masking._path(duty.slot, ".masked"))
     return body
 
 
@@ -57,7 +57,7 @@ def _nothing(*_):
 _NO_CHAIN_PINS = (learning_round, "pin_cohort", _nothing)
 
 MUTANTS = {
-    "no-holding-back": [(SumClientWork, "mask", _mask_and_serve)],
+    "no-holding-back": [(ClientWork, "mask", _mask_and_serve)],
     "no-cohort-pinning": [_NO_CHAIN_PINS, (cohorts, "released_cohort", _nothing)],
     "no-data-pinning": [(cohorts, "has_registered_content", lambda *_: True)],
     "no-pinning-across-tasks": [(exact, "other_analyses", _nothing)],

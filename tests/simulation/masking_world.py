@@ -29,9 +29,9 @@ from bflnode.fl.tables.loading import TableOptions
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tensors.weights import parse, serialize
 from bflnode.node.config.home import Home, write_seed
+from bflnode.node.duties.client import ClientWork
 from bflnode.node.duties.context import Tools
 from bflnode.node.duties.errors import CannotFulfilError
-from bflnode.node.duties.sum_client import SumClientWork
 from bflnode.node.privacy.context import OPEN, ContextReader
 from bflnode.node.privacy.gate import Gate
 from bflnode.node.privacy.policy import Policy
@@ -82,7 +82,7 @@ class Site:
         self.gate, self.blobs = Gate(DatasetStore(home)), BlobStore(home.blobs)
         self.reader, self.done, self.snapshot = ContextReader(chain.genesis, self.account), set(), (None, None)
         parts = (chain.chain_id, chain.keys[self.actor], self.blobs, self, None, self, Journal(home.rounds), home.shard)
-        self.work = SumClientWork(Tools(*parts, home.scratch, "cpu", gate=self.gate, context=self.context))
+        self.work = ClientWork(Tools(*parts, home.scratch, "cpu", gate=self.gate, context=self.context))
 
     def context(self):
         chain = self.world.chain

@@ -3,7 +3,7 @@
 from bflnode.consensus.chain.specification import TaskSpecification
 from bflnode.fl.models.architectures import Architecture
 from bflnode.fl.models.task_model import task_model
-from bflnode.node.duties.acceptance import check_model
+from bflnode.node.duties.models import check_model
 
 
 def known_architecture(specification: TaskSpecification) -> Architecture:

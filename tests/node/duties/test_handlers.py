@@ -19,7 +19,7 @@ from bflnode.consensus.codec.bitmaps import bitmap
 from bflnode.consensus.codec.blob import CHUNK_BYTES
 from bflnode.consensus.codec.hashing import tagged_hash
 from bflnode.consensus.codec.types import AccountId, BlobId, Hash, TransactionId
-from bflnode.consensus.rounds.clustering import cluster, triangle_from_matrix
+from bflnode.consensus.rounds.clustering import cluster, matrix_from_triangle, triangle_from_matrix
 from bflnode.consensus.rounds.duties import (
     Aggregate,
     AttestTo,
@@ -104,7 +104,7 @@ async def honest(at: Bench) -> Aggregation:
         triangle=body.triangle,
         outputs=body.outputs,
         opening=None,
-        labels=tuple(cluster(limits.matrix_from_triangle(body.triangle, 3), 2)),
+        labels=tuple(cluster(matrix_from_triangle(body.triangle, 3), 2)),
         centroids=(),
     )
 
@@ -160,7 +160,7 @@ async def test_similarities_that_rounding_decides_are_not_held_against_an_aggreg
         right = await honest(at)
         pairs = ((0, 1, Fault.MATRIX_MISMATCH, b"\x03"), (0, 2, Fault.NONE, b"\x00"), (1, 2, Fault.NONE, b"\x00"))
         for first, second, fault, flags in pairs:
-            matrix = limits.matrix_from_triangle(right.triangle, 3)
+            matrix = matrix_from_triangle(right.triangle, 3)
             matrix[[first, second], [second, first]] -= 11
             for _ in range(4):  # what rounding decides stays where it was once in 500 times
                 verdict = await at.work.attest(at.attest_duty(replace(right, triangle=triangle_from_matrix(matrix))))

@@ -16,8 +16,8 @@ from bflnode.fl.models.task_model import task_model
 from bflnode.fl.recipes.installation import SECRET_SEEDS
 from bflnode.node.data.recipes import RecipeStore
 from bflnode.node.duties import runner
-from bflnode.node.duties.acceptance import check_model
 from bflnode.node.duties.client import ClientWork
+from bflnode.node.duties.models import check_model
 from bflnode.node.privacy.store import DatasetStore
 from bflnode.node.state.privacy_ledger import Event
 from bflnode.node.tasks.task_file import STANDARD_TASK

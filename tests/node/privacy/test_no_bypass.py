@@ -37,9 +37,9 @@ WITHOUT_DATA = (
 )
 
 BLOB_WRITERS = {
-    "through the gate": "context._release sum_client.release",
+    "through the gate": "context._release output_steps.release",
     "received from peers": "bundles._store exchange._fetch_whole state_sync._keep",
-    "aggregates of revealed models": "precomputation.store sum_validator.aggregate_sum",
+    "aggregates of revealed models": "precomputation.store",
     "task files that a person publishes": "homes._make_genesis initialisation._write joining.join "
     "network_file.kept_copy tasks._keep_files",
     "other objects with such a method": "peers._welcome pool.__init__ message_filter._receive_late message_filter.end "
@@ -71,8 +71,8 @@ def test_every_way_into_the_blob_store_is_gated_or_known_to_carry_no_data():
 
 
 def test_only_the_gate_makes_registrations():
-    simulated, released = "chain._register", "datasets.registration"
-    assert callers("TaskRegister()", "registration()") == {"enrolment.register", simulated, released}
+    simulated = "chain._register"
+    assert callers("TaskRegister()", "registration()") == {"enrolment.register", simulated}
 
 
 @pytest.mark.parametrize("kind", ["private table", "images with probes"])

@@ -1,0 +1,373 @@
+"""Recomputes a learning round, in the same way for validators and for the audit.
+
+A `RoundScheme` checks a revealed file, plans the jobs of the aggregation, and compares a claim with their results. It
+neither fetches files nor runs jobs: `duties.validator` adds peers and deadlines, and `audit.reexecution` fault reports.
+"""
+
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Hashable, Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from functools import partial
+from pathlib import Path
+
+from bflnode.consensus.chain.specification import ProbeMode, TaskSpecification
+from bflnode.consensus.chain.sum_terms import SumTerms
+from bflnode.consensus.chain.task import Aggregation
+from bflnode.consensus.chain.terms import NO_BLOB, Terms, compresses, manifest_id
+from bflnode.consensus.chain.transaction import AggregateBody, ProbeOpening, Slot, SumAggregate, SumOutcome
+from bflnode.consensus.codec.types import BlobId, Hash
+from bflnode.consensus.rounds.clustering import matrix_from_triangle
+from bflnode.consensus.rounds.sums import sum_outputs
+from bflnode.fl.data.manifest import MAX_MANIFEST_BYTES
+from bflnode.fl.models.task_model import compressed_format, task_model
+from bflnode.fl.sums.ring import TRAILER_WORDS, SpoiltSumError, total
+from bflnode.fl.sums.task import SumTask
+from bflnode.fl.tensors.compression import UpdateFormat
+from bflnode.fl.tensors.weights import InvalidWeights, TensorTable, WeightsFault, check_weights
+from bflnode.storage.blob_files import StagedBlob, stage
+from bflnode.storage.blob_store import BlobStore
+
+from .aggregation_jobs import AggregationFiles, Included, aggregate_job, needs_bases, needs_probe, without_unsettled
+from .sum_jobs import max_state_bytes, sum_files, sum_task
+from .worker_protocol import (
+    AggregateJob,
+    MatrixJob,
+    ProbeSamples,
+    PublicProbe,
+    Result,
+    SumJob,
+    SumResult,
+    SumRound,
+    UnsettledJob,
+    UpdateMatrixJob,
+)
+
+INVALID_UPDATE = (InvalidWeights, SpoiltSumError)
+"""The errors with which an `UpdateCheck` rejects a file."""
+
+Paths = Mapping[BlobId, str]
+"""The files of stored blobs."""
+
+SimilarityJob = MatrixJob | UpdateMatrixJob
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class RoundInputs:
+    """The facts on the chain that determine an aggregation. Sequences list the included clients in key order.
+
+    Attributes:
+        updates: the revealed files.
+        bases: the models that the clients started from.
+        probe_seed: draws the probe from the task's probe set.
+        opening: the aggregator's own probe, which replaces the probe set.
+        state: the solver state that a round on sums starts from.
+        has_global_model: whether a model of all clients follows the clusters' outputs.
+    """
+
+    slot: Slot
+    clients: Sequence[Included]
+    updates: tuple[BlobId, ...]
+    bases: tuple[BlobId, ...]
+    probe_seed: Hash
+    opening: ProbeOpening | None
+    state: BlobId
+    has_global_model: bool
+
+
+@dataclass(frozen=True, slots=True)
+class UpdateCheck:
+    """The check of a task's revealed files.
+
+    Attributes:
+        format_key: equal for checks that accept the same files, so a caller can cache verdicts by it.
+        run: reads a stored file; raises one of `INVALID_UPDATE`, or `MissingError`.
+    """
+
+    format_key: Hashable
+    run: Callable[[BlobId], None]
+
+
+@dataclass(frozen=True, slots=True)
+class OutputPlan:
+    """The job that computes a round's outputs, the files that it may write, and the similarities that it assumes."""
+
+    job: AggregateJob | SumJob
+    files: tuple[Path, ...]
+    triangle: bytes = b""
+
+
+@dataclass(frozen=True, slots=True)
+class WrongOutput:
+    """A claimed output that differs from the recomputed one, in words for a fault report."""
+
+    subject: str
+    computed: str
+    claimed: str
+
+
+@dataclass(frozen=True, slots=True)
+class WrongSimilarity:
+    """A claimed similarity outside the tolerance: the positions of both clients, and values in units of 1e-4."""
+
+    first: int
+    second: int
+    computed: int
+    claimed: int
+
+
+class RoundScheme(ABC):
+    """How the rounds of one task are recomputed. Methods that read a file say so: they block on the disk.
+
+    Attributes:
+        is_exact: the inputs allow only one valid aggregation. Otherwise the outputs depend on similarities, which may
+            differ between processors, and are recomputed from the claimed ones.
+        opens_probe: the aggregator publishes a probe of its own.
+        format_files: the files that `update_check` reads.
+        method_files: the files that `sum_task` reads.
+        max_file_bytes: a bound on any update, base model or solver state.
+    """
+
+    is_exact: bool
+    opens_probe: bool = False
+    format_files: tuple[BlobId, ...] = ()
+    method_files: tuple[BlobId, ...] = ()
+
+    def __init__(self, specification: TaskSpecification, blobs: BlobStore) -> None:
+        self._specification = specification
+        self._blobs = blobs
+        self.max_file_bytes = specification.model_bytes
+
+    @abstractmethod
+    def update_check(self) -> UpdateCheck:
+        """The check of revealed files. Reads `format_files`, and raises `UnknownArchitecture`."""
+
+    @abstractmethod
+    def input_files(self, inputs: RoundInputs) -> dict[BlobId, int]:
+        """The files that all jobs need besides the updates, each with its maximum size."""
+
+    @abstractmethod
+    def plan_outputs(
+        self, inputs: RoundInputs, paths: Paths, triangle: bytes, labels: tuple[int, ...], place: Callable[[str], Path]
+    ) -> OutputPlan:
+        """Plan the outputs for given similarities and clusters. Reads the task's files.
+
+        Args:
+            inputs: the round.
+            paths: of its updates and `input_files`.
+            triangle: the similarities; empty if there is no `similarity_job`.
+            labels: the cluster of each client.
+            place: gives the path for an output's name, which consists of letters and digits.
+        """
+
+    @abstractmethod
+    def collect(
+        self, inputs: RoundInputs, plan: OutputPlan, result: Result
+    ) -> tuple[AggregateBody, tuple[StagedBlob, ...]]:
+        """The aggregation that a finished plan has produced, and its new files. Reads these files."""
+
+    @abstractmethod
+    def wrong_output(self, computed: AggregateBody, claim: Aggregation) -> WrongOutput | None:
+        """The first output of a claim that is not bit for bit the recomputed one."""
+
+    def probe_file(self, inputs: RoundInputs) -> BlobId | None:  # noqa: ARG002 - schemes with probes read it
+        """The samples that `similarity_job` needs besides the `input_files`."""
+        return None
+
+    def similarity_job(self, inputs: RoundInputs, paths: Paths) -> SimilarityJob | None:  # noqa: ARG002 - as above
+        """The job that compares the clients; None if they are not compared. Reads the task's files."""
+        return None
+
+    def exemption_job(self, job: SimilarityJob, computed: bytes, claim: Aggregation) -> UnsettledJob | None:
+        """The job that finds the similarities which rounding decides; None if it could not change the verdict."""
+        if isinstance(job, MatrixJob) and any(self.wrong_similarities(computed, claim)):
+            return UnsettledJob(job, computed, self._specification.tolerance)
+        return None
+
+    def wrong_similarities(self, computed: bytes, claim: Aggregation, exempt: bytes = b"") -> Iterator[WrongSimilarity]:
+        """The claimed similarities outside the tolerance, except the `exempt` entries that `exemption_job` found."""
+        claimed = without_unsettled(claim.triangle, computed, exempt) if exempt else claim.triangle
+        return outside_tolerance(computed, claimed, len(claim.labels), self._specification.tolerance)
+
+    def sum_task(self) -> SumTask | None:
+        """The method that turns a sum of vectors into a model; None if clients send models. Reads `method_files`."""
+        return None
+
+
+class ModelScheme(RoundScheme):
+    """Clients reveal models or compressed updates, which are compared, clustered and aggregated by cluster."""
+
+    is_exact = False
+
+    def __init__(
+        self, specification: TaskSpecification, blobs: BlobStore, manifest: BlobId, *, is_compressed: bool
+    ) -> None:
+        super().__init__(specification, blobs)
+        self.opens_probe = specification.probe_mode is ProbeMode.AGGREGATOR
+        self.format_files = () if manifest == NO_BLOB else (manifest,)
+        self._is_compressed = is_compressed
+
+    def update_check(self) -> UpdateCheck:
+        """A file must have the model's tensors, and a compressed update must change a weight."""
+        model = task_model(self._specification.architecture, self._manifest())
+        if not self._is_compressed:
+            return UpdateCheck(model.table.layout.prefix, partial(self._check_model, model.table))
+        layout = compressed_format(model)
+        key = layout.table.layout.prefix, frozenset(layout.exact)
+        return UpdateCheck(key, partial(self._check_compressed, layout))
+
+    def input_files(self, inputs: RoundInputs) -> dict[BlobId, int]:
+        """The manifest, and the base models if decoding, comparing or aggregating needs them."""
+        bases = dict.fromkeys(self._bases(inputs), self._specification.model_bytes)
+        return dict.fromkeys(self.format_files, MAX_MANIFEST_BYTES) | bases
+
+    def probe_file(self, inputs: RoundInputs) -> BlobId | None:
+        """The task's probe set or the aggregator's samples, if clients are compared by prototypes."""
+        if not needs_probe(self._specification):
+            return None
+        return self._specification.probe_set if inputs.opening is None else inputs.opening.samples
+
+    def similarity_job(self, inputs: RoundInputs, paths: Paths) -> SimilarityJob:
+        """Compare the models by their prototypes on the probe, or else by their updates."""
+        architecture, psi = self._specification.architecture, self._specification.psi
+        models, bases = _files(paths, inputs.updates), _files(paths, self._bases(inputs))
+        if (samples := self.probe_file(inputs)) is None:
+            return UpdateMatrixJob(architecture, models, bases, self._manifest())
+        if inputs.opening is None:
+            return MatrixJob(architecture, models, PublicProbe(paths[samples], inputs.probe_seed, psi), bases)
+        return MatrixJob(architecture, models, ProbeSamples(paths[samples], psi), bases)
+
+    def plan_outputs(
+        self, inputs: RoundInputs, paths: Paths, triangle: bytes, labels: tuple[int, ...], place: Callable[[str], Path]
+    ) -> OutputPlan:
+        """One output per cluster in the order of labels, then the global model."""
+        outputs = tuple(place(str(label)) for label in range(max(labels) + 1 + inputs.has_global_model))
+        models, bases = _files(paths, inputs.updates), _files(paths, self._bases(inputs))
+        files = AggregationFiles(models, bases, tuple(map(str, outputs)))
+        job = aggregate_job(self._specification, inputs.clients, triangle, labels, files, self._manifest())
+        return OutputPlan(job, outputs, triangle)
+
+    def collect(
+        self, inputs: RoundInputs, plan: OutputPlan, _result: Result
+    ) -> tuple[AggregateBody, tuple[StagedBlob, ...]]:
+        """Every planned file is an output."""
+        staged = stage(plan.files)
+        return AggregateBody(inputs.slot, plan.triangle, tuple(file.id for file in staged), inputs.opening), staged
+
+    def wrong_output(self, computed: AggregateBody, claim: Aggregation) -> WrongOutput | None:
+        """Names the first cluster whose output differs."""
+        if len(computed.outputs) != len(claim.outputs):
+            return WrongOutput("number of outputs", str(len(computed.outputs)), str(len(claim.outputs)))
+        for label, (ours, theirs) in enumerate(zip(computed.outputs, claim.outputs, strict=True)):
+            if ours != theirs:
+                return WrongOutput(f"output of cluster {label}", ours.hex(), theirs.hex())
+        return None
+
+    def _manifest(self) -> bytes:
+        return b"".join(map(self._blobs.get, self.format_files))
+
+    def _bases(self, inputs: RoundInputs) -> tuple[BlobId, ...]:
+        return inputs.bases if self._is_compressed or needs_bases(self._specification) else ()
+
+    def _check_model(self, table: TensorTable, blob: BlobId) -> None:
+        with self._blobs.opened(blob) as data:
+            check_weights(data, table)
+
+    def _check_compressed(self, layout: UpdateFormat, blob: BlobId) -> None:
+        with self._blobs.opened(blob) as data:
+            layout.check(data)
+            if layout.is_zero(data):  # the chain cannot tell by its id that this is a copy
+                raise InvalidWeights(WeightsFault.WRONG_TENSORS, "it changes no weight of the base model")
+
+
+class SumScheme(RoundScheme):
+    """Clients reveal vectors, whose sum gives the next model and solver state. Masks cancel, so no secret is needed."""
+
+    is_exact = True
+
+    def __init__(self, specification: TaskSpecification, blobs: BlobStore, terms: Terms) -> None:
+        super().__init__(specification, blobs)
+        assert terms.sums is not None, "the task sums vectors"
+        self._terms, self._sums = terms, terms.sums
+        self.method_files = sum_files(terms)
+        self.max_file_bytes += max_state_bytes(terms.sums)
+
+    def update_check(self) -> UpdateCheck:
+        """See `check_vector`."""
+        return UpdateCheck(self._sums.to_bytes(), partial(check_vector, self._blobs, sums=self._sums))
+
+    def input_files(self, inputs: RoundInputs) -> dict[BlobId, int]:
+        """The global model and the solver state that the round starts from, and the method's files."""
+        limits = {inputs.bases[0]: self._specification.model_bytes, inputs.state: max_state_bytes(self._sums)}
+        limits.pop(NO_BLOB, None)
+        return limits | dict.fromkeys(self.method_files, MAX_MANIFEST_BYTES)
+
+    def sum_task(self) -> SumTask:
+        """The method, with the content of its files."""
+        return sum_task(self._specification, self._terms, self._blobs.get)
+
+    def plan_outputs(
+        self,
+        inputs: RoundInputs,
+        paths: Paths,
+        _triangle: bytes,
+        _labels: tuple[int, ...],
+        place: Callable[[str], Path],
+    ) -> OutputPlan:
+        """The next model and solver state."""
+        start = ("" if blob == NO_BLOB else paths[blob] for blob in (inputs.bases[0], inputs.state))
+        current, model, state = SumRound(self.sum_task(), inputs.slot.number, *start), place(""), place("state")
+        return OutputPlan(SumJob(current, _files(paths, inputs.updates), str(model), str(state)), (model, state))
+
+    def collect(
+        self, inputs: RoundInputs, plan: OutputPlan, result: Result
+    ) -> tuple[SumAggregate, tuple[StagedBlob, ...]]:
+        """A spoilt sum writes no file, and leaves the model and the solver state as they were."""
+        assert isinstance(result, SumResult), result
+        if (outcome := SumOutcome(result.outcome)) is SumOutcome.SPOILT:
+            return SumAggregate(inputs.slot, b"", sum_outputs(inputs.bases[0], inputs.state), None, outcome), ()
+        staged = stage(plan.files if result.has_state else plan.files[:1])
+        outputs = sum_outputs(staged[0].id, staged[1].id if result.has_state else NO_BLOB)
+        return SumAggregate(inputs.slot, b"", outputs, None, outcome), staged
+
+    def wrong_output(self, computed: AggregateBody, claim: Aggregation) -> WrongOutput | None:
+        """Compares the outcome, the model and the solver state together."""
+        assert isinstance(computed, SumAggregate), computed
+        if (computed.outcome, computed.outputs) == (claim.outcome, claim.outputs):
+            return None
+        return WrongOutput("result of the sum", _sum_text(computed), _sum_text(claim))
+
+
+def round_scheme(specification: TaskSpecification, terms: Terms | None, blobs: BlobStore) -> RoundScheme:
+    """The scheme of a task whose files are, or are going to be, in `blobs`."""
+    if terms is not None and terms.sums is not None:
+        return SumScheme(specification, blobs, terms)
+    return ModelScheme(specification, blobs, manifest_id(terms), is_compressed=compresses(terms))
+
+
+def check_vector(blobs: BlobStore, blob: BlobId, sums: SumTerms) -> None:
+    """Check a client's vector; of a masked one only the size can be checked.
+
+    Raises:
+        SpoiltSumError: it would spoil the sum.
+        MissingError: it is not here.
+    """
+    if blobs.size(blob) != sums.update_bytes:
+        raise SpoiltSumError(f"it has {blobs.size(blob)} bytes instead of {sums.update_bytes}")
+    if not sums.is_masked:
+        total([blobs.get(blob)], max(0, sums.update_bytes // 8 - TRAILER_WORDS))
+
+
+def outside_tolerance(computed: bytes, claimed: bytes, clients: int, tolerance: int) -> Iterator[WrongSimilarity]:
+    """The entries in which two triangles of similarities differ by more than the tolerance, row by row."""
+    ours, theirs = matrix_from_triangle(computed, clients), matrix_from_triangle(claimed, clients)
+    for first, second in zip(*(abs(ours - theirs) > tolerance).nonzero(), strict=True):
+        if first < second:
+            yield WrongSimilarity(int(first), int(second), int(ours[first, second]), int(theirs[first, second]))
+
+
+def _files(paths: Paths, blobs: Sequence[BlobId]) -> tuple[str, ...]:
+    return tuple(paths[blob] for blob in blobs)
+
+
+def _sum_text(result: SumAggregate | Aggregation) -> str:
+    return " ".join([result.outcome.name.lower(), *(output.hex() for output in result.outputs[:-1])])

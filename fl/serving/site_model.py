@@ -5,6 +5,7 @@ Only models that were trained by gradient steps import torch.
 
 from dataclasses import dataclass
 from functools import partial
+from typing import TYPE_CHECKING
 
 from bflnode.fl.data.samples import Inputs, LabelledData
 from bflnode.fl.models.architectures import Architecture
@@ -12,7 +13,11 @@ from bflnode.fl.scoring.comparison import Outputs
 from bflnode.fl.scoring.decision_rule import ModelFunction
 from bflnode.fl.sums.local import fine_tuned
 from bflnode.fl.sums.scoring import linear_outputs
-from bflnode.fl.tensors.weights import parse
+from bflnode.fl.tensors.weights import parse, serialize
+
+if TYPE_CHECKING:
+    from bflnode.fl.models.networks import Classifier
+    from bflnode.fl.train.prior import WithPrior
 
 
 @dataclass(frozen=True, slots=True)
@@ -35,13 +40,20 @@ class SiteModel:
             tensors = parse(weights, self.network.table)
             return partial(linear_outputs, tensors if train is None else fine_tuned(tensors, train))
         from bflnode.fl.models.inference import logits, repeatable_torch
-        from bflnode.fl.train.local import predicting
 
         with repeatable_torch(threads=1):
-            module = predicting(self.network, weights, train, is_fitted=self.is_fitted)
+            module = self.module(weights, train)
 
         def apply(inputs: Inputs) -> Outputs:
             with repeatable_torch(threads=1):
                 return logits(module, inputs)
 
         return apply
+
+    def module(self, weights: bytes, train: LabelledData | None = None) -> "Classifier | WithPrior":
+        """The same model as a torch module, which can be exported."""
+        from bflnode.fl.train.local import predicting
+
+        if self.is_newton and train is not None:
+            weights, train = serialize(fine_tuned(parse(weights, self.network.table), train)), None
+        return predicting(self.network, weights, train, is_fitted=self.is_fitted)

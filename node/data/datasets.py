@@ -28,7 +28,6 @@ from bflnode.fl.data.manifest import (
     ManifestError,
     Preprocessing,
     TaskManifest,
-    is_recipe,
 )
 from bflnode.fl.data.samples import DatasetError, Shard, load_shard
 from bflnode.fl.data.splitting import unit_count
@@ -39,6 +38,7 @@ from bflnode.fl.loaders.options import LoadOptions
 from bflnode.fl.models.architectures import Architecture, architecture
 from bflnode.fl.tables.readers.formats import is_table
 from bflnode.node.config.home import expanded
+from bflnode.node.task_profile import task_profile
 
 SUFFIX = ".npz"
 
@@ -146,7 +146,7 @@ class Summary:
         Raises:
             UnknownArchitecture: this version doesn't know the task's model.
         """
-        if is_recipe(specification.architecture):
+        if not task_profile(specification, terms).defines_inputs:
             return ""
         model, classes = architecture(specification.architecture), len(self.class_names)
         misfit = self.manifest_misfit(manifest_id(terms)) or self.shape_misfit(model)

@@ -15,7 +15,7 @@ from bflnode.consensus.chain.terms import NO_BLOB, Terms, input_version, manifes
 from bflnode.consensus.codec.blob import manifest_of
 from bflnode.consensus.codec.types import BlobId
 from bflnode.fl.data.folder_dataset import FolderDataset, folder_dataset
-from bflnode.fl.data.manifest import ANY_VERSION, NO_PREPROCESSING, Preprocessing, is_recipe
+from bflnode.fl.data.manifest import ANY_VERSION, NO_PREPROCESSING, Preprocessing
 from bflnode.fl.data.samples import EXPLICIT_SPLIT, DatasetError, Shard, is_saved_shard, numbered_classes
 from bflnode.fl.images.labels import NO_LABELS, LabelOptions
 from bflnode.fl.loaders import datasets
@@ -24,6 +24,7 @@ from bflnode.fl.models.task_model import task_model
 from bflnode.fl.support.progress import Progress
 from bflnode.fl.tables.loading import UNKNOWN, TableOptions
 from bflnode.node.config.home import HomeError
+from bflnode.node.task_profile import task_profile
 
 from .datasets import FOLDER, IMAGES, OTHER_SCHEMA, TABLE, summary_of
 from .label_mapping import in_network_classes, own_names
@@ -96,7 +97,7 @@ def learnt_by(specification: TaskSpecification, terms: Terms | None, manifest: b
     Raises:
         HomeError: this version doesn't know its model.
     """
-    if is_recipe(specification.architecture):
+    if not task_profile(specification, terms).defines_inputs:
         return Learnt(specification.name, None, ())
     try:
         model = task_model(specification.architecture, manifest)

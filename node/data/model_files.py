@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 
 from bflnode.consensus.codec.blob import manifest_of
 from bflnode.consensus.codec.rejection import Rejection
-from bflnode.fl.data.manifest import FIRST_VERSION, ManifestError, is_recipe
+from bflnode.fl.data.manifest import FIRST_VERSION, ManifestError
 from bflnode.fl.data.samples import DatasetError, numbered_classes
 from bflnode.fl.models.architectures import UnknownArchitecture
 from bflnode.fl.models.model_file import (
@@ -24,15 +24,17 @@ from bflnode.fl.models.model_file import (
 from bflnode.fl.models.task_model import TaskModel, manifest_bytes, task_model
 from bflnode.fl.tables.schemas.columns import SchemaError
 from bflnode.fl.tables.schemas.schema import Schema
-from bflnode.fl.tensors.weights import InvalidWeights, parse, serialize
+from bflnode.fl.tensors.weights import InvalidWeights
 from bflnode.node.api.errors import InspectionError, missing_manifest
 from bflnode.node.formatting import without_password
+from bflnode.node.task_profile import defines_inputs
 
 from .datasets import summary
 
 if TYPE_CHECKING:
     from bflnode.fl.data.samples import LabelledData
     from bflnode.fl.serving.loaded_model import LoadedModel
+    from bflnode.fl.serving.site_model import SiteModel
 
 RECIPE_USE = (
     "read the tensors with `safetensors.torch.load_file`, and give them to the recipe's model by `load_state_dict` or "
@@ -51,7 +53,7 @@ def load_model(source: str | Path | bytes, architecture_id: str) -> "LoadedModel
             raise ModelFileError(
                 "has no metadata: get it with `bflnode model get --described`, or give its architecture"
             )
-        if is_recipe(chosen):
+        if not defines_inputs(chosen):
             raise ModelFileError(f"belongs to a recipe, whose code bflnode does not load here: {RECIPE_USE}")
         model = task_model(chosen, description.manifest.encode() if description else b"")
         found = model.network
@@ -69,32 +71,29 @@ def load_model(source: str | Path | bytes, architecture_id: str) -> "LoadedModel
         raise ModelFileError(f"{name} {fault}") from error
 
 
-def as_program(
+def export_program(
     content: bytes,
     form: str,
-    prior: "LabelledData | None" = None,
+    site: "SiteModel | None" = None,
     *,
-    is_fitted: bool = False,
     personalised: bytes | None = None,
-    is_newton: bool = False,
+    prior: "LabelledData | None" = None,
 ) -> bytes:
     """The file of a program that runs without bflnode; see `fl.serving.export`.
 
     Args:
-        content: of a model's described file.
+        content: a model file with its description.
         form: `torch` or `onnx`.
-        prior: data whose label prior predicts with the model.
-        is_fitted: see `fl.train.local.evaluate`.
+        site: the personalisation to apply with `prior`; by default logit adjustment.
         personalised: weights to use instead of those in the file.
-        is_newton: the task uses Newton's method, so `prior` fine-tunes the weights.
+        prior: the training data to personalise the model with.
 
     Raises:
         ValueError: the file is no such model, or a package is missing.
     """
     from bflnode.fl.encoders import load_encoder
     from bflnode.fl.serving.export import FromImages, FromRows, FromTokens, program_file
-    from bflnode.fl.sums.local import fine_tuned
-    from bflnode.fl.train.local import predicting
+    from bflnode.fl.serving.site_model import SiteModel
 
     weights, description = checked_model(content)
     if description is None:
@@ -102,10 +101,8 @@ def as_program(
     model = task_model(description.architecture, description.manifest.encode())
     chosen, preprocessing = model.network, model.manifest.preprocessing
     encoder = None if preprocessing.encoder is None else load_encoder(preprocessing.encoder)
-    weights = personalised or weights
-    if is_newton and prior is not None:
-        weights = serialize(fine_tuned(parse(weights, chosen.table), prior))
-    module = predicting(chosen, weights, None if is_newton else prior, is_fitted=is_fitted)
+    site = site or SiteModel(chosen, is_newton=False, is_fitted=False)
+    module = site.module(personalised or weights, prior)
     about: dict[str, Any] = {"id": description.id, "classes": description.class_names}
     about["is_personalised"] = prior is not None
     if encoder is not None:

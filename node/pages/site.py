@@ -21,7 +21,6 @@ from jinja2 import DictLoader, Environment, StrictUndefined
 from starlette.requests import Request
 from starlette.responses import RedirectResponse, Response
 
-from bflnode.fl.data.manifest import is_recipe
 from bflnode.node.api import analysis_tables, comparison_text
 from bflnode.node.api.errors import InspectionError, ParameterError
 from bflnode.node.api.learning_types import JournalEntry
@@ -101,7 +100,7 @@ class Pages:
             lstrip_blocks=True,
         )
         self._templates.filters |= {**shown.FILTERS, "said": self._said}
-        self._templates.globals.update(contribution=contribution, is_recipe=is_recipe, stage_values=stage_values)
+        self._templates.globals.update(contribution=contribution, stage_values=stage_values)
         self._templates.globals.update(comparison_text=comparison_text, calibration_plot=calibration_plot)
         self._templates.globals.update(analysis_tables=analysis_tables, analysis_plots=analysis_plots)
         self._pages: dict[str, Callable[[Request], Awaitable[Context]]] = {

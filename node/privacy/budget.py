@@ -127,10 +127,11 @@ def shared_cost(task: TaskView, entries: Sequence[Entry]) -> float:
 
     A release that only the chain knows counts as shared among everybody who was ever in the cohort.
     """
-    if task.sums is None or not task.sums.shares_noise or task.participant is None:
+    profile = task.profile
+    if not profile.offers_shared_noise or profile.colluders is None or task.participant is None:
         return 0.0
     unknown = set(task.revealed) - {entry.round for entry in entries if entry.event is Event.MASKED}
-    others = max(0, min(len(task.cohort), task.specification.clients_max) - task.sums.colluders - 1)
+    others = max(0, min(len(task.cohort), task.specification.clients_max) - profile.colluders - 1)
     return sum(entry.shared_cost for entry in entries) + others * task.cost(0).models * task.share(unknown)
 
 

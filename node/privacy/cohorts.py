@@ -24,6 +24,11 @@ def check_masked(store: DatasetStore, task: TaskView, entry: Entry) -> None:
         check_pins(store, task, entry)
 
 
+def release_event(task: TaskView) -> Event:
+    """The ledger event with which a round's update leaves the node."""
+    return Event.MASKED if task.is_masked else Event.MODEL
+
+
 def check_single_release(store: DatasetStore, task: TaskView, entry: Entry) -> None:
     """Two sums of one round would differ by the updates of the sites that only one of them has."""
     for known in store.ledger.entries(task.key):

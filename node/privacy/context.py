@@ -34,6 +34,7 @@ from bflnode.fl.dp.accounting import TaskCost, task_cost
 from bflnode.node.api import chain_types
 from bflnode.node.config.settings import Configuration
 from bflnode.node.state.participation import registration_refusal
+from bflnode.node.task_profile import TaskProfile, profile_of
 
 from .guarantee import epsilon_asked, has_exact_sums, has_fixed_delta, rounds_in, rounds_share, summed_cohort
 
@@ -72,6 +73,11 @@ class TaskView(Record):
     def key(self) -> str:
         """The id as the ledger has it."""
         return self.id.hex()
+
+    @property
+    def profile(self) -> TaskProfile:
+        """The consequences of the task's kind. Only the gate's own checks use the explicit predicates below."""
+        return profile_of(self)
 
     @property
     def is_private(self) -> bool:

@@ -20,7 +20,7 @@ from bflnode.node.state.privacy_ledger import Approval, Entry, Event
 
 from .budget import balance, last_registration, models_cost, unrecorded_count_cost
 from .context import Context, TaskView
-from .exact import footprint_of, other_analyses
+from .exact import other_analyses, with_footprint
 from .gate import Gate
 from .guarantee import has_fixed_delta
 from .policy import PolicyError, load_policies
@@ -70,7 +70,7 @@ def approval_entry(gate: Gate, context: Context, task: TaskView, name: str, cons
     """
     _require_fit(gate, task, name)
     entry = replace(gate.store.describe(Event.APPROVED, name), task=task.key, approval=Approval.MANUAL)
-    if task.has_exact_sums and consent:
+    if task.profile.needs_exact_consent and consent:
         others = other_analyses(gate.store, context, task, entry.budget) if consent is Consent.DIFFERENCING else ()
         return replace(entry, is_exact=True, overrides=tuple(other.key for other in others))
     if not task.is_private:
@@ -91,7 +91,9 @@ def approve(gate: Gate, context: Context, task: TaskView, name: str, consent: Co
             f"it is bound to dataset {binding.dataset}: leave it with `bflnode task leave` before you register another"
         )
     entry = approval_entry(gate, context, task, name, consent)
-    if task.takes_part and not task.has_exact_sums:  # which has no reservation, and resumes once it has the consent
+    if (
+        task.takes_part and not task.profile.needs_exact_consent
+    ):  # which has no reservation, and resumes once it has the consent
         _resume(gate, context, task, name, Approval.MANUAL)
     gate.release(context, task, replace(entry, event=Event.APPROVED))
 
@@ -111,15 +113,15 @@ def register(gate: Gate, context: Context, task: TaskView, name: str, approval: 
     a constant, and other masked tasks get the count without its classes. The rest get the class histogram.
     """
     gate.check(context, task, replace(approval_entry(gate, context, task, name), approval=approval))
-    classes = task.specification.classes
+    classes, profile = task.specification.classes, task.profile
     if task.is_private:
         count = _registered_count(gate, task, name) or gate.release_count(context, task, name)
         histogram = uniform_histogram(count, classes)
-    elif task.is_analysis:
+    elif not profile.publishes_count:
         histogram = (1,) * classes
-    elif task.has_recipe:
+    elif not profile.defines_inputs:
         histogram = (RecipeStore(gate.store.home).samples(task.specification.architecture, name),)
-    elif task.is_masked:
+    elif not profile.publishes_class_counts:
         histogram = uniform_histogram(sum(summary(gate.store.path(name)).histogram), classes)
     else:
         histogram = summary(gate.store.path(name)).histogram
@@ -201,8 +203,7 @@ def _resume(gate: Gate, context: Context, task: TaskView, name: str, approval: A
 
 def _registration_entry(gate: Gate, task: TaskView, name: str, count: int, approval: Approval) -> Entry:
     entry = replace(gate.store.describe(Event.REGISTRATION, name), task=task.key, count=count, approval=approval)
-    if task.is_analysis:
-        entry = replace(entry, footprint=tuple(footprint_of(gate.store, task, name).items()))
+    entry = with_footprint(gate.store, task, entry)
     if not task.is_private:
         return replace(entry, cost=None)
     is_unrecorded = task.participant is not None and last_registration(gate.ledger.entries(task.key)) is None

@@ -6,6 +6,7 @@ budget must have the same cohort, rows and values, whatever their datasets are c
 
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
+from dataclasses import replace
 from functools import lru_cache
 from pathlib import Path
 
@@ -73,6 +74,13 @@ def other_analyses(store: DatasetStore, context: Context, task: TaskView, budget
         is_coming = other.is_open and is_registered and store.ledger.decision(other.key) is not Event.REJECTED
         if (is_coming or released_cohort(store, other)) and (registration is None or registration.budget == budget):
             yield other
+
+
+def with_footprint(store: DatasetStore, task: TaskView, registration: Entry) -> Entry:
+    """A registration's entry, with the footprint that later analyses are checked against if the task is one."""
+    if not task.is_analysis:
+        return registration
+    return replace(registration, footprint=tuple(footprint_of(store, task, registration.dataset).items()))
 
 
 def footprint_of(store: DatasetStore, task: TaskView, name: str) -> Mapping[str, str]:

@@ -34,7 +34,7 @@ class Finding:
 
 def findings(gate: Gate, context: Context, recipe_tasks: Collection[str] = ()) -> list[Finding]:
     """All findings; `recipe_tasks` are ids of further recipe tasks that the context lacks. Raises as `Gate` does."""
-    recipes = dict.fromkeys((*(task.key for task in context.tasks if task.has_recipe), *recipe_tasks))
+    recipes = dict.fromkeys((*(task.key for task in context.tasks if task.profile.needs_code_approval), *recipe_tasks))
     return [
         *(_weaker_policy(gate, gap) for gap in Relatives(gate, context).gaps()),
         *(finding for key in recipes for finding in _public_seeds(gate, context, key)),
@@ -71,7 +71,8 @@ def _public_seeds(gate: Gate, context: Context, key: str) -> Iterator[Finding]:
 def _changed_data(gate: Gate, context: Context) -> Iterator[Finding]:
     for task in context.tasks:
         sums = [one for one in gate.ledger.entries(task.key) if one.event is Event.MODEL and one.version]
-        if task.has_exact_sums and not task.is_masked and len({one.version for one in sums}) > 1:
+        is_readable = task.profile.colluders is None
+        if task.profile.pins_data and is_readable and len({one.version for one in sums}) > 1:
             yield Finding(
                 "changed-data",
                 sums[-1].dataset,

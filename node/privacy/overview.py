@@ -69,9 +69,10 @@ def shared_noise_json(
     """The condition under which these tasks' privacy loss is `spent`; None if they relied on no other site's noise."""
     accounts, thresholds = set[str](), []
     for task in tasks:
-        if task.sums and task.participant and (cost := shared_cost(task, gate.ledger.entries(task.key))):
+        colluders = task.profile.colluders
+        if colluders is not None and task.participant and (cost := shared_cost(task, gate.ledger.entries(task.key))):
             spent += cost
-            thresholds.append(task.sums.colluders)
+            thresholds.append(colluders)
             cohort = released_cohort(gate.store, task).union(map(account_text, task.cohort))
             accounts |= cohort - {account_text(task.participant.account)}
     if not thresholds:
@@ -87,14 +88,15 @@ def pending_tasks(gate: Gate, context: Context) -> list[chain_types.PendingTask]
     pending = []
     for task in context.tasks:
         decision, has_manifest = gate.ledger.decision(task.key), manifest_id(task.terms) != NO_BLOB
-        needs_decision = decision is None and not context.is_automatic
-        may_wait = needs_decision or ((has_manifest or task.has_exact_sums) and decision is not Event.REJECTED)
+        needs_decision, profile = decision is None and not context.is_automatic, task.profile
+        needs_consent = profile.needs_code_approval or profile.needs_exact_consent
+        may_wait = needs_decision or ((has_manifest or profile.needs_exact_consent) and decision is not Event.REJECTED)
         if task.refusal or not (may_wait and task.is_open and task.participant is None):
             continue
         with suppress(UnknownArchitecture):
             found = candidates(gate, context, task)
-            if found and (needs_decision or ((task.has_recipe or task.has_exact_sums) and all(found.values()))):
-                folders = gate.store.folders() if task.has_recipe else {}
+            if found and (needs_decision or (needs_consent and all(found.values()))):
+                folders = {} if profile.defines_inputs else gate.store.folders()
                 name = min(found, key=lambda name: (bool(found[name]), name not in folders))
                 pending.append(offer(gate, context, task, name, found[name]))
             elif has_manifest and not found:
@@ -124,9 +126,10 @@ def offer(gate: Gate, context: Context, task: TaskView, name: str, obstacle: str
         "obstacle": obstacle,
         "model_label": task.specification.architecture if model is None else model.label,
     }
-    if task.is_masked or task.has_exact_sums:
-        answer["is_exact"] = task.has_exact_sums
-    if task.terms is not None and task.sums is not None and task.is_masked:
+    profile = task.profile
+    if profile.colluders is not None or profile.needs_exact_consent:
+        answer["is_exact"] = profile.needs_exact_consent
+    if task.terms is not None and profile.colluders is not None:
         policy = gate.store.policy(name)
         answer["members"] = member_names(gate.store.home, map(account_text, task.members))
         if relies_on_peers(policy, task, ()):
@@ -134,7 +137,7 @@ def offer(gate: Gate, context: Context, task: TaskView, name: str, obstacle: str
             clients = min(len(peers) + 1, task.specification.clients_max)
             answer["shared_noise"] = {
                 "members": member_names(gate.store.home, peers),
-                "colluders": task.sums.colluders,
+                "colluders": profile.colluders,
                 "unconditional_epsilon": unconditional_epsilon(task.terms, clients, entry.count or after.count),
             }
     return answer

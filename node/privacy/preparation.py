@@ -28,7 +28,7 @@ def manifest_model(home: Home, task: TaskView) -> TaskModel | None:
 
 def missing_dataset_text(home: Home, task: TaskView) -> str:
     """How to add a dataset for a task with a manifest."""
-    if task.has_recipe:
+    if not task.profile.defines_inputs:
         return "no dataset is prepared for it: run `bflnode data add NAME folder:PATH`, then `bflnode recipe add`"
     model = manifest_model(home, task)
     encoder = None if model is None else model.manifest.preprocessing.encoder

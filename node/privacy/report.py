@@ -21,7 +21,7 @@ from bflnode.node.data.datasets import summary
 from bflnode.node.state.privacy_ledger import Entry, Event
 
 from .budget import last_registration, recovered_cost, unrecorded_cost
-from .cohorts import released_cohort
+from .cohorts import release_event, released_cohort
 from .context import NO_TASK, Context, TaskView
 from .findings import findings
 from .gate import Gate
@@ -108,7 +108,7 @@ def _uses(gate: Gate, context: Context, entries: Sequence[Entry]) -> list[Json]:
 def _use(gate: Gate, task: TaskView | None, entries: Sequence[Entry]) -> Json:
     first, times = entries[0], [entry.time_ms for entry in entries if entry.time_ms]
     cost = sum(entry.cost or 0.0 for entry in entries)
-    sent = Event.MASKED if task is not None and task.is_masked else Event.MODEL
+    sent = Event.MODEL if task is None else release_event(task)
     models = sum(entry.event is sent for entry in entries)
     known = gate.ledger.entries(first.task)
     if task is not None and task.participant is not None:
@@ -129,14 +129,14 @@ def _use(gate: Gate, task: TaskView | None, entries: Sequence[Entry]) -> Json:
         "versions": list(dict.fromkeys(entry.version for entry in entries if entry.version)),
         "approval": decisions[-1].value if decisions else None,
         "rows": max(entry.rows for entry in entries) or None,
-        "published_count": None if task is not None and task.is_analysis else count or None,
+        "published_count": None if task is not None and not task.profile.publishes_count else count or None,
         "models": models,
         "probes": sum(entry.event is Event.PROBE for entry in entries),
         "without_noise": without_noise,
         "task_epsilon": (epsilon_asked(task.terms) or None) if task else None,
         "epsilon": None if without_noise else epsilon_at(cost, delta),
         "delta": None if without_noise or not cost else delta,
-        "is_exact": task is not None and task.has_exact_sums,
+        "is_exact": task is not None and task.profile.needs_exact_consent,
         "cohort": [] if task is None else sorted(released_cohort(gate.store, task)),
         "differencing_accepted": sorted({key for entry in entries for key in entry.overrides}),
         "shared_noise": None if task is None else shared_noise_json(gate, [task], cost, delta),

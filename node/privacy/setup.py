@@ -38,7 +38,7 @@ def founding_context(founding: TaskPublish) -> Context:
 def member_rows(home: Home, founding: TaskPublish) -> int:
     """The dataset size for a founder's member file: for a private task, an estimate from the noisy count."""
     gate, [task] = Gate(DatasetStore(home)), founding_context(founding).tasks
-    if task.is_analysis:
+    if not task.profile.publishes_count:
         return 1  # says only that the site has data
     if task.is_private:
         return round(gate.release_count(Context(), task, FIRST) / (1 - TEST_SHARE))
@@ -81,7 +81,7 @@ def approve_founding_tasks(home: Home, genesis: Genesis) -> None:
     gate, context = Gate(DatasetStore.of(home)), genesis_context(home, genesis)
     for task in context.tasks:
         obstacle = candidates(gate, context, task).get(FIRST)
-        if obstacle and task.has_recipe and gate.ledger.decision(task.key) is None:
+        if obstacle and task.profile.needs_code_approval and gate.ledger.decision(task.key) is None:
             # `recipe add` comes later. This entry reserves nothing, and the registration still has to pass the gate.
             with gate.ledger.locked():
                 gate.ledger.append(replace(approval_entry(gate, context, task, FIRST), reserved=0.0))

@@ -1,12 +1,12 @@
 """The method `analysis`: finds an analysis' last successful round, and its files on this node."""
 
 from bflnode.consensus.chain.task import SettledRound, Task, TaskStatus
-from bflnode.consensus.chain.terms import is_analysis
 from bflnode.consensus.lightclient.proof_file import analysis_files
 from bflnode.consensus.store.tables import SETTLED, settled_key
 from bflnode.node.api.analysis_types import AnalysisInfo
 from bflnode.node.api.errors import InspectionError
 from bflnode.node.state.served_task import last_successful_round
+from bflnode.node.task_profile import profile_of
 from bflnode.storage.blob_store import BlobStore
 from bflnode.storage.errors import MissingError
 
@@ -25,7 +25,7 @@ def locate_analysis(inspector: Inspector, task: str) -> tuple[Task, SettledRound
         InspectionError: there is no such task, or it is not an analysis.
     """
     owner, state = inspector.resolve_task(task), inspector.sources.state
-    if not is_analysis(owner.terms):
+    if profile_of(owner).has_model:
         raise InspectionError(f"task {owner.specification.name} trains a model: ask for its `result` instead")
     return owner, SETTLED.get(state, settled_key(owner.id, last_successful_round(state, owner)))
 

@@ -13,7 +13,6 @@ from functools import partial
 
 from bflnode.consensus.chain.block import Block
 from bflnode.consensus.chain.task import LearningRound, SettledRound, Task, TaskStatus
-from bflnode.consensus.chain.terms import is_analysis, sums_of
 from bflnode.consensus.codec.keys import account_text, parse_account
 from bflnode.consensus.codec.record_json import record_to_json
 from bflnode.consensus.codec.rejection import Rejection
@@ -48,6 +47,7 @@ from bflnode.node.privacy.guarantee import Exposure, epsilons_told, exposure, pu
 from bflnode.node.runtime.standing_advice import advice
 from bflnode.node.state.journal import Journal
 from bflnode.node.state.served_task import last_successful_round, served_task
+from bflnode.node.task_profile import profile_of
 from bflnode.storage.blob_store import BlobStore
 from bflnode.storage.chain_store import ChainStore
 
@@ -402,7 +402,7 @@ class Inspector:
             served = served_task(self._store.genesis, self._state, self.account_id, self._sources.home)
         except HomeError as error:
             raise InspectionError(str(error)) from error
-        if served is None and all(is_analysis(task.terms) for task in all_tasks(self._state)):
+        if served is None and not any(profile_of(task).has_model for task in all_tasks(self._state)):
             raise InspectionError("this chain has only analyses, which train no model: see `bflnode task result TASK`")
         if served is None:
             raise InspectionError("you have published or approved no task: choose one with `bflnode model use TASK`")
@@ -575,7 +575,7 @@ class Inspector:
                 raise InspectionError(f"{found[:12]} is the {origin}, not a model: see `bflnode model list`")
         elif client or cluster is not None:
             record, owner = self.find_round(number or "latest", self.model_task(task).id.hex())
-            if sums_of(owner.terms) is not None:
+            if not profile_of(owner).has_clusters:
                 if client or cluster not in (0, 1):  # the number after the last cluster means the global model
                     raise InspectionError(
                         f"task {owner.specification.name} sums its clients' vectors, so a round has only the global "
@@ -596,7 +596,7 @@ class Inspector:
             made_in = inspection_models.output_round(self._state, owner, base)
             last = last_part(self._state, owner, self.account_id)
             remembered = None if last is None or last.revealed is None else last.revealed.model
-        if is_analysis(owner.terms):
+        if not profile_of(owner).has_model:
             raise InspectionError(
                 f"task {owner.specification.name} is an analysis and has no model: `bflnode task result "
                 f"{owner.number}` shows its result"

@@ -9,7 +9,6 @@ from dataclasses import dataclass
 
 from bflnode.consensus.chain.genesis import Genesis
 from bflnode.consensus.chain.task import MAX_PROPOSED_MS, Exclusion, SettledRound, Task, TaskStatus
-from bflnode.consensus.chain.terms import is_masked
 from bflnode.consensus.chain.transaction import SumOutcome
 from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.codec.types import AccountId
@@ -36,6 +35,7 @@ from bflnode.node.duties.runner import late_training_remedy
 from bflnode.node.formatting import moment
 from bflnode.node.state.participation import awaited_sites
 from bflnode.node.sync.peer_access import NOT_A_MEMBER, REMOVED
+from bflnode.node.task_profile import profile_of
 
 from .health import Cause, Finding
 from .standing_advice import advice
@@ -204,7 +204,7 @@ def was_expelled(state: StateReader, task: Task, account: AccountId) -> bool:
     participant = PARTICIPANTS.get(state, participant_key(task.id, account))
     if task.terms is None or participant is None or not participant.is_leaving:
         return False
-    numbers = range(task.round - 1, 0, -1)[:SEARCHED_ROUNDS] if is_masked(task.terms) else ()
+    numbers = range(task.round - 1, 0, -1)[:SEARCHED_ROUNDS] if profile_of(task).needs_all_updates else ()
     rounds = filter(None, (SETTLED.get(state, settled_key(task.id, number)) for number in numbers))
     exclusions = (one.exclusion for settled in rounds for one in settled.clients if one.account == account)
     return has_broken_too_often(participant) or next(exclusions, None) is Exclusion.UNAVAILABLE

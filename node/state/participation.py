@@ -1,13 +1,13 @@
 """Who cannot join a task, and for which sites a task waits, read from the state for commands and health checks."""
 
 from bflnode.consensus.chain.task import Exclusion, Phase, Task, TaskStatus
-from bflnode.consensus.chain.terms import is_masked
 from bflnode.consensus.codec.types import AccountId
 from bflnode.consensus.economy.reputation import is_barred
 from bflnode.consensus.rounds.registration import has_broken_too_often
 from bflnode.consensus.store.membership import is_removed
 from bflnode.consensus.store.tables import PARTICIPANTS, participant_key, round_of
 from bflnode.consensus.store.tree import StateReader
+from bflnode.node.task_profile import profile_of
 
 JOINABLE = (TaskStatus.PROPOSED, TaskStatus.REGISTRATION, TaskStatus.RUNNING)
 """A proposed task takes registrations as soon as the validators have accepted it."""
@@ -63,6 +63,6 @@ def awaited_sites(state: StateReader, task: Task) -> tuple[AccountId, ...]:
         clients = [client for client in current.clients if client.exclusion is Exclusion.NONE]
         if current.phase is Phase.COMMIT and (task.cohort or task.terms.waits_for_all):
             awaited.update(client.account for client in clients if client.committed is None)
-        elif current.phase is Phase.REVEAL and is_masked(task.terms):
+        elif current.phase is Phase.REVEAL and profile_of(task).needs_all_updates:
             awaited.update(client.account for client in clients if client.committed and client.revealed is None)
     return tuple(sorted(awaited))

@@ -27,7 +27,7 @@ from typing import TypeAlias
 import trio
 
 from bflnode.consensus.chain.task import Aggregation, RoundClient, SettledClient, Task
-from bflnode.consensus.chain.terms import Pay, is_analysis, task_files
+from bflnode.consensus.chain.terms import Pay, task_files
 from bflnode.consensus.codec.types import AccountId, BlobId, Hash
 from bflnode.consensus.economy.scheduling import ENDED, open_tasks, task_index
 from bflnode.consensus.rounds.duties import last_settled
@@ -46,6 +46,7 @@ from bflnode.consensus.store.tables import (
 from bflnode.consensus.store.task_tables import OPEN_TASKS
 from bflnode.consensus.store.tree import StateReader
 from bflnode.node.config.home import Home, HomeError
+from bflnode.node.task_profile import profile_of
 from bflnode.storage.blob_store import BlobStore, StoredBlob
 from bflnode.storage.chain_store import ChainStore
 
@@ -240,7 +241,7 @@ def _is_forgotten(reader: StateReader, task: Task) -> bool:
     """Whether nobody needs a contract's files any more."""
     if task.terms is None or task.status not in ENDED:
         return False
-    if is_analysis(task.terms) and last_settled(reader, task):  # its result is small, and may be cited for years
+    if not profile_of(task).has_model and last_settled(reader, task):  # a table is small, and may be cited for years
         return False
     return last_settled(reader, task) == 0 or task.id not in task_index(reader).ended
 

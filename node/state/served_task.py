@@ -5,7 +5,6 @@ from pathlib import Path
 
 from bflnode.consensus.chain.genesis import Genesis
 from bflnode.consensus.chain.task import Task, TaskStatus
-from bflnode.consensus.chain.terms import is_analysis
 from bflnode.consensus.codec.types import AccountId
 from bflnode.consensus.economy.reputation import settled_rounds
 from bflnode.consensus.rounds.sums import has_failed
@@ -13,6 +12,7 @@ from bflnode.consensus.store.membership import lineage
 from bflnode.consensus.store.tables import SETTLED, all_tasks, settled_key
 from bflnode.consensus.store.tree import StateReader
 from bflnode.node.config.home import Home, HomeError
+from bflnode.node.task_profile import profile_of
 from bflnode.storage.durable import write_durably
 
 from .privacy_ledger import approved_tasks
@@ -78,7 +78,7 @@ def served_task(genesis: Genesis, state: StateReader, account: AccountId, home: 
             )
         return chosen
     own = {task.id for key in lineage(state, account) for task in trusted_tasks(genesis, tasks, key, home)}
-    trusted = [task for task in tasks if task.id in own and not is_analysis(task.terms)]
+    trusted = [task for task in tasks if task.id in own and profile_of(task).has_model]
     trained = [task for task in trusted if last_successful_round(state, task)]
     return trained[-1] if trained else min(trusted, key=lambda task: task.status is TaskStatus.CANCELLED, default=None)
 

@@ -11,7 +11,7 @@ from collections.abc import Iterator
 import trio
 
 from bflnode.consensus.chain.task import TaskStatus
-from bflnode.consensus.chain.terms import NO_BLOB, is_analysis, manifest_id
+from bflnode.consensus.chain.terms import NO_BLOB, manifest_id
 from bflnode.consensus.codec.rejection import Rejection
 from bflnode.consensus.codec.types import AccountId, BlobId
 from bflnode.consensus.economy.scheduling import open_tasks, task_index
@@ -23,6 +23,7 @@ from bflnode.fl.data.manifest import MAX_MANIFEST_BYTES
 from bflnode.fl.tables.schemas.schema import MAX_BYTES as MAX_SCHEMA_BYTES
 from bflnode.node.state.chain import Chain
 from bflnode.node.state.results import final_outputs
+from bflnode.node.task_profile import profile_of
 from bflnode.storage.errors import QuotaError
 
 from .exchange import Exchange
@@ -60,7 +61,7 @@ def _own_results(reader: StateReader, account: AccountId | None) -> Iterator[tup
     if account is None or not current_rules(reader).has_contracts:
         return
     for task in (TASKS.get(reader, ended) for ended in task_index(reader).ended):
-        if task is None or task.terms is None or task.requester != account or is_analysis(task.terms):
+        if task is None or task.terms is None or task.requester != account or not profile_of(task).has_model:
             continue
         if outputs := final_outputs(reader, task):
             yield outputs[-1], task.specification.model_bytes
@@ -75,5 +76,5 @@ def _wanted(reader: StateReader) -> Iterator[BlobId]:
     for ended in (TASKS.get(reader, task) for task in task_index(reader).ended):
         if ended is not None and manifest_id(ended.terms) != NO_BLOB and last_settled(reader, ended):
             yield manifest_id(ended.terms)
-        if ended is not None and is_analysis(ended.terms) and (number := last_settled(reader, ended)):
+        if ended is not None and not profile_of(ended).has_model and (number := last_settled(reader, ended)):
             yield from analysis_files(ended, SETTLED.get(reader, settled_key(ended.id, number)))

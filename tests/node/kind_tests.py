@@ -20,7 +20,7 @@ PREDICATE = re.compile(
     r"_?(is|has|uses|needs)_(analysis|masked|newton|recipe|exact_sums)|sends_statistics|is_valued_by_recipe"
 )
 VALUE = re.compile(r"sums|sums_of|secure_aggregation|recipe")
-CONSTANT = re.compile(r"newton|gradient|NEWTON|ANALYSES|Method\.[A-Z]+|UpdateFormat\.\w*VECTOR")
+CONSTANT = re.compile(r"'(newton|gradient|recipe)'|NEWTON|ANALYSES|Method\.[A-Z]+|UpdateFormat\.\w*VECTOR")
 TEMPLATE_CODE = re.compile(r"\{[{%].*?[}%]\}")
 TEMPLATE_TEST = re.compile(
     rf"\b({PREDICATE.pattern})\b|\b(if|and|or|not) [\w.]*\b({VALUE.pattern})\b|[\"'](newton|gradient)[\"']"
@@ -49,8 +49,7 @@ def in_python(source: str) -> Iterator[tuple[int, str]]:
             if VALUE.fullmatch(word) or (word == "analysis" and _asks_for_any_analysis(node, condition)):
                 yield condition.lineno, word
         for operand in _compared(node):
-            word = operand.value if isinstance(operand, ast.Constant) else ast.unparse(operand)
-            if isinstance(word, str) and (CONSTANT.fullmatch(word) or word == "recipe"):
+            if CONSTANT.fullmatch(word := ast.unparse(operand)):
                 yield operand.lineno, word
 
 

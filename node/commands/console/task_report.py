@@ -79,6 +79,7 @@ class Plan(learning_types.Publishing):
     """The most that the task's models take on a validator's disk, which then has those of `kept_rounds`."""
     kept_rounds: NotRequired[int]
     model_label: NotRequired[str]
+    defines_inputs: NotRequired[bool]
     notes: NotRequired[list[str]]
     """Warnings about the task's kind of model."""
     spent: NotRequired[dict[str, chain_types.PrivacyTold]]
@@ -91,15 +92,13 @@ class Plan(learning_types.Publishing):
 
 def render_plan(plan: Plan) -> None:
     """What an order comes to."""
-    from bflnode.fl.data.manifest import is_recipe
-
     fewest, expected, most = plan["participants"]
     model = plan.get("model_label", plan["architecture"])
     classes = class_list(plan["class_names"]) or "unnamed: participants cannot tell whether their data fits"
     facts(
         [
             ("task", f"{plan['name']}: {model}, {plan['rounds']} learning rounds"),
-            *([] if is_recipe(plan["architecture"]) else [("classes", classes)]),
+            *([("classes", classes)] if plan.get("defines_inputs", True) else []),
             ("cost", tokens_text(plan["cost"])),
             ("  escrow", f"{plain_tokens(plan['escrow'])}, {plain_tokens(plan['reward'])} per learning round"),
             *((f"    {_part(plan, amount)}", PARTS[name]) for name, amount in plan["parts"].items() if amount),
@@ -161,7 +160,7 @@ def render_task(answer: learning_types.Task, names: Mapping[str, str] | None = N
     awaited = ", ".join(named_account(account, names or {}) for account in answer.get("waiting_for", ()))
     specification = dict(answer["specification"])
     deadlines = specification.pop("deadlines")
-    if answer.get("method", "gradient") != "gradient":
+    if not answer["trains_locally"]:
         specification = {name: value for name, value in specification.items() if name in SUM_SETTINGS}
     status = STATUSES.get(answer["status"], answer["status"])
     facts(
@@ -170,7 +169,7 @@ def render_task(answer: learning_types.Task, names: Mapping[str, str] | None = N
             ("status", f"{status}, round {answer['round']} of {answer['rounds']}"),
             *([("reason", answer["status_reason"])] if answer.get("status_reason") else []),
             *([("waiting for", awaited)] if awaited else []),
-            *([] if answer.get("is_analysis") else [("model", answer.get("model_label", answer["architecture"]))]),
+            *([("model", answer.get("model_label", answer["architecture"]))] if answer["has_model"] else []),
             *_method_facts(answer),
             ("requester", answer["requester"]),
             ("escrow", f"{answer['escrow']} micro-tokens"),
@@ -191,7 +190,7 @@ def render_task(answer: learning_types.Task, names: Mapping[str, str] | None = N
         [
             (
                 short(entry["account"]),
-                None if answer.get("is_analysis") else entry["samples"],
+                entry["samples"] if answer["publishes_count"] else None,
                 entry["reputation"],
                 *(entry["standing"] for _ in rating),
                 entry["misses"],
@@ -206,18 +205,16 @@ def render_task(answer: learning_types.Task, names: Mapping[str, str] | None = N
 
 
 def _method_facts(answer: learning_types.Task) -> list[tuple[str, object]]:
-    is_gradient = answer.get("method", "gradient") == "gradient"
-    found: list[tuple[str, object]] = [("method", "gradient steps" if is_gradient else answer["rule"])]
+    found: list[tuple[str, object]] = [("method", "gradient steps" if answer["trains_locally"] else answer["rule"])]
     if (compression := (answer["terms"] or {}).get("compression", "none")) != "none" and answer["terms"]:
         found.append(("compression", f"{compression}, {size_text(answer['terms']['compressed_bytes'])} per update"))
-    if not answer.get("secure_aggregation") or answer["terms"] is None:
+    if answer["colluders"] is None or answer["terms"] is None:
         return [*found, ("secure aggregation", "no: members can read each client's update")]
-    sums = answer["terms"]["sums"]
-    noise = "; sites may share the noise" if sums.get("shares_noise") else ""
+    noise = "; sites may share the noise" if answer["terms"]["sums"].get("shares_noise") else ""
     unpinned = "the clients of each round" if answer["terms"].get("epsilon_milli") else "pinned by the first round"
     return [
         *found,
-        ("secure aggregation", f"yes: members see only the sum; collusion threshold {sums.get('colluders', 1)}{noise}"),
+        ("secure aggregation", f"yes: members see only the sum; collusion threshold {answer['colluders']}{noise}"),
         ("cohort", ", ".join(map(short, answer["cohort"])) or unpinned),
     ]
 

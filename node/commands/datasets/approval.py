@@ -85,7 +85,7 @@ def task_approve(
         when = next_step(reader.task(reference=task.key), task, has_account=reader.account()["exists"])
         if not reader.is_running:
             when = f"the node is stopped: {home.how_to_start}"
-    if exact and not task.has_exact_sums:
+    if exact and not task.profile.needs_exact_consent:
         raise CommandError(f"task {printable(task.specification.name)} publishes no exact sums: omit --exact")
     with refusals(f"cannot approve task {task.specification.name}"):
         _require_room(context, task)
@@ -237,7 +237,7 @@ def next_step(found: "learning_types.Task", task: "TaskView", *, has_account: bo
         unless = "so the node takes part only if that round has to be repeated"
         if found["round"] >= found["rounds"] or found["is_cancelled"]:
             return f"the task's last round has begun without this node, {unless}"
-        if task.is_masked and not task.is_private and not found.get("cohort"):
+        if task.profile.pins_cohort and not found.get("cohort"):
             return f"the first round, which pins the cohort, has begun without this node, {unless}"
     return NEXT_ROUND
 

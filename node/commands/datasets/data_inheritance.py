@@ -59,8 +59,7 @@ def exact_sums_warnings(gate: "Gate", context: "Context", name: str) -> list[str
     version, warnings = version_of(gate.store.path(name)), []
     for task in context.tasks:
         uses = (one for one in gate.ledger.entries(task.key) if one.event in (Event.REGISTRATION, Event.MODEL))
-        is_pinned = task.has_exact_sums or (task.is_masked and not task.is_private)
-        if not is_pinned or all(one.dataset != name or one.version in ("", version) for one in uses):
+        if not task.profile.pins_data or all(one.dataset != name or one.version in ("", version) for one in uses):
             continue
         text = f"task {task.specification.name!r} ({task.key[:12]}) has sums without noise of the earlier data"
         if task.is_open:

@@ -82,13 +82,13 @@ def task_inputs(home: "Home", reference: str) -> "tuple[Learnt, bool]":
     """The inputs that a task takes, and whether it is private."""
     from bflnode.consensus.chain.terms import NO_BLOB
     from bflnode.consensus.codec.types import BlobId
-    from bflnode.fl.data.manifest import FIRST_VERSION, is_recipe
+    from bflnode.fl.data.manifest import FIRST_VERSION
     from bflnode.node.data.ingest import Learnt
     from bflnode.node.queries.manifests import query_model
 
     with reading(home) as reader:
         task = reader.task(reference=reference)
-        if is_recipe(task["architecture"]):
+        if not task["defines_inputs"]:
             return Learnt(task["name"], None, ()), False
         model, terms = query_model(reader, task), task["terms"] or {}
     schema, manifest = (BlobId(bytes.fromhex(terms.get(key, "")) or NO_BLOB) for key in ("schema", "manifest"))

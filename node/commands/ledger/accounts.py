@@ -212,7 +212,7 @@ def _render_account(answer: "chain_types.Account") -> None:
 
 
 def _participation_text(task: "chain_types.Participation") -> str:
-    samples = "" if task.get("is_analysis") else f"{task['samples']} samples, "
+    samples = f"{task['samples']} samples, " if task["publishes_count"] else ""
     return f"{samples}reputation {task['reputation']}"
 
 

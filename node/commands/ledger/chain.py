@@ -250,7 +250,7 @@ def _render_round(answer: "learning_types.Round") -> None:
         [
             (
                 short(client["account"]),
-                None if answer.get("is_analysis") else client["samples"],
+                client["samples"] if answer["publishes_count"] else None,
                 client["commit"] is not None,
                 client["reveal"] is not None,
                 *(f"{client['epsilon']:.2f}" for _ in heading),

@@ -30,7 +30,7 @@ def print_report(report: dict[str, Any]) -> None:
     click.echo(f"{chain['nodes']} nodes, {learnt}; chain {short(chain['id'])} at height {chain['height']}")
     if chain.get("strategy"):
         click.echo(f"Method: {chain['strategy']}.")
-    if chain.get("model") and not chain.get("is_analysis"):
+    if chain.get("model") and _consequences(chain)["has_model"]:
         click.echo(f"Model: {printable(chain['model'])}.")
     if privacy := chain.get("privacy") or chain.get("privacy_note"):
         click.echo(f"Privacy: {privacy.removesuffix('.')}.")
@@ -56,12 +56,19 @@ def mark(is_ok: bool) -> str:
     return "✓" if is_ok else "✗"
 
 
+def _consequences(chain: dict[str, Any]) -> dict[str, Any]:
+    """A stored report may be older than these keys."""
+    from bflnode.node.api.task_kinds import derive_consequences
+
+    return {**derive_consequences(chain), **chain}
+
+
 def _print_learning(report: dict[str, Any]) -> None:
-    chain, rounds = report["chain"], report["rounds"]
-    if chain.get("method", "gradient") != "gradient":
+    task, rounds = _consequences(report["chain"]), report["rounds"]
+    if not task["trains_locally"]:
         _print_sum_rounds(rounds)
     else:
-        (_print_recipe_rounds if chain.get("is_recipe") else _print_classifier_rounds)(rounds)
+        (_print_classifier_rounds if task["defines_inputs"] else _print_recipe_rounds)(rounds)
     if report.get("comparison"):
         print_sites(report["comparison"], report["sites"])
     else:

@@ -161,10 +161,9 @@ def dataset_file(home: "Home", name: str) -> Path:
 
 def refuse_recipe(found: "learning_types.Model", action: str) -> None:
     """Refuse an action that needs a built-in classifier."""
-    from bflnode.fl.data.manifest import is_recipe
     from bflnode.node.data.model_files import RECIPE_USE
 
-    if is_recipe(found["architecture"]):
+    if not found["defines_inputs"]:
         raise CommandError(
             f"{action} does not work with a recipe, whose inputs and outputs only its own code knows: write the "
             f"weights with `bflnode model get -o FILE`, {RECIPE_USE}"

@@ -93,7 +93,6 @@ def model_eval(
     For a table it also compares the global model, the fine-tuned model and the local-only baseline by AUC and log loss
     (RMSE and R² for a numeric target), and plots their calibration.
     """
-    from bflnode.fl.data.manifest import is_recipe
     from bflnode.fl.tables.loading import MisfitError
 
     if data == "global" and prior:
@@ -103,14 +102,14 @@ def model_eval(
     if (text or target) and not source:
         raise click.UsageError("--text and --target need --data.")
     found = find_model(home, **choice)
-    has_recipe = is_recipe(found["architecture"])
-    if has_recipe and (data == "global" or source or prior or memory):
+    is_built_in = found["defines_inputs"]
+    if not is_built_in and (data == "global" or source or prior or memory):
         raise CommandError(
             "a recipe evaluates the unchanged model on its approved dataset: leave out --on, --data, --prior and "
             "--memory"
         )
     try:
-        if has_recipe:
+        if not is_built_in:
             measured = _measure_recipe(home, found)
         else:
             samples = _read_labelled(home, found, source, text, target) if source else _test_set(home, found, data)
@@ -126,7 +125,7 @@ def model_eval(
     except (ValueError, OSError) as error:
         raise CommandError(str(error)) from error
     announce_model(found, as_json)
-    emit({**found, "on": source or data, **measured}, as_json, _render_metrics if has_recipe else _render_evaluation)
+    emit({**found, "on": source or data, **measured}, as_json, _render_evaluation if is_built_in else _render_metrics)
 
 
 def _test_set(home: "Home", found: "learning_types.Model", data: str) -> "LabelledData":
@@ -257,7 +256,10 @@ def _render_evaluation(answer: dict[str, Any]) -> None:
 
 
 def _render_classifier(answer: dict[str, Any]) -> None:
-    personalised = ", fine-tuned" if answer.get("method") == "newton" else ", with the local label prior"
+    from bflnode.node.task_profile import Personalisation
+
+    is_tuned = answer["personalisation"] in (Personalisation.FINE_TUNING, Personalisation.NEWTON_STEPS)
+    personalised = ", fine-tuned" if is_tuned else ", with the local label prior"
     facts(
         [
             ("model", f"{answer['id']} ({answer['origin']})"),

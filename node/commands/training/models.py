@@ -223,21 +223,14 @@ def _fetched(url: str, found: "learning_types.Model", is_described: bool) -> byt
 
 def _program(content: bytes, form: str, predictor: Predictor | None) -> bytes:
     """The file of a program, made of a model's described file."""
-    from bflnode.node.data.model_files import as_program
+    from bflnode.node.data.model_files import export_program
 
     if sys.stderr.isatty():
         click.echo("exporting the model; with an encoder this takes about half a minute", err=True)
     if predictor is None:
-        return as_program(content, form)
+        return export_program(content, form)
     predictor.warn_of_absent_classes()
-    return as_program(
-        content,
-        form,
-        predictor.prior,
-        is_fitted=predictor.is_fitted,
-        personalised=predictor.weights,
-        is_newton=predictor.is_newton,
-    )
+    return export_program(content, form, predictor.site_model(), personalised=predictor.weights, prior=predictor.prior)
 
 
 def _write(output: Path, content: bytes) -> None:

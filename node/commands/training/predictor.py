@@ -14,6 +14,7 @@ if TYPE_CHECKING:
     from bflnode.fl.data.samples import Inputs, LabelledData, Shard
     from bflnode.fl.models.task_model import TaskModel
     from bflnode.fl.scoring.decision_rule import ModelFunction
+    from bflnode.fl.serving.site_model import SiteModel
     from bflnode.node.api import learning_types
     from bflnode.node.config.home import Home
 
@@ -40,11 +41,15 @@ class Predictor:
     is_fitted: bool
     is_newton: bool = False
 
-    def function(self) -> "ModelFunction":
-        """Personalise the model, and return the function from inputs to its outputs."""
+    def site_model(self) -> "SiteModel":
+        """The architecture with its way of personalising."""
         from bflnode.fl.serving.site_model import SiteModel
 
-        return SiteModel(self.model.network, self.is_newton, self.is_fitted).function(self.weights, self.prior)
+        return SiteModel(self.model.network, self.is_newton, self.is_fitted)
+
+    def function(self) -> "ModelFunction":
+        """Personalise the model, and return the function from inputs to its outputs."""
+        return self.site_model().function(self.weights, self.prior)
 
     def require_inputs(self, inputs: "Inputs") -> None:
         """Refuse inputs that are empty or have another shape than the model's."""
@@ -76,6 +81,7 @@ def choose_predictor(home: "Home", found: "learning_types.Model", prior: bool | 
     """
     from bflnode.fl.data.samples import DatasetError, load_shard
     from bflnode.node.state.privacy_ledger import bound_dataset
+    from bflnode.node.task_profile import Personalisation
     from bflnode.node.workers.job_files import combined_model
 
     model, path = trained_model(found), own_data(home, found)
@@ -95,10 +101,11 @@ def choose_predictor(home: "Home", found: "learning_types.Model", prior: bool | 
             )
             click.echo(f"? the task's dataset {name} {fault} prior", err=True)
     remembered = memory_of(found, is_wanted=bool(memory) if local is None else memory)
-    if found.get("method") == "newton":
+    if found["personalisation"] == Personalisation.NEWTON_STEPS:
         return Predictor(model, Path(path_of(found)).read_bytes(), False, dataset, local, True, is_newton=True)
     with combined_model(path_of(found), remembered, model) as weights:
-        return Predictor(model, bytes(weights), remembered is not None, dataset, local, found["is_private"])
+        is_fitted = found["personalisation"] == Personalisation.FINE_TUNING
+        return Predictor(model, bytes(weights), remembered is not None, dataset, local, is_fitted)
 
 
 def trained_model(found: "learning_types.Model") -> "TaskModel":

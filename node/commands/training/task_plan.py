@@ -9,13 +9,12 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from bflnode.consensus.chain.edition import rules_of
-from bflnode.consensus.chain.terms import INITIAL_MODEL, WHOLE, is_analysis, task_files, terms_in_force
+from bflnode.consensus.chain.terms import INITIAL_MODEL, WHOLE, task_files, terms_in_force
 from bflnode.consensus.chain.transaction import TaskPublish
 from bflnode.consensus.codec.record_json import record_to_json
 from bflnode.consensus.rounds.publication import price_factor
 from bflnode.fl.data.manifest import FIRST_VERSION, LATEST_VERSION
 from bflnode.fl.models.model_file import ModelDescription, ModelFileError, read_model
-from bflnode.fl.sums.task import ANALYSES
 from bflnode.fl.tensors.weights import MAX_FILE_SIZE
 from bflnode.node.api.errors import InspectionError, RpcError
 from bflnode.node.api.learning_types import ENDED, OPEN
@@ -28,9 +27,10 @@ from bflnode.node.data.model_files import complete_description, content_id, with
 from bflnode.node.formatting import short, tokens_text
 from bflnode.node.privacy.guarantee import privacy_text
 from bflnode.node.queries.reader import Reader
+from bflnode.node.task_profile import profile_of
 from bflnode.node.tasks.analysis_version import with_analysis_version
 from bflnode.node.tasks.builder import manifest_setting, unsupported_setting, with_default_participants
-from bflnode.node.tasks.notes import method_text, participation_notes, publishing_notes, task_notes, visibility_text
+from bflnode.node.tasks.notes import participation_notes, publishing_notes, task_notes, visibility_text
 from bflnode.node.tasks.publish import Draft, draft, waiting_text
 from bflnode.node.tasks.sizing import footprint
 from bflnode.node.tasks.task_file import TaskSettings
@@ -126,7 +126,7 @@ def _export_result(home: Home, reference: str, folder: Path, key: str) -> Path:
             raise CommandError(f"{key} names neither a model file nor a task: {error}") from error
         if task["status"] not in (*ENDED, "valuing"):
             raise CommandError(f"task {task['name']} has not finished: wait with `bflnode task result --wait`")
-        if ((task["terms"] or {}).get("sums") or {}).get("method") in ANALYSES:
+        if not task["has_model"]:
             raise CommandError(f"task {task['name']} is an analysis, which has no model: name a training task")
         if task["terms"] is None:
             raise CommandError(
@@ -173,9 +173,10 @@ def _notes(reader: Reader, order: Draft) -> Iterator[str]:
     yield from task_notes(specification, terms, manifest)
     yield from participation_notes(manifest)
     yield from publishing_notes(specification, terms)
-    if terms.sums is not None and terms.sums.shares_noise:
+    profile = profile_of(order.body)
+    if profile.offers_shared_noise:
         yield "A site adds its full noise unless `bflnode data policy NAME --peers` lists all other participants."
-    if is_analysis(terms):
+    if not profile.has_model:
         sites, members = specification.clients_start, len(reader.accounts())
         yield f"The analysis starts once {sites} sites have consented with `bflnode task approve TASK --exact`."
         if members > sites:
@@ -191,7 +192,7 @@ def plan_for(reader: Reader, order: Draft, keep_rounds: int = Storage().keep_rou
     edition = reader.edition()["edition"]
     found["price"] *= price_factor(rules_of(edition), specification.rounds)
     accounts = [one["account"] for one in found["candidates"]] if terms.epsilon_milli else []
-    manifest = order.model.manifest
+    manifest, profile = order.model.manifest, profile_of(order.body)
     files = task_files(specification, terms)
     needs = footprint(specification, terms, specification.clients_start, keep_rounds)
     plan: Plan = {
@@ -200,7 +201,8 @@ def plan_for(reader: Reader, order: Draft, keep_rounds: int = Storage().keep_rou
         "class_names": list(manifest.class_names or terms.class_names),
         "model_label": order.model.label,
         "notes": list(_notes(reader, order)),
-        "method": method_text(terms),
+        "method": profile.label,
+        "defines_inputs": profile.defines_inputs,
         "visibility": visibility_text(terms),
         "rounds": specification.rounds,
         "reward": specification.reward,

@@ -81,11 +81,12 @@ def task_result(
 
     with reading(home) as reader:
         reference = reader.task(reference=reference)["id"] if reference else _latest_own(reader)
-        if described and reader.task(reference=reference).get("is_analysis"):
+        has_model = reader.task(reference=reference)["has_model"]
+        if described and not has_model:
             raise CommandError("an analysis has no model to describe: leave out --described")
         if wait:
             _wait_for_end(reader, reference)
-        if reader.task(reference=reference).get("is_analysis"):
+        if not has_model:
             _analysis_result(reader, reference, output, start=start, force=force, as_json=as_json)
             return
         found = wait_for_result(reader, reference)
@@ -132,7 +133,7 @@ def _analysis_result(
 def _latest_own(reader: "Reader") -> str:
     own, tasks = reader.account()["account"], reader.tasks()
     mine = [entry for entry in tasks if entry["requester"] == own and entry["pay"] is not None]
-    if not mine and len(tasks) == 1 and tasks[0].get("is_analysis"):  # a network that was founded for it
+    if not mine and len(tasks) == 1 and not tasks[0]["has_model"]:  # a network that was founded for it
         return tasks[0]["id"]
     if not mine:
         raise CommandError("you have published no task: name one, `bflnode task list` shows them")

@@ -9,18 +9,16 @@ from dataclasses import dataclass
 from enum import StrEnum
 from typing import Protocol
 
-from bflnode.consensus.chain.specification import Rule, Similarity, TaskSpecification
+from bflnode.consensus.chain.specification import Similarity, TaskSpecification
 from bflnode.consensus.chain.sum_terms import Method
 from bflnode.consensus.chain.terms import RECIPE_PREFIX, Pay, Terms, compresses, is_valued_by_recipe, sums_of
+from bflnode.fl.aggregate.registry import STRATEGIES
+from bflnode.fl.sums.analysis_registry import ANALYSIS_KINDS
 
 _METHOD_LABELS = {
     Method.MEAN: "local gradient steps and FedAvg",
     Method.NEWTON: "Newton's method on sums",
-    Method.DESCRIBE: "descriptive statistics",
-    Method.LINEAR: "linear regression",
-    Method.LOGISTIC: "logistic regression",
-    Method.COX: "Cox regression",
-    Method.EVALUATE: "evaluation of a model on the sites' test data",
+    **{Method[name.upper()]: kind.label for name, kind in ANALYSIS_KINDS.items()},
 }
 
 
@@ -123,6 +121,7 @@ def task_profile(specification: TaskSpecification, terms: Terms | None) -> TaskP
     is_private = terms is not None and terms.epsilon_milli > 0
     has_recipe = not defines_inputs(specification.architecture)
     trains_network = method is Method.MEAN and not has_recipe
+    strategy = STRATEGIES[specification.rule.name.lower().replace("_", "-")]
     return TaskProfile(
         method="gradient" if method is Method.MEAN else method.name.lower(),
         label=method_label(terms),
@@ -142,7 +141,7 @@ def task_profile(specification: TaskSpecification, terms: Terms | None) -> TaskP
         needs_exact_consent=method is not Method.MEAN and not is_private,
         needs_code_approval=has_recipe,
         personalisation=choose_personalisation(
-            is_newton=method is Method.NEWTON, is_private=is_private, has_prior=specification.rule is Rule.PRIOR_ROWS
+            is_newton=method is Method.NEWTON, is_private=is_private, has_prior=strategy.has_prior
         ),
         allows_memory=sums is None and not is_private,
         has_baseline=not (is_analysis or has_recipe),  # a second copy of a recipe's model may not fit in memory

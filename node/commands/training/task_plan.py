@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from bflnode.consensus.chain.edition import rules_of
+from bflnode.consensus.chain.specification import unsupported_choice
 from bflnode.consensus.chain.terms import INITIAL_MODEL, WHOLE, task_files, terms_in_force
 from bflnode.consensus.chain.transaction import TaskPublish
 from bflnode.consensus.codec.record_json import record_to_json
@@ -225,8 +226,10 @@ def plan_for(reader: Reader, order: Draft, keep_rounds: int = Storage().keep_rou
         **found,
     }
     plan["obstacle"] = NO_MANIFESTS if order.manifest and not rules_of(edition).has_manifests else _obstacle(plan)
-    if not plan["obstacle"] and (setting := unsupported_setting(terms, rules_of(edition))):
-        plan["obstacle"] = f"{setting} needs edition 4: leave it out, or see `bflnode chain upgrade status`"
+    setting = unsupported_setting(terms, rules_of(edition)) or unsupported_choice(specification, rules_of(edition))
+    if not plan["obstacle"] and setting:
+        needed = "a later edition" if edition >= 4 or setting in ("rule", "combination") else "edition 4"
+        plan["obstacle"] = f"{setting} needs {needed}: leave it out, or see `bflnode chain upgrade status`"
     return plan
 
 

@@ -129,7 +129,7 @@ def model_json(
         "input_version": input_version(task.terms),
         "model_label": model_label(task, model),
         "method": profile.method,
-        **consequences(profile),
+        **consequences(profile),  # type: ignore[typeddict-item]  # mypy asks for the optional `base_path` here
         "origin": origin,
         "is_initial": blob == task.specification.initial_model,
         "personalisation": profile.personalisation.value,

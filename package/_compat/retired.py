@@ -184,6 +184,9 @@ RETIRED = {
         "has_exact_values": "_compat.names.data_datasets",
         "registration": "_compat.names.data_datasets",
     },
+    "node.data.model_files": {
+        "as_program": "_compat.names.data_model_files",
+    },
     "node.diagnosis.doctor": {
         "FILES_BESIDE_CONNECTIONS": "node.diagnosis.machine",
         "FREE_DISK_FAILED_BYTES": "node.diagnosis.machine",

@@ -1,6 +1,7 @@
 """What the documentation says is there: links, command lines, numbers of records, and figures that code defines."""
 
 import re
+import runpy
 import shlex
 from collections.abc import Iterator
 from dataclasses import dataclass, fields
@@ -97,7 +98,7 @@ def _command_fault(line: CommandLine) -> str | None:
     while queue:
         word = queue.pop(0)
         options = {name: option for option in _options(command) for name in (*option.opts, *option.secondary_opts)}
-        if word.startswith("-"):
+        if word.startswith("-") and word != "-":
             name, equals, value = word.partition("=")
             option = options.get(name)
             if option is None:
@@ -191,12 +192,35 @@ def test_command_lines_are_ones_of_the_command_line(page: Path) -> None:
         ("bflnode tx", "tx takes 1 to 1 arguments, not []"),
         ("bflnode block 1 2 | head", "block takes 0 to 1 arguments, not ['1', '2']"),
         ("bflnode testnet init", "init needs --output"),
+        ("bflnode chain export - | gzip", None),
         ("bflnode chain", "chain needs a verb"),
         ("bflnode chain verify --reexecute --home a  # slow", None),
     ],
 )
 def test_a_wrong_command_line_is_noticed(text: str, fault: str | None) -> None:
     assert _command_fault(CommandLine(DOCS, text, is_whole=True)) == fault
+
+
+def test_cli_reference_is_current() -> None:
+    generated = runpy.run_path(str(DOCS / "tools/cli_reference.py"))["current_page"]()
+    is_current = (DOCS / "reference/cli.md").read_text(encoding="utf-8") == generated
+
+    assert is_current, "a command or an option has changed: run `make docs`"
+
+
+def _option_names(command: click.Command, path: str) -> Iterator[tuple[str, str]]:
+    for option in command.params:
+        yield from ((path, name) for name in (*option.opts, *option.secondary_opts) if name.startswith("-"))
+    for name, subcommand in getattr(command, "commands", {}).items():
+        yield from _option_names(subcommand, f"{path} {name}")
+
+
+def test_cli_reference_has_every_option_under_its_command() -> None:
+    introduction, *rest = re.split(r"(?m)^###+ `(.+)`$", (DOCS / "reference/cli.md").read_text(encoding="utf-8"))
+    sections = {"bflnode": introduction, **dict(zip(rest[::2], rest[1::2], strict=True))}
+    listed = {path: set(re.findall(r"(?<![\w-])--?\w[\w-]*", _without_code(text))) for path, text in sections.items()}
+
+    assert [(path, name) for path, name in _option_names(bflnode, "bflnode") if name not in listed[path]] == []
 
 
 def test_readme_and_tutorial_show_command_lines() -> None:

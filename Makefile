@@ -24,7 +24,7 @@ export PIP_DISABLE_PIP_VERSION_CHECK := 1
 # Tests start hundreds of processes, each of which would compile the sources anew.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: help demo test test-lowest test-lowest-torch lint check bench simulate reliability fuzz interop pictures view install install-validator install-dev compile system-check clean
+.PHONY: help demo test test-lowest test-lowest-torch lint docs site serve-site check bench simulate reliability fuzz interop pictures view install install-validator install-dev compile system-check clean
 
 help:  ## list the targets
 	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/^([a-z-]+):.*## */\1\t/' | expand -t 20
@@ -47,7 +47,16 @@ lint: $(VENV)/.installed-dev view  ## ruff (lint, formatting), mypy, import cont
 	$(BIN)/mypy
 	PYTHONPATH=build/view $(BIN)/lint-imports
 
-check: lint test  ## lint and all tests
+docs: $(VENV)/.installed-dev  ## regenerate docs/reference/cli.md, after a change to a command or an option
+	$(BIN)/python docs/tools/cli_reference.py
+
+site: $(VENV)/.installed-dev  ## build the manual as a searchable site in build/site; any warning fails
+	$(BIN)/python -m mkdocs build --strict
+
+serve-site: $(VENV)/.installed-dev  ## serve the manual at http://127.0.0.1:8000, and rebuild it on changes
+	$(BIN)/python -m mkdocs serve
+
+check: lint site test  ## lint, the manual's site, and all tests
 
 bench: $(VENV)/.installed-dev  ## run the benchmarks (minutes)
 	$(BIN)/python benchmarks/clustering.py

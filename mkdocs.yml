@@ -1,0 +1,95 @@
+# `make site` builds the manual into build/site. The site loads nothing from other hosts.
+site_name: bflnode
+site_description: A peer-to-peer node for cross-silo federated learning on a permissioned blockchain
+site_dir: build/site
+use_directory_urls: false
+exclude_docs: /tools/
+hooks: [docs/tools/site_hooks.py]
+watch: [README.md, CHANGELOG.md, CONTRIBUTING.md]
+
+theme:
+  name: readthedocs
+  highlightjs: false  # would come from another host
+  navigation_depth: 3
+  search_index_only: true  # theme/search.js does the searching
+extra_css: [theme/site.css]
+extra_javascript: [theme/search.js]
+
+plugins: [search]
+
+markdown_extensions:
+  - pymdownx.superfences
+  - pymdownx.highlight:
+      use_pygments: false
+  - toc:
+      permalink: "#"
+      # The anchors that code hosts make, so that a link works in both places.
+      slugify: !!python/object/apply:pymdownx.slugs.slugify {kwds: {case: lower}}
+
+validation:
+  omitted_files: warn
+  absolute_links: warn
+  unrecognized_links: warn
+  anchors: warn
+
+nav:
+  - Start:
+      - Overview: index.md
+      - task-kinds.md
+      - how-to/installation.md
+      - tutorials/testnet.md
+      - tutorials/hospitals.md
+      - "Tutorial: a stroke trial": tutorials/stroke-trial.md
+  - Data:
+      - how-to/tables.md
+      - how-to/images.md
+      - Pretrained encoders: how-to/encoders.md
+      - how-to/recipes.md
+      - how-to/flower.md
+  - Tasks:
+      - Publishing and taking part: how-to/tasks.md
+      - how-to/analyses.md
+      - how-to/models.md
+      - how-to/experiments.md
+  - Consortium:
+      - how-to/founding.md
+      - how-to/joining.md
+      - how-to/governance.md
+      - how-to/proofs.md
+  - Operating:
+      - how-to/operations.md
+      - how-to/networking.md
+      - how-to/troubleshooting.md
+      - how-to/upgrading.md
+      - security-advisories.md
+      - changelog.md
+  - Concepts:
+      - explanation/learning.md
+      - explanation/tabular-models.md
+      - privacy.md
+      - explanation/secure-aggregation.md
+      - explanation/economy.md
+  - Evidence:
+      - results.md
+      - explanation/performance.md
+      - limitations.md
+  - Reference:
+      - reference/cli.md
+      - reference/task-file.md
+      - reference/schema.md
+      - reference/table-formats.md
+      - reference/image-formats.md
+      - reference/labels.md
+      - reference/configuration.md
+      - reference/python-api.md
+      - reference/json-rpc.md
+      - reference/glossary.md
+  - Internals:
+      - internals/architecture.md
+      - internals/protocol.md
+      - internals/wire.md
+      - internals/threat-model.md
+      - internals/papers.md
+      - internals/testing.md
+      - contributing.md
+      - Design decisions: internals/adr/

@@ -202,6 +202,7 @@ class Shard:
         split: fingerprint of the key that `splitting.split_by_key` used, or `EXPLICIT_SPLIT`; empty for other splits.
         preprocessing: the encoder and the intensity range that produced the inputs.
         suggested_intensity: a range for a new task, if images of more than 8 bits were read without one; not stored.
+        rules_out_intensity: whether a new task must have no range, whatever other datasets suggest; not stored.
         dropped: the number of a table's rows that were left out because they have no usable target.
     """
 
@@ -213,6 +214,7 @@ class Shard:
     split: bytes = field(default=b"", kw_only=True)
     preprocessing: Preprocessing = field(default=NO_PREPROCESSING, kw_only=True)
     suggested_intensity: tuple[float, float] | None = field(default=None, kw_only=True, compare=False)
+    rules_out_intensity: bool = field(default=False, kw_only=True, compare=False)
     dropped: int = field(default=0, kw_only=True)
 
     def __post_init__(self) -> None:

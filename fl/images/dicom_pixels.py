@@ -17,6 +17,7 @@ from .intensity import (
     HOUNSFIELD_RANGE,
     NARROW_SHARE,
     SATURATED_SHARE,
+    UNUSED_BITS,
     Intensity,
     Remark,
     default_range,
@@ -77,6 +78,8 @@ def second_version(
         shown = scale_greys(values, HOUNSFIELD_RANGE, remarks)
     else:
         shown = scale_greys(*_own_range(dataset, stored, values, possible, remarks), remarks)
+    if is_mirrored and possible and _has_unused_bits(dataset, stored, bits):
+        _note_shift(possible, intensity, remarks)
     levels[where] = np.invert(shown) if is_inverted and not (intensity and is_mirrored) else shown
     return levels, _extent(rising, bits, is_ct, remarks) if intensity is None else None
 
@@ -126,6 +129,27 @@ def _in_task_range(values: NDArray[Any], intensity: Intensity, is_ct: bool, rema
     if not is_ct and Remark.CLIPPED not in remarks and np.mean(values > intensity[1]) > SATURATED_SHARE:
         remarks.add(Remark.SATURATED)
     return levels
+
+
+def _has_unused_bits(dataset: Dataset, stored: NDArray[Any], bits: int) -> bool:
+    """Whether the header seems to declare more stored bits than the device has."""
+    if bits <= 8 or _functional_group(dataset, _TRANSFORM).get("ModalityLUTSequence"):
+        return False
+    low, high = value_extent(stored)
+    return bool(0 <= low < high < 2 ** (bits - UNUSED_BITS))
+
+
+def _note_shift(possible: Intensity, intensity: Intensity | None, remarks: set[Remark]) -> None:
+    """Record that inversion within too many bits moves an image's values away from those of other devices.
+
+    The remark replaces those on its symptoms, whose advice is another range. A range that was chosen for the moved
+    values needs no remark.
+    """
+    if intensity is None:
+        remarks.add(Remark.SHIFTS_IN_RANGE)
+    elif Remark.CLIPPED in remarks or intensity[0] < sum(possible) / 2:
+        remarks -= {Remark.CLIPPED, Remark.SATURATED, Remark.FLAT}
+        remarks.add(Remark.SHIFTED)
 
 
 def _extent(values: NDArray[Any], bits: int, is_ct: bool, remarks: set[Remark]) -> Intensity | None:

@@ -32,6 +32,9 @@ SATURATED_SHARE = 0.1
 NARROW_SHARE = 0.5
 """A device whose values cannot fill this share of the task's range is reported: it stores fewer bits than others."""
 
+UNUSED_BITS = 2
+"""An inverted image with so many unused stored bits is reported: 12 or 14 bits are often declared as 16."""
+
 FEW_LEVELS = 16
 """So few grey levels are reported: 12-bit values have no more on a 16-bit scale."""
 
@@ -60,6 +63,8 @@ class Remark(enum.Enum):
     OVERLAY = enum.auto()
     MISREAD = enum.auto()
     CORRECTED = enum.auto()
+    SHIFTED = enum.auto()
+    SHIFTS_IN_RANGE = enum.auto()
 
 
 def to_uint8(values: NDArray[Any], intensity: Intensity) -> NDArray[np.uint8]:

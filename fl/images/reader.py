@@ -31,6 +31,7 @@ from .report import (
     describe_unknown_depth,
     examples,
     prediction_notes,
+    rules_out_range,
 )
 
 MAX_THREADS = 4
@@ -52,6 +53,7 @@ class ImageFolder:
         unit: the name of the privacy unit; empty if each image is its own.
         suggested_intensity: a range for a new task, if images of more than 8 bits were read without one.
         version: the input version that gave the pixels; `ANY_VERSION` if all versions give them.
+        rules_out_intensity: whether a range would spoil these images, so that a new task must have none.
     """
 
     train: LabelledData
@@ -59,11 +61,13 @@ class ImageFolder:
     unit: str = ""
     suggested_intensity: Intensity | None = None
     version: int = ANY_VERSION
+    rules_out_intensity: bool = False
 
     def describe(self, shard: Shard) -> Shard:
         """Add the unit, the suggested range and the input version to a shard of these images."""
         stamp = Preprocessing(version=self.version)
-        return replace(shard, unit=self.unit, suggested_intensity=self.suggested_intensity, preprocessing=stamp)
+        shard = replace(shard, unit=self.unit, suggested_intensity=self.suggested_intensity, preprocessing=stamp)
+        return replace(shard, rules_out_intensity=self.rules_out_intensity)
 
 
 @dataclass(frozen=True, slots=True)
@@ -167,12 +171,15 @@ class ImageReader:
             with naming(listing.path):
                 return LabelledData(inputs, labels, listing.class_names, units=units, digests=digests)
 
-        self._warn(len(entries), (*describe_default_scaling(self._remarks), *self._undeclared_patients(entries)))
+        scaling = describe_default_scaling(self._remarks, len(entries))
+        self._warn(len(entries), (*scaling, *self._undeclared_patients(entries)))
         counts = {remark: len(set(names) - self._extents.keys()) for remark, names in self._remarks.items()}
-        suggested = suggest_range(counts, list(self._extents.values()))
+        is_ruled_out = rules_out_range(self._remarks, len(entries))
+        suggested = None if is_ruled_out else suggest_range(counts, list(self._extents.values()))
         versions = {Remark.MISREAD: FIRST_VERSION, Remark.CORRECTED: LATEST_VERSION}
         version = next((number for remark, number in versions.items() if remark in self._remarks), ANY_VERSION)
-        return ImageFolder(stacked(train), stacked(test) if test else None, listing.unit, suggested, version)
+        parts = stacked(train), stacked(test) if test else None
+        return ImageFolder(*parts, listing.unit, suggested, version, rules_out_intensity=is_ruled_out)
 
     def _collect(self, name: PurePosixPath, job: Future[DecodedImage] | None) -> Iterator[StreamedImage]:
         if job is None:

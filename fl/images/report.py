@@ -7,7 +7,7 @@ from pathlib import PurePosixPath
 from bflnode.fl.data.samples import printable
 
 from .formats import REMEDIES, full_suffix
-from .intensity import FEW_LEVELS, HEAVY_CLIPPING, NARROW_SHARE, SATURATED_SHARE, Remark
+from .intensity import FEW_LEVELS, HEAVY_CLIPPING, MAX_OUTLIER_SHARE, NARROW_SHARE, SATURATED_SHARE, Remark
 
 MAX_EXAMPLES = 3
 """Files named for one cause."""
@@ -24,7 +24,15 @@ _GIVE_RANGE = "give `model predict` the range of the training images, such as --
 
 _REMOVE = "remove them, unless the model is meant for such images"
 
+_UNUSED_BITS = "are inverted (MONOCHROME1) and declare more stored bits than their values use"
+
+_CORRECT_BITS = "correct Bits Stored and High Bit in the files"
+
 _WARNINGS = {
+    Remark.SHIFTED: (
+        f"{_UNUSED_BITS}, so the inversion shifts their values and they lose their contrast in the task's range",
+        f"use a task without `intensity`, in which each file's window applies, or {_CORRECT_BITS}",
+    ),
     Remark.OUTLIERS: (
         "have some values outside the default range 0 to 4095, which are clipped",
         f"{_SET_RANGE}, or {_GIVE_RANGE}",
@@ -65,6 +73,7 @@ _NOTES = {
     Remark.OVERLAY: "a segmentation or dose map, not a slice",
     Remark.MISREAD: "read with a known DICOM fault of input version 1, as in this model's training",
     Remark.NARROW: "has too few bits to fill the model's intensity range",
+    Remark.SHIFTED: "inverted within more stored bits than it uses, which shifts it in the model's intensity range",
 }
 """Remarks that are repeated beside an image's prediction."""
 
@@ -121,9 +130,20 @@ def describe_left_out(
     return ", ".join(parts)
 
 
-def describe_default_scaling(remarks: Mapping[Remark, Sequence[PurePosixPath]]) -> Iterator[str]:
+def rules_out_range(remarks: Mapping[Remark, Sequence[PurePosixPath]], images: int) -> bool:
+    """Whether a task's range would spoil more than a few images. A few may just be overexposed or blank."""
+    return len(remarks.get(Remark.SHIFTS_IN_RANGE, ())) > MAX_OUTLIER_SHARE * images
+
+
+def describe_default_scaling(remarks: Mapping[Remark, Sequence[PurePosixPath]], images: int = 0) -> Iterator[str]:
     """Warn of training images that choose their own range: a site cannot see that another site's images differ."""
-    if count := sum(len(remarks.get(one, ())) for one in (Remark.TWELVE_BIT, Remark.SIXTEEN_BIT, Remark.OWN_HEADER)):
+    if rules_out_range(remarks, images):
+        names = remarks[Remark.SHIFTS_IN_RANGE]
+        yield (
+            f"{len(names)} images {_UNUSED_BITS} ({examples(names)}), so the inversion would shift their values in a "
+            f"common range: keep the task without `intensity`, or {_CORRECT_BITS}"
+        )
+    elif count := sum(len(remarks.get(one, ())) for one in (Remark.TWELVE_BIT, Remark.SIXTEEN_BIT, Remark.OWN_HEADER)):
         yield (
             f"{count} images of more than 8 bits are each scaled by their own bit depth or DICOM window. For one scale "
             f"at all sites, {_SET_RANGE}"

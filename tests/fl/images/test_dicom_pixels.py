@@ -194,3 +194,19 @@ def test_first_version_keeps_its_pixels_and_says_where_they_are_wrong(
     old, new = decode_image(content, None, intensity, FIRST_VERSION), decode_image(content, None, intensity)
     assert (old.pixels.tolist(), new.pixels.tolist()) == ([[released]], [[corrected]])
     assert (Remark.MISREAD in old.remarks) == (Remark.CORRECTED in new.remarks) == (released != corrected)
+
+
+@pytest.mark.parametrize("intensity", [(0, 4095), (0, 65536), (500, 2500)])
+def test_inversion_within_unused_bits_is_reported_instead_of_its_symptoms(intensity: tuple[int, int]) -> None:
+    ramp = np.arange(4096, dtype=np.uint16).reshape(64, 64)
+    declared_as_16 = dicom(ramp, BitsStored=16, PhotometricInterpretation="MONOCHROME1")
+    assert decode_image(declared_as_16, None, intensity).remarks - {Remark.CORRECTED} == {Remark.SHIFTED}
+    assert Remark.SHIFTED not in decode_image(declared_as_16, None, (61440, 65535)).remarks
+    assert Remark.SHIFTED not in decode_image(declared_as_16, None, intensity, FIRST_VERSION).remarks
+    assert decode_image(declared_as_16, None).pixels.tolist() == decode_image(dicom(4095 - ramp), None).pixels.tolist()
+    for healthy in (
+        dicom(ramp, BitsStored=16),
+        dicom(ramp, BitsStored=12, PhotometricInterpretation="MONOCHROME1"),
+        dicom(ramp * 16, BitsStored=16, PhotometricInterpretation="MONOCHROME1"),
+    ):
+        assert Remark.SHIFTED not in decode_image(healthy, None, intensity).remarks

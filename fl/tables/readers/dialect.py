@@ -49,6 +49,8 @@ def rows_of(
         keep_spaces: whether spaces after a separator belong to the cell.
         has_quoting: whether double quotes enclose cells.
         on_joined_rows: gets the number of each row whose quotes enclose lines that look like rows, and their count.
+            It is called after the last row, unless most rows of several lines do not look so: the file then has
+            multi-line texts, of which some have the right number of separators by chance.
 
     Raises:
         UnreadableTable: a quote isn't closed.
@@ -67,16 +69,22 @@ def rows_of(
     if len(separator) != 1:
         raise UnreadableTable(f"{separator!r} cannot separate cells: name one character")
     row, line, widths = 1 + bool(stated), 0, set[int]()
+    joined, multi_line = list[tuple[int, int]](), 0
     reader = _parsed(text, separator, strict=True, keep_spaces=keep_spaces, has_quoting=has_quoting)
     try:
         for cells in reader:
-            if on_joined_rows and reader.line_num > line + 1 and (count := _joined_rows(cells, separator, widths)):
-                on_joined_rows(row, count)
+            if on_joined_rows and reader.line_num > line + 1:
+                multi_line += 1
+                if count := _joined_rows(cells, separator, widths):
+                    joined.append((row, count))
             row, line = row + 1, reader.line_num
             widths.add(len(cells))
             yield cells
     except csv.Error as error:
         raise UnreadableTable(f"row {row} has an unclosed quote ({error}): remove or double it. {NO_QUOTING}") from None
+    if on_joined_rows and 2 * len(joined) >= multi_line:
+        for row, count in joined:
+            on_joined_rows(row, count)
 
 
 def stray_quote_lines(text: TextIO, separator: str) -> int:

@@ -140,8 +140,11 @@ def _marker_notes(markers: Counter[str]) -> list[str]:
 def _spelling_notes(merged: Mapping[str, str], classes: tuple[str, ...]) -> list[str]:
     notes = []
     sizes = Counter(merged.values())
+    meant = {name: name if (number := number_of(name, classes)) is None else classes[number] for name in sizes}
     if pairs := [
-        f"{own!r} counts as {name!r}" for own, name in sorted(merged.items()) if own != name and sizes[name] > 1
+        f"{own!r} counts as {meant[name]!r}"
+        for own, name in sorted(merged.items())
+        if own != meant[name] and sizes[name] > 1
     ]:
         notes.append(f"the label {_listed(pairs)}: if they are different classes, list both in the task's classes")
     twins = sorted(name for name in sizes if name != name.lower() and name.lower() in sizes and name not in classes)

@@ -1,5 +1,6 @@
 """`data check` for a table of texts, whose network file names an encoder instead of a schema."""
 
+from collections.abc import Mapping
 from dataclasses import asdict, replace
 from pathlib import Path
 from typing import Any
@@ -75,10 +76,17 @@ def _checked(file: Path, stated: dict[str, Any], folder: Path, answers: Path | N
     }
 
 
+def class_counts(rows: Mapping[str, int]) -> str:
+    """The number of rows of each class. Names such as `0` or `<5` would read as part of the count."""
+    return ", ".join(
+        f"{count} {'' if name[:1].isalpha() else 'of class '}{printable(name)}" for name, count in rows.items()
+    )
+
+
 def _render(answer: dict[str, Any]) -> None:
     for line in (*answer["notes"], *(f"? {one['question']} {one['remedy']}" for one in answer["questions"])):
         click.echo(printable(line), err=True)
-    click.echo(printable(f"rows: {', '.join(f'{count} {name}' for name, count in answer['rows'].items())}"))
+    click.echo(f"rows: {class_counts(answer['rows'])}")
     for finding in answer["findings"]:
         click.echo(f"- {printable(finding['text'])}")
     click.echo("The table fits the task.")

@@ -69,3 +69,13 @@ def test_properly_quoted_cells_are_read_without_a_question(tmp_path: Path, separ
     table = read_table(tmp_path / "a.txt")
 
     assert (table.column("text").verbatim(), table.doubts) == (texts, ())
+
+
+@pytest.mark.parametrize("separator", ["\t", ","])
+def test_a_text_that_looks_like_rows_is_trusted_among_other_multi_line_texts(tmp_path: Path, separator: str) -> None:
+    texts = [f"one{separator} two\nthree", "first\nsecond\nthird", "fourth\nfifth", *TEXTS]
+    (tmp_path / "a.txt").write_text(f"text{separator}label\n" + "".join(f'"{text}"{separator}a\n' for text in texts))
+
+    table = read_table(tmp_path / "a.txt")
+
+    assert (table.column("text").verbatim(), table.doubts) == (texts, ())

@@ -233,3 +233,9 @@ def test_a_labels_table_takes_a_column_mapping_file(tmp_path, is_packed):
 
     assert (listed(listing), listing.others) == ({"0": 1, "1": 1}, [])
     assert "left out 1 images by the column mapping file (c.png)" in listing.notes[0]
+
+
+def test_merged_spellings_are_reported_with_the_name_of_the_tasks_class():
+    [note] = read_labels(["0.00", "0.00", "0", "1"], LabelRules(("0", "1"))).notes
+
+    assert note.partition(":")[0] == "the label '0.00' counts as '0'"

@@ -140,7 +140,7 @@ class Relatives:
                 continue
             if ask is None:
                 text = f"cannot tell whether dataset {name} holds people of dataset {other}, which has"
-                advice = self._advice(name, other, fields, result.policy)
+                advice = self._advice(name, other, fields, result.policy, new)
                 result.warnings.append(f"{text} {self._describe(other, fields)}. If it does, {advice}")
             elif ask(other):
                 related.append(other)
@@ -173,7 +173,7 @@ class Relatives:
             else:
                 continue
             text += f", but lacks {self._describe(other, fields)}"
-            yield Gap(name, other, tuple(fields), text, self._advice(name, other, fields, own))
+            yield Gap(name, other, tuple(fields), text, self._advice(name, other, fields, own, people))
 
     def _matters(self, own: Policy, other: str) -> bool:
         theirs = self.restrictions(other)
@@ -248,12 +248,12 @@ class Relatives:
         theirs, own = self.restrictions(other), self._resolved(new, policy)
         if fields := self._lacking(new, policy, other):
             text = f"dataset {name} holds people of dataset {other}, but lacks {self._describe(other, fields)}"
-            yield f"{text}. Unless you intend that, {self._advice(name, other, fields, policy)}"
+            yield f"{text}. Unless you intend that, {self._advice(name, other, fields, policy, new)}"
         is_renamed = self.holders[other].people.has_any(new.units)
         if own.unit and theirs.unit and name_key(own.unit) != name_key(theirs.unit) and not is_renamed:
             yield (
                 f"dataset {other} identifies these people by {theirs.unit}, and dataset {name} by {own.unit}. Unless "
-                f"that is one value per person too, {self._advice(name, other, ['unit'], policy)}"
+                f"that is one value per person too, {self._advice(name, other, ['unit'], policy, new)}"
             )
 
     def _describe(self, other: str, fields: Sequence[str]) -> str:
@@ -269,7 +269,7 @@ class Relatives:
         }
         return ", ".join(texts[one] for one in fields)
 
-    def _advice(self, name: str, other: str, fields: Sequence[str], own: Policy) -> str:
+    def _advice(self, name: str, other: str, fields: Sequence[str], own: Policy, people: People) -> str:
         """The commands that give a dataset these restrictions of another."""
         theirs, steps = self.restrictions(other), []
         accounts = {
@@ -285,9 +285,7 @@ class Relatives:
         if given := [options[one] for one in fields if one in options]:
             steps.append(f"run `bflnode data policy {name} {' '.join(given)}`")
         if "unit" in fields:
-            steps.append(
-                f"add it again with `bflnode data add {name} SOURCE --force --unit {shlex.quote(theirs.unit)}`"
-            )
+            steps.append(_unit_advice(name, theirs.unit, people))
         if "budget" in fields:
             steps.append("leave these people out of one dataset, and count the epsilons of both budgets for them")
         return ", and ".join(steps)
@@ -295,6 +293,14 @@ class Relatives:
 
 def _weaker_fields(own: Policy, other: Policy) -> list[str]:
     return [one for one, rule in RULES.items() if rule(getattr(own, one), getattr(other, one)) != getattr(own, one)]
+
+
+def _unit_advice(name: str, unit: str, people: People) -> str:
+    """Only the owner knows the other options that the source needs, so this is not a complete command."""
+    repeat = f"repeat the `data add` command of dataset {name} with"
+    if len(people.column_identifiers(unit)):
+        return f"{repeat} `--force --unit {shlex.quote(unit)}`"
+    return f"{repeat} `--force --unit COLUMN`, where COLUMN identifies the person (add one if the data has none)"
 
 
 def _unit_refusal(other: str, unit: str) -> str:

@@ -83,10 +83,11 @@ class Owner:
         policy = self.store.policy(name)
         return policy.privacy, policy.requesters, policy.peers, policy.min_colluders
 
-    def follow(self, advice, source=(), *options):
+    def follow(self, advice, source=(), *options, column="code"):
         for command in re.findall(r"`bflnode ([^`]*)`", advice):
-            words = [source if word == "SOURCE" else word for word in shlex.split(command)]
-            self.command(*words, *(options if "add" in words else ()))
+            self.command(*shlex.split(command))
+        for name, more in re.findall(r"`data add` command of dataset (\S+) with `([^`]*)`", advice):
+            self.command("data", "add", name, source, *options, *shlex.split(more.replace("COLUMN", column)))
 
 
 @pytest.fixture(scope="module")
@@ -350,3 +351,12 @@ def test_stored_tables_without_a_common_column_are_reported_if_they_have_equally
     )
     [fault] = data_faults(owner.home)
     assert fault.text.endswith("as dataset first and may hold the same people, but lacks the privacy unit code")
+
+
+def test_advice_names_the_other_datasets_unit_only_if_the_source_has_that_column(owner):
+    owner.add("first", owner.file(people()), schema("age", "pulse"), "--unit", "code")
+    path = owner.file(people("east"), COLUMNS[1:])
+    [warning] = owner.add("second", path, schema("age", "pulse"))["warnings"]
+    assert "`--force --unit COLUMN`, where COLUMN identifies the person" in warning
+    owner.follow(warning, path, "--schema", owner.folder / "schema.toml", column="note")
+    assert load_shard(owner.store.path("second")).unit == "note"

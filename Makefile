@@ -47,8 +47,8 @@ lint: $(VENV)/.installed-dev view  ## ruff (lint, formatting), mypy, import cont
 	$(BIN)/mypy
 	PYTHONPATH=build/view $(BIN)/lint-imports
 
-docs: $(VENV)/.installed-dev  ## regenerate docs/reference/cli.md, after a change to a command or an option
-	$(BIN)/python docs/tools/cli_reference.py
+docs: $(VENV)/.installed-dev  ## regenerate the generated reference pages, after a change to a command, option or setting
+	for generator in docs/tools/*_reference.py; do $(BIN)/python $$generator; done
 
 site: $(VENV)/.installed-dev  ## build the manual as a searchable site in build/site; any warning fails
 	$(BIN)/python -m mkdocs build --strict

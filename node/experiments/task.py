@@ -8,8 +8,9 @@ from typing import Any
 from bflnode.consensus.chain.specification import PERMILLE
 from bflnode.consensus.codec.types import MAX_CLIENTS
 from bflnode.fl.aggregate.registry import STRATEGIES
-from bflnode.node.tasks.assembly import resolve
+from bflnode.node.tasks.assembly import check_for_venue
 from bflnode.node.tasks.builder import OrderError, aggregation_fields
+from bflnode.node.tasks.conditions import refuse
 from bflnode.node.tasks.sums import resolve_method
 from bflnode.node.tasks.task_file import (
     TaskSettings,
@@ -62,12 +63,14 @@ def expand_task(document: Mapping[str, Any], default_clients: int) -> dict[str, 
         {} if "schema" in given else {"architecture": ""}
     )
     table = merge_settings(base | nest(inherited), document["task"])
-    inherited_only = frozenset(setting_schemas().keys() - given.keys())  # other methods may use these
-    settings = resolve(parse_settings(table), replace(EXPERIMENT, tolerated=inherited_only), has_sums=False)
+    settings = parse_settings(table)
+    refuse(EXPERIMENT.unsupported, settings)
     if settings.columns is not None and outer.get("data.kind") != "sites":
         raise OrderError('a schema describes the sites\' tables: set data.kind = "sites", or leave it out')
     if outer.get("chain.use") == "never":
         raise OrderError('a task runs on a ledger: leave out chain.use = "never", or list a method instead')
+    inherited_only = frozenset(setting_schemas().keys() - given.keys())  # other methods may use these
+    check_for_venue(settings, replace(EXPERIMENT, tolerated=inherited_only))
     shared: dict[str, Any] = {"rounds": settings.rounds, "architecture": settings.architecture}
     for key, own in EXPERIMENT_KEYS.items():
         # Rewards may be fractions here, and learning rates for DP-SGD would not suit the other methods.

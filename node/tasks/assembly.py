@@ -5,13 +5,12 @@
 The entry points differ only in their `Venue`. Nothing here reads a disk or draws a key.
 """
 
-from collections.abc import Mapping
 from dataclasses import replace
 
 from bflnode.consensus.chain.specification import TaskSpecification
 from bflnode.consensus.chain.terms import BFLN_TERMS, NO_BLOB, Terms
 from bflnode.consensus.codec.blob import manifest_of
-from bflnode.consensus.codec.types import BlobId, Hash
+from bflnode.consensus.codec.types import Hash
 from bflnode.fl.models.task_model import TaskModel, compressed_format, manifest_bytes
 
 from .builder import (
@@ -54,7 +53,7 @@ def resolve(settings: TaskSettings, venue: Venue, has_sums: bool, spell: Spellin
 def check_for_venue(settings: TaskSettings, venue: Venue, spell: Spelling = toml_spelling) -> None:
     """The checks of `resolve` that follow the choice of the method; raises `OrderError`."""
     check_settings(settings, spell)
-    refuse(venue.refused_last, settings, spell)
+    refuse(venue.required, settings, spell)
     for key, message in unused_settings(settings, spell):
         if key not in venue.tolerated:
             raise OrderError(message)
@@ -74,18 +73,20 @@ def task_inputs(
         key: None without contribution evaluation.
     """
     schema, manifest = b"" if settings.columns is None else settings.columns.to_bytes(), manifest_bytes(model)
-    contents = (initial, probe, sealed, schema, manifest)
-    ids = tuple(manifest_of([content]).id if content else NO_BLOB for content in contents)
+    contents = tuple(filter(None, (initial, probe, sealed, schema, manifest)))
+    ids = {b"": NO_BLOB} | {content: manifest_of([content]).id for content in contents}
     return TaskInputs(
         model.id,
         model.classes,
         model.size_bytes,
-        *ids[:3],
-        schema=ids[3],
-        manifest=ids[4],
+        initial_model=ids[initial],
+        probe_set=ids[probe],
+        validation_set=ids[sealed],
+        schema=ids[schema],
+        manifest=ids[manifest],
         key=key,
         compressed_bytes=0 if settings.compression == "none" else compressed_format(model).size_bytes,
-        files=tuple((blob, content) for blob, content in zip(ids, contents, strict=True) if content),
+        files=tuple((ids[content], content) for content in contents),
     )
 
 
@@ -113,5 +114,4 @@ def _terms(settings: TaskSettings, inputs: TaskInputs, venue: Venue, specificati
         return None
     if venue.sizes_deadlines:
         terms = with_valuation_time(terms, specification)
-    files: Mapping[BlobId, bytes] = dict(inputs.files)
-    return with_sum_terms(settings, specification, terms, files.__getitem__)
+    return with_sum_terms(settings, specification, terms, dict(inputs.files).__getitem__)

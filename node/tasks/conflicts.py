@@ -68,10 +68,10 @@ class Scope(Enum):
     """In experiments."""
 
 
-def _only_for_analyses(setting: Condition, key: str) -> Conflict:
+def _only_for_analyses(setting: tuple[Condition, ...], key: str) -> Conflict:
     names = analyses_with(key)
     analyses = Condition(f"<analysis> {', '.join(names)}", lambda s: s.analysis in names)
-    return Conflict((setting,), (without(analyses),), "", "{setting} is only for {other}: leave it out")
+    return Conflict(setting, (without(analyses),), "", "{setting} is only for {other}: leave it out")
 
 
 _MIXING = tuple(name for name, strategy in STRATEGIES.items() if strategy.mixes_global_model)
@@ -88,11 +88,15 @@ _OWN_PROBE = Condition("<probe_mode>", lambda s: s.probe_mode != "public", "<pro
 _PROTOTYPES = Condition("<similarity=prototypes>", uses_prototypes, "prototypes")
 _SHAPLEY = equals("pay", "shapley")
 _TERMS = Condition(
-    "<pay>, <election> or classes", lambda s: optional_terms(s) is not None, "<pay>, <election>, <classes>"
+    "--pay, --election or classes", lambda s: optional_terms(s) is not None, "other <pay> or <election>, <classes>"
 )
 _MANIFEST = (
     *used("recipe", "encoder", "intensity"),
-    Condition("long, non-ASCII or over 100 class names", lambda s: not fit_on_chain(s.classes)),
+    Condition(
+        "long, non-ASCII or over 100 class names",
+        lambda s: not fit_on_chain(s.classes),
+        "<classes> beyond 100 ASCII names of 40 characters",
+    ),
 )
 
 _NEEDS_NEWTON = (
@@ -164,25 +168,25 @@ CONFLICTS: Mapping[Scope, tuple[Conflict, ...]] = {
                 replace(*used("target"), advice="; for images, each site gives --target to `init` or `data add`"),
             ),
             (without(_ENCODER),),
-            "it is a column for a text encoder",
+            "",
             "{setting} is a column for a text encoder: add <encoder=minilm>, or leave it out",
         ),
         Conflict(
             used("text"),
             (Condition("the same <target>", lambda s: s.text == s.target),),
-            "inputs and labels must differ",
+            "",
             "<text> and <target> name the same column: change one of them",
         ),
         Conflict(
             (_ENCODER,),
-            (Condition("convolutions", lambda s: s.model_kind not in DENSE),),
+            (Condition("a convolutional <architecture>", lambda s: s.model_kind not in DENSE),),
             f"an encoder's head is {' or '.join(DENSE)}",
             "{reason}: change <architecture>, or leave it out",
         ),
     ),
     Scope.METHOD: (
-        *(_only_for_analyses(*given(key), key=key) for key in ("columns", "site_effects", "evaluate")),
-        _only_for_analyses(*used("report_times"), key="report_times"),
+        *(_only_for_analyses(given(key), key) for key in ("columns", "site_effects", "evaluate")),
+        _only_for_analyses(used("report_times"), "report_times"),
         Conflict(
             (_ANALYSIS,),
             (_EPSILON,),
@@ -201,8 +205,8 @@ CONFLICTS: Mapping[Scope, tuple[Conflict, ...]] = {
             "",
             "{setting} is for tables: give their schema, which `bflnode data schema` drafts",
         ),
-        Conflict((_ANALYSIS,), (*_GRADIENT_SETTINGS, _RECIPE), "it trains no model", _NO_MODEL),
-        Conflict((_STATISTICS,), _BEYOND_LINEAR, "it trains no model", _NO_MODEL),
+        Conflict((_ANALYSIS,), (*_GRADIENT_SETTINGS, _RECIPE), "an analysis trains no model", _NO_MODEL),
+        Conflict((_STATISTICS,), _BEYOND_LINEAR, "an analysis trains no model", _NO_MODEL),
         Conflict(
             (*used("analysis", "shared_noise"), *given("colluders")),
             (without(_MASKED),),
@@ -260,7 +264,7 @@ CONFLICTS: Mapping[Scope, tuple[Conflict, ...]] = {
         Conflict(
             _NEEDS_NEWTON,
             (without(_SCHEMA),),
-            "Newton's method is for tables",
+            "",
             _FOR_NEWTON + "is for tables: give a schema, or leave that setting out",
         ),
         Conflict(
@@ -278,7 +282,7 @@ CONFLICTS: Mapping[Scope, tuple[Conflict, ...]] = {
                     lambda s: s.columns and not newton.supports(s.columns.features, len(s.columns.class_names)),
                 ),
             ),
-            "the Hessian grows quadratically",
+            "its sums grow with the square of the number of weights",
             f"{_FOR_NEWTON}takes {newton.MAX_INPUTS} inputs, and fewer with 3 to {newton.MAX_CLASSES} classes: shorten "
             "the schema",
         ),
@@ -287,7 +291,7 @@ CONFLICTS: Mapping[Scope, tuple[Conflict, ...]] = {
         Conflict(
             (equals("weighting", "samples"),),
             (_ROBUST,),
-            "it counts clients equally",
+            "robust aggregation counts clients equally",
             "{s.combination} counts clients equally: leave out {setting}, or use <combination=mean>",
         ),
         Conflict(
@@ -321,7 +325,12 @@ CONFLICTS: Mapping[Scope, tuple[Conflict, ...]] = {
             "{setting} is below participants, {s.participants}: change one of them",
         ),
         Conflict(
-            (Condition("<epsilon> for convolutions", lambda s: s.epsilon and s.model_kind in {*NAMES} - {*DENSE}),),
+            (
+                Condition(
+                    "<epsilon> for a convolutional <architecture>",
+                    lambda s: s.epsilon and s.model_kind in {*NAMES} - {*DENSE},
+                ),
+            ),
             (without(_INITIAL),),
             "only the classifier head is trained",
             "with epsilon only the classifier head of a {s.model_kind} is trained, so it needs pretrained weights: "
@@ -344,8 +353,8 @@ CONFLICTS: Mapping[Scope, tuple[Conflict, ...]] = {
         Conflict(
             (changed("training.batch_size"),),
             (_EPSILON,),
-            "",
-            "{setting} has no effect with epsilon: DP-SGD takes full-batch steps",
+            "DP-SGD takes full-batch steps",
+            "{setting} has no effect with epsilon: {reason}",
         ),
     ),
     Scope.NETWORK: (Conflict((_OWN_PROBE,), (ALWAYS,), _WITHHELD, "{reason}: leave out {setting}"),),

@@ -32,7 +32,7 @@ class Venue:
         sizes_deadlines: whether deadlines grow with the model.
         omits_default_terms: whether a task with only default terms gets none, and so runs on every edition.
         unsupported: the settings that it refuses.
-        refused_last: further refusals, which wait for the general conflicts and their more specific messages.
+        required: the settings that it needs because it cannot supply them, checked after all other conflicts.
         tolerated: the settings that only give a warning if they have no effect.
     """
 
@@ -44,13 +44,13 @@ class Venue:
     sizes_deadlines: bool = True
     omits_default_terms: bool = False
     unsupported: tuple[Conflict, ...] = ()
-    refused_last: tuple[Conflict, ...] = ()
+    required: tuple[Conflict, ...] = ()
     tolerated: frozenset[str] = frozenset({"probe", "training.batch_size"})  # files written for a release have these
 
 
 _HELD_OUT = "held out from the dataset"
 
-PUBLISHED = Venue(name="`task publish`", unsupported=CONFLICTS[Scope.NETWORK], refused_last=CONFLICTS[Scope.SAMPLES])
+PUBLISHED = Venue(name="`task publish`", unsupported=CONFLICTS[Scope.NETWORK], required=CONFLICTS[Scope.SAMPLES])
 
 FOUNDING = Venue(
     name="founding",
@@ -63,7 +63,7 @@ FOUNDING = Venue(
         "seed": "derived from the founders' signatures",
     },
     unsupported=CONFLICTS[Scope.FOUNDING] + CONFLICTS[Scope.NETWORK],
-    refused_last=CONFLICTS[Scope.FOUNDERS_DATA] + CONFLICTS[Scope.SAMPLES],
+    required=CONFLICTS[Scope.FOUNDERS_DATA] + CONFLICTS[Scope.SAMPLES],
 )
 """`network.toml`, also in a testnet of sites."""
 
@@ -91,8 +91,7 @@ TESTNET = Venue(
     ),
     valuation_deadlines={"unseal_ms": 60_000, "value_ms": 300_000, "judge_ms": 300_000},
     omits_default_terms=True,
-    unsupported=CONFLICTS[Scope.PARTITION],
-    refused_last=CONFLICTS[Scope.ONE_MACHINE],
+    unsupported=CONFLICTS[Scope.PARTITION] + CONFLICTS[Scope.ONE_MACHINE],
     tolerated=PUBLISHED.tolerated | {"hostile", "clip", "psi", "rho"},  # released flags
 )
 """A testnet that partitions one dataset."""

@@ -23,6 +23,7 @@ from bflnode.fl.aggregate.registry import STRATEGIES
 from bflnode.node.config.home import HomeError
 from bflnode.node.config.toml_file import Section, TomlFileError, parse_table, parse_toml, read_bytes, shown
 from bflnode.node.tasks import task_file
+from bflnode.node.tasks.builder import uses_prototypes
 from bflnode.node.tasks.task_file import (
     DEFAULTS,
     CombinationName,
@@ -235,7 +236,7 @@ class Experiment(Section):
 
     @model_validator(mode="after")
     def _consistent(self) -> Self:
-        for conflict in self._recipe_conflicts() if self.recipe else self._input_conflicts():
+        for conflict in self._input_conflicts() if self.model.defines_inputs else self._recipe_conflicts():
             raise ValueError(conflict)
         if self.has_sites:
             self._require_nothing_is_spread()
@@ -262,14 +263,9 @@ class Experiment(Section):
         return self.chain.use == "auto" and entry.name in CHAIN_METHODS and entry.settings.get("rows", True) is True
 
     @property
-    def defines_inputs(self) -> bool:
-        """As in `TaskProfile`: bflnode knows the classes and the input shape, and so measures accuracies."""
-        return not self.recipe
-
-    @property
-    def needs_code_approval(self) -> bool:
-        """As in `TaskProfile`: the model and its training are code from outside bflnode."""
-        return bool(self.recipe)
+    def model(self) -> TaskSettings:
+        """Task settings with the model of all methods, for the consequences of its kind."""
+        return DEFAULTS.model_copy(update={"recipe": self.recipe, "encoder": self.encoder})
 
     @property
     def has_sites(self) -> bool:
@@ -381,7 +377,8 @@ def _with_model_defaults(document: Mapping[str, Any]) -> dict[str, Any]:
     if values.get("encoder") and isinstance(training, Mapping):
         values["training"] = {**task_file.ENCODER_TRAINING, **training}
     has_linear_head = values.get("encoder") and not str(values.get("architecture")).startswith("mlp")
-    if (has_linear_head or values.get("recipe")) and isinstance(methods, list):
+    model = {"rule": "paa", "architecture": "linear" if has_linear_head else "", "recipe": values.get("recipe")}
+    if not uses_prototypes(DEFAULTS.model_copy(update=model)) and isinstance(methods, list):
         values["methods"] = [
             {"similarity": "updates", **entry} if isinstance(entry, Mapping) and entry.get("name") == "paa" else entry
             for entry in methods

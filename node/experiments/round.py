@@ -14,7 +14,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from bflnode.consensus.chain.edition import FIRST_EDITION
-from bflnode.consensus.chain.specification import PERMILLE, Similarity
+from bflnode.consensus.chain.specification import PERMILLE, Combination, Rule, Similarity, earliest_edition
 from bflnode.consensus.codec.blob import BlobHasher
 from bflnode.consensus.codec.hashing import tagged_hash
 from bflnode.consensus.codec.types import BlobId, Hash
@@ -34,7 +34,7 @@ from bflnode.node.data.datasets import uniform_histogram
 from bflnode.node.tasks.builder import OrderError, TaskInputs, uses_prototypes
 from bflnode.node.tasks.publish import MOST_VALIDATION_SAMPLES, complete_architecture, initial_weights, samples_for
 from bflnode.node.tasks.task_file import MICRO, MILLI
-from bflnode.node.workers.aggregation_jobs import choice_name
+from bflnode.node.workers.aggregation_jobs import choice_name, choice_value
 
 from .chain import NO_BLOB, ChainSetup, FinalPayout, Offer, Outcome, Registration, VirtualChain
 from .compression import Residuals, compressed_updates
@@ -389,13 +389,15 @@ class Simulation(ABC):
             manifest=model_id(manifest) if manifest else NO_BLOB,
             compressed_bytes=0 if self._format is None else self._format.size_bytes,
         )
+        task = self._task or method_settings(experiment, self._plan.entry, self._method, self._similarity)
+        needed = earliest_edition(Rule[choice_value(task.rule)], Combination[choice_value(task.combination)])
         return ChainSetup(
             name=experiment.name,
             seed=self._plan.seed,
             clients=experiment.clients,
-            task=self._task or method_settings(experiment, self._plan.entry, self._method, self._similarity),
+            task=task,
             inputs=inputs,
-            edition=FIRST_EDITION if self._task is None else TASK_EDITION,
+            edition=max(needed, FIRST_EDITION if self._task is None else TASK_EDITION),
         )
 
     def _resume_chain(self, chain: VirtualChain) -> None:

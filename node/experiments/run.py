@@ -123,7 +123,7 @@ def _run_all(
         return
     methods = checked_methods(experiment)
     warn_of_other_solver(experiment.task_settings)
-    if experiment.needs_code_approval and workers.ray_address is not None:
+    if experiment.model.needs_code_approval and workers.ray_address is not None:
         raise ExperimentError("a recipe is never sent to other machines: use --jobs without --ray")
     with _refusals(experiment.name):
         make_cohort = _read_cohorts(folder, on_reading)
@@ -156,7 +156,7 @@ def _read_cohorts(
     experiment, digest = folder.experiment, ""
     if experiment.encoder:
         folder.pin("encoder", resolve_encoder(experiment.encoder, folder.source).digest)
-    if experiment.needs_code_approval:
+    if experiment.model.needs_code_approval:
         recipe = folder.source / expanded(experiment.recipe)
         if folder.path.resolve().is_relative_to(recipe.resolve()):
             raise ExperimentError(f"results inside {recipe} would change the recipe's hash: choose a folder with -o")
@@ -171,7 +171,7 @@ def _read_cohorts(
         population = partial(make_population, shards[0])
     if any(shard.train.targets is not None for shard in shards):
         raise DatasetError(NUMERIC_TARGET)
-    if experiment.needs_code_approval:
+    if experiment.model.needs_code_approval:
         return lambda options: recipe_cohort(folder, digest, options, population(options))
     return lambda options: nullcontext(population(options))
 

@@ -20,7 +20,7 @@ def run_settings(experiment: Experiment, model: TaskModel, seed: int) -> TaskSet
     # The ledger bounds evaluated rounds times the maximum number of participants.
     most = None if settings.pay == "shapley" else defaults["max_participants"]
     own = {
-        "architecture": model.id if experiment.defines_inputs else "",
+        "architecture": model.id if experiment.model.defines_inputs else "",
         "seed": seed,
         "participants": min(experiment.clients_per_round, MAX_CLIENTS),
         "min_participants": settings.min_participants or defaults["min_participants"],

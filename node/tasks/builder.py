@@ -7,6 +7,7 @@ together for an entry point. Nothing here reads a disk.
 import json
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
+from operator import attrgetter
 from typing import Any
 
 from bflnode.consensus.chain.edition import Rules
@@ -42,7 +43,7 @@ from bflnode.node.task_profile import task_profile
 from bflnode.node.workers.aggregation_jobs import choice_value
 
 from .sizing import sized_deadlines
-from .task_file import MICRO, MILLI, PERCENT, STANDARD_TASK, TaskSettings
+from .task_file import MICRO, MILLI, PERCENT, STANDARD_TASK, TERM_FIELDS, TaskSettings
 
 MOST_PARTICIPANTS = STANDARD_TASK.clients_max
 """Default of `max_participants`, unless more participants are expected."""
@@ -141,7 +142,8 @@ def unsupported_setting(terms: Terms | None, rules: Rules) -> str:
         profile = task_profile(STANDARD_TASK, terms)  # these fields depend on the terms alone
         method = "secure_aggregation" if profile.needs_all_updates else "Newton's method (solver, or a numeric target)"
         return method if profile.has_model else "analysis"
-    return {"approval_ms": "times.approval", "waits_for_all": "wait_for_all", "sums.method": "analysis"}.get(term, term)
+    keys = {name: key for key, (name, _) in TERM_FIELDS.items()}
+    return {**keys, "waits_for_all": "wait_for_all", "sums.method": "analysis"}.get(term, term)
 
 
 def noise_warning(epsilon: float, classes: int) -> str:
@@ -258,6 +260,9 @@ def build_terms(
     """The terms of a task; `key` seals its validation set, and `schema` and `manifest` are the ids of those files."""
     # Without noise, the first masked round fixes the cohort, so a site that is late once would be out for good.
     pins_cohort = settings.needs_all_updates and not settings.epsilon
+    numbers: dict[str, Any] = {
+        name: round((attrgetter(key)(settings) or 0) * scale) for key, (name, scale) in TERM_FIELDS.items()
+    }
     terms = replace(
         BFLN_TERMS,
         waits_for_all=settings.wait_for_all if settings.is_given("wait_for_all") else pins_cohort,
@@ -266,8 +271,7 @@ def build_terms(
         class_names=settings.classes if fit_on_chain(settings.classes) else (),
         manifest=manifest,
         schema=schema,
-        epsilon_milli=round(settings.epsilon * MILLI),
-        approval_ms=MILLI * (settings.times.approval or 0),
+        **numbers,
     )
     if settings.pay != "shapley":
         return terms

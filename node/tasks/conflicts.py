@@ -1,7 +1,7 @@
 """The one table of settings that cannot be combined, with each other, with a venue or with an edition.
 
 "Unsupported combinations" in docs/reference/task-file.md is generated from it: after a change, run
-`python -m tests.node.tasks.reference_page`. `conditions` explains the templates.
+`make docs`. `conditions` explains the templates.
 """
 
 import logging

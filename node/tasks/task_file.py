@@ -413,6 +413,13 @@ class TaskSettings(Section):
         return self
 
 
+TERM_FIELDS: Mapping[str, tuple[str, int]] = {
+    "epsilon": ("epsilon_milli", MILLI),
+    "times.approval": ("approval_ms", MILLI),
+}
+"""The numbers that a task's terms only store: for each dotted key, the field of `Terms` and its units per unit."""
+
+
 class Order(TaskSettings):
     """A task file, whose number of participants is known when it is read."""
 

@@ -1,7 +1,7 @@
 """The differences between the entry points that create tasks, as data. `assembly` applies them.
 
 "Defaults by entry point" in docs/reference/task-file.md is generated from here: after a change, run
-`python -m tests.node.tasks.reference_page`.
+`make docs`.
 """
 
 from collections.abc import Mapping

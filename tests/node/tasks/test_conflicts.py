@@ -1,6 +1,8 @@
 """The table of conflicts is well formed, and the reference shows it."""
 
+import runpy
 from dataclasses import replace
+from pathlib import Path
 
 import pytest
 
@@ -11,11 +13,13 @@ from bflnode.node.tasks.task_file import DEFAULTS, setting_schemas
 from bflnode.node.tasks.venues import VENUES
 from bflnode.node.testnets.task import flag_spelling
 
-from .reference_page import PAGE, current_page
+GENERATOR = Path(__file__).parents[3] / "docs" / "tools" / "task_reference.py"
 
 
 def test_the_reference_shows_the_present_conflicts_and_defaults() -> None:
-    assert PAGE.read_text(encoding="utf-8") == current_page(), "run `python -m tests.node.tasks.reference_page`"
+    generator = runpy.run_path(str(GENERATOR))
+
+    assert generator["PAGE"].read_text(encoding="utf-8") == generator["current_page"](), "run `make docs`"
 
 
 def test_every_message_can_be_written_and_names_only_settings_that_exist() -> None:

@@ -1,4 +1,4 @@
-"""Generates two tables of docs/reference/task-file.md. `python -m tests.node.tasks.reference_page` rewrites them."""
+"""Generates two tables of docs/reference/task-file.md. `make docs` runs it."""
 
 import re
 from collections.abc import Iterable, Iterator
@@ -11,7 +11,7 @@ from bflnode.node.tasks.conflicts import CONFLICTS, NEEDED_RULES
 from bflnode.node.tasks.task_file import setting_schemas
 from bflnode.node.tasks.venues import VENUES
 
-PAGE = Path(__file__).parents[3] / "docs" / "reference" / "task-file.md"
+PAGE = Path(__file__).parents[1] / "reference" / "task-file.md"
 
 
 def current_page() -> str:

@@ -20,7 +20,9 @@ from bflnode.fl.aggregate.strategies import ClusterAveraging
 from bflnode.fl.methods.registry import methods
 from bflnode.fl.sums.analyses.engine import AnalysisSteps
 from bflnode.fl.sums.analyses.regression import Family
+from bflnode.fl.sums.analyses.results import no_findings
 from bflnode.fl.sums.analysis_registry import ANALYSIS_KINDS, load
+from bflnode.node.api.analysis_tables import summary, title
 from bflnode.node.workers.aggregation_jobs import choice_name, choice_value
 from tests.consensus.chain.test_edition import genesis_with
 from tests.consensus.economy.contract_harness import REQUESTER, TERMS, network, publish
@@ -112,3 +114,9 @@ def test_the_registries_import_neither_numpy_nor_torch():
         "print(sorted({'numpy', 'torch'} & sys.modules.keys()))"
     )
     assert subprocess.run([sys.executable, "-P", "-c", code], capture_output=True, check=True).stdout == b"[]\n"
+
+
+def test_the_result_of_a_newer_nodes_analysis_is_shown_under_its_name():
+    found = no_findings("poisson", site_effects=True) | {"target": "visits", "rows_dropped": 7}
+    assert title(found) == "Analysis poisson of visits"
+    assert summary(found)[1] == ("rows dropped", "7 (missing values)")

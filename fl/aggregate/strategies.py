@@ -32,8 +32,8 @@ class AggregationRule:
         combination: what makes one model of several.
         server_step: how far an output goes from what was received towards the combination; 1 is the combination itself,
             bit for bit. BatchNorm's statistics never take a step: a variance beyond the combined one can be negative.
-        shared: under PRIOR_ROWS, the part of everybody's representation in a cluster's, 0 to 1; the rest is made of its
-            members alone. The decision layer is everybody's: a cluster may lack classes. 1 is one model for all.
+        shared: the weight of the global model in a cluster's model, 0 to 1, if the strategy mixes it in. At 1, every
+            cluster gets the global model.
         roles: of the model's tensors; None for those of a built-in network.
     """
 

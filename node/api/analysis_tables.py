@@ -2,10 +2,10 @@
 
 import math
 from collections.abc import Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from bflnode.fl.sums.analyses.results import Bin, Coefficient, Curve, Findings, Variable
-from bflnode.fl.sums.analysis_registry import ANALYSIS_KINDS
+from bflnode.fl.sums.analysis_registry import ANALYSIS_KINDS, AnalysisKind
 
 MAX_DECIMALS = 10
 
@@ -37,20 +37,27 @@ class ResultTable:
     rows: list[list[str]]
 
 
+def _kind(found: Findings) -> AnalysisKind:
+    """The registry's entry. A newer node may answer with an unknown analysis, which gets neutral wording."""
+    name = found["analysis"]
+    return ANALYSIS_KINDS.get(name) or replace(ANALYSIS_KINDS["describe"], title="Analysis {name}{subject}")
+
+
 def title(found: Findings) -> str:
     """The method and the outcome."""
     outcome = found["target"] if found["event"] is None else f"{found['target'] or 'class'} = {found['event']}"
     subject = f" of {outcome}" if outcome else ""
     intercept = "an intercept for each site" if found["site_effects"] else "a common intercept"
-    return ANALYSIS_KINDS[found["analysis"]].title.format(subject=subject, intercept=intercept)
+    return _kind(found).title.format(name=found["analysis"], subject=subject, intercept=intercept)
 
 
 def summary(found: Findings) -> list[tuple[str, str]]:
     """Rows, events and metrics, each with its name."""
     lines, metrics = [("rows used", f"{found['rows_used']:,} at {found['sites']} sites")], found["metrics"]
-    kind = ANALYSIS_KINDS[found["analysis"]]
+    kind = _kind(found)
     if not kind.evaluates_model:
         reason = "missing values; complete-case analysis" if kind.uses_complete_cases else "missing outcome"
+        reason = reason if found["analysis"] in ANALYSIS_KINDS else "missing values"
         lines.append(("rows dropped", f"{found['rows_dropped']:,} ({reason})" if found["rows_dropped"] else "0"))
     if found["events"] is not None:
         lines.append(("events", f"{found['events']:,}"))

@@ -117,6 +117,7 @@ RETIRED = {
     },
     "fl.sums.analyses.limits": {
         "MIN_ROUNDS": "_compat.names.analyses_limits",
+        "ROUNDS": "_compat.names.analyses_limits",
     },
     "fl.tables.checks.checking": {
         "FEWEST": "fl.tables.schemas.findings",

@@ -1,10 +1,5 @@
 """Disclosure thresholds and size limits of analyses. Validators apply them, so they are consensus rules."""
 
-from bflnode.fl.sums.analysis_registry import ANALYSIS_KINDS
-
-ROUNDS = {name: kind.rounds for name, kind in ANALYSIS_KINDS.items()}
-"""Default round limits."""
-
 MIN_CELL = 5
 """The fewest rows, over all sites, behind a term, a mean or a reported count."""
 

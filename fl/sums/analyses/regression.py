@@ -195,7 +195,10 @@ class Family(ABC):
 
     @abstractmethod
     def likelihood(self, design: Vector, rows: Rows, state: State) -> Likelihood:
-        """A site's likelihood at the state's coefficients; `design` is (terms, rows)."""
+        """A site's log-likelihood at the state's coefficients; `design` is (terms, rows).
+
+        The value must not be positive, so keep its constant terms: `fitting.iterate` relies on the sign.
+        """
 
 
 class LinearFamily(Family):

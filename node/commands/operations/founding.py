@@ -204,10 +204,11 @@ def _model_settings(data: str, model: dict[str, str], given: dict[str, Any], lab
 
 
 def _described(founded: "Founded", code: str) -> dict[str, Any]:
-    from bflnode.consensus.chain.terms import is_analysis
     from bflnode.consensus.codec.keys import account_text
     from bflnode.fl.models.task_model import task_model
+    from bflnode.node.api.task_kinds import analysis_key
     from bflnode.node.privacy.guarantee import founding_privacy_text
+    from bflnode.node.task_profile import profile_of
     from bflnode.node.tasks.notes import method_text, privacy_note, task_notes, visibility_text
 
     genesis, first = founded.genesis, founded.genesis.tasks[0]
@@ -221,7 +222,7 @@ def _described(founded: "Founded", code: str) -> dict[str, Any]:
                 "name": signed.member.name,
                 "account": account_text(signed.member.account),
                 "address": signed.member.multiaddr,
-                "rows": None if is_analysis(first.terms) and signed.member.rows else signed.member.rows,
+                "rows": signed.member.rows if profile_of(first).publishes_count or not signed.member.rows else None,
             }
             for signed in sorted(founded.members, key=lambda signed: signed.member.name)
         ],
@@ -230,7 +231,7 @@ def _described(founded: "Founded", code: str) -> dict[str, Any]:
         "model_label": model.label,
         "method": method_text(first.terms),
         "visibility": visibility_text(first.terms),
-        "is_analysis": is_analysis(first.terms),
+        **analysis_key(first.terms),
         "notes": list(task_notes(first.specification, first.terms, model.manifest)),
     }
 

@@ -4,8 +4,8 @@ import numpy as np
 
 from bflnode.fl.data.samples import LabelledData, Shard
 from bflnode.fl.sums.analyses import analysis_engine
-from bflnode.fl.sums.analyses.limits import ROUNDS
 from bflnode.fl.sums.analyses.report import findings
+from bflnode.fl.sums.analysis_registry import ANALYSIS_KINDS
 from bflnode.fl.sums.engine import RoundStart
 from bflnode.fl.sums.ring import encode, total
 from bflnode.fl.sums.task import SumTask
@@ -53,7 +53,8 @@ class Study:
 
     def task(self, method, **settings):
         architecture = f"linear/1x1x{self.schema.features}/{len(self.schema.class_names)}"
-        settings = {"rounds": ROUNDS[method], "version": 2, "architecture_id": architecture, **settings}
+        rounds = ANALYSIS_KINDS[method].rounds
+        settings = {"rounds": rounds, "version": 2, "architecture_id": architecture, **settings}
         return SumTask(method=method, schema=self.schema.to_bytes(), **settings)
 
     def run(self, method, model=None, **settings):

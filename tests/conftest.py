@@ -71,11 +71,15 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     """Put a file that starts networks before each two that compute, so that both kinds run beside each other."""
     folder = config.rootpath / "tests"
     places = {folder / name: place for place, name in enumerate((*NETWORKS, *LONG))}
+    for name in ("node/commands", "node/p2p"):
+        places |= dict.fromkeys((folder / name).glob("*/"), places[folder / name])
     files: dict[Path, list[pytest.Item]] = {}
-    for item in sorted(items, key=lambda item: (places.get(item.path.parent, len(places)), item.path)):
+    for item in sorted(items, key=lambda item: (places.get(item.path.parent, len(NETWORKS) + len(LONG)), item.path)):
         files.setdefault(item.path, []).append(item)
-    networks = [own for path, own in files.items() if places.get(path.parent, len(places)) < len(NETWORKS)]
-    others = [own for path, own in files.items() if places.get(path.parent, len(places)) >= len(NETWORKS)]
+    networks = [
+        own for path, own in files.items() if places.get(path.parent, len(NETWORKS) + len(LONG)) < len(NETWORKS)
+    ]
+    others = [own for path, own in files.items() if places.get(path.parent, len(NETWORKS) + len(LONG)) >= len(NETWORKS)]
     rows = zip_longest(networks, others[::2], others[1::2], fillvalue=[])
     items[:] = [item for row in rows for file in row for item in file]
 

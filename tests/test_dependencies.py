@@ -13,7 +13,7 @@ from packaging.utils import canonicalize_name
 from tests.installation import PACKAGES, ROOT, USER_EXTRAS, declared_requirements, validator_requirements
 from tests.lowest_versions import FURTHER_TESTS, QUICK_TESTS, TORCH_PACKAGES, TORCH_TESTS, lowest_pin, lowest_pins
 
-OPTIONAL_MODULES = ("image_dicom",)
+OPTIONAL_MODULES = ("dicom", "dicom_header", "dicom_pixels")
 """Modules that need an extra as a whole. Other modules may import them only inside functions."""
 
 providers = cache(packages_distributions)
@@ -63,7 +63,7 @@ def test_every_import_of_the_source_is_declared():
     }
     eager = re.compile(rf"^(from|import) .*\b({'|'.join(OPTIONAL_MODULES)})\b", re.MULTILINE)
 
-    assert [path for path in files if eager.search(path.read_text())] == []
+    assert [path for path in files if path.stem not in OPTIONAL_MODULES and eager.search(path.read_text())] == []
 
     # The runner is executed by a recipe's own interpreter, which brings Flower or the recipe module.
     assert undeclared == {(ROOT / "fl/recipes/runner", name) for name in ("flwr", "recipe")}

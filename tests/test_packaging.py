@@ -61,8 +61,9 @@ def test_no_module_is_loaded_under_its_short_name() -> None:
 
 def test_pyproject_lists_every_package_in_the_tree() -> None:
     found = {".".join(("bflnode", *folder.relative_to(ROOT).parts)) for folder in FOLDERS}
+    root = {".".join(("bflnode", *path.parent.parts[len(ROOT.parts) + 1 :])) for path in ROOT.glob("package/**/*.py")}
 
-    assert set(PYPROJECT["tool"]["setuptools"]["packages"]) == {"bflnode", *found}
+    assert set(PYPROJECT["tool"]["setuptools"]["packages"]) == root | found
 
 
 def test_wheel_adds_no_top_level_name_but_bflnode(wheel: Path) -> None:

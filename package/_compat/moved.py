@@ -192,6 +192,7 @@ MOVED = {
     "fl.unlabelled_text": "fl.serving.unlabelled_text",
     "fl.updates": "fl.aggregate.updates",
     "fl.weights": "fl.tensors.weights",
+    "node._moved": "_compat.names.node_moved",
     "node.acceptance": "node.duties.acceptance",
     "node.accusations": "node.bft.evidence_pool",
     "node.admission": "node.founding.admission",

@@ -163,6 +163,7 @@ RETIRED = {
         "short": "node.formatting",
     },
     "node.commands.ledger.accounts": {
+        "task": "node.commands.training.tasks",
         "task_list": "node.commands.training.tasks",
         "task_show": "node.commands.training.tasks",
     },

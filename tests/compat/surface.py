@@ -65,7 +65,13 @@ def surface_changes(released: Description, present: Description) -> dict[str, st
     def may_add(path: str, value: Any) -> bool:
         if path.startswith("/python/") and isinstance(value, str) and re.match(r"(\d+|named)\b", value):
             return " = " in value
-        return not (isinstance(value, dict) and value.get("required"))
+        return not (isinstance(value, dict) and value.get("required")) or is_other_spelling(path, value)
+
+    def is_other_spelling(path: str, option: Description) -> bool:
+        """Whether a released spelling sets the same option; all spellings share one description object."""
+        command = path.removeprefix("/commands/").partition("/options/")[0]
+        spellings = released["commands"].get(command, {}).get("options", ())
+        return any(present["commands"][command]["options"].get(name) is option for name in spellings)
 
     found = dict(changes({section: released[section] for section in SECTIONS}, present, may_add))
     return {path: what for path, what in found.items() if not (path.endswith("/required") and what == "True is gone")}

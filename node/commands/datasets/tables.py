@@ -20,7 +20,7 @@ from bflnode.node.commands.console.options import (
 )
 from bflnode.node.commands.console.output import emit, printable, reading_bar
 
-from .text_check import check_texts
+from .text_check import check_texts, class_counts
 
 if TYPE_CHECKING:
     from bflnode.fl.tables.draft.draft_options import DraftOptions
@@ -406,7 +406,7 @@ def show_findings(findings: list[dict[str, Any]], *, is_error: bool = False) -> 
 
 def _render_check(answer: dict[str, Any]) -> None:
     _render_remarks(answer)
-    counts = ", ".join(f"{count} {printable(name)}" for name, count in answer["rows"].items())
+    counts = class_counts(answer["rows"])
     without = [f"{answer['unlabelled']} without a label"] if answer["unlabelled"] else []
     without += [f"{answer['left_out']} excluded by the column mapping file"] if answer["left_out"] else []
     click.echo(f"rows: {', '.join([counts, *without])}")

@@ -18,6 +18,7 @@ from bflnode.fl.loaders.options import LoadOptions
 from bflnode.fl.models.architectures import architecture
 from bflnode.fl.tables.loading import TableOptions
 from bflnode.fl.tensors.weights import serialize
+from bflnode.node.data import model_files
 from bflnode.node.data.recipes import RecipeStore
 from bflnode.node.rpc.methods import RpcMethods
 from bflnode.storage.blob_store import BlobStore
@@ -90,6 +91,9 @@ def test_evaluation_prediction_and_export_use_one_predictor(tmp_path):
     assert not read("model", "predict", "new.npz", "--no-prior")["has_memory"], "as released"
     read("model", "get", "--format", "torch", "--prior", "-o", "m.pt2")
     assert run_torch((tmp_path / "m.pt2").read_bytes(), images)[0] == pytest.approx(predicted("new.npz"), abs=1e-6)
+    read("model", "get", "--described", "-o", "m.safetensors")
+    released = model_files.as_program((tmp_path / "m.safetensors").read_bytes(), "torch", data)
+    assert run_torch(released, images)[0] == pytest.approx(predicted("new.npz", "--no-memory"), abs=1e-6)
 
     save_shard(home.shard, Shard(data.take(np.arange(6)), data))
     assert "never predicts 1 of 2 classes" in run("model", "predict", "new.npz").stderr

@@ -57,7 +57,7 @@ def draft_for_chain(
     settings: TaskSettings, folder: Path, home: Home, dry_run: bool, for_recipe: dict[str, Any]
 ) -> Draft:
     """The task, with the defaults that depend on the chain's edition and members."""
-    if any(for_recipe.values()) and not settings.recipe:
+    if any(for_recipe.values()) and not settings.needs_code_approval:
         raise click.UsageError("--python and --recipe-data are for a task file that names a recipe.")
     with reading(home) as reader:
         rules = rules_of(reader.edition()["edition"])

@@ -148,8 +148,11 @@ class OutputSteps(Work):
 
     async def release(self, duty: ReleaseUpdate) -> BlobId:
         """Pass the masked vector through the gate, and only then into the blob store."""
-        blobs = self._tools.blobs
-        return await self._on_held_files(duty, lambda *view: blobs.put_file(self._masking.release(*view, duty=duty)))
+
+        def release(context: Context, task: TaskView) -> BlobId:
+            return self._tools.blobs.put_file(self._masking.release(context, task, duty))
+
+        return await self._on_held_files(duty, release)
 
     async def discard_finished(self) -> None:
         """Delete the held files of rounds that are over."""

@@ -69,7 +69,7 @@ def surface_changes(released: Description, present: Description) -> dict[str, st
 
     def is_other_spelling(path: str, option: Description) -> bool:
         """Whether a released spelling sets the same option; all spellings share one description object."""
-        command = path.removeprefix("/commands/").partition("/options/")[0]
+        command = path.removeprefix("/commands/").removesuffix("/options")
         spellings = released["commands"].get(command, {}).get("options", ())
         return any(present["commands"][command]["options"].get(name) is option for name in spellings)
 

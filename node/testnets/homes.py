@@ -34,6 +34,7 @@ from bflnode.consensus.chain.genesis import (
     default_parameters,
     format_genesis,
 )
+from bflnode.consensus.chain.specification import Deadlines
 from bflnode.consensus.codec.hashing import tagged_hash
 from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.codec.types import MAX_SUPPLY, TOKEN, Hash
@@ -383,9 +384,13 @@ def _in_ascii(name: str) -> str:
 
 
 def _venue(nodes: int, input_version: int) -> Venue:
-    """An aggregator that shares the machine with many nodes needs longer, and only terms can state an input version."""
-    deadlines = replace(TESTNET.deadlines, aggregate_ms=max(TESTNET.deadlines.aggregate_ms, 1_000 * nodes))
-    return replace(TESTNET, deadlines=deadlines, omits_default_terms=input_version <= FIRST_VERSION)
+    """Only terms can state an input version."""
+    return replace(TESTNET, deadlines=_local_deadlines(nodes), omits_default_terms=input_version <= FIRST_VERSION)
+
+
+def _local_deadlines(nodes: int) -> Deadlines:
+    """An aggregator that shares the machine with many nodes needs longer."""
+    return replace(TESTNET.deadlines, aggregate_ms=max(TESTNET.deadlines.aggregate_ms, 1_000 * nodes))
 
 
 def _local_parameters(validators: int) -> Parameters:

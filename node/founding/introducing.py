@@ -53,6 +53,7 @@ class NewFounder:
         rpc_port: for RPC.
         mdns: whether to look for nodes on the local network.
         approval: "manual" or "automatic", for tasks that are published later.
+        agreement: the content of `network`, if the caller has read it and shown its warnings.
     """
 
     root: Path
@@ -66,6 +67,7 @@ class NewFounder:
     rpc_port: int | None = None
     mdns: bool = False
     approval: str | None = None
+    agreement: Agreement | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -96,7 +98,7 @@ def introduce(wanted: NewFounder, now_ms: int, progress: Progress = silent) -> I
         HomeError: something given can't be used; nothing has been written then.
         StorageError: the disk is at fault.
     """
-    agreement = read_agreement(wanted.network)
+    agreement = wanted.agreement or read_agreement(wanted.network)
     network = agreement.network
     if wanted.name not in network.founders:
         raise HomeError(

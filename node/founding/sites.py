@@ -45,7 +45,8 @@ from bflnode.node.data.ingest import Source
 from bflnode.node.tasks.builder import Spelling, toml_spelling
 from bflnode.node.tasks.conflicts import check_model_settings
 from bflnode.node.tasks.evaluation import with_model_description
-from bflnode.node.tasks.inputs import drafted_intensity, load_options, open_dataset
+from bflnode.node.tasks.initial_model import initial_image_inputs
+from bflnode.node.tasks.inputs import drafted_intensity, load_options, log_drafted_classes, open_dataset
 from bflnode.node.tasks.publish import complete_architecture, fixed_input_shape, with_absolute_paths
 from bflnode.node.tasks.task_file import (
     DEFAULTS,
@@ -208,13 +209,23 @@ def agreed_by(
             agreed.pop("columns", None)  # the schema has no others
         agreed["schema"] = schema.to_document()
     elif is_open and not (has_shape and "classes" in agreed):
-        shape = fixed_input_shape(settings.architecture)
+        start = initial_image_inputs(settings, folder) if all(site.kind == IMAGES for site in sites) else None
+        name, shape = settings.architecture, fixed_input_shape(settings.architecture)
+        if start is not None:
+            name, shape = name or start.network.name, shape or (None if settings.encoder else start.network.input_shape)
+            if start.intensity and not settings.intensity:
+                agreed["intensity"] = start.intensity
+                settings = settings.model_copy(update={"intensity": start.intensity})
         options = replace(load_options(settings, folder), class_names=None, input_shape=shape, progress=progress)
         shards = _read_sites(sites, wish, options)
+        if start is not None:  # a model that was trained without a range goes on without one
+            shards = [replace(shard, suggested_intensity=None) for shard in shards]
         sites = [replace(site, read=shard) for site, shard in zip(sites, shards, strict=True)]
         model, classes = fitting_model(shards)
         _tell_of_lone_classes(sites, shards, classes)
-        agreed = {"classes": classes, **agreed, "architecture": complete_architecture(settings.architecture, model)}
+        if "classes" not in agreed:
+            log_drafted_classes(shards, classes)
+        agreed = {"classes": classes, **agreed, "architecture": complete_architecture(name, model)}
     founders = [site.name for site in sites]
     return {"name": _name(folder.absolute()), "founders": founders, **agreed}, tuple(sites)
 

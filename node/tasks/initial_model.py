@@ -9,7 +9,7 @@ from bflnode.fl.models.architectures import DECISION, Architecture, UnknownArchi
 from bflnode.fl.models.model_file import ModelDescription, ModelFileError, header_size, read_model, read_tensors
 from bflnode.fl.models.pretrained import adopted
 from bflnode.fl.serving.warm_start import MismatchError, ModelInterface, input_warnings, with_classes
-from bflnode.fl.tensors.weights import InvalidWeights, parse, serialize
+from bflnode.fl.tensors.weights import MAX_FILE_SIZE, InvalidWeights, parse, serialize
 from bflnode.node.config.home import expanded
 
 from .builder import OrderError
@@ -70,6 +70,31 @@ def initial_model(settings: TaskSettings, folder: Path, model: Architecture, tas
     except MismatchError as error:
         raise OrderError(f"the model in {path.name} {error}") from error
     return InitialModel(weights, tuple(f"Warning: the model in {path.name} {text}." for text in warnings))
+
+
+@dataclass(frozen=True, slots=True)
+class ImageInputs:
+    """The architecture of a trained image model, and its intensity range if it has one."""
+
+    network: Architecture
+    intensity: tuple[float, float] | None
+
+
+def initial_image_inputs(settings: TaskSettings, folder: Path) -> ImageInputs | None:
+    """The inputs that the file in `initial` describes, for a task that is drafted from images.
+
+    None without such a description. `initial_model` reports a file that cannot be used.
+    """
+    if not settings.initial:
+        return None
+    path = folder / expanded(settings.initial)
+    with suppress(OSError, ValueError, ModelFileError), path.open("rb") as file:
+        _, description = read_model(file.read(min(path.stat().st_size, MAX_FILE_SIZE)))
+        if description is not None and not description.schema:
+            used = ModelInterface.described_by(description).preprocessing
+            if bool(used.encoder) == bool(settings.encoder):
+                return ImageInputs(architecture(description.architecture), used.intensity)
+    return None
 
 
 def _fitted(
@@ -140,7 +165,7 @@ def read_stored(
     content = _first_bytes(path, most + 1)
     if len(content) > most:
         size = f"more than {most} bytes, the architecture's weights have {model.size_bytes}"
-        raise OrderError(f"{path} is not a model of {model.id} ({size}): {_REMEDY}")
+        raise OrderError(f"{path.name} is not a model of {model.id} ({size}): {_REMEDY}")
     weights, description, network = content, None, model
     with suppress(ModelFileError, UnknownArchitecture, KeyError, TypeError):  # `parse` says what is wrong
         weights, description = read_model(content)
@@ -155,7 +180,11 @@ def read_stored(
         if published is None:
             if description is not None and task is not None:
                 input_warnings(_interface(description), task)  # names the cause, if it is the inputs
-            detail = error if description is None else f"it is a {printable(description.architecture)}: {error}"
-            raise OrderError(f"{path} is not a model of {model.id} ({detail}): {_REMEDY}") from error
+            detail, remedy = str(error), _REMEDY
+            if description is not None and description.architecture != model.id:
+                detail = f"it is a {printable(description.architecture)}, whose tensors differ"
+                remedy = "give the task that architecture and input size, or leave out initial"
+            # Only the name: a task's result is exported to a temporary folder.
+            raise OrderError(f"{path.name} is not a model of {model.id} ({detail}): {remedy}") from error
         return StoredModel(published, model, is_published=True)
     return StoredModel(weights, network, description)

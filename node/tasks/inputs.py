@@ -4,12 +4,14 @@ Nothing here downloads an encoder: the settings may come from somebody else's fi
 """
 
 import logging
-from collections.abc import Callable, Iterable
+from collections import Counter
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from pathlib import Path
 
+from bflnode.fl.data.class_names import number_of
 from bflnode.fl.data.manifest import EncoderSpec, ManifestError, Preprocessing, TaskManifest
-from bflnode.fl.data.samples import DatasetError, Shard, is_saved_shard
+from bflnode.fl.data.samples import DatasetError, Shard, is_saved_shard, printable
 from bflnode.fl.encoders import EncoderError, resolve_encoder
 from bflnode.fl.encoders.catalogue import built_in
 from bflnode.fl.encoders.store import store_folder
@@ -21,6 +23,9 @@ from bflnode.node.data.datasets import summary
 
 from .builder import OrderError, Spelling, toml_spelling
 from .task_file import TaskSettings
+
+MAX_LISTED_CLASSES = 20
+"""Classes in one message."""
 
 _log = logging.getLogger(__name__)
 
@@ -78,12 +83,32 @@ def open_dataset(kind: str, path: Path | None, options: LoadOptions) -> tuple[Sh
 
 def drafted_intensity(shards: Iterable[Shard]) -> dict[str, Intensity]:
     """The `intensity` setting for a task that is drafted from these datasets; empty if their images need none."""
+    shards = list(shards)
+    if any(shard.rules_out_intensity for shard in shards):
+        _log.warning(
+            "the new task gets no intensity range, because one would spoil the inverted images named above: each "
+            "file's window applies, so leave `intensity` unset, despite any advice above to set it"
+        )
+        return {}
     intensity = common_range(shard.suggested_intensity for shard in shards)
     if intensity is None:
         return {}
     text = "the new task gets intensity = [%g, %g] for all sites and for prediction; a narrower range has more contrast"
     _log.warning(text, *intensity)
     return {"intensity": intensity}
+
+
+def log_drafted_classes(shards: Iterable[Shard], classes: Sequence[str]) -> None:
+    """Show the classes that a task takes from these datasets, rarest first: a code such as -1 may not be a class."""
+    counts = dict.fromkeys(range(len(classes)), 0)
+    for part in (part for shard in shards for part in (shard.train, shard.test)):
+        for label, count in Counter(part.labels.tolist()).items():
+            if (number := number_of(part.class_names[label], tuple(classes))) is not None:
+                counts[number] += count
+    rarest = sorted(counts, key=counts.__getitem__)[:MAX_LISTED_CLASSES]
+    listed = ", ".join(f"{printable(classes[number])!r} ({counts[number]})" for number in rarest)
+    more = f" and {len(classes) - len(rarest)} more" if len(classes) > len(rarest) else ""
+    _log.warning("the new task gets %d classes, with these numbers of samples: %s%s", len(classes), listed, more)
 
 
 def classifier_manifest(class_names: tuple[str, ...], preprocessing: Preprocessing) -> bytes:

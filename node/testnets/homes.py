@@ -61,7 +61,14 @@ from bflnode.node.privacy.setup import consent_to_sums
 from bflnode.node.task_profile import profile_of
 from bflnode.node.tasks.assembly import assemble, check_for_venue, task_inputs
 from bflnode.node.tasks.builder import MOST_PARTICIPANTS, manifest_setting, needs_probe_set
-from bflnode.node.tasks.inputs import classifier_manifest, drafted_intensity, load_options, open_dataset
+from bflnode.node.tasks.initial_model import ImageInputs, initial_image_inputs
+from bflnode.node.tasks.inputs import (
+    classifier_manifest,
+    drafted_intensity,
+    load_options,
+    log_drafted_classes,
+    open_dataset,
+)
 from bflnode.node.tasks.publish import (
     complete_architecture,
     fixed_input_shape,
@@ -231,7 +238,14 @@ class _Data:
 
 
 def _load_data(options: TestnetOptions, settings: TaskSettings, progress: Progress) -> _Data:
-    whole = _read_dataset(options, settings, progress)
+    start = initial_image_inputs(settings, Path()) if options.dataset == "imagefolder" else None
+    if start is not None:
+        settings = settings.model_copy(update={"architecture": settings.architecture or start.network.name})
+        if start.intensity and not settings.intensity and rules_of(options.edition).has_manifests:
+            settings = settings.model_copy(update={"intensity": start.intensity})
+    whole = _read_dataset(options, settings, progress, start)
+    if options.dataset in OWN_DATA and settings.defines_inputs and not (settings.classes or whole.schema):
+        log_drafted_classes([whole], whole.train.class_names)
     if whole.preprocessing.intensity is not None and options.dataset == "imagefolder":
         settings = settings.model_copy(update={"intensity": whole.preprocessing.intensity})
     settings = _completed(settings, options, whole)
@@ -262,8 +276,11 @@ def _load_data(options: TestnetOptions, settings: TaskSettings, progress: Progre
     )
 
 
-def _read_dataset(options: TestnetOptions, settings: TaskSettings, progress: Progress) -> Shard:
-    """The dataset as model inputs. Only the samples that the testnet uses are encoded."""
+def _read_dataset(
+    options: TestnetOptions, settings: TaskSettings, progress: Progress, start: ImageInputs | None = None
+) -> Shard:
+    """The dataset as model inputs, sized for `start` if given. Only the samples that the testnet uses are encoded."""
+    shape = None if start is None or settings.encoder else start.network.input_shape
     path = expanded(options.dataset_path) if options.dataset_path else None
     how = load_options(settings, Path(), flag_spelling)
     version = LATEST_VERSION if rules_of(options.edition).has_input_versions else FIRST_VERSION
@@ -272,7 +289,7 @@ def _read_dataset(options: TestnetOptions, settings: TaskSettings, progress: Pro
         preprocessing=how.preprocessing.with_version(version),
         seed=options.seed,
         test_share=population.DIGITS_TEST_SHARE if options.dataset == "digits" else TEST_SHARE,
-        input_shape=fixed_input_shape(settings.architecture),
+        input_shape=fixed_input_shape(settings.architecture) or shape,
         progress=progress,
     )
     try:
@@ -281,7 +298,8 @@ def _read_dataset(options: TestnetOptions, settings: TaskSettings, progress: Pro
         if settings.defines_inputs:
             raise
         raise DatasetError(f"{error}; data in a recipe's own format needs --sites, with one file per node") from error
-    if rules_of(options.edition).has_manifests and settings.defines_inputs and (drafted := drafted_intensity([whole])):
+    may_draft = rules_of(options.edition).has_manifests and settings.defines_inputs and start is None
+    if may_draft and (drafted := drafted_intensity([whole])):
         return _read_dataset(options, settings.model_copy(update=drafted), progress)
     if whole.preprocessing.encoder is not None and settings.defines_inputs and not settings.encoder:
         raise DatasetError(f"{path} holds embeddings: give --encoder {whole.preprocessing.encoder.name}")

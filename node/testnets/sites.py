@@ -154,11 +154,13 @@ def _describe_recipe(directory: Path, settings: TaskSettings, python: str, site:
 def _found(directory: Path, sites: Sequence[Site], wish: Wish, ports: Sequence[int], progress: Progress) -> Path:
     """Make a home for each site, and the genesis of all; its path."""
     network = directory / NETWORK_FILE
+    agreement = read_agreement(network)
     members: list[SignedMember] = []
     for number, site in enumerate(sites):
         wanted = NewFounder(
             root=directory / site.name,
             network=network,
+            agreement=agreement,
             name=site.name,
             source=site.source_with(wish),
             port=ports[2 * number],
@@ -166,6 +168,6 @@ def _found(directory: Path, sites: Sequence[Site], wish: Wish, ports: Sequence[i
         )
         members += read_members(introduce(wanted, now_ms(), progress).file)
     genesis = directory / "genesis.json"
-    founded = found(read_agreement(network), members)
+    founded = found(agreement, members)
     genesis.write_text(founding_text(founded, secrets.token_bytes(32)), encoding="utf-8")
     return genesis

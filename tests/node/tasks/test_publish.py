@@ -179,7 +179,7 @@ def test_a_published_model_is_a_start_for_private_learning_from_images(folder: P
         (f'{SMALLEST}initial = "pets.npz"\n', "is not a model of mlp/1x6x5/3"),
         (f'{SMALLEST}initial = "none"\n', "No such file or directory: put the file there, or name another one"),
         (f'{SMALLEST}initial = "."\n', "Is a directory: put the file there, or name another one in `initial`"),
-        (f'{SMALLEST}initial = "/dev/zero"\n', "/dev/zero is not a model of mlp/1x6x5/3 (more than "),
+        (f'{SMALLEST}initial = "/dev/zero"\n', "zero is not a model of mlp/1x6x5/3 (more than "),
         (f"{VALUED}rounds = 1000\n", "evaluate fewer rounds, or allow fewer clients"),
     ],
 )

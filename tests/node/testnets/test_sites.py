@@ -138,7 +138,7 @@ def test_classes_that_one_site_alone_has_are_named(tmp_path: Path, caplog: pytes
         write_site(tmp_path / "sites" / f"{site}.npz", classes)
     assert made(tmp_path / "sites").homes
 
-    (message,) = caplog.messages
+    (message, _) = caplog.messages
     assert message.startswith("3 classes, some of which occur at only one site (south: Katze): if two mean the same")
 
 
@@ -156,7 +156,7 @@ def test_pictures_are_read_once_and_what_is_left_out_is_said_once(
     )
 
     assert read.count(13) == 2
-    assert [message.partition("sites/")[2] for message in caplog.messages] == [
+    assert [message.partition("sites/")[2] for message in caplog.messages if "the new task gets" not in message] == [
         f"{site}: 12 images; left out: 1 .txt" for site in ("north", "south")
     ]
 

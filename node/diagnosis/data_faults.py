@@ -25,7 +25,7 @@ from bflnode.storage.errors import StorageError
 
 @dataclass(frozen=True, slots=True)
 class DataFault:
-    """A fault of a `dataset`, an `encoder`, a `recipe` or `privacy`, with the next step."""
+    """A fault of a `dataset`, an `encoder`, a `recipe` or `privacy`, or a kind of `Finding`, with the next step."""
 
     kind: str
     text: str
@@ -49,7 +49,7 @@ def _privacy_faults(store: DatasetStore) -> list[DataFault]:
         found = findings(Gate(store), genesis_context(home, home.load_genesis()), recipe_tasks)
     except (DatasetError, HomeError, StorageError) as error:
         return [DataFault("privacy", "the datasets' policies cannot be compared", str(error))]
-    return [DataFault("privacy", finding.text, finding.advice) for finding in found]
+    return [DataFault(finding.kind, finding.text, finding.advice) for finding in found]
 
 
 def _dataset_faults(store: DatasetStore, name: str) -> Iterator[DataFault]:

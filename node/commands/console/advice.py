@@ -1,7 +1,12 @@
-"""Adds the user's `--home` to the commands that an error advises, which would otherwise act on the default home."""
+"""Adds the user's `--home` to advised commands, which would otherwise act on the default home.
+
+Every error is completed. Ordinary output often has commands for other members, so a command calls `with_home` on the
+texts that address this node's owner.
+"""
 
 import re
 import shlex
+from collections.abc import Collection
 from dataclasses import dataclass, field
 from pathlib import Path
 
@@ -12,6 +17,9 @@ _ADVISED = re.compile(r"`bflnode ([^`]+)`")
 
 _FOR_ANOTHER_HOME = frozenset({"init", "join", "found", "health", "keys", "keys admit", "signer init"})
 """Errors advise these commands for a new home, or for another member's."""
+
+_FOR_ANOTHER_MEMBER = _FOR_ANOTHER_HOME | {"status", "decision draft"}
+"""`doctor` also advises these commands for another member's node."""
 
 
 @dataclass(slots=True)
@@ -26,11 +34,11 @@ class HomeAdvice:
     root: click.Group
     homes: dict[object, Path] = field(default_factory=dict)
 
-    def completed(self, message: str) -> str:
-        """Return the message with `--home` in each advised command that takes it."""
-        return _ADVISED.sub(self._with_home, message)
+    def completed(self, message: str, skipped: Collection[str] = _FOR_ANOTHER_HOME) -> str:
+        """Return the message with `--home` in each advised command that takes it, except the skipped ones."""
+        return _ADVISED.sub(lambda advised: self._with_home(advised, skipped), message)
 
-    def _with_home(self, advised: re.Match[str]) -> str:
+    def _with_home(self, advised: re.Match[str], skipped: Collection[str]) -> str:
         words, path = advised[1].split(), list[str]()
         command: click.Command = self.root
         for word in words:
@@ -39,9 +47,17 @@ class HomeAdvice:
             command = command.commands[word]
             path.append(word)
         variable = next((option.envvar for option in command.params if "--home" in option.opts), None)
-        if variable not in self.homes or " ".join(path) in _FOR_ANOTHER_HOME or {"--home", "--help"} & set(words):
+        if variable not in self.homes or " ".join(path) in skipped or {"--home", "--help"} & set(words):
             return advised[0]
         return f"`bflnode {advised[1]} --home {shlex.quote(str(self.homes[variable]))}`"
+
+
+def with_home(text: str) -> str:
+    """Complete the commands in a text that is about to be printed for this node's owner; unchanged with `--json`."""
+    context = click.get_current_context(silent=True)
+    if context is None or context.params.get("as_json") or (advice := context.find_object(HomeAdvice)) is None:
+        return text
+    return advice.completed(text, _FOR_ANOTHER_MEMBER)
 
 
 def remember_home(context: click.Context, option: click.Parameter, home: Path) -> None:

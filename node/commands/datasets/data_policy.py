@@ -5,6 +5,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from bflnode.node.commands.console.advice import with_home
 from bflnode.node.commands.console.options import CommandError, Function, examples, local_options, reading
 from bflnode.node.commands.console.output import emit, facts, printable
 from bflnode.node.config.dataset_names import FIRST
@@ -119,7 +120,7 @@ def chosen_fields(given: dict[str, Any]) -> set[str]:
 def print_warnings(warnings: list[str]) -> None:
     """Write each warning to standard error."""
     for text in warnings:
-        click.echo(printable(f"warning: {text}"), err=True)
+        click.echo(printable(with_home(f"warning: {text}")), err=True)
 
 
 def _account(home: "Home", text: str, option: str) -> str:

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from bflnode.node.commands.console.advice import with_home
 from bflnode.node.commands.console.options import (
     VERIFICATION_FAILED,
     CommandError,
@@ -56,7 +57,11 @@ def data_report(output: Path | None, force: bool, given: Path | None, home: "Hom
     if given is not None:
         if output is not None:
             raise click.UsageError("give --verify or --output, not both.")
-        emit(_verified(given), as_json, partial(_render, home, "valid: compare the account with the site's own"))
+        emit(
+            _verified(given),
+            as_json,
+            partial(_render, home, "valid: compare the account with the site's own", is_own=False),
+        )
         return
     if output is not None:
         require_free(output, force)
@@ -91,7 +96,7 @@ def _verified(path: Path) -> dict[str, Any]:
     return document
 
 
-def _render(home: "Home", remark: str, document: dict[str, Any]) -> None:
+def _render(home: "Home", remark: str, document: dict[str, Any], *, is_own: bool = True) -> None:
     from bflnode.node.config.account_names import Names, with_names
 
     report, names = document["report"], Names(home.names_file).accounts()
@@ -122,7 +127,8 @@ def _render(home: "Home", remark: str, document: dict[str, Any]) -> None:
         for use in report["uses"]
         if use.get("cohort")
     ]
-    found = [("finding", f"{one['text']}. Next step: {one['advice']}") for one in report.get("findings", ())]
+    texts = [f"{one['kind']}: {one['text']}. Next step: {one['advice']}" for one in report.get("findings", ())]
+    found = [("finding", with_home(text) if is_own else text) for text in texts]
     facts([*cohorts, *found, ("signature", document["signature"]), ("", remark)])
 
 

@@ -4,6 +4,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from bflnode.node.commands.console.advice import with_home
 from bflnode.node.commands.console.options import FAILURE, examples, local_options
 from bflnode.node.commands.console.output import emit, printable
 
@@ -78,7 +79,7 @@ def _render(answer: dict[str, Any]) -> None:
         if check["subject"] != subject:
             subject = check["subject"]
             click.echo(printable(subject))
-        click.echo(f"  {MARKS[check['verdict']]}{check['check']}: {printable(check['text'])}")
+        click.echo(f"  {MARKS[check['verdict']]}{check['check']}: {printable(with_home(check['text']))}")
         if check["advice"]:
-            click.echo(f"            -> {printable(check['advice'])}")
+            click.echo(f"            -> {printable(with_home(check['advice']))}")
     click.echo("no check failed" if answer["ok"] else "some checks failed: see the lines marked FAILED")

@@ -18,9 +18,10 @@ from bflnode.node.state.privacy_ledger import RELEASES
 
 from .context import Context
 from .gate import Gate
-from .people import Holder, Match
+from .people import Holder, Match, datasets_text
 from .policy import Policy, PolicyError, load_policies
 from .store import budget_name
+from .withdrawal import withdrawal_warnings
 
 _STRICTNESS = ("optional", "default", "required")
 """Values of `privacy` in a resolved policy, where `default` means that privacy is required by default. An explicit
@@ -134,20 +135,47 @@ class Relatives:
             if "unit" in self._lacking(new, result.policy, other):
                 raise PolicyError(_unit_refusal(other, self.holders[other].unit))
             self._take(result, new, other, kept[other])
+        undecided = []
         for other in [other for other, match in matches.items() if match is Match.UNKNOWN and other != name]:
             is_open = self._store.policy(other).budget == policy.budget  # otherwise they are declared disjoint
-            if not is_open or not (fields := self._lacking(new, result.policy, other, (*chosen, "exact"))):
+            if not is_open or not self._lacking(new, result.policy, other, (*chosen, "exact")):
                 continue
             if ask is None:
-                text = f"cannot tell whether dataset {name} holds people of dataset {other}, which has"
-                advice = self._advice(name, other, fields, result.policy, new)
-                result.warnings.append(f"{text} {self._describe(other, fields)}. If it does, {advice}")
+                undecided.append(other)
             elif ask(other):
                 related.append(other)
                 self._take(result, new, other, chosen)
+        result.warnings += self._undecided(name, new, result.policy, undecided, chosen)
         for other in related:
             result.warnings += self._differences(name, new, result.policy, other) if other != name else ()
+        if name in (stored := self._store.names()):
+            others = [self.holders[other] for other in stored if other != name]
+            result.warnings += withdrawal_warnings(self._store, self.holders[name], new, others)
         return result
+
+    def weaker_datasets(self, name: str, source: People) -> list[str]:
+        """After a dataset is stored: warnings about the others that lack its restrictions and may hold its people.
+
+        `source` has all columns of its file, so this finds datasets that `gaps` cannot compare with the stored one.
+        """
+        strict, warnings, undecided = self.restrictions(name), [], list[str]()
+        for other in (one for one in self._store.names() if one != name):
+            holder, own = self.holders[other], self.restrictions(other)
+            if not (fields := [one for one in self._weaker(own, name, holder.people) if one != "budget"]):
+                continue
+            match = holder.match(source)
+            if match is Match.SAME:
+                text = f"dataset {other} holds people of dataset {name}, but lacks {_describe(strict, fields)}"
+                warnings.append(f"{text}. Unless you intend that, {_advice(other, strict, fields, own, source)}")
+            elif match is Match.UNKNOWN and own.budget == strict.budget:  # otherwise they are declared disjoint
+                # A table's default protection is no reason to doubt every image dataset of the home.
+                fields = [one for one in fields if one != "privacy" or strict.privacy == "required"]
+                if fields:
+                    undecided.append(f"If dataset {other} does, {_advice(other, strict, fields, own, holder.people)}")
+        if undecided:
+            text = f"cannot tell whether a less restricted dataset holds people of dataset {name}"
+            warnings.append(". ".join((text, *undecided)))
+        return warnings
 
     def check_move(self, name: str, budget: str) -> None:
         """Raise `PolicyError` if a stored dataset would move to another budget than a dataset of the same people."""
@@ -172,8 +200,30 @@ class Relatives:
                 text = f"dataset {name} has as many rows as dataset {other} and may hold the same people"
             else:
                 continue
-            text += f", but lacks {self._describe(other, fields)}"
-            yield Gap(name, other, tuple(fields), text, self._advice(name, other, fields, own, people))
+            theirs = self.restrictions(other)
+            text += f", but lacks {_describe(theirs, fields)}"
+            yield Gap(name, other, tuple(fields), text, _advice(name, theirs, fields, own, people))
+
+    def _undecided(
+        self, name: str, new: People, policy: Policy, others: Sequence[str], chosen: Collection[str]
+    ) -> Iterator[str]:
+        """One warning for all stricter datasets that may hold the same people; more only if their policies conflict."""
+        groups: list[tuple[list[str], Policy]] = []
+        for other in others:
+            theirs = self.restrictions(other)
+            for index, (names, strictest) in enumerate(groups):
+                if (combined := _combined(strictest, theirs)) is not None:
+                    groups[index] = ([*names, other], combined)
+                    break
+            else:
+                groups.append(([other], theirs))
+        for names, strictest in groups:
+            lacking = {one for other in names for one in self._lacking(new, policy, other, (*chosen, "exact"))}
+            fields, verb = [one for one in RULES if one in lacking], "together have" if names[1:] else "has"
+            yield (
+                f"cannot tell whether dataset {name} holds people of {datasets_text(names, 'or')}, which {verb} "
+                f"{_describe(strictest, fields)}. If it does, {_advice(name, strictest, fields, policy, new)}"
+            )
 
     def _matters(self, own: Policy, other: str) -> bool:
         theirs = self.restrictions(other)
@@ -247,48 +297,56 @@ class Relatives:
         """Warnings about the restrictions that still differ between two datasets of the same people."""
         theirs, own = self.restrictions(other), self._resolved(new, policy)
         if fields := self._lacking(new, policy, other):
-            text = f"dataset {name} holds people of dataset {other}, but lacks {self._describe(other, fields)}"
-            yield f"{text}. Unless you intend that, {self._advice(name, other, fields, policy, new)}"
+            text = f"dataset {name} holds people of dataset {other}, but lacks {_describe(theirs, fields)}"
+            yield f"{text}. Unless you intend that, {_advice(name, theirs, fields, policy, new)}"
         is_renamed = self.holders[other].people.has_any(new.units)
         if own.unit and theirs.unit and name_key(own.unit) != name_key(theirs.unit) and not is_renamed:
             yield (
                 f"dataset {other} identifies these people by {theirs.unit}, and dataset {name} by {own.unit}. Unless "
-                f"that is one value per person too, {self._advice(name, other, ['unit'], policy, new)}"
+                f"that is one value per person too, {_advice(name, theirs, ['unit'], policy, new)}"
             )
 
-    def _describe(self, other: str, fields: Sequence[str]) -> str:
-        theirs = self.restrictions(other)
-        texts = {
-            "privacy": "the requirement of differential privacy",
-            "requesters": "a limit on requesters",
-            "budget": budget_name(theirs.budget),
-            "unit": f"the privacy unit {theirs.unit}",
-            "exact": "the need for consent to each exact analysis",
-            "peers": "a limit on peers",
-            "min_colluders": f"the collusion threshold {theirs.min_colluders}",
-        }
-        return ", ".join(texts[one] for one in fields)
 
-    def _advice(self, name: str, other: str, fields: Sequence[str], own: Policy, people: People) -> str:
-        """The commands that give a dataset these restrictions of another."""
-        theirs, steps = self.restrictions(other), []
-        accounts = {
-            one: RULES[one](getattr(own, one), getattr(theirs, one)) or getattr(theirs, one)
-            for one in ("requesters", "peers")
-        }
-        options = {
-            "privacy": "--privacy required",
-            "exact": "--no-exact",
-            "min_colluders": f"--min-colluders {theirs.min_colluders}",
-            **{one: f"--{one} {','.join(value)}" for one, value in accounts.items()},
-        }
-        if given := [options[one] for one in fields if one in options]:
-            steps.append(f"run `bflnode data policy {name} {' '.join(given)}`")
-        if "unit" in fields:
-            steps.append(_unit_advice(name, theirs.unit, people))
-        if "budget" in fields:
-            steps.append("leave these people out of one dataset, and count the epsilons of both budgets for them")
-        return ", and ".join(steps)
+def _describe(theirs: Policy, fields: Sequence[str]) -> str:
+    texts = {
+        "privacy": "the requirement of differential privacy",
+        "requesters": "a limit on requesters",
+        "budget": budget_name(theirs.budget),
+        "unit": f"the privacy unit {theirs.unit}",
+        "exact": "the need for consent to each exact analysis",
+        "peers": "a limit on peers",
+        "min_colluders": f"the collusion threshold {theirs.min_colluders}",
+    }
+    return ", ".join(texts[one] for one in fields)
+
+
+def _advice(name: str, theirs: Policy, fields: Sequence[str], own: Policy, people: People) -> str:
+    """The commands that give a dataset these restrictions of another."""
+    steps = []
+    accounts = {
+        one: RULES[one](getattr(own, one), getattr(theirs, one)) or getattr(theirs, one)
+        for one in ("requesters", "peers")
+    }
+    options = {
+        "privacy": "--privacy required",
+        "exact": "--no-exact",
+        "min_colluders": f"--min-colluders {theirs.min_colluders}",
+        **{one: f"--{one} {','.join(value)}" for one, value in accounts.items()},
+    }
+    if given := [options[one] for one in fields if one in options]:
+        steps.append(f"run `bflnode data policy {name} {' '.join(given)}`")
+    if "unit" in fields:
+        steps.append(_unit_advice(name, theirs.unit, people))
+    if "budget" in fields:
+        steps.append("leave these people out of one dataset, and count the epsilons of both budgets for them")
+    return ", and ".join(steps)
+
+
+def _combined(one: Policy, other: Policy) -> Policy | None:
+    """The weakest policy that honours both; None if there is none."""
+    values = {name: rule(getattr(one, name), getattr(other, name)) for name, rule in RULES.items()}
+    has_two_units = other.unit and name_key(other.unit) != name_key(values["unit"])
+    return None if has_two_units or None in values.values() else one.model_copy(update=values)
 
 
 def _weaker_fields(own: Policy, other: Policy) -> list[str]:

@@ -4,7 +4,7 @@ Stored datasets are compared by their own content, so it does not matter which r
 `inheritance` draws the consequences.
 """
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from enum import Enum, auto
 from functools import cached_property
@@ -109,6 +109,11 @@ class Holder:
             yield former.has_people(new.column_identifiers(former.unit))
             yield new.shard is not None and former.has_records(new.shard)
             yield from map(former.has_rows, new.traces)
+
+
+def datasets_text(names: Sequence[str], conjunction: str = "and") -> str:
+    """One or more datasets by name, for a message."""
+    return f"datasets {', '.join(names[:-1])} {conjunction} {names[-1]}" if names[1:] else f"dataset {names[0]}"
 
 
 def source_table(path: Path | None, mapping: Path | None) -> Table | None:

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from bflnode.node.commands.console.advice import with_home
 from bflnode.node.commands.console.options import (
     CommandError,
     examples,
@@ -127,13 +128,13 @@ def _render_list(rows: list[dict[str, Any]]) -> None:
             )
             for row in rows
         ],
-        empty="this node has no data: add some with `bflnode data add`",
+        empty=with_home("this node has no data: add some with `bflnode data add`"),
     )
     for row in rows:
         if preparation := _preparation_facts(row):
             click.echo(printable(f"{row['name']}: {', '.join(' '.join(fact) for fact in preparation)}"))
     for name, budget in {_budget_of(row): row["privacy"] for row in rows if row["privacy"]}.items():
-        click.echo(f"Privacy budget ({name or 'shared'}): {budget_text(budget)}.")
+        click.echo(with_home(f"Privacy budget ({name or 'shared'}): {budget_text(budget)}."))
 
 
 @data.command(
@@ -236,16 +237,18 @@ def data_add(
             shard = read_dataset(home, wanted, inputs, encoder, replaced)
             if not shard.schema and (is_private or shard.preprocessing):
                 policy = required
-            result = relatives.inherit(name, replace(people, shard=shard), policy, chosen_fields(given), ask)
+            people = replace(people, shard=shard)
+            result = relatives.inherit(name, people, policy, chosen_fields(given), ask)
             store.add(name, shard, result.policy, is_private=result.policy.privacy == "required")
             _warn_of_lost_rules(replaced.answers if replaced and place[0] == TABLE else b"", shard.answers, target)
         found = _summary_json(summary(target))
+        weaker = Relatives(Gate(store), context).weaker_datasets(name, people)
     except (DatasetError, UnknownArchitecture) as error:
         raise CommandError(str(error)) from error
     answer = {"name": name, "path": str(target), **found, "is_enabled": load_configuration(home).training.enabled}
     answer["policy"] = policy_json(Gate(store), context, name)
     answer["inherited"] = inherited | {one: [*inherited.get(one, ()), *own] for one, own in result.inherited.items()}
-    answer["warnings"] = [*result.warnings, *exact_sums_warnings(Gate(store), context, name)]
+    answer["warnings"] = [*result.warnings, *weaker, *exact_sums_warnings(Gate(store), context, name)]
     print_warnings(answer["warnings"])
     answer["text_warnings"] = stored_text_warnings(target)
     answer["note"] = "" if folder else choice_note(name, {one: store.path(one) for one in store.names()})
@@ -305,11 +308,11 @@ def _render_added(answer: dict[str, Any], home: "Home") -> None:
     ]
     facts([*rows, *policy_facts(home, answer["policy"]), *inherited])
     if answer["folder"]:
-        click.echo(recipe_hint(answer["policy"]))
+        click.echo(with_home(recipe_hint(answer["policy"])))
     elif answer["encoder"] and (hint := unprotected_hint(answer["policy"])):
-        click.echo(hint)
+        click.echo(with_home(hint))
     if answer["note"]:
-        click.echo(answer["note"])
+        click.echo(with_home(answer["note"]))
     if not answer["is_enabled"]:
         click.echo("This node does not train: set training.enabled to true in its config.toml, and restart it.")
 

@@ -208,7 +208,7 @@ def test_other_people_inherit_nothing_and_a_warning_says_when_that_is_not_certai
 
     path = owner.file(people("east"))
     added = owner.add("unknown", path, schema("age", "pulse"))
-    assert "cannot tell whether dataset unknown holds people of dataset first" in added["warnings"][0]
+    assert "cannot tell whether dataset unknown holds people of datasets first or known" in added["warnings"][0]
     assert owner.store.policy("unknown") == Policy()
     owner.follow(added["warnings"][0], path, "--schema", owner.folder / "schema.toml")
     assert owner.store.policy("unknown") == owner.store.policy("first")
@@ -307,7 +307,7 @@ def test_images_inherit_from_their_patients_table_and_a_folder_from_the_one_arou
 
     (inner := owner.folder / "volumes" / "march").mkdir(parents=True)
     added = owner.command("data", "add", "all", f"folder:{inner.parent}", "--min-colluders", 5)
-    assert "cannot tell whether dataset all holds people of dataset first" in added["warnings"][0]
+    assert "cannot tell whether dataset all holds people of datasets first or scans" in added["warnings"][0]
     assert owner.command("data", "add", "march", f"folder:{inner}")["inherited"] == {"all": ["min_colluders"]}
 
 
@@ -360,3 +360,75 @@ def test_advice_names_the_other_datasets_unit_only_if_the_source_has_that_column
     assert "`--force --unit COLUMN`, where COLUMN identifies the person" in warning
     owner.follow(warning, path, "--schema", owner.folder / "schema.toml", column="note")
     assert load_shard(owner.store.path("second")).unit == "note"
+
+
+@pytest.mark.parametrize("unit", [(), ("--unit", "code")])
+def test_a_withdrawal_names_the_datasets_that_still_hold_the_person_until_they_are_replaced(owner, unit):
+    rows, encoding = people(visits=2), schema("age", "pulse")
+    owner.add("columns", owner.file(rows), schema("weight", "height"))
+    for name, held in (("visits", rows), ("copy", rows), ("part", rows[:60]), ("without", rows[60:])):
+        owner.add(name, owner.file(held), encoding, *unit)
+
+    def withdraw(name, kept):
+        warnings = owner.add(name, owner.file(kept), encoding, "--force")["warnings"]
+        return [text for text in warnings if "removed from" in text]
+
+    assert withdraw("visits", rows[::-1]) == []
+    certain, possible = withdraw("visits", rows[2:])
+    assert "removed from dataset visits are still in datasets copy and part, where tasks can use them" in certain
+    assert possible.startswith(
+        "cannot tell whether people who were removed from dataset visits are still in dataset col"
+    )
+    owner.follow(possible)
+    certain = withdraw("part", rows[2:60])[0]
+    assert certain.endswith("`data add` command with `--force`, or run `bflnode data remove copy`")
+    assert not any("tasks can use them" in text for text in withdraw("copy", rows[2:]))
+
+
+def test_a_withdrawal_of_images_names_their_copy(owner):
+    images, path = np.random.default_rng(0).integers(0, 256, (40, 8, 8), np.uint8), owner.folder / "images.npz"
+    found = []
+    for name, count in (("scans", 40), ("copy", 40), ("scans", 39), ("copy", 39)):
+        np.savez(path, x=images[:count], y=np.arange(count) % 2)
+        found.append(owner.command("data", "add", name, path, "--force")["warnings"])
+    assert [len(warnings) for warnings in found] == [0, 0, 1, 0]
+    assert "are still in dataset copy, where tasks can use them" in found[2][0]
+
+
+@pytest.mark.parametrize("columns", [("age", "pulse"), ("weight", "height")])
+def test_a_stricter_dataset_names_the_weaker_one_of_the_same_people_and_the_advice_works(owner, columns):
+    path = owner.file(people(visits=3))
+    owner.add("lax", path, schema(*columns))
+    [warning] = owner.add("strict", path, schema("age", "pulse"), "--unit", "code", *owner.strict)["warnings"]
+    assert warning.startswith("dataset lax holds people of dataset strict, but lacks the requirement of differential")
+    owner.arguments("lax", path, schema(*columns))
+    owner.follow(warning, path, "--schema", owner.folder / "schema.toml")
+    assert owner.store.policy("lax") == owner.store.policy("strict")
+
+
+def test_datasets_that_cannot_be_compared_share_one_warning_in_either_direction(owner):
+    encoding = schema("age", "pulse")
+    owner.add("a", owner.file(people("a")), encoding, "--min-colluders", 2)
+    owner.add("b", owner.file(people("b")), encoding, "--min-colluders", 3, "--privacy", "required")
+    [warning] = owner.add("c", owner.file(people("c")), encoding)["warnings"]
+    assert warning.startswith("cannot tell whether dataset c holds people of datasets a or b, which together have")
+    assert warning.endswith("run `bflnode data policy c --privacy required --min-colluders 3`")
+    [warning] = owner.add("d", owner.file(people("d")), encoding, *owner.strict)["warnings"]
+    assert re.findall(r"If dataset (\w) does", warning) == ["a", "b", "c"]
+    owner.follow(warning)
+    assert {owner.restrictions(name) for name in "abc"} == {owner.restrictions("d")}
+
+
+def test_printed_findings_have_their_name_and_the_home_but_json_and_signed_reports_have_no_home(owner):
+    for name in ("first", "second"):
+        owner.add(name, owner.file(people()), schema("age", "pulse"))
+    home, file = ("--home", owner.home.root), owner.folder / "report.json"
+    plain = "`bflnode data policy second --min-colluders 2`"
+    completed = f"{plain[:-1]} --home {owner.home.root}`"
+    tighten = ("data", "policy", "first", "--min-colluders", 2, *home)
+    assert (completed in run(*tighten).stderr, "--home" in run(*tighten, "--json").output) == (True, False)
+    for command in (("data", "report", "-o", file), ("doctor",)):
+        shown = run(*command, *home).stdout
+        assert ("weaker-policy: dataset second holds" in shown, completed in shown) == (True, True)
+    for text in (file.read_text(), run("data", "report", "--verify", file, *home).stdout):
+        assert (plain in text, "--home" in text) == (True, False)

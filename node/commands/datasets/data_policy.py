@@ -188,7 +188,8 @@ def data_policy(name: str, home: "Home", as_json: bool, **given: Any) -> None:
     answer["warnings"] = [f"{gap.text}. Unless you intend that, {gap.advice}" for gap in gaps]
     print_warnings(answer["warnings"])
     answer["privacy"] = budget_json(gate, context, answer["budget"])
-    emit(answer, as_json, lambda _: facts([("dataset", name), *policy_facts(home, answer)]))
+    lines = [(key, with_home(str(text))) for key, text in policy_facts(home, answer)]
+    emit(answer, as_json, lambda _: facts([("dataset", name), *lines]))
 
 
 def unprotected_hint(policy: dict[str, Any]) -> str:

@@ -1,6 +1,7 @@
 """The command `data report`: prints, writes and verifies the signed audit report."""
 
 import json
+from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -100,10 +101,11 @@ def _render(home: "Home", remark: str, document: dict[str, Any], *, is_own: bool
     from bflnode.node.config.account_names import Names, with_names
 
     report, names = document["report"], Names(home.names_file).accounts()
+    advised: Callable[[str], str] = with_home if is_own else str  # a verified report is about another node
     facts([("account", report["account"]), ("chain", report["chain_id"]), ("issued", moment(report["time_ms"]))])
     for dataset in report["datasets"]:
         click.echo()
-        facts([("dataset", dataset["name"]), *policy_facts(home, dataset)])
+        facts([("dataset", dataset["name"]), *((key, advised(str(text))) for key, text in policy_facts(home, dataset))])
     table(
         ["task", "task id", "requester", "dataset", "approval", "rows", "models", "privacy loss", "first", "last"],
         [
@@ -128,7 +130,7 @@ def _render(home: "Home", remark: str, document: dict[str, Any], *, is_own: bool
         if use.get("cohort")
     ]
     texts = [f"{one['kind']}: {one['text']}. Next step: {one['advice']}" for one in report.get("findings", ())]
-    found = [("finding", with_home(text) if is_own else text) for text in texts]
+    found = [("finding", advised(text)) for text in texts]
     facts([*cohorts, *found, ("signature", document["signature"]), ("", remark)])
 
 

@@ -104,7 +104,7 @@ def survival_table(found: Findings, curve: Curve) -> ResultTable:
         ]
         for one in curve["points"]
     ]
-    headings = [found["time"] or "time", "at risk", "events", "survival", "95 % CI"]
+    headings = [found["time"] or "time", "at risk at interval start", "events", "survival", "95 % CI"]
     return ResultTable(f"Kaplan-Meier estimate, {curve_label(curve)}", headings, rows)
 
 

@@ -105,6 +105,15 @@ def test_the_events_of_a_rare_level_never_leave_and_do_not_follow_from_the_other
     assert (events[3], events[0] - events[1:].sum() > 10) == (0, True)
 
 
+def test_at_risk_counts_the_rows_that_enter_an_interval_with_those_censored_at_its_start():
+    case = fixed_follow_up(36)
+    case.time[np.flatnonzero(~case.died)[:20]] = 12
+
+    curve = case.study().run("describe", report_times=(12.0, 24.0))["curves"][0]
+
+    assert column(curve, "at_risk") == [600, np.count_nonzero(case.time > 12) + 20]
+
+
 def test_report_times_that_cannot_be_reported_are_named():
     found = fixed_follow_up(36).study().run("cox", report_times=(12.0, 24.0, 60.0))
 

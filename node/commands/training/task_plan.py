@@ -178,10 +178,18 @@ def _notes(reader: Reader, order: Draft) -> Iterator[str]:
     if profile.offers_shared_noise:
         yield "A site adds its full noise unless `bflnode data policy NAME --peers` lists all other participants."
     if not profile.has_model:
-        sites, members = specification.clients_start, len(reader.accounts())
+        sites = specification.clients_start
         yield f"The analysis starts once {sites} sites have consented with `bflnode task approve TASK --exact`."
-        if members > sites:
-            yield f"Warning: the network has {members} accounts. If more than {sites} have data, raise participants."
+        if (members := _member_count(reader)) > sites:
+            yield f"Warning: the network has {members} members. If more than {sites} have data, raise participants."
+
+
+def _member_count(reader: Reader) -> int:
+    """The accounts include the founding task's treasury, which is no member."""
+    try:
+        return len(reader.decisions()["members"])
+    except RpcError:  # a node of version 0.2.0, which runs no analyses
+        return 0
 
 
 def plan_for(reader: Reader, order: Draft, keep_rounds: int = Storage().keep_rounds) -> Plan:

@@ -200,6 +200,16 @@ def test_a_dry_run_states_price_visibility_and_warnings(folder):
     assert "valued = 1 of 201 rounds" in plan["notes"][1]
 
 
+def test_the_founding_tasks_treasury_does_not_count_as_a_member(folder):
+    home, _ = initialised(folder, "--sites SITES --target ill --time days --columns age --analysis cox")
+    warnings = []
+    for participants in (4, 3):
+        (folder / "task.toml").write_text(tomli_w.dumps(table({"analysis": "describe", "participants": participants})))
+        notes = read("task", "publish", folder / "task.toml", "--dry-run", "--home", home.root)["notes"]
+        warnings.append([note for note in notes if "raise participants" in note])
+    assert warnings == [[], ["Warning: the network has 4 members. If more than 3 have data, raise participants."]]
+
+
 def test_an_older_edition_keeps_gradient_steps_and_refuses_masks(folder):
     home, _ = initialised(folder, "-v 3 --samples 300 --edition 3")
     plans = []

@@ -18,6 +18,7 @@ from bflnode.node.data.datasets import MAX_REMEMBERED, OTHER_SCHEMA, summary
 from bflnode.node.state.privacy_ledger import Entry, Event
 from bflnode.node.workers.sum_jobs import sum_task
 
+from .analysed_rows import analysed_rows
 from .budget import last_registration
 from .cohorts import has_registered_content, names_text, released_cohort, strangers
 from .context import Context, TaskView
@@ -80,7 +81,8 @@ def with_footprint(store: DatasetStore, task: TaskView, registration: Entry) -> 
     """A registration's entry, with the footprint that later analyses are checked against if the task is one."""
     if not task.is_analysis:
         return registration
-    return replace(registration, footprint=tuple(footprint_of(store, task, registration.dataset).items()))
+    footprint = tuple(footprint_of(store, task, registration.dataset).items())
+    return replace(registration, footprint=footprint, analysed_rows=analysed_rows(store, task, registration))
 
 
 def footprint_of(store: DatasetStore, task: TaskView, name: str) -> Mapping[str, str]:

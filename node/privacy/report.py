@@ -20,6 +20,7 @@ from bflnode.node.clock import now_ms
 from bflnode.node.data.datasets import summary
 from bflnode.node.state.privacy_ledger import Entry, Event
 
+from .analysed_rows import rows_used
 from .budget import last_registration, recovered_cost, unrecorded_cost
 from .cohorts import release_event, released_cohort
 from .context import NO_TASK, Context, TaskView
@@ -128,7 +129,7 @@ def _use(gate: Gate, task: TaskView | None, entries: Sequence[Entry]) -> Json:
         "dataset": first.dataset or None,
         "versions": list(dict.fromkeys(entry.version for entry in entries if entry.version)),
         "approval": decisions[-1].value if decisions else None,
-        "rows": max(entry.rows for entry in entries) or None,
+        "rows": rows_used(gate.store, task, entries),
         "published_count": None if task is not None and not task.profile.publishes_count else count or None,
         "models": models,
         "probes": sum(entry.event is Event.PROBE for entry in entries),

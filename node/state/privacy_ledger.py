@@ -83,6 +83,7 @@ class Entry:
         is_exact: an approval that consents to an exact analysis.
         overrides: ids of the analyses whose differencing with this one the owner has accepted.
         footprint: digests of the rows and values that an analysis uses.
+        analysed_rows: exact number of rows that an analysis uses, in its registration; otherwise 0.
     """
 
     event: Event
@@ -108,6 +109,7 @@ class Entry:
     is_exact: bool = False
     overrides: tuple[str, ...] = ()
     footprint: tuple[tuple[str, str], ...] = ()
+    analysed_rows: int = 0
 
 
 _ENTRY = TypeAdapter(Entry)

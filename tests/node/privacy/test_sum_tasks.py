@@ -9,12 +9,14 @@ from safetensors.numpy import load, load_file
 from bflnode.consensus.chain.specification import Weighting
 from bflnode.consensus.chain.sum_terms import Method
 from bflnode.consensus.chain.task import Phase, TaskStatus
+from bflnode.fl.data.samples import load_shard
 from bflnode.fl.sums.engine import Statistic
 from bflnode.fl.sums.newton_budget import budget_share
 from bflnode.fl.sums.noise import noisy_words
 from bflnode.fl.sums.ring import LIMIT, total
 from bflnode.fl.sums.site_vector import parse_statistic, serialize_statistic
 from bflnode.node.commands.datasets.data_inheritance import exact_sums_warnings
+from bflnode.node.privacy.analysed_rows import rows_used
 from bflnode.node.privacy.enrolment import Consent, approve, register
 from bflnode.node.privacy.findings import findings
 from bflnode.node.privacy.guarantee import budget_text, cost_text, epsilons_told, privacy_text, unconditional_epsilon
@@ -150,6 +152,24 @@ async def test_newtons_method_without_noise_needs_optional_privacy_and_consent(t
     assert "whole row" in privacy_text(site.task.terms)
     consent(site)
     assert await site.do(duty) is not None
+
+
+@pytest.mark.parametrize(("method", "rows"), [(Method.DESCRIBE, ROWS), (Method.LOGISTIC, ROWS - 3)])
+async def test_the_report_counts_the_rows_that_an_analysis_used_also_after_a_withdrawal(tmp_path, method, rows):
+    world = World(tmp_path, 1, exact=True)
+    [site] = world.sites
+    store = site.gate.store
+    shard = load_shard(store.path("shard"))
+    values = shard.train.exact.copy()
+    values[:3, 0] = np.nan
+    store.add("shard", replace(shard, train=replace(shard.train, exact=values)))
+    world.publish(method, shape={"rounds": 25} if method is Method.LOGISTIC else {})
+    await world.step()
+    of_version_3 = [replace(entry, analysed_rows=0) for entry in store.ledger.entries(site.task.key)]
+    assert rows_used(store, site.task, of_version_3) == rows
+    site.withdraw_patient()
+    [use] = signed_report(site.gate, site.context(), world.chain.keys[0], bytes(32))["report"]["uses"]
+    assert (use["rows"], rows_used(store, site.task, of_version_3)) == (rows, None)
 
 
 async def test_a_masked_round_is_charged_again_to_another_budget(tmp_path):

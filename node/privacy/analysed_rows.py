@@ -1,0 +1,38 @@
+"""The number of rows behind a task's releases, for the ledger and the audit report.
+
+A model is trained on the training split. An analysis uses training and test rows together, a regression only the
+complete ones, and an evaluation only the test rows.
+"""
+
+from collections.abc import Sequence
+from contextlib import suppress
+
+from bflnode.fl.data.samples import DatasetError, load_shard
+from bflnode.fl.data.splitting import held_out
+from bflnode.node.state.privacy_ledger import Entry
+from bflnode.node.workers.sum_jobs import sum_task
+
+from .context import TaskView
+from .store import DatasetStore, version_of
+
+
+def analysed_rows(store: DatasetStore, task: TaskView, entry: Entry) -> int:
+    """The rows that an analysis uses of an entry's dataset; 0 if that version is gone, or the task cannot use it."""
+    from bflnode.fl.sums.analyses.rows import Selection
+
+    assert task.terms is not None, "an analysis has terms"
+    path, schema = store.path(entry.dataset), task.terms.schema
+    with suppress(DatasetError, ValueError):
+        if path.is_file() and version_of(path) == entry.version:
+            shard = load_shard(path)
+            analysis = sum_task(task.specification, task.terms, lambda blob: shard.schema if blob == schema else b"")
+            return len(held_out(shard) if analysis.analysis.evaluates_model else Selection(analysis).rows(shard))
+    return 0
+
+
+def rows_used(store: DatasetStore, task: TaskView | None, entries: Sequence[Entry]) -> int | None:
+    """The most rows that a task has used of one dataset, from its ledger entries; None if that is not known."""
+    if task is None or task.profile.has_model:
+        return max(entry.rows for entry in entries) or None
+    # Ledgers of version 0.3.0 have only the size of the training split.
+    return max(entry.analysed_rows for entry in entries) or analysed_rows(store, task, entries[-1]) or None

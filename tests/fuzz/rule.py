@@ -7,7 +7,7 @@ in bounded time and memory. Any other exception is a finding. What is decoded is
 `mutations` and `__main__`.
 """
 
-import time
+import resource
 import tracemalloc
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
@@ -98,6 +98,7 @@ def memory_limit(data: bytes) -> int:
 
 
 def _timed(target: Target, data: bytes) -> float:
-    start = time.process_time()
+    """User time only: what the kernel needs to map memory depends on the host, and `memory_limit` bounds the memory."""
+    start = resource.getrusage(resource.RUSAGE_SELF).ru_utime
     is_accepted(target, data)
-    return time.process_time() - start
+    return resource.getrusage(resource.RUSAGE_SELF).ru_utime - start

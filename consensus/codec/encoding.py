@@ -20,7 +20,13 @@ carries blocks or proposals carries them as byte strings."""
 
 MAX_ITEMS = 4096
 """Longest array: genesis accounts. msgpack allocates what a header announces, so 1,024 nested headers (its own bound)
-cost at most 32 MiB before they are refused."""
+cost at most 32 MiB before they are refused. Short messages are checked first, without allocating."""
+
+_UNCHECKED_ARRAYS = 32
+"""Bytes that may begin a long array (0xdc, 0xdd) in a message that is parsed at once: they allocate 1 MiB."""
+
+_CHECKED_BYTES = 64 * 1024
+"""Longer messages are not checked: a second pass would slow down model transfers, and their size costs the sender."""
 
 _LEAST, _MOST = -(2**63), 2**63 - 1
 """The integers of int64."""
@@ -51,6 +57,8 @@ def decode(data: bytes, *, max_bytes: int) -> Value:
     if len(data) > max_bytes:
         raise Rejection(Reason.TOO_LARGE, size=len(data), limit=max_bytes)
     try:
+        if len(data) <= _CHECKED_BYTES and sum(map(bytes(data).count, b"\xdc\xdd")) > _UNCHECKED_ARRAYS:
+            _require_complete(data)
         value: Value = msgpack.unpackb(
             data,
             use_list=False,
@@ -70,6 +78,13 @@ def decode(data: bytes, *, max_bytes: int) -> Value:
     if msgpack.packb(value, use_bin_type=True) != data:
         raise Rejection(Reason.MALFORMED, fault="not the canonical encoding of its value")
     return value
+
+
+def _require_complete(data: bytes) -> None:
+    """Raise msgpack's error if arrays lack the items that their headers announce, without allocating those arrays."""
+    unpacker = msgpack.Unpacker(max_buffer_size=len(data))
+    unpacker.feed(data)
+    unpacker.skip()
 
 
 def _fault(value: object, depth: int) -> str | None:

@@ -7,7 +7,7 @@ in bounded time and memory. Any other exception is a finding. What is decoded is
 `mutations` and `__main__`.
 """
 
-import resource
+import time
 import tracemalloc
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
@@ -98,7 +98,6 @@ def memory_limit(data: bytes) -> int:
 
 
 def _timed(target: Target, data: bytes) -> float:
-    """User time only: what the kernel needs to map memory depends on the host, and `memory_limit` bounds the memory."""
-    start = resource.getrusage(resource.RUSAGE_SELF).ru_utime
+    start = time.process_time()
     is_accepted(target, data)
-    return resource.getrusage(resource.RUSAGE_SELF).ru_utime - start
+    return time.process_time() - start

@@ -2,6 +2,7 @@
 
 import subprocess
 import sys
+import tracemalloc
 from typing import Any
 
 import msgpack
@@ -140,3 +141,15 @@ print(resource.getrusage(resource.RUSAGE_SELF).ru_maxrss - before)
 def test_what_is_accepted_is_what_msgpack_writes() -> None:
     value = (1, b"\x00" * 300, "x" * 40, (True, -200))
     assert encode(value) == msgpack.packb(value, use_bin_type=True)
+
+
+def test_a_short_message_of_nested_headers_is_refused_without_allocating_its_arrays():
+    tracemalloc.start()
+    try:
+        with pytest.raises(Rejection):
+            decode(b"\xdc\x10\x00" * 1000, max_bytes=4096)
+        assert tracemalloc.get_traced_memory()[1] < 2**20
+    finally:
+        tracemalloc.stop()
+    value = ((1,) * 16,) * 100
+    assert decode(encode(value), max_bytes=4096) == value

@@ -538,6 +538,8 @@ class Account(AccountLine):
     history: list[BalanceChange]
     next_nonce: NotRequired[int]
     """After the transactions that wait for a block; a running node says it."""
+    is_removed: NotRequired[bool]
+    """Whether a decision has removed or replaced this key; nodes before 0.4.0 omit it."""
 
 
 class Unbonding(TypedDict):

@@ -278,6 +278,7 @@ class Inspector:
             "account": account_text(account),
             "is_own": account == self.account_id,
             "exists": record is not None,
+            "is_removed": REMOVED.get(self._state, account) is not None,
             "balance": 0 if record is None else record.balance,
             "nonce": 0 if record is None else record.nonce,
             "stake": stake_of(self._state, account).bonded,

@@ -16,6 +16,7 @@ from bflnode.consensus.economy.payment import net_round_pay
 from bflnode.consensus.economy.reputation import POINT, settled_rounds, standing
 from bflnode.consensus.economy.scheduling import open_tasks
 from bflnode.consensus.rounds.publication import MAX_TASKS_OF_REQUESTER, can_open, is_accepted, publishing_price
+from bflnode.consensus.store.membership import current_key, is_removed
 from bflnode.consensus.store.tables import PARTICIPANTS, SETTLED, TASKS, all_tasks, current_validators, settled_key
 from bflnode.consensus.store.task_tables import MAX_OPEN_TASKS, VALUATIONS
 from bflnode.consensus.store.tree import StateReader
@@ -175,6 +176,7 @@ def publishing(
     """What whoever publishes a task has to know: its price, whether there is room, and who could take part.
 
     Whoever has registered such data before could: of the same shape, and of the same classes as far as these are known.
+    Removed members are left out, and a replaced key is listed as its heir.
     """
     contracts = [task for task in open_tasks(state) if task.terms is not None]
     own = sum(task.requester == account for task in contracts)
@@ -183,7 +185,9 @@ def publishing(
         for task in all_tasks(state)
         if profile_of(task).publishes_count and _is_alike(task, architecture_id, names)
     ]
-    samples = {entry.account: entry.samples for task in alike for _, entry in PARTICIPANTS.scan(state, task.id)}
+    entries = (entry for task in alike for _, entry in PARTICIPANTS.scan(state, task.id))
+    registered = {current_key(state, entry.account): entry.samples for entry in entries}
+    samples = {key: count for key, count in registered.items() if not is_removed(state, key)}
     return {
         "price": publishing_price(state),
         "places": max(0, min(MAX_OPEN_TASKS - len(contracts), MAX_TASKS_OF_REQUESTER - own)),

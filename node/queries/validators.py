@@ -9,6 +9,7 @@ from bflnode.consensus.chain.transaction import Evidence
 from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.codec.record_json import record_to_json
 from bflnode.consensus.codec.types import AccountId, TransactionId
+from bflnode.consensus.store.membership import is_removed
 from bflnode.consensus.store.tables import (
     OFFENCES,
     STAKES,
@@ -45,7 +46,7 @@ def validator_json(genesis: Genesis, reader: StateReader, account: AccountId) ->
         "index": validators.index_of(account),
         "account": account_text(account),
         "stake": stake.bonded,
-        "standing": standing(reader, account).value,
+        "standing": "removed" if is_removed(reader, account) else standing(reader, account).value,
         "votes": validators.stake_of(account),
         "share": validators.stake_of(account) / validators.total,
         "jailed": stake.jailed_until_ms is not None,

@@ -190,13 +190,13 @@ def _render_account(answer: "chain_types.Account") -> None:
     from bflnode.node.privacy.guarantee import told_text
 
     position, told = answer["queue_position"], answer.get("privacy")  # older nodes don't say it
+    absence = (
+        "a decision has removed or replaced this key" if answer.get("is_removed") else "the account does not exist yet"
+    )
     facts(
         [
             ("account", answer["account"]),
-            (
-                "balance",
-                tokens_text(answer["balance"]) + ("" if answer["exists"] else ", the account does not exist yet"),
-            ),
+            ("balance", tokens_text(answer["balance"]) + ("" if answer["exists"] else f", {absence}")),
             ("stake", tokens_text(answer["stake"])),
             ("nonce", answer["nonce"]),
             ("packing queue", "not queued" if position is None else f"position {position}"),

@@ -61,12 +61,7 @@ def draft_for_chain(
         raise click.UsageError("--python and --recipe-data are for a task file that names a recipe.")
     with reading(home) as reader:
         rules = rules_of(reader.edition()["edition"])
-        sites = max(
-            [
-                reader.publishing(architecture=settings.architecture)["validators"],
-                *(task["clients"] for task in reader.tasks()),
-            ]
-        )
+        sites = max([reader.publishing(architecture=settings.architecture)["validators"], *_client_counts(reader)])
     settings, has_manifests = with_default_participants(settings, sites), rules.has_manifests
     if manifest_setting(settings) and not (has_manifests or dry_run):
         raise CommandError(NO_MANIFESTS)
@@ -89,6 +84,23 @@ def draft_for_chain(
             **for_recipe,
         )
         return with_analysis_version(order, rules)
+
+
+def _client_counts(reader: Reader) -> Iterator[int]:
+    """Each task's number of clients without removed members, whom a task that had already ended still counts."""
+    removed = _removed_members(reader)
+    for task in reader.tasks():
+        participants = reader.task(reference=task["id"])["participants"] if removed else []
+        yield task["clients"] - sum(one["account"] in removed and not one["is_leaving"] for one in participants)
+
+
+def _removed_members(reader: Reader) -> set[str]:
+    """All keys of removed members. A member whose key was replaced is still a member."""
+    try:
+        chain = reader.decisions()
+    except RpcError:  # a node of version 0.2.0, which has no decisions
+        return set()
+    return set(chain["removed"]).difference(*(member["earlier_keys"] for member in chain["members"]))
 
 
 def _initial_file(home: Home, settings: TaskSettings, folder: Path, scratch: Path) -> Path:

@@ -253,7 +253,8 @@ def _weigh(body: "Upgrade", chain: "chain_types.Edition") -> dict[str, Any]:
         raise CommandError(f"{have}, but more than two thirds are required: ask {lacking} for approval")
     if missing:
         click.echo(f"{have}; missing: {lacking}", err=True)
-    if missing and not is_quorum(weight - max(given), total):
+    unready = sum(entry["stake"] for entry in missing if not entry["knows_latest"])
+    if unready and not is_quorum(total - unready - max(given), total):
         click.echo(
             "warning: if an approving validator restarts, the chain halts until the missing validators run a version "
             "that supports the edition: see `bflnode chain upgrade status`",

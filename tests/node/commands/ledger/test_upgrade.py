@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 from bflnode.consensus.chain.edition import LATEST_EDITION, Rules
+from bflnode.node.commands.ledger.upgrade import _weigh
 from bflnode.node.config.home import Home
 from bflnode.node.state.upgrades import corrections, put_together, read_approval
 from bflnode.node.testnets.homes import add_node
@@ -106,3 +107,18 @@ def test_an_account_without_a_stake_cannot_approve(tmp_path: Path) -> None:
 def test_only_a_running_node_upgrades_its_chain(homes: tuple[Home, ...], tmp_path: Path) -> None:
     file = approved(homes[0], tmp_path / "a.json")
     assert "no node runs on" in complaint(run("chain", "upgrade", "apply", file, "--home", homes[0].root), 3)
+
+
+@pytest.mark.parametrize("knows_latest", [True, False, None])
+def test_a_halt_is_predicted_only_if_a_missing_validator_may_lack_the_edition(
+    homes: tuple[Home, ...], tmp_path: Path, capsys: pytest.CaptureFixture[str], knows_latest: bool | None
+) -> None:
+    files = [approved(home, tmp_path / f"{number}.json") for number, home in enumerate(homes[:3])]
+    chain = read("chain", "upgrade", "status", "--home", homes[0].root)
+    for entry in chain["validators"]:
+        entry["knows_latest"] = knows_latest
+
+    _weigh(put_together(files, map(read_approval, files))[1], chain)
+
+    printed = capsys.readouterr().err
+    assert ("missing: " in printed, "the chain halts" in printed) == (True, not knows_latest)

@@ -16,6 +16,7 @@ from bflnode.fl.data.samples import DatasetError
 from bflnode.node.config.dataset_names import FIRST
 from bflnode.node.data.datasets import data_commitment, summary, uniform_histogram
 from bflnode.node.data.recipes import RecipeStore
+from bflnode.node.formatting import short
 from bflnode.node.state.privacy_ledger import Approval, Entry, Event
 
 from .budget import balance, last_registration, models_cost, unrecorded_count_cost
@@ -58,7 +59,10 @@ def usable_datasets(gate: Gate, context: Context, task: TaskView, consent: Conse
     if not found and manifest_id(task.terms) != NO_BLOB:
         raise DatasetError(missing_dataset_text(gate.store.home, task))
     if not usable:
-        gate.store.sets.fitting(task.specification, task.terms)  # explains why nothing fits
+        try:
+            gate.store.sets.fitting(task.specification, task.terms)  # explains why nothing fits
+        except DatasetError as error:
+            raise DatasetError(_with_import_advice(str(error), task)) from error
         raise PolicyError("; ".join(dict.fromkeys(found.values())))
     return usable
 
@@ -238,4 +242,12 @@ def _require_fit(gate: Gate, task: TaskView, name: str) -> None:
     """An owner who names a dataset answers for its class names and schema; the shape must fit in any case."""
     path = gate.store.path(name)
     if misfit := summary(path).misfit(task.specification, task.terms, is_named=True):
-        raise DatasetError(f"{path} {misfit}")
+        raise DatasetError(_with_import_advice(f"{path} {misfit}", task))
+
+
+def _with_import_advice(reason: str, task: TaskView) -> str:
+    """The reason why data does not fit a task, with the command that imports it unless the reason has one."""
+    command = "bflnode data add"
+    if command in reason:
+        return reason
+    return f"{reason}: import your data for this task with `{command} NAME SOURCE --task {short(task.key)}`"

@@ -17,7 +17,10 @@ from bflnode.fl.sums.task import SumTask
 from .rows import Selection
 
 _DIFFERENCES = {
-    "rows": "it uses other rows (a regression drops rows with a missing value in any of its columns)",
+    "rows": (
+        "it uses other rows (a regression drops rows with a missing value in any of its columns), or the same rows "
+        "under another schema, where the node cannot recognise them"
+    ),
     "test rows": "it uses other test rows",
     "report times": "it reports survival at other times",
 }

@@ -95,5 +95,6 @@ def test_the_footprint_changes_with_rows_and_values_but_not_with_scales_or_compl
     assert conflicts(pinned, of({}, is_scaled=True)) == []
     assert conflicts(pinned, of({"age": COLUMNS["age"] + is_first})) == ["the column age has other values"]
     assert conflicts(pinned, of({"ecog": np.where(is_first, np.nan, DAYS)})) == [
-        "it uses other rows (a regression drops rows with a missing value in any of its columns)"
+        "it uses other rows (a regression drops rows with a missing value in any of its columns), or the same rows "
+        "under another schema, where the node cannot recognise them"
     ]

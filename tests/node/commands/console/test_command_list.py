@@ -9,6 +9,7 @@ from click.testing import CliRunner
 
 from bflnode.node.cli import bflnode
 from bflnode.node.commands.console.command_list import SectionedRoot
+from tests.node.command_line import run
 
 
 def walk(command: click.Command, path: str = "") -> Iterator[tuple[str, click.Command]]:
@@ -74,7 +75,8 @@ def test_summaries_are_whole(path: str, columns: int) -> None:
 
 @pytest.mark.parametrize("path", COMMANDS)
 def test_every_option_is_shown_with_its_help(path: str) -> None:
-    text = unspaced(rendered(path))
+    has_more = any("--help-all" in option.opts for option in COMMANDS[path].params)
+    text = unspaced(run(*path.split(), "--help-all").stdout if has_more else rendered(path))
     for option in COMMANDS[path].params:
         if isinstance(option, click.Option) and not option.hidden:
             assert option.help, option.opts

@@ -101,7 +101,12 @@ def test_privacy_budgets_are_the_same(site: str, studies: Path, outputs: dict[st
 
     assert 1 < before["status"]["privacy"]["agreed_epsilon"] < 2
     assert_same_values({key: before["status"][key] for key in ("privacy", "separate_budgets")}, outputs[site]["status"])
-    assert_same_values(before["data report"]["report"]["uses"], outputs[site]["data report"]["report"]["uses"])
+    # 0.3.0 wrongly gave the training split as the rows of an analysis, which uses all 120 rows of these tables.
+    uses = [
+        use | {"rows": 120} if use["dataset"] in ("trial", "bills") else use
+        for use in before["data report"]["report"]["uses"]
+    ]
+    assert_same_values(uses, outputs[site]["data report"]["report"]["uses"])
 
 
 def test_the_signed_audit_report_verifies(studies: Path) -> None:

@@ -77,7 +77,13 @@ def duration(milliseconds: int) -> str:
     return f"{seconds / 3600:.1f} h" if seconds < 172_800 else f"{seconds / 86_400:.1f} days"
 
 
-def without_password(url: str) -> str:
-    """A URL for messages, without its `user:password@`. The password may itself contain `@` and `/`."""
+def split_credentials(url: str) -> tuple[str, str]:
+    """The `user:password` of a URL as written, and the URL without it. A password may contain `@` and `/`."""
     scheme = found[0] if (found := re.match(r"\w+://", url)) else ""
-    return scheme + url.removeprefix(scheme).rpartition("@")[2]
+    credentials, _, address = url.removeprefix(scheme).rpartition("@")
+    return credentials, scheme + address
+
+
+def without_password(url: str) -> str:
+    """A URL for messages, without its `user:password@`."""
+    return split_credentials(url)[1]

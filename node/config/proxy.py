@@ -7,6 +7,8 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
 from urllib.parse import unquote_to_bytes, urlsplit
 
+from bflnode.node.formatting import split_credentials
+
 DISABLED = "none"
 """Value of `p2p.proxy` with which the environment is ignored too."""
 
@@ -52,13 +54,6 @@ class Proxy:
 def authority(host: str, port: int) -> str:
     """`host:port`, with brackets around an IPv6 address."""
     return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
-
-
-def split_credentials(url: str) -> tuple[str, str]:
-    """The `user:password` of a proxy URL as written, and the URL without it. A password may contain `@` and `/`."""
-    scheme = found[0] if (found := re.match(r"\w+://", url)) else ""
-    credentials, _, address = url.removeprefix(scheme).rpartition("@")
-    return credentials, scheme + address
 
 
 def parse_proxy(url: str) -> Proxy:

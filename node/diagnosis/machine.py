@@ -7,8 +7,9 @@ from collections.abc import Iterator
 from contextlib import suppress
 
 from bflnode.node.config.home import Home
-from bflnode.node.config.proxy import choose_proxy, split_credentials
+from bflnode.node.config.proxy import choose_proxy
 from bflnode.node.config.settings import Configuration, shard_path
+from bflnode.node.formatting import split_credentials
 from bflnode.node.keys.private_files import is_open_to_all
 from bflnode.node.keys.signer_messages import SignerError
 from bflnode.node.p2p.transport.tunnel import describe_proxy

@@ -18,8 +18,9 @@ from urllib.parse import unquote_to_bytes
 from bflnode.consensus.codec.keys import account_text
 from bflnode.fl.support.text_file import TextFileError, decode, parse_toml_text, read_text
 from bflnode.node.config.home import Home, HomeError, expanded
-from bflnode.node.config.proxy import VARIABLES, split_credentials
+from bflnode.node.config.proxy import VARIABLES
 from bflnode.node.config.toml_file import MAX_FILE_BYTES
+from bflnode.node.formatting import split_credentials
 
 REMOVED = "[removed]"
 

@@ -39,7 +39,7 @@ def emit(answer: Answer, as_json: bool, render: Callable[[Answer], None]) -> Non
 def _in_single_lines(value: Any) -> Any:
     """A JSON value without line breaks in its texts: another member's name must not forge a line of the output."""
     if isinstance(value, str):
-        return _LINE_BREAK.sub("?", value) if _LINE_BREAK.search(value) else value
+        return _LINE_BREAK.sub("?", value)
     if isinstance(value, dict):
         return {_in_single_lines(key): _in_single_lines(entry) for key, entry in value.items()}
     return type(value)(map(_in_single_lines, value)) if type(value) in (list, tuple) else value

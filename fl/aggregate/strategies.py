@@ -65,7 +65,7 @@ class AggregationRule:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Contribution:
-    """What one client gives to an aggregation.
+    """One client's input to an aggregation.
 
     Attributes:
         sent: the model that it trained.

@@ -18,7 +18,7 @@ UNREADABLE = 2
 """More than `MAX_UNKNOWN_SHARE` of the text is unknown tokens, or it has no token at all."""
 
 MAX_UNKNOWN_SHARE = 1 / 3
-"""Of the characters in a text's tokens. An emoji or a foreign name in a sentence stays below it."""
+"""A share of the characters in a text's tokens. An emoji or a foreign name in a sentence stays below it."""
 
 MULTILINGUAL = "sentence-transformers/paraphrase-multilingual-MiniLM-L12-v2"
 

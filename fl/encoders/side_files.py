@@ -22,7 +22,7 @@ PROMPTS = "config_sentence_transformers.json"
 PREPROCESSOR = "preprocessor_config.json"
 
 MAX_BYTES = 2**20
-"""Of one such file; they hold a few settings."""
+"""The maximum size of one such file; they hold a few settings."""
 
 _APPLIED_MODULES = ("Transformer", "Pooling", "Normalize")
 _MEAN_POOLINGS = {"mean", "mean_tokens", "mean_sqrt_len_tokens"}

@@ -11,7 +11,7 @@ from bflnode.fl.support.progress import Progress, silent
 from bflnode.fl.tables.loading import UNKNOWN, TableOptions
 
 TEST_SHARE = 0.2
-"""Of data that comes without a test set."""
+"""The share that is held out for testing, if data comes without a test set."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -73,7 +73,7 @@ class AnalysisEngine:
         self.length = max(packed_length(self.layout(rounds)) for rounds in range(LAYOUTS))
 
     def layout(self, rounds: int) -> Layout:
-        """What is summed after this many rounds."""
+        """The layout of the vector that sites send after this many rounds."""
         return {**self.analysis.layout(rounds), **(self.changes.layout if self.changes and not rounds else {})}
 
     def budget_share(self, number: int) -> float:

@@ -71,7 +71,7 @@ class SurvivalCurves:
                 self.groups += [(position, level) for level in range(levels)]
 
     def layout(self, rounds: int) -> Layout:
-        """What is summed after this many rounds."""
+        """The layout of the vector that sites send after this many rounds."""
         if rounds == 0:
             return {"group_rows": len(self.groups)}
         if rounds == 1:

@@ -1,4 +1,4 @@
-"""The gate's rules for exact analyses: the owner's consent, and protection against differencing between tasks.
+"""The gate's rules for exact analyses, and their row pins. `consent` and `cohort_rules` have the other rules.
 
 Two exact sums that differ in a few rows, or in one site, expose that difference. So all analyses under one privacy
 budget must have the same cohort, rows and values, whatever their datasets are called, unless the owner overrides that.
@@ -12,7 +12,6 @@ from pathlib import Path
 
 from bflnode.consensus.chain.specification import TaskSpecification
 from bflnode.consensus.chain.terms import NO_BLOB, Terms
-from bflnode.consensus.codec.keys import account_text
 from bflnode.fl.data.samples import DatasetError, load_shard
 from bflnode.node.data.datasets import MAX_REMEMBERED, OTHER_SCHEMA, summary
 from bflnode.node.state.privacy_ledger import Entry, Event
@@ -20,49 +19,32 @@ from bflnode.node.workers.sum_jobs import sum_task
 
 from .analysed_rows import analysed_rows
 from .budget import last_registration
-from .cohorts import has_registered_content, names_text, released_cohort, strangers
+from .cohort_rules import check_cohort_policy, check_site_totals, cohort_differences
+from .cohorts import has_registered_content, released_cohort
+from .consent import approve_command, check_consent, is_overridden
 from .context import Context, TaskView
 from .policy import PolicyError
 from .store import DatasetStore, version_of
 
 
-def check_consent(store: DatasetStore, task: TaskView, entry: Entry) -> None:
-    """Raise `PolicyError` unless the owner has consented to exact sums, for this task or for all."""
-    name, policy = entry.dataset, store.policy(entry.dataset)
-    if not policy.exact and (policy.privacy == "required" or _approval(store, task, entry) is None):
-        remedy = f"bflnode data policy {name} --exact" if policy.privacy == "required" else _approve_command(task)
-        raise PolicyError(f"exact sums are not differentially private, and need your consent: run `{remedy}`")
-
-
 def check_analysis(store: DatasetStore, context: Context, task: TaskView, entry: Entry) -> None:
     """Raise `PolicyError` unless a dataset may take this step of an exact analysis."""
-    assert task.sums is not None, "an analysis sums vectors"
     check_consent(store, task, entry)
-    name, policy, approval = entry.dataset, store.policy(entry.dataset), _approval(store, task, entry)
-    if task.sums.colluders < policy.min_colluders:  # the disclosure checks count sites by the task's threshold
-        raise PolicyError(
-            f"it may publish sums over {task.sums.min_cohort} sites, and dataset {name} needs "
-            f"{policy.min_colluders + 2}: ask for a task with colluders = {policy.min_colluders}, or see "
-            f"`bflnode data policy {name} --min-colluders`"
-        )
-    cohort = set(entry.cohort or map(account_text, task.members))
-    if policy.peers and (unknown := strangers(policy, task, cohort)):
-        raise PolicyError(
-            f"the peers of dataset {name} do not include {names_text(store.home, unknown)}: see "
-            f"`bflnode data policy {name} --peers`"
-        )
-    own = footprint_of(store, task, name)
-    for other in other_analyses(store, context, task, entry.budget):
-        is_overridden = approval is not None and approval.version == entry.version and other.key in approval.overrides
-        is_later = any(task.key in one.overrides for one in store.ledger.entries(other.key))
-        if is_overridden or (is_later and task.takes_part):
-            continue
-        if found := [*_row_differences(store, other, entry, own), *_cohort_differences(store, task, other, entry)]:
+    check_cohort_policy(store, task, entry)
+    own = footprint_of(store, task, entry.dataset)
+    others = [
+        other
+        for other in other_analyses(store, context, task, entry.budget)
+        if not is_overridden(store, task, other, entry)
+    ]
+    for other in others:
+        if found := [*_row_differences(store, other, entry, own), *cohort_differences(store, task, other, entry)]:
             raise PolicyError(
                 f"compared with the analysis {other.specification.name!r} ({other.key[:12]}), {'; '.join(found)}. "
                 "Subtracting their exact sums can expose single records or this site's totals (a differencing "
-                f"attack): to accept that risk, run `{_approve_command(task)} --allow-differencing`"
+                f"attack): to accept that risk, run `{approve_command(task)} --allow-differencing`"
             )
+    check_site_totals(store, context, task, entry, others)
 
 
 def other_analyses(store: DatasetStore, context: Context, task: TaskView, budget: str) -> Iterator[TaskView]:
@@ -111,20 +93,6 @@ def _footprint(path: Path, _version: str, specification: TaskSpecification, term
         return str(error)
 
 
-def _approve_command(task: TaskView) -> str:
-    return f"bflnode task approve {task.key[:12]} --exact"
-
-
-def _approval(store: DatasetStore, task: TaskView, entry: Entry) -> Entry | None:
-    """The owner's latest consent to this task for this dataset, unless a rejection followed it."""
-    for known in (entry, *reversed(store.ledger.entries(task.key))):
-        if known.event is Event.REJECTED:
-            break
-        if known.is_exact and known.dataset == entry.dataset:
-            return known
-    return None
-
-
 def _row_differences(store: DatasetStore, other: TaskView, entry: Entry, own: Mapping[str, str]) -> list[str]:
     from bflnode.fl.sums.analyses.footprint import conflicts
 
@@ -134,16 +102,3 @@ def _row_differences(store: DatasetStore, other: TaskView, entry: Entry, own: Ma
         with suppress(PolicyError):
             pinned = dict(footprint_of(store, other, entry.dataset))
     return conflicts(pinned, dict(own)) if pinned else ["the data is not known to be the same"]
-
-
-def _cohort_differences(store: DatasetStore, task: TaskView, other: TaskView, entry: Entry) -> Iterator[str]:
-    """Until the cohort is known the registered sites stand for it, so that a refusal comes before the COMMIT."""
-    pinned, cohort = released_cohort(store, other), set(entry.cohort or map(account_text, task.members))
-    if not pinned:
-        return
-    if added := cohort - pinned:
-        yield f"the cohort also has {names_text(store.home, added)}"
-    if task.specification.clients_max < len(pinned):
-        yield f"the cohort has at most {task.specification.clients_max} sites instead of {len(pinned)}"
-    elif entry.event in (Event.MODEL, Event.MASKED) and (missing := pinned - cohort):
-        yield f"the cohort lacks {names_text(store.home, missing)}"

@@ -26,8 +26,9 @@ from bflnode.node.workers.worker_protocol import Noise
 
 from .budget import TOLERANCE, balance, last_registration, models_cost, round_cost
 from .cohorts import check_masked, check_unmasked_sums
+from .consent import check_consent
 from .context import NO_TASK, Context, TaskView
-from .exact import check_analysis, check_consent
+from .exact import check_analysis
 from .guarantee import is_of_table
 from .policy import PolicyError
 from .recovery import recover

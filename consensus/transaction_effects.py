@@ -17,6 +17,7 @@ from .chain.transaction import (
     Decide,
     Evidence,
     StakeBody,
+    TaskAbstain,
     TaskAccept,
     TaskCancel,
     TaskJudge,
@@ -41,6 +42,7 @@ from .rounds import registration
 from .rounds.phases import apply
 from .rounds.publication import accept, cancel, check_publish, cost, publish
 from .rounds.replacement import dismiss
+from .rounds.sums import abstain
 from .store.membership import add_to_pool, admission_obstacle, is_removed
 from .store.tables import ACCOUNTS, Account, current_edition
 from .store.workspace import Workspace
@@ -68,6 +70,10 @@ def apply_transaction(work: Workspace, transaction: Transaction) -> None:
         case TaskLeave():
             _require_payment(work, transaction)
             registration.leave(work, transaction.sender, body)
+            _pay_fee(work, transaction)
+        case TaskAbstain():
+            _require_payment(work, transaction)
+            abstain(work, transaction.sender, body)
             _pay_fee(work, transaction)
         case Bond() | Unbond() | Unjail():
             _change_stake(work, transaction, body)

@@ -128,6 +128,9 @@ class Rules:
     scales_founding_deadlines: bool = False
     """The deadlines of a new chain's founding task grow with the size of its model. Else they ignore the size."""
 
+    has_abstentions: bool = False
+    """A site may consent on the chain to being left out of an exact analysis. Else the other sites decide for it."""
+
 
 _SECOND = Rules(
     waits_by_heads=True,
@@ -170,6 +173,7 @@ _FIFTH = replace(
     has_plain_names=True,
     has_analysis_versions=True,
     has_input_versions=True,
+    has_abstentions=True,
 )
 
 _RULES: Mapping[int, Rules] = MappingProxyType({FIRST_EDITION: Rules(), 2: _SECOND, 3: _THIRD, 4: _FOURTH, 5: _FIFTH})

@@ -82,6 +82,7 @@ class Kind(IntEnum):
     MASKED_COMMIT = 22
     SUM_AGGREGATE = 23
     DECIDE = 24
+    TASK_ABSTAIN = 25
 
 
 class Fault(IntEnum):
@@ -130,6 +131,16 @@ class TaskRegister(Record):
 @dataclass(frozen=True, slots=True)
 class TaskLeave(Record):
     """Stop taking part in a task after the current learning round."""
+
+    task: Hash
+
+
+@dataclass(frozen=True, slots=True)
+class TaskAbstain(Record):
+    """Consent that an exact analysis runs without the sender, although earlier analyses included its data.
+
+    The difference of their results is then the sender's own totals. The consent cannot be revoked.
+    """
 
     task: Hash
 
@@ -422,8 +433,9 @@ class Attest(Record):
 StakeBody: TypeAlias = Bond | Unbond | Unjail
 RoundBody: TypeAlias = Probe | Commit | Reveal | Available | AggregateBody | Attest
 ContractBody: TypeAlias = TaskPublish | TaskAccept | TaskCancel | TaskUnseal | TaskValue | TaskJudge
+_ClientBody: TypeAlias = TaskRegister | TaskLeave | TaskAbstain
 Body: TypeAlias = (
-    Transfer | AdmitBody | TaskRegister | TaskLeave | StakeBody | Evidence | RoundBody | Upgrade | ContractBody | Decide
+    Transfer | AdmitBody | _ClientBody | StakeBody | Evidence | RoundBody | Upgrade | ContractBody | Decide
 )
 
 BODIES: dict[Kind, type[Body]] = {
@@ -451,6 +463,7 @@ BODIES: dict[Kind, type[Body]] = {
     Kind.MASKED_COMMIT: MaskedCommit,
     Kind.SUM_AGGREGATE: SumAggregate,
     Kind.DECIDE: Decide,
+    Kind.TASK_ABSTAIN: TaskAbstain,
 }
 KINDS = {body: kind for kind, body in BODIES.items()}
 ROUND_KINDS = frozenset(

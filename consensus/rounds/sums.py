@@ -15,13 +15,29 @@ from dataclasses import replace
 from nacl.bindings import crypto_scalarmult
 from nacl.exceptions import CryptoError
 
-from bflnode.consensus.chain.task import Aggregation, Exclusion, LearningRound, SettledRound, Task
-from bflnode.consensus.chain.terms import NO_BLOB, is_masked, sums_of
-from bflnode.consensus.chain.transaction import AggregateBody, Commit, MaskedCommit, SumAggregate, SumOutcome
+from bflnode.consensus.chain.task import Aggregation, Exclusion, LearningRound, SettledRound, Task, TaskStatus
+from bflnode.consensus.chain.terms import NO_BLOB, is_analysis, is_masked, sums_of
+from bflnode.consensus.chain.transaction import (
+    AggregateBody,
+    Commit,
+    MaskedCommit,
+    SumAggregate,
+    SumOutcome,
+    TaskAbstain,
+)
 from bflnode.consensus.codec.rejection import Reason, Rejection
 from bflnode.consensus.codec.types import AccountId, BlobId, Hash, TransactionId
 from bflnode.consensus.store.membership import current_key
-from bflnode.consensus.store.tables import PARTICIPANTS, SETTLED, settled_key
+from bflnode.consensus.store.tables import (
+    ABSTENTIONS,
+    PARTICIPANTS,
+    SETTLED,
+    TASKS,
+    Abstention,
+    current_edition,
+    participant_key,
+    settled_key,
+)
 from bflnode.consensus.store.tree import StateReader
 from bflnode.consensus.store.workspace import EventKind, Workspace
 
@@ -117,6 +133,28 @@ def pin_cohort(work: Workspace, current: LearningRound) -> None:
     cohort = tuple(sorted(current_key(work.view, client.account) for client in current.clients if client.is_candidate))
     others = {entry.account for _, entry in PARTICIPANTS.scan(work.view, task.id)} - set(cohort)
     work.put_task(without_clients(work, replace(task, cohort=cohort), others, "not in the pinned cohort"))
+
+
+def abstain(work: Workspace, sender: AccountId, body: TaskAbstain) -> None:
+    """Record a site's consent to being left out of an exact analysis. Only the other sites' nodes act on it.
+
+    Raises:
+        Rejection: UNSUPPORTED (the edition, or another kind of task), UNKNOWN_TASK, NOT_OPEN, DUPLICATE.
+    """
+    if not work.rules.has_abstentions:
+        advice = "see `bflnode chain upgrade`"
+        raise Rejection(Reason.UNSUPPORTED, kind="TASK_ABSTAIN", edition=current_edition(work.view), advice=advice)
+    task = TASKS.get(work.view, body.task)
+    if task is None:
+        raise Rejection(Reason.UNKNOWN_TASK, task=body.task)
+    if task.terms is None or not is_analysis(task.terms) or task.terms.epsilon_milli:
+        raise Rejection(Reason.UNSUPPORTED, task=body.task, fault="the task is not an exact analysis")
+    if task.status not in (TaskStatus.PROPOSED, TaskStatus.REGISTRATION, TaskStatus.RUNNING):
+        raise Rejection(Reason.NOT_OPEN, task=body.task, status=task.status.name)
+    key = participant_key(task.id, sender)
+    if ABSTENTIONS.get(work.view, key) is not None:
+        raise Rejection(Reason.DUPLICATE, task=body.task, account=sender)
+    ABSTENTIONS.put(work.view, key, Abstention(sender))
 
 
 def without_clients(work: Workspace, task: Task, accounts: set[AccountId], why: str) -> Task:

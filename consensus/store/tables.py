@@ -16,6 +16,7 @@ What belongs here: tables, cells and the small records that only state holds. Wh
     cell/edition                    which corrected rules hold; absent for the first edition
     task/<task>                     tasks
     participant/<task><account>     registered clients
+    abstention/<task><account>      consent to being left out of an exact analysis
     round/<task>                    the task's running learning round
     settled/<task><number>          settled learning rounds, for ever
     model/<task><blob>              models seen of late, to tell copies
@@ -206,6 +207,13 @@ class SeenModel(Record):
 
 
 @dataclass(frozen=True, slots=True)
+class Abstention(Record):
+    """An account's consent to being left out of an exact analysis; its key is a `participant_key`."""
+
+    account: AccountId
+
+
+@dataclass(frozen=True, slots=True)
 class Edition(Record):
     """The edition of the chain's rules; see `edition`."""
 
@@ -226,6 +234,7 @@ SUPPLY = Cell(b"cell/supply", Tokens)
 EDITION = Cell(b"cell/edition", Edition)
 TASKS = Table(b"task/", Task)
 PARTICIPANTS = Table(b"participant/", Participant)
+ABSTENTIONS = Table(b"abstention/", Abstention)
 ROUNDS = Table(b"round/", LearningRound)
 SETTLED = Table(b"settled/", SettledRound)
 MODELS = Table(b"model/", SeenModel)

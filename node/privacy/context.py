@@ -17,8 +17,9 @@ from bflnode.consensus.chain.terms import NO_BLOB, Terms, is_analysis, is_masked
 from bflnode.consensus.codec.record_json import parse_record, record_to_json
 from bflnode.consensus.codec.records import Record
 from bflnode.consensus.codec.types import MAX_CLIENTS, AccountId, AtMost, Hash, Unsigned
-from bflnode.consensus.store.membership import lineage
+from bflnode.consensus.store.membership import current_key, lineage
 from bflnode.consensus.store.tables import (
+    ABSTENTIONS,
     MODELS,
     PARTICIPANTS,
     SETTLED,
@@ -68,6 +69,12 @@ class TaskView(Record):
     """The accounts of all masked sums that contain, or may contain, an update of this account."""
     refusal: Annotated[str, AtMost(500)] = ""
     """Why consensus would refuse this account's registration for the open task; empty if it would not."""
+    pinned: Annotated[tuple[AccountId, ...], AtMost(MAX_CLIENTS)] = ()
+    """The present keys of the pinned cohort, also if this account is not in it."""
+    takes_abstentions: bool = False
+    """Whether the chain lets a site consent to being left out of the open task."""
+    abstained: Annotated[tuple[AccountId, ...], AtMost(1_000_000)] = ()
+    """The accounts that have given that consent, with the keys that they replaced."""
 
     @property
     def key(self) -> str:
@@ -187,7 +194,7 @@ class ContextReader:
         if (keys := lineage(state, self._account)) != self._keys:
             self._keys, self._settled, self._cohorts = keys, {}, {}
         return Context(
-            tasks=(*self._past_views(), *(self._view(state, task) for task in all_tasks(state))),
+            tasks=(*self._past_views(state), *(self._view(state, task) for task in all_tasks(state))),
             limit=0.0 if settings is None else settings.training.epsilon,
             delta=0.0 if settings is None else settings.training.delta,
             began_with_fixed_delta=rules_of(self._genesis.first_edition).has_fixed_delta,
@@ -196,10 +203,11 @@ class ContextReader:
             is_client=settings is None or settings.training.enabled,
         )
 
-    def _past_views(self) -> Iterator[TaskView]:
+    def _past_views(self, state: StateReader) -> Iterator[TaskView]:
         """The tasks of the chains that this one continues."""
         for task in self._genesis.past_tasks:
-            view = TaskView(task.id, task.specification, task.terms, task.requester, is_open=False)
+            pinned = tuple(current_key(state, account) for account in task.cohort)
+            view = TaskView(task.id, task.specification, task.terms, task.requester, is_open=False, pinned=pinned)
             if own := next((client for client in task.clients if client.account in self._keys), None):
                 record = Participant(own.account, own.samples, (), own.data_commitment, NO_BLOB, 0, True, 0)
                 rounds = rounds_in(own.revealed)
@@ -220,6 +228,7 @@ class ContextReader:
             clients=task.clients,
             participant=participant,
             refusal=registration_refusal(state, task, self._account),
+            pinned=tuple(current_key(state, account) for account in task.cohort),
         )
         if view.is_masked:
             return self._masked_view(state, view)
@@ -229,7 +238,13 @@ class ContextReader:
         """A failed masked attempt releases nothing, so the last attempt of each round tells everything."""
         if view.is_open:
             participants = PARTICIPANTS.scan(state, view.id)
-            view = replace(view, members=tuple(one.account for _, one in participants if not one.is_leaving))
+            abstained = (key for _, one in ABSTENTIONS.scan(state, view.id) for key in lineage(state, one.account))
+            view = replace(
+                view,
+                members=tuple(one.account for _, one in participants if not one.is_leaving),
+                takes_abstentions=current_rules(state).has_abstentions,
+                abstained=tuple(abstained),
+            )
         if view.participant is None:
             return view
         flags, accounts = self._settled.setdefault(view.id, []), self._cohorts.setdefault(view.id, set())

@@ -8,14 +8,23 @@ from bflnode.consensus.chain.specification import Combination, Similarity, Weigh
 from bflnode.consensus.chain.sum_terms import Method, SumTerms
 from bflnode.consensus.chain.task import MAX_ATTEMPTS, Phase, TaskStatus
 from bflnode.consensus.chain.terms import Election, contract_faults
-from bflnode.consensus.chain.transaction import MaskedCommit, Reveal, SumAggregate, SumOutcome, TaskRegister
+from bflnode.consensus.chain.transaction import (
+    MaskedCommit,
+    Reveal,
+    SumAggregate,
+    SumOutcome,
+    TaskAbstain,
+    TaskCancel,
+    TaskRegister,
+)
 from bflnode.consensus.codec.encoding import encode
 from bflnode.consensus.codec.record_json import format_record, parse_record
 from bflnode.consensus.codec.rejection import Reason, Rejection
 from bflnode.consensus.economy.audit import due_round, first_wrong, stated_round
 from bflnode.consensus.rounds.duties import MaskUpdate, ReleaseUpdate
 from bflnode.consensus.rounds.sums import sum_outputs
-from tests.consensus.economy.contract_harness import ORDER, TERMS, network, ordered, publish
+from bflnode.consensus.store.tables import ABSTENTIONS
+from tests.consensus.economy.contract_harness import ORDER, REQUESTER, TERMS, network, ordered, publish
 from tests.consensus.harness import blob
 
 SIZE = 800
@@ -201,3 +210,25 @@ def test_terms_fit_into_a_proposal_and_a_genesis_file():
 def test_edition_3_has_no_sums():
     with pytest.raises(Rejection, match="sums needs a later edition"):
         publish(network(edition=3), terms(), **SHAPE)
+
+
+def abstention(harness, actor, task=None):
+    return harness.sign(actor, TaskAbstain(task or harness.task_id), nonce=harness.nonce(actor))
+
+
+def test_an_account_abstains_once_from_an_open_exact_analysis():
+    harness = network()
+    publish(harness, terms(Method.DESCRIBE, 0), **SHAPE)
+    harness.block(abstention(harness, 1))
+    assert [one.account for _, one in ABSTENTIONS.scan(harness.tree, harness.task_id)] == [harness.account(1)]
+    assert harness.rejection(abstention(harness, 1)).reason is Reason.DUPLICATE
+    assert harness.rejection(abstention(harness, 1, blob("other"))).reason is Reason.UNKNOWN_TASK
+    harness.block(harness.sign(REQUESTER, TaskCancel(harness.task_id), nonce=harness.nonce(REQUESTER)))
+    assert harness.rejection(abstention(harness, 2)).reason is Reason.NOT_OPEN
+
+
+@pytest.mark.parametrize(("edition", "method"), [(4, Method.DESCRIBE), (5, Method.NEWTON)])
+def test_abstention_needs_edition_5_and_an_analysis(edition, method):
+    harness = network(edition=edition)
+    publish(harness, terms(method, 0), **SHAPE)
+    assert harness.rejection(abstention(harness, 1)).reason is Reason.UNSUPPORTED

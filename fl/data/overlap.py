@@ -11,14 +11,14 @@ Fingerprints are a sequence of datasets, each in this little-endian layout:
 
 import struct
 from collections.abc import Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from math import log2
 from typing import Any
 
 import numpy as np
 from numpy.typing import NDArray
 
-from .samples import DatasetError, Shard, input_digests
+from .samples import EXACT_TARGET, DatasetError, Shard, input_digests
 from .splitting import all_records, subkey, unit_hashes
 
 PERMUTATIONS = 1999
@@ -35,6 +35,9 @@ MARGIN_BITS = 14
 
 _MIXERS = (np.uint64(0xBF58476D1CE4E5B9), np.uint64(0x94D049BB133111EB))
 """The odd multipliers of SplitMix64, which spread each bit of a token over a row's hash."""
+
+_MISSING = -1e38
+"""Stands for a missing value of a registered table."""
 
 _HEADER = struct.Struct("<II")
 _UNIT = np.dtype("<u8")
@@ -69,6 +72,10 @@ def fingerprints(shard: Shard, key: bytes) -> bytes:
     their inputs, as a second dataset.
     """
     data, encoder = all_records(shard), shard.preprocessing.encoder
+    if shard.is_table and data.exact is not None:  # its values stand in for the inputs that it lacks
+        with np.errstate(over="ignore"):
+            values = np.nan_to_num(data.exact[:, None, None, :EXACT_TARGET].astype(np.float32), nan=_MISSING)
+        data = replace(data, inputs=values)
     views = [] if data.digests is None else [data.digests]
     if encoder is None or not views:
         views.append(input_digests(data.inputs))

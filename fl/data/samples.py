@@ -18,7 +18,7 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
-from bflnode.fl.support.mapped_arrays import mapped_array
+from bflnode.fl.support.mapped_arrays import mapped_array, save_mappable
 
 from .manifest import ANY_VERSION, FIRST_VERSION, NO_PREPROCESSING, ManifestError, Preprocessing, TaskManifest
 
@@ -47,7 +47,7 @@ EXPLICIT_SPLIT = b"explicit"
 _SHARD_ARRAYS = ("x_train", "y_train", "x_test", "y_test", "class_names")
 """The arrays of every shard file, in the order in which they are written."""
 
-_RECORD_FIELDS = ("units", "digests", "targets", "exact", "text_flags", "changes")
+_RECORD_FIELDS = ("units", "digests", "targets", "exact", "text_flags", "changes", "person_keys", "row_keys")
 """Optional arrays of `LabelledData` with one entry per record; a shard file has them as NAME_train and NAME_test."""
 
 EXACT_TARGET, EXACT_TIME = -2, -1
@@ -106,6 +106,8 @@ class LabelledData:
         changes: (samples, schema columns + 3) uint8, what the import did to each value of `exact`, and whether the
             row's person has other rows; see `tables.checks.changes`. None without `exact`, and for tables stored by
             0.3.0.
+        person_keys: (samples,) uint64, each row's person in a registered table or a view; see `tables.views.keys`.
+        row_keys: (samples,) uint64, likewise for the row itself. Both are None for other data.
     """
 
     inputs: Inputs
@@ -117,6 +119,8 @@ class LabelledData:
     exact: NDArray[np.float64] | None = field(default=None, kw_only=True)
     text_flags: NDArray[np.uint8] | None = field(default=None, kw_only=True)
     changes: NDArray[np.uint8] | None = field(default=None, kw_only=True)
+    person_keys: NDArray[np.uint64] | None = field(default=None, kw_only=True)
+    row_keys: NDArray[np.uint64] | None = field(default=None, kw_only=True)
 
     def __post_init__(self) -> None:
         if self.inputs.ndim != 4 or self.inputs.dtype not in (np.float32, np.uint8):
@@ -129,7 +133,8 @@ class LabelledData:
                 f"labels are {self.labels.dtype} of shape {self.labels.shape} for {len(self.inputs)} samples: give "
                 "one int64 per sample"
             )
-        for name, hashes in (("units", self.units), ("digests", self.digests)):
+        for name in ("units", "digests", "person_keys", "row_keys"):
+            hashes = getattr(self, name)
             if hashes is not None and (hashes.dtype != np.uint64 or hashes.shape != self.labels.shape):
                 raise DatasetError(
                     f"{name} are {hashes.dtype} of shape {hashes.shape} for {len(self.inputs)} samples: "
@@ -204,6 +209,7 @@ class Shard:
         suggested_intensity: a range for a new task, if images of more than 8 bits were read without one; not stored.
         rules_out_intensity: whether a new task must have no range, whatever other datasets suggest; not stored.
         dropped: the number of a table's rows that were left out because they have no usable target.
+        is_view: whether the data was derived from a registered table. Only a view may lack training samples.
     """
 
     train: LabelledData
@@ -216,9 +222,10 @@ class Shard:
     suggested_intensity: tuple[float, float] | None = field(default=None, kw_only=True, compare=False)
     rules_out_intensity: bool = field(default=False, kw_only=True, compare=False)
     dropped: int = field(default=0, kw_only=True)
+    is_view: bool = field(default=False, kw_only=True)
 
     def __post_init__(self) -> None:
-        if not len(self.train) or not len(self.test):
+        if not (len(self.train) or self.is_view) or not len(self.test):
             raise DatasetError(
                 f"{len(self.train)} training and {len(self.test)} test samples: add some, each needs at least one"
             )
@@ -237,6 +244,11 @@ class Shard:
     def input_shape(self) -> tuple[int, int, int]:
         """Channels, height, width."""
         return self.train.input_shape
+
+    @property
+    def is_table(self) -> bool:
+        """Whether the schema is a data dictionary: the rows have exact values, no inputs, and all the label 0."""
+        return bool(self.schema) and not self.input_shape[2]
 
 
 def as_float(inputs: Inputs) -> NDArray[np.float32]:
@@ -374,7 +386,7 @@ def concatenated(parts: Sequence[LabelledData]) -> LabelledData:
     if any(part.digests is not None for part in parts):
         digests = np.concatenate([input_digests(one.inputs) if one.digests is None else one.digests for one in parts])
     labels = np.concatenate([part.labels for part in parts])
-    stacked = ("targets", "exact", "text_flags", "changes")
+    stacked = ("targets", "exact", "text_flags", "changes", "person_keys", "row_keys")
     others = {name: _stacked([getattr(part, name) for part in parts]) for name in stacked}
     return LabelledData(inputs, labels, parts[0].class_names, units=units, digests=digests, **others)
 
@@ -415,7 +427,7 @@ def split_by_class(labels: Labels, share: float, generator: np.random.Generator)
 
 
 def save_shard(path: Path, shard: Shard) -> None:
-    """Write a shard as a compressed .npz at exactly this path, replacing what is there."""
+    """Write a shard as an .npz at exactly this path; registered tables and views uncompressed, to be mapped."""
     arrays: dict[str, Any] = {
         "x_train": shard.train.inputs,
         "y_train": shard.train.labels,
@@ -434,14 +446,20 @@ def save_shard(path: Path, shard: Shard) -> None:
         arrays |= {key: values for key, values in parts.items() if values is not None}
     if shard.dropped:
         arrays["dropped"] = np.array(shard.dropped, dtype=np.int64)
+    if shard.is_view:
+        arrays["is_view"] = np.array(True)
     with path.open("wb") as file:
-        np.savez_compressed(file, **arrays)
+        if shard.is_table or shard.is_view:
+            save_mappable(file, arrays)
+        else:
+            np.savez_compressed(file, **arrays)
 
 
 def load_shard(path: Path, *, exact: bool = True) -> Shard:
     """Read a shard that `save_shard` wrote.
 
-    `exact=False` skips `LabelledData.exact`, which only analyses and copies of the shard need.
+    `exact=False` skips `LabelledData.exact`, which only analyses and copies of the shard need. A registered table
+    has nothing else, and keeps it.
 
     Raises:
         DatasetError: the file is missing or isn't a shard.
@@ -449,7 +467,9 @@ def load_shard(path: Path, *, exact: bool = True) -> Shard:
     texts = ("schema", "answers", "unit", "split", PREPROCESSING_KEY, _VERSION_KEY, FOLDER_KEY)
     skipped = () if exact else ("exact", "changes")
     records = [f"{name}_{part}" for name in _RECORD_FIELDS if name not in skipped for part in ("train", "test")]
-    arrays = read_npz(path, (*_SHARD_ARRAYS, *records, *texts, "dropped"), is_mapped=True)
+    arrays = read_npz(path, (*_SHARD_ARRAYS, *records, *texts, "dropped", "is_view"), is_mapped=True)
+    if skipped and "schema" in arrays and "x_test" in arrays and not arrays["x_test"].size:
+        return load_shard(path)
     if FOLDER_KEY in arrays:
         raise DatasetError(f"{path} refers to a folder that only a recipe can read: choose another dataset")
     missing = [key for key in _SHARD_ARRAYS if key not in arrays]
@@ -472,6 +492,7 @@ def load_shard(path: Path, *, exact: bool = True) -> Shard:
             answers=stored["answers"],
             split=stored["split"],
             dropped=int(dropped),
+            is_view="is_view" in arrays,
         )
 
 

@@ -45,8 +45,15 @@ def split_by_key(shard: Shard, key: bytes) -> Shard:
         hashes = _record_hashes(data, data.digests, key)
     else:
         raise DatasetError("the embeddings have no digests of their records: add the raw data with `bflnode data add`")
+    return with_sides(shard, data, hashes, hashes < TEST_THRESHOLD, key)
+
+
+def with_sides(
+    shard: Shard, data: LabelledData, hashes: NDArray[np.uint64], is_test: NDArray[np.bool_], key: bytes
+) -> Shard:
+    """The last step of `split_by_key`: put each record of `data` on its side, in the order of `hashes`."""
     order = np.argsort(hashes, kind="stable")
-    is_test = hashes[order] < TEST_THRESHOLD
+    is_test = is_test[order]
     train, test, split = order[~is_test], order[is_test], subkey(key, "split fingerprint")
     if not len(train):
         raise DatasetError(f"the train/test split leaves none of the {len(data)} records for training: add more data")
@@ -54,6 +61,11 @@ def split_by_key(shard: Shard, key: bytes) -> Shard:
         _log.warning("none of the %d records is test data, so local accuracy is meaningless: add more data", len(data))
         test, split = train[:1], split + _NO_TEST_ROWS
     return replace(shard, train=data.take(train), test=data.take(test), split=split)
+
+
+def split_mark(split: bytes, *, has_test_rows: bool) -> bytes:
+    """A `Shard.split` for other rows of the same split, whose test side may be only a stand-in."""
+    return split.removesuffix(_NO_TEST_ROWS) + (b"" if has_test_rows else _NO_TEST_ROWS)
 
 
 def is_split_by(split: bytes, key: bytes) -> bool:

@@ -1,21 +1,74 @@
 """Large arrays of an .npz as memory-mapped files, so that training reads its batches from disk.
 
 A stored dataset is compressed, so an array is first unpacked into a temporary file without a name. The kernel caches
-as much of it as there is room for, and deletes it with the last reference, also after a crash.
+as much of it as there is room for, and deletes it with the last reference, also after a crash. The arrays of
+`save_mappable` are mapped where they are.
 """
 
+import os
 import shutil
+import struct
+import zlib
+from collections.abc import Mapping
 from math import prod
 from pathlib import Path
 from tempfile import TemporaryFile
-from typing import Any
-from zipfile import ZipFile
+from typing import IO, Any
+from zipfile import BadZipFile, ZipFile, ZipInfo
 
 import numpy as np
 from numpy.typing import NDArray
 
 MIN_MAPPED_BYTES = 32 * 2**20
 """Smaller arrays stay in memory: they are little beside PyTorch itself."""
+
+_ALIGNMENT = 64
+"""Bytes; the header of an .npy has a multiple of this size too."""
+
+_PADDING = b"\x35\xd9"
+"""The id of the zip extra field that aligns a member (0xD935, as in Android's zipalign)."""
+
+_LOCAL_HEADER = struct.Struct("<26xHH")
+"""A member's local header, which ends with the sizes of its name and its extra fields."""
+
+_ZIP64_FIELD_BYTES = 20
+
+
+def save_mappable(file: IO[bytes], arrays: Mapping[str, NDArray[Any]]) -> None:
+    """Write an uncompressed .npz with aligned members. Equal arrays give equal bytes. Never change it in place."""
+    with ZipFile(file, "w") as archive:
+        for key, array in arrays.items():
+            info = ZipInfo(f"{key}.npy")
+            start = file.tell() + _LOCAL_HEADER.size + len(info.filename) + _ZIP64_FIELD_BYTES + 4
+            info.extra = _PADDING + struct.pack("<H", -start % _ALIGNMENT) + bytes(-start % _ALIGNMENT)
+            with archive.open(info, "w", force_zip64=True) as member:
+                np.lib.format.write_array(member, array, allow_pickle=False)
+
+
+def scratch_array(shape: tuple[int, ...], dtype: Any, folder: Path) -> NDArray[Any]:
+    """An array of zeros; a large one is in a temporary file without a name, instead of the process's own memory."""
+    size_bytes = prod(shape) * np.dtype(dtype).itemsize
+    if size_bytes < MIN_MAPPED_BYTES:
+        return np.zeros(shape, dtype)
+    with TemporaryFile(dir=folder) as file:
+        os.posix_fallocate(file.fileno(), 0, size_bytes)  # a full disk would otherwise end the process with SIGBUS
+        return np.asarray(np.memmap(file, dtype, mode="r+", shape=shape))
+
+
+def _mapped_in_place(archive: ZipFile, info: ZipInfo) -> NDArray[Any] | None:
+    with archive.open(info) as member:
+        if np.lib.format.read_magic(member) != (1, 0):
+            return None
+        shape, is_fortran, dtype = np.lib.format.read_array_header_1_0(member)
+        header_bytes = member.tell()
+    if is_fortran or dtype.kind not in "uf" or archive.fp is None:
+        return None
+    archive.fp.seek(info.header_offset)
+    start = info.header_offset + _LOCAL_HEADER.size + sum(_LOCAL_HEADER.unpack(archive.fp.read(_LOCAL_HEADER.size)))
+    content = np.asarray(np.memmap(archive.fp, np.uint8, mode="c", offset=start, shape=(info.file_size,)))
+    if zlib.crc32(content.data) != info.CRC:
+        raise BadZipFile(f"Bad CRC-32 for file {info.filename!r}")
+    return content[header_bytes:].view(dtype).reshape(shape)
 
 
 def mapped_array(archive: ZipFile, name: str, folder: Path) -> NDArray[Any] | None:
@@ -26,6 +79,8 @@ def mapped_array(archive: ZipFile, name: str, folder: Path) -> NDArray[Any] | No
     if name not in archive.namelist() or archive.getinfo(name).file_size < MIN_MAPPED_BYTES:
         return None
     try:
+        if (info := archive.getinfo(name)).extra.count(_PADDING) and not info.compress_type:
+            return _mapped_in_place(archive, info)
         with archive.open(name) as member, TemporaryFile(dir=folder) as file:
             # A full disk would stop the node's chain too.
             is_tight = shutil.disk_usage(folder).free < 2 * archive.getinfo(name).file_size

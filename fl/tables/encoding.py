@@ -5,7 +5,7 @@ from numpy.typing import NDArray
 
 from bflnode.fl.data.samples import EXACT_TARGET, EXACT_TIME, LabelledData
 
-from .checks.changes import REPEATED, is_repeated, value_changes
+from .checks.changes import MADE_MISSING, REPEATED, UNLISTED, is_repeated, value_changes
 from .checks.parsing import ensure_parsed
 from .schemas.columns import CategoryColumn, NumberColumn, SchemaColumn
 from .schemas.mapping import NOTHING_ANSWERED, Answers
@@ -19,7 +19,7 @@ four hospitals of the UCI heart disease data the area under the curve is .78, an
 
 
 def encoded(table: Table, schema: Schema, answers: Answers = NOTHING_ANSWERED) -> LabelledData:
-    """The rows that have a usable target, as samples to learn from.
+    """The rows that have a usable target, as samples to learn from. A data dictionary gives all rows and no inputs.
 
     Raises:
         DatasetError: a column of the schema isn't there, and no answer says so.
@@ -29,15 +29,17 @@ def encoded(table: Table, schema: Schema, answers: Answers = NOTHING_ANSWERED) -
     is_labelled = labels != NOTHING
     units = None if table.units is None else table.units[is_labelled]
     labels = labels[is_labelled]
-    inputs = np.zeros((len(labels), 1, 1, schema.features), dtype=np.float32)
+    inputs = np.zeros((len(labels), 1, 1, 0 if schema.is_dictionary else schema.features), dtype=np.float32)
     exact = np.full((len(labels), len(schema.columns) + 2), np.nan)
     changes = np.zeros((len(labels), len(schema.columns) + 3), np.uint8)
     for index, (column, part) in enumerate(zip(schema.columns, schema.parts, strict=True)):
         found = translated(table, column, answers)
         values = exact[:, index] = found.values[is_labelled]
-        changes[:, index] = value_changes(table, found, answers)[is_labelled]
-        _fill(inputs[:, 0, 0, part], column, values, schema.clip)
-    exact[:, EXACT_TARGET] = labels
+        unlisted = UNLISTED if schema.is_dictionary and isinstance(column, CategoryColumn) else MADE_MISSING
+        changes[:, index] = value_changes(table, found, answers, unlisted)[is_labelled]
+        if not schema.is_dictionary:
+            fill_inputs(inputs[:, 0, 0, part], column, values, schema.clip)
+    exact[:, EXACT_TARGET] = np.nan if schema.is_dictionary else labels
     for index, outcome in ((EXACT_TARGET, schema.numeric_target), (EXACT_TIME, schema.time)):
         if outcome is not None:
             found = translated(table, outcome, answers)
@@ -57,11 +59,11 @@ def encoded_inputs(table: Table, schema: Schema, answers: Answers = NOTHING_ANSW
     table = ensure_parsed(table, schema, answers)
     inputs = np.zeros((table.rows, 1, 1, schema.features), dtype=np.float32)
     for column, part in zip(schema.columns, schema.parts, strict=True):
-        _fill(inputs[:, 0, 0, part], column, translated(table, column, answers).values, schema.clip)
+        fill_inputs(inputs[:, 0, 0, part], column, translated(table, column, answers).values, schema.clip)
     return inputs
 
 
-def _fill(inputs: NDArray[np.float32], column: SchemaColumn, values: NDArray[np.float64], clip: float) -> None:
+def fill_inputs(inputs: NDArray[np.float32], column: SchemaColumn, values: NDArray[np.float64], clip: float) -> None:
     """Write the inputs of one column, (rows, its features), which are 0."""
     is_gap = np.isnan(values)
     match column:

@@ -231,6 +231,8 @@ def _read_whole(path: Path, options: TableOptions, progress: Progress, *, is_for
     text = read_mapping_file(place, is_needed=options.answers is not None)
     answers = parse_answers(text, place)
     if options.schema is not None and options.target:
+        if options.schema.is_dictionary:
+            raise DatasetError("a data dictionary has no target, because each task names its own: omit --target")
         answers = replace(answers, column={**answers.column, options.schema.target: options.target})
     if options.schema is None:
         reading = replace(answers.reading, max_columns=MAX_DRAFT_COLUMNS, stored_units=False if is_for_draft else None)

@@ -65,6 +65,9 @@ OTHER_SCHEMA = (
 )
 """After the name of a data set."""
 
+NEEDS_SCHEMA = "is a registered table, which serves only tasks that have a table schema"
+"""After the name of a dataset."""
+
 SHOWN_CLASSES = 10
 """Names of classes that a message repeats."""
 
@@ -84,6 +87,7 @@ class Summary:
         units: number of privacy units in the training data.
         preprocessing: the encoder and the intensity range that produced the inputs.
         folder: where a folder dataset is. The node knows nothing else about one: it has no classes and no samples.
+        dictionary: the canonical bytes of a registered table's data dictionary; empty for other data.
     """
 
     input_shape: tuple[int, int, int]
@@ -96,6 +100,12 @@ class Summary:
     units: int = field(default=0, compare=False)
     preprocessing: Preprocessing = NO_PREPROCESSING
     folder: Path | None = None
+    dictionary: bytes = field(default=b"", repr=False)
+
+    @property
+    def is_table(self) -> bool:
+        """Whether this is a registered table. `DatasetStore.misfit` decides which tasks it fits."""
+        return bool(self.dictionary)
 
     def shape_misfit(self, model: Architecture) -> str:
         """Why a built-in network cannot take these inputs and labels; empty if it can."""
@@ -146,6 +156,8 @@ class Summary:
         Raises:
             UnknownArchitecture: this version doesn't know the task's model.
         """
+        if self.is_table:
+            return NEEDS_SCHEMA
         if not task_profile(specification, terms).defines_inputs:
             return ""
         model, classes = architecture(specification.architecture), len(self.class_names)
@@ -294,6 +306,7 @@ def summary_of(shard: Shard) -> Summary:
         shard.unit,
         unit_count(shard.train),
         shard.preprocessing,
+        dictionary=shard.schema if shard.is_table else b"",
     )
 
 

@@ -11,7 +11,7 @@ from functools import cached_property
 from pathlib import Path
 
 from bflnode.fl.data.overlap import shared_records
-from bflnode.fl.data.samples import DatasetError, Shard, load_shard
+from bflnode.fl.data.samples import DatasetError, Shard
 from bflnode.fl.data.splitting import all_records
 from bflnode.fl.dp.former_people import Former
 from bflnode.fl.dp.linkage import linked_rows
@@ -51,7 +51,7 @@ class Holder:
         path = self._store.path(self.name)
         try:
             folder = summary(path).folder
-            return People(path=folder) if folder else People(load_shard(path))
+            return People(path=folder) if folder else People(self._store.load(self.name))
         except DatasetError:
             return People()
 

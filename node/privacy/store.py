@@ -6,8 +6,10 @@ from contextlib import suppress
 from dataclasses import replace
 from functools import lru_cache
 from pathlib import Path
-from typing import Self
+from typing import Any, Self
 
+from bflnode.consensus.chain.specification import TaskSpecification
+from bflnode.consensus.chain.terms import Terms
 from bflnode.consensus.codec.hashing import tagged_hash
 from bflnode.consensus.codec.types import Hash
 from bflnode.fl.data.folder_dataset import FolderDataset, save_folder_dataset, stored_folder
@@ -15,16 +17,20 @@ from bflnode.fl.data.overlap import fingerprints, merged, shared_records
 from bflnode.fl.data.samples import DatasetError, Shard, load_shard, save_shard
 from bflnode.fl.data.splitting import is_split_by, split_by_key
 from bflnode.fl.dp.former_people import Former, former_file, load_former
+from bflnode.fl.tables.views import keys
+from bflnode.fl.tables.views.derivation import Derivation, Filter, NotDerivableError
+from bflnode.fl.tables.views.rows import filtered_rows
 from bflnode.node.config.dataset_names import FIRST
 from bflnode.node.config.home import KEY_MODE, Home, read_seed, write_seed
 from bflnode.node.config.settings import load_configuration, shard_path
-from bflnode.node.data.datasets import MAX_REMEMBERED, SUFFIX, DataSets, summary
+from bflnode.node.data.datasets import MAX_REMEMBERED, SUFFIX, DataSets, Summary, schema_blob, summary
 from bflnode.node.keys.private_files import make_private_folder
 from bflnode.node.state.privacy_ledger import RELEASES, Entry, Event, Ledger
 from bflnode.storage.durable import atomic_file, write_durably
 from bflnode.storage.errors import disk_errors
 
 from .policy import Policy, PolicyError, load_policies, save_policy
+from .views import ViewCache, task_derivation
 
 TAG_BYTES = 16
 """Length of the part of a data commitment from which a restored home recognises the dataset's name and budget."""
@@ -41,6 +47,7 @@ class DatasetStore:
         self._copies = home.privacy_ledger.parent / "split"
         self._former = home.privacy_ledger.parent / "former"
         self.sets = DataSets(self._first, self._folder)
+        self.views = ViewCache(home.data_sets.with_name("views"))
 
     @classmethod
     def of(cls, home: Home) -> Self:
@@ -73,6 +80,92 @@ class DatasetStore:
         """Whether no further dataset was ever added: their folder stays when they are removed."""
         return not self._folder.exists()
 
+    def derivation(self, name: str, terms: Terms | None) -> Derivation | None:
+        """How a task's view follows from a registered table; None for other datasets. Raises `NotDerivableError`."""
+        dictionary = summary(self.path(name)).dictionary
+        return task_derivation(self.home, dictionary, terms) if dictionary else None
+
+    def misfit(
+        self, name: str, specification: TaskSpecification, terms: Terms | None, *, is_named: bool = False
+    ) -> str:
+        """As `Summary.misfit`. For a registered table, the answer depends on its dictionary and never on its rows."""
+        try:
+            derived = self.derivation(name, terms)
+        except NotDerivableError as error:
+            return str(error)
+        if derived is None:
+            return summary(self.path(name)).misfit(specification, terms, is_named=is_named)
+        schema = derived.schema
+        view = Summary((1, 1, schema.features), schema.class_names, (), 0, schema_blob(schema.to_bytes()))
+        return view.misfit(specification, terms)
+
+    def view(self, name: str, terms: Terms | None) -> Path:
+        """The file that a task computes on: the dataset itself, or the cached view of a registered table."""
+        table = self.path(name)
+        if not summary(table).is_table:
+            return table
+        self._require_own_keys(name)
+        if terms is not None and self.views.use(path := self.views.path(name, version_of(table), terms.schema)):
+            return path
+        with self.views.locked():
+            try:
+                derived = self.derivation(name, terms)
+            except NotDerivableError as error:
+                raise DatasetError(f"dataset {name} {error}") from error
+            if derived is None or terms is None:
+                return table
+            if not self.views.use(path := self.views.path(name, version_of(table), terms.schema)):
+                self.views.derive(path, table, derived, _write)
+        return path
+
+    def filtered_rows(self, name: str, terms: Terms | None) -> dict[Filter, Any]:
+        """For each filter of a task's view, a mask over the table's records whose value it discards."""
+        derived = self.derivation(name, terms)
+        return filtered_rows(load_shard(self.path(name)), derived) if derived and derived.filters else {}
+
+    def load(self, name: str, *, exact: bool = True) -> Shard:
+        """A dataset for comparisons with others: the identifiers of a registered table are hashed as theirs are."""
+        return self._comparable(load_shard(self.path(name), exact=exact))
+
+    def keyed(self, path: Path) -> Shard:
+        """A dataset or view with its person and row keys, unless it has neither identifiers nor exact values."""
+        self._ensure_key()
+        return keys.with_keys(load_shard(path), self._secret("keys"))
+
+    def person_keys(self, units: keys.Keys) -> keys.Keys:
+        """The person keys of identifiers that are hashed as in `LabelledData.units`."""
+        self._ensure_key()
+        return keys.person_keys(units, self._secret("keys"))
+
+    def _comparable(self, shard: Shard) -> Shard:
+        has_keys = shard.train.person_keys is not None and self.home.data_key_file.exists()
+        return keys.with_unkeyed_units(shard, self._secret("keys")) if has_keys else shard
+
+    def _registered(self, name: str, table: Shard) -> Shard:
+        """A table as it is stored. If it has keys, it comes from a dataset of this home and keeps its split."""
+        if table.train.person_keys is not None:
+            return keys.with_keyed_units(table)
+        previous = None
+        with suppress(DatasetError):
+            if is_split_by(summary(self.path(name)).split, self._secret("split")):
+                previous = self.keyed(self.path(name))
+        return keys.registered(table, self._secret("keys"), self._secret("split"), previous)
+
+    def _require_own_keys(self, name: str) -> None:
+        self._ensure_key()
+        if not is_split_by(summary(self.path(name)).split, self._secret("split")):
+            raise DatasetError(
+                f"dataset {name} was not registered with this home's data key: restore {self.home.data_key_file}, or "
+                f"register its file again with `bflnode data add {name} FILE --schema DICTIONARY --force`"
+            )
+
+    def describe_view(self, event: Event, name: str, terms: Terms | None) -> Entry:
+        """As `describe`, for a task: a registered table has the encoding of the task's view. Derives no rows."""
+        entry, derived = self.describe(event, name), self.derivation(name, terms)
+        if derived is None or terms is None:
+            return entry
+        return replace(entry, encoding=_encoding(terms.schema, derived.schema.class_names))
+
     def describe(self, event: Event, name: str, path: Path | None = None) -> Entry:
         """A ledger entry about a dataset in its present state."""
         path = path or self.path(name)
@@ -82,7 +175,7 @@ class DatasetStore:
             dataset=name,
             budget=self.policy(name).budget,
             version=version_of(path),
-            encoding=tagged_hash("encoding", found.schema, repr(found.class_names).encode()).hex()[:16],
+            encoding=_encoding(found.schema, found.class_names),
             rows=sum(found.histogram),
             unit=found.unit,
         )
@@ -93,7 +186,9 @@ class DatasetStore:
         Tables and private datasets get the keyed split at once; others get it before their first private task.
         """
         self._ensure_key()
-        if is_private or shard.schema:
+        if shard.is_table:
+            shard = self._registered(name, shard)
+        elif is_private or shard.schema:
             shard = split_by_key(shard, self._secret("split"))
         with self.ledger.locked():
             policy = policy or self.policy(name)
@@ -103,7 +198,7 @@ class DatasetStore:
 
     def check_folder(self, dataset: FolderDataset) -> None:
         """Refuse a folder through which a recipe would get other datasets, past their policies, or the keys."""
-        for own in (self._first, self._folder, self._copies, self.home.data_key_file):
+        for own in (self._first, self._folder, self._copies, self.views.folder, self.home.data_key_file):
             if own.resolve().is_relative_to(dataset.path):
                 raise PolicyError(f"{dataset.path} contains this node's datasets or keys: give a folder with only data")
 
@@ -119,6 +214,7 @@ class DatasetStore:
         self._retire(name)
         note = "replaced" if self.path(name).exists() else ""
         _write(self.path(name), dataset)
+        self.views.clear(name)  # again, in case a view of the earlier content was derived meanwhile
         self.ledger.append(replace(self.describe(Event.ADDED, name), note=note))
 
     def remove(self, name: str) -> None:
@@ -127,6 +223,7 @@ class DatasetStore:
         with self.ledger.locked(), disk_errors(self.path(name), "removing a dataset"):
             self._retire(name)
             self.path(name).unlink()
+            self.views.clear(name)
             self.ledger.append(Entry(event=Event.REMOVED, dataset=name))
 
     def set_policy(self, name: str, policy: Policy) -> None:
@@ -140,6 +237,8 @@ class DatasetStore:
         """The dataset's file with the keyed split. A file that is not the home's own is copied, never changed."""
         self._ensure_key()
         path, key = self.path(name), self._secret("split")
+        if summary(path).is_table:
+            self._require_own_keys(name)
         if is_split_by(summary(path).split, key):
             return path
         with self.ledger.locked():
@@ -159,7 +258,7 @@ class DatasetStore:
         if stored.folder is not None or (stored.input_shape != shard.input_shape and not has_digests):
             return False
         key = secrets.token_bytes(32)
-        return shared_records(fingerprints(shard, key), fingerprints(load_shard(self.path(name), exact=False), key)) > 0
+        return shared_records(fingerprints(shard, key), fingerprints(self.load(name, exact=False), key)) > 0
 
     def former_names(self) -> tuple[str, ...]:
         """The names under which a dataset was replaced or removed."""
@@ -247,7 +346,7 @@ class DatasetStore:
             (
                 f"dataset {other}",
                 self.policy(other).budget,
-                fingerprints(load_shard(self.path(other), exact=False), key),
+                fingerprints(self.load(other, exact=False), key),
             )
             for other in self.names()
             if other != name and self.policy(other).budget != budget and not stored_folder(self.path(other))
@@ -257,7 +356,7 @@ class DatasetStore:
             for path in sorted(self.ledger.path.parent.glob("used-*.fingerprints"))
             if (used := path.stem.removeprefix("used-")) != budget
         ]
-        own = fingerprints(shard, key) if known else b""
+        own = fingerprints(self._comparable(shard), key) if known else b""
         for place, other, theirs in known:
             if shared := shared_records(own, theirs):
                 remedy = f"give --budget {other}" if other else "do not declare the dataset disjoint"
@@ -271,7 +370,7 @@ class DatasetStore:
         self._drop_copies(name)
         key = self._secret("fingerprints")
         try:
-            shard = load_shard(self.path(name))
+            shard = self.load(name)
         except DatasetError:
             return  # a damaged file must stay replaceable
         with suppress(DatasetError):
@@ -288,6 +387,7 @@ class DatasetStore:
             write_durably(path, merged(path.read_bytes(), own) if path.exists() else own, mode=KEY_MODE)
 
     def _drop_copies(self, name: str) -> None:
+        self.views.clear(name)
         with disk_errors(self._copies, "removing an outdated copy of a dataset"):
             for path in (self._copies / name).glob("*"):
                 path.unlink()
@@ -296,6 +396,10 @@ class DatasetStore:
 def budget_name(budget: str) -> str:
     """A budget's name in a message."""
     return f"the privacy budget {budget}" if budget else "the home's privacy budget"
+
+
+def _encoding(schema: bytes, class_names: tuple[str, ...]) -> str:
+    return tagged_hash("encoding", schema, repr(class_names).encode()).hex()[:16]
 
 
 def version_of(path: Path) -> str:

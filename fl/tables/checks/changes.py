@@ -22,16 +22,22 @@ MADE_MISSING = 2
 REPEATED = 3
 """In the last column: the row's person has other rows."""
 
+UNLISTED = 4
+"""Only in a registered table: the value is no level of the dictionary. A view makes it `other`, or else missing."""
 
-def value_changes(table: Table, found: Translated, answers: Answers) -> NDArray[np.uint8]:
-    """(rows,): `MERGED`, `MADE_MISSING` or 0. A value that the site has mapped itself is not a change."""
+
+def value_changes(table: Table, found: Translated, answers: Answers, unlisted: int = MADE_MISSING) -> NDArray[np.uint8]:
+    """(rows,): `MERGED`, `MADE_MISSING` or 0. A value that the site has mapped itself is not a change.
+
+    `unlisted` is the code of an unlisted value that became missing.
+    """
     changes = np.zeros(table.rows, np.uint8)
     if found.own is None:
         return changes
     if found.strange:
         texts, places = distinct(found.own)
         is_unlisted = np.isin(places, [place for place, text in enumerate(texts) if text in found.strange])
-        changes[is_unlisted] = np.where(np.isnan(found.values[is_unlisted]), MADE_MISSING, MERGED)
+        changes[is_unlisted] = np.where(np.isnan(found.values[is_unlisted]), unlisted, MERGED)
     changes[found.outside_rows] = MADE_MISSING
     changes[list(unread_cells(table, found.own, answers))] = MADE_MISSING
     return changes

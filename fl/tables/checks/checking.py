@@ -74,7 +74,7 @@ def checked(table: Table, schema: Schema, answers: Answers = NOTHING_ANSWERED) -
         counts = np.bincount(labels[labels != NOTHING], minlength=len(rows)).tolist()
         rows = dict(zip(schema.class_names, counts, strict=True))
         unlabelled -= sum(counts)
-        if schema.numeric_target is None:
+        if schema.classes:
             about_values += coding.target(strange, rows)
         about_values += _check_outcomes(table, schema, answers)
     for column in (*schema.columns, *schema.outcome_columns):
@@ -184,7 +184,7 @@ def _without_names(table: Table, schema: Schema, answers: Answers) -> Finding | 
     if [own.name for own in table.columns] != places or table.has(schema.columns[0].name):
         return None
     names = [column.name for column in (*schema.columns, schema.time) if column]
-    if len(names) + 1 != len(places):
+    if len(names) + bool(schema.target) != len(places):
         text = f'The file has no header for its {len(places)} columns: write names = ["{names[0]}", …], one for each'
         return Finding("", text, is_serious=True)
 
@@ -193,6 +193,6 @@ def _without_names(table: Table, schema: Schema, answers: Answers) -> Finding | 
         found = checked(replace(table, columns=columns), schema, answers).findings
         return sum(finding.is_serious for finding in found)
 
-    order = min(([*names, schema.target], [schema.target, *names]), key=misfits)
+    order = names if schema.is_dictionary else min(([*names, schema.target], [schema.target, *names]), key=misfits)
     text = "The file has no header, and has as many columns as the schema. Are these its columns, in this order?"
     return Finding("", text, (f"names = {toml_value(order)}",), is_serious=True)

@@ -42,7 +42,7 @@ from bflnode.fl.tables.schemas.translation import (
     own_column,
     translated_labels,
 )
-from bflnode.fl.tables.values.cells import plain
+from bflnode.fl.tables.values.cells import Cell, plain
 from bflnode.fl.tables.values.numerals import limit_of, number_in
 from bflnode.fl.tables.values.raw import IndexedCells, NumericCells, PackedCells
 from bflnode.fl.tables.values.table import Column, Kind, Reading, Table
@@ -60,7 +60,8 @@ def parse_table(table: Table, schema: Schema, answers: Answers) -> tuple[Table, 
     """
     table = table.in_units(stored=schema.version == 1)
     entries: dict[str, SchemaColumn | tuple[TargetClass, ...]] = {column.name: column for column in schema.columns}
-    entries[schema.target] = schema.classes
+    if not schema.is_dictionary:
+        entries[schema.target] = schema.classes
     entries |= {column.name: column for column in schema.outcome_columns}
     inference = NotationInference(table, answers.reading)
     parsed, questions = _derive_columns(table, schema, answers, inference)
@@ -91,7 +92,7 @@ def parse_table(table: Table, schema: Schema, answers: Answers) -> tuple[Table, 
             questions += [replace(finding, column=name) for finding in found]
     table = replace(table, columns=(*table.columns, *derived.values()), parsed=parsed)
     questions += close_votes(table, answers)
-    if schema.target in parsers:
+    if schema.target in parsers or schema.is_dictionary:
         questions += _doubtful_rows(table, schema, answers, parsers)
     # Several date columns can ask for the same line, which TOML allows only once.
     return table, tuple({finding.answers or finding: finding for finding in questions}.values())
@@ -241,31 +242,41 @@ def _doubtful_rows(
 ) -> Iterator[Finding]:
     """Ask if the search for titles, totals and footers disagrees with a rule that looks at one row only.
 
-    The rule: a row with a class is a record, unless it starts with a word such as "Total" that is not a level.
+    The rule: a row with a class is a record, unless it starts with a word such as "Total" that is not a level. With a
+    data dictionary, a valid value in any column takes the place of the class.
     """
-    structure, target = table.structure, table.parsed[schema.target]
+    structure = table.structure
     if not structure.skipped and not structure.summaries:
         return
 
     def is_summary(word: str) -> bool:
         return bool(word) and all(parser.known(word) is None for parser in parsers.values())
 
-    place = structure.places[target.name]
-    doubtful = []
-    for number, cells in structure.skipped:
-        if place < len(cells) and not is_summary(summary_word(cells)):
-            values = [parsers[schema.target].parse(cells[place], one) for one in possible_notations(cells[place])]
-            alone = replace(table, parsed={schema.target: _column(target, values)})
-            if (translated_labels(alone, schema, answers)[0] != NOTHING).any():
-                doubtful.append((number, cells))
+    def is_valid(name: str, cells: Sequence[Cell]) -> bool:
+        own, parser = table.parsed[name], parsers[name]
+        if (place := structure.places.get(own.name, len(cells))) >= len(cells):
+            return False
+        values = [parser.parse(cells[place], one) for one in possible_notations(cells[place])]
+        if schema.is_dictionary:
+            return any(isinstance(one, float) or (one is not None and parser.known(one)) for one in values)
+        alone = replace(table, parsed={name: _column(own, values)})
+        return bool((translated_labels(alone, schema, answers)[0] != NOTHING).any())
+
+    deciding = list(parsers) if schema.is_dictionary else [schema.target]
+    doubtful = [
+        (number, cells)
+        for number, cells in structure.skipped
+        if not is_summary(summary_word(cells)) and any(is_valid(name, cells) for name in deciding)
+    ]
     is_used = (translated_labels(table, schema, answers)[0] != NOTHING) & ~left_out_rows(table, answers)
     doubtful += [
         row for index, row in structure.summaries.items() if is_used[index] and is_summary(summary_word(row[1]))
     ]
     if doubtful:
         number, cells = doubtful[0]
+        content = "values" if schema.is_dictionary else "a class"
         text = (
-            f"Row {number} ({shown(cells)}) has a class, but looks like a title, total or footer. Write "
+            f"Row {number} ({shown(cells)}) has {content}, but looks like a title, total or footer. Write "
             "keep_all_rows = true, and remove rows that are not records with leave_out or from the file"
         )
         yield Finding("", text, is_serious=True)

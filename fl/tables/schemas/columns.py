@@ -197,6 +197,11 @@ class TargetClass:
         """From where on, and below what."""
         return -math.inf if self.at_least is None else self.at_least, math.inf if self.below is None else self.below
 
+    @property
+    def level(self) -> str:
+        """The class as a level of a categorical column: its value if it has exactly one, and otherwise its name."""
+        return self.values[0] if len(self.values) == 1 else self.name
+
     def to_document(self) -> Document | list[Any]:
         """Its entry, without the name."""
         if self.values:

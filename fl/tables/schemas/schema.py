@@ -38,15 +38,18 @@ STANDARD_CLIP = 5.0
 LATEST_VERSION = 2
 """The schema version sets the rules for reading cells. Version 1 omits the key `version`, which old nodes refuse."""
 
+ROWS = "rows"
+"""The name of the only class of a data dictionary."""
+
 _Entry = TypeVar("_Entry")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Schema:
-    """What all sites agree on.
+    """What all sites agree on. Without a target it is a data dictionary: columns without roles.
 
     Attributes:
-        target: the column that is to be predicted.
+        target: the column that is to be predicted; empty in a data dictionary.
         classes: two or more, in the order of labels; empty for a numeric target.
         columns: what is predicted from, in the order of inputs.
         clip: scales from the centre, beyond which a number counts no further.
@@ -66,8 +69,9 @@ class Schema:
 
     def __post_init__(self) -> None:
         _check_version(self.version)
-        check_name(self.target)
-        self._check_outcome()
+        if not self.is_dictionary or self.classes or self.outcome_columns:
+            check_name(self.target)
+            self._check_outcome()
         if not self.columns:
             raise SchemaError("schema.columns: name the columns to predict from")
         if not 0 < self.clip < math.inf:
@@ -81,7 +85,7 @@ class Schema:
         for (_, end, first), (start, _, second) in pairwise(ranges):
             if start < end:
                 raise SchemaError(f"schema.classes: the ranges of {first} and {second} overlap: make them disjoint")
-        if self.features > MAX_ROW:
+        if self.features > MAX_ROW and not self.is_dictionary:
             raise SchemaError(f"schema.columns make {self.features} inputs, at most {MAX_ROW} are possible")
 
     def _check_outcome(self) -> None:
@@ -103,9 +107,14 @@ class Schema:
                 raise SchemaError(f"schema.{key} cannot be a date: use a duration")
 
     @property
+    def is_dictionary(self) -> bool:
+        """Whether the schema has no target. It then describes a registered table, whose columns tasks choose from."""
+        return not self.target
+
+    @property
     def class_names(self) -> tuple[str, ...]:
         """In the order of labels; a numeric target has one class, named after it."""
-        return tuple(one.name for one in self.classes) or (self.target,)
+        return tuple(one.name for one in self.classes) or (self.target or ROWS,)
 
     @property
     def outcome_columns(self) -> tuple[NumberColumn, ...]:
@@ -140,7 +149,7 @@ class Schema:
         """What stands under `schema` in a TOML file."""
         return {
             **({"version": self.version} if self.version > 1 else {}),
-            "target": self.target,
+            **({"target": self.target} if self.target else {}),
             "clip": plain_number(self.clip),
             **({"numeric_target": self.numeric_target.to_document()} if self.numeric_target else {}),
             **({"time": {"column": self.time.name, **self.time.to_document()}} if self.time else {}),
@@ -158,8 +167,9 @@ class Schema:
         known = ("target", "clip", "classes", "columns", "version", "numeric_target", "time")
         if not isinstance(document, Mapping) or any(key not in known for key in document):
             raise SchemaError(f"schema: the only valid keys are {', '.join(known)}")
-        target, clip = document.get("target"), document.get("clip", STANDARD_CLIP)
-        if not isinstance(target, str):
+        target, clip = document.get("target", ""), document.get("clip", STANDARD_CLIP)
+        has_roles = any(key in document for key in ("target", "classes", "numeric_target", "time"))
+        if not isinstance(target, str) or (has_roles and not target):
             raise SchemaError('schema.target: name the column that is to be predicted, such as target = "diagnosis"')
         if isinstance(clip, bool) or not isinstance(clip, int | float):
             raise SchemaError(f"schema.clip: give a number, such as {text_of(STANDARD_CLIP)}")

@@ -139,6 +139,8 @@ def translated_labels(table: Table, schema: Schema, answers: Answers) -> tuple[L
     Raises:
         DatasetError: the site has no such column.
     """
+    if schema.is_dictionary:
+        return np.zeros(table.rows, np.int64), {}
     own = own_column(table, schema.target, answers)
     if own is None:
         raise DatasetError(

@@ -128,6 +128,9 @@ class Rules:
     scales_founding_deadlines: bool = False
     """The deadlines of a new chain's founding task grow with the size of its model. Else they ignore the size."""
 
+    has_server_optimisers: bool = False
+    """A task may have a server optimiser, such as FedAdam. Else each round's aggregate is the next model."""
+
     has_abstentions: bool = False
     """A site may consent on the chain to being left out of an exact analysis. Else the other sites decide for it."""
 
@@ -170,6 +173,7 @@ _FOURTH = replace(
 
 _FIFTH = replace(
     _FOURTH,
+    has_server_optimisers=True,
     has_plain_names=True,
     has_analysis_versions=True,
     has_input_versions=True,

@@ -15,8 +15,10 @@ from bflnode.consensus.codec.records import Record
 from bflnode.consensus.codec.types import AccountId, AtMost, Between, BlobId, Hash
 
 from .edition import Rules
+from .optimiser_terms import MAX_OPTIMISER_BYTES, OptimiserTerms
 from .specification import (
     MAX_PHASE_MS,
+    PERMILLE,
     Combination,
     FieldFault,
     PhaseMilliseconds,
@@ -154,6 +156,8 @@ class Terms(Record):
     """The exact size of a compressed update; 0 without compression."""
     input_version: Annotated[int, Between(0, 255)] = 0
     """The version of the image readers that all sites use; 0 is the first. The chain sets it: see `terms_in_force`."""
+    optimiser: Annotated[OptimiserTerms | None, AtMost(MAX_OPTIMISER_BYTES)] = None
+    """The server optimiser; None if the aggregate is the next model. Encoded as bytes, like `sums`."""
 
     @property
     def is_of_tables(self) -> bool:
@@ -215,6 +219,7 @@ def unsupported_term(terms: Terms | None, rules: Rules) -> str:
         "compression": rules.has_compression,
         "compressed_bytes": rules.has_compression,
         "input_version": rules.has_input_versions,
+        "optimiser": rules.has_server_optimisers,
     }
     unknown = (name for name, is_known in supported.items() if not is_known)
     if name := next((name for name in unknown if terms and getattr(terms, name) != getattr(BFLN_TERMS, name)), ""):
@@ -239,6 +244,16 @@ def manifest_id(terms: Terms | None) -> BlobId:
 def sums_of(terms: Terms | None) -> SumTerms | None:
     """How a task sums its clients' vectors; None if they send models."""
     return None if terms is None else terms.sums
+
+
+def optimiser_of(terms: Terms | None) -> OptimiserTerms | None:
+    """A task's server optimiser, if it has one."""
+    return None if terms is None else terms.optimiser
+
+
+def has_solver_state(terms: Terms | None) -> bool:
+    """Whether a task's rounds may pass on a file besides the model: see `consensus.rounds.sums.sum_outputs`."""
+    return sums_of(terms) is not None or optimiser_of(terms) is not None
 
 
 def is_masked(terms: Terms | None) -> bool:
@@ -348,6 +363,27 @@ def contract_faults(specification: TaskSpecification, terms: Terms) -> Iterator[
         yield FieldFault("terms.compressed_bytes", fault, "give the size of a compressed update, and otherwise 0")
     if terms.sums is not None:
         yield from _sum_faults(specification, terms, terms.sums)
+    if terms.optimiser is not None:
+        yield from _optimiser_faults(specification, terms, terms.optimiser)
+
+
+def _optimiser_faults(
+    specification: TaskSpecification, terms: Terms, optimiser: OptimiserTerms
+) -> Iterator[FieldFault]:
+    """Settings that contradict one sequence of models with one set of moments."""
+    contradictions = {
+        "specification.clusters": (specification.clusters != 1, "1"),
+        "specification.rule": (specification.rule is not Rule.PAA, "paa"),
+        "specification.step_permille": (specification.step_permille != PERMILLE, str(PERMILLE)),
+        "terms.pay": (terms.pay is Pay.SHAPLEY, "bfln"),
+        "terms.sums.method": (sends_statistics(terms), "mean"),
+    }
+    for field, (is_set, instead) in contradictions.items():
+        if is_set:
+            yield FieldFault(field, "does not work with a server optimiser", f"use {instead}")
+    if (size := optimiser.max_state_bytes(specification.model_bytes)) > MAX_BLOB_BYTES:
+        fault = f"needs {size} bytes for its moments, more than the {MAX_BLOB_BYTES} of a file"
+        yield FieldFault("terms.optimiser", fault, "use a smaller model, or no server optimiser")
 
 
 def _sum_faults(specification: TaskSpecification, terms: Terms, sums: SumTerms) -> Iterator[FieldFault]:

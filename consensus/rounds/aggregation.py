@@ -7,7 +7,7 @@ from functools import lru_cache
 
 from bflnode.consensus.chain.specification import ProbeMode
 from bflnode.consensus.chain.task import Aggregation, LearningRound
-from bflnode.consensus.chain.terms import sums_of
+from bflnode.consensus.chain.terms import optimiser_of, sums_of
 from bflnode.consensus.chain.transaction import AggregateBody, ProbeOpening, SumAggregate, probe_commitment
 from bflnode.consensus.codec.rejection import Premature, Reason, Rejection
 from bflnode.consensus.codec.types import AccountId, TransactionId
@@ -16,7 +16,7 @@ from bflnode.consensus.validators.leaders import head_start_ms
 
 from .aggregators import require_place
 from .clustering import centroids, cluster, matrix_from_triangle
-from .sums import accept_sum
+from .sums import accept_sum, state_among, sum_outputs
 
 
 def accept_aggregation(
@@ -39,7 +39,10 @@ def accept_aggregation(
     if sums_of(task.terms) is not None or isinstance(body, SumAggregate):
         return accept_sum(task, current, sender, body, transaction)
     labels, representatives = clustered(body.triangle, len(current.included), specification.clusters)
-    if len(body.outputs) != len(representatives) + common_models:
+    if optimiser_of(task.terms) is not None:
+        if len(body.outputs) != 3 or body.outputs != sum_outputs(body.outputs[0], state_among(body.outputs)):
+            raise Rejection(Reason.WRONG_OUTPUTS, outputs=len(body.outputs), expected="model, moments, model")
+    elif len(body.outputs) != len(representatives) + common_models:
         raise Rejection(Reason.WRONG_OUTPUTS, outputs=len(body.outputs), clusters=len(representatives))
     return Aggregation(
         transaction=transaction,

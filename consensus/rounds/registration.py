@@ -21,7 +21,7 @@ from bflnode.consensus.chain.task import (
     TaskStatus,
     class_bitmap,
 )
-from bflnode.consensus.chain.terms import NO_BLOB, sums_of
+from bflnode.consensus.chain.terms import NO_BLOB, has_solver_state
 from bflnode.consensus.chain.transaction import TaskLeave, TaskRegister
 from bflnode.consensus.codec.rejection import Reason, Rejection
 from bflnode.consensus.codec.types import AccountId, BlobId, Hash
@@ -277,7 +277,7 @@ def open_round(work: Workspace, task: Task) -> None:
         attestations=(),
         opened_height=work.context.height,
         opened_header_ms=now_ms,
-        state=NO_BLOB if sums_of(task.terms) is None else state_after(previous_round(work.view, task)),
+        state=state_after(previous_round(work.view, task)) if has_solver_state(task.terms) else NO_BLOB,
     ).with_places(draw_places(work, task))
     work.put_task(replace(task, status=TaskStatus.RUNNING))
     work.put_round(opened)

@@ -88,6 +88,46 @@ COMBINATIONS: Mapping[str, AggregationFunction] = MappingProxyType(
 )
 """A name is the member of the consensus enum `Combination` in lower case, with dashes."""
 
+
+@dataclass(frozen=True, slots=True)
+class ServerOptimiser:
+    """A server optimiser with its hyperparameters; `optimiser` has the update rules."""
+
+    name: str
+    eta: float
+    beta1: float
+    beta2: float
+    tau: float
+
+    @property
+    def is_adaptive(self) -> bool:
+        """Whether it divides by the root of a second moment."""
+        return self.name != "momentum"
+
+    @property
+    def settings(self) -> tuple[str, ...]:
+        """The hyperparameters that its update rule has."""
+        if not self.is_adaptive:
+            return ("eta", "beta1")
+        return ("eta", "beta1", "tau") if self.name == "adagrad" else ("eta", "beta1", "beta2", "tau")
+
+    def __str__(self) -> str:
+        return f"server optimiser {self.name} ({', '.join(f'{key} {getattr(self, key):g}' for key in self.settings)})"
+
+
+SERVER_OPTIMISERS: Mapping[str, ServerOptimiser] = MappingProxyType(
+    {
+        one.name: one
+        for one in (
+            ServerOptimiser("momentum", eta=1.0, beta1=0.9, beta2=0.0, tau=1e-3),
+            ServerOptimiser("adam", eta=0.01, beta1=0.9, beta2=0.99, tau=1e-3),
+            ServerOptimiser("yogi", eta=0.01, beta1=0.9, beta2=0.99, tau=1e-3),
+            ServerOptimiser("adagrad", eta=0.01, beta1=0.0, beta2=0.0, tau=1e-3),
+        )
+    }
+)
+"""With their defaults. A name is the member of the consensus enum `Optimiser` in lower case."""
+
 STRATEGY_HELP = " ".join(f"{name}: {strategy.description}." for name, strategy in STRATEGIES.items())
 """One sentence for each strategy."""
 

@@ -130,7 +130,8 @@ async def fetch_sum_round(tools: Tools, duty: Train | MaskUpdate | Aggregate | A
     terms, sums = duty.terms, sums_of(duty.terms)
     assert terms is not None and sums is not None, "the task sums vectors"  # noqa: PT018
     task, paths = await fetch_sum_task(tools, duty.specification, terms), []
-    for blob, max_bytes in ((base, duty.specification.model_bytes), (duty.state, max_state_bytes(sums))):
+    state = duty.state if terms.optimiser is None else NO_BLOB  # clients do not need a server optimiser's moments
+    for blob, max_bytes in ((base, duty.specification.model_bytes), (state, max_state_bytes(sums))):
         if blob != NO_BLOB:
             await tools.exchange.fetch(blob, max_bytes=max_bytes)
         paths.append("" if blob == NO_BLOB else str(await trio.to_thread.run_sync(tools.blobs.path, blob)))

@@ -584,6 +584,7 @@ class Inspector:
                     )
                 cluster = 0
             account = self.resolve_account(client) if client else None
+            record = inspection_models.without_moments(owner, record)
             chosen = inspection_models.choose(record, account, cluster)
             if chosen is None:
                 raise InspectionError(inspection_models.why_not(record, account, cluster))

@@ -1,6 +1,7 @@
 """Which models and sample files a task has, where they come from, and which of them are on this disk."""
 
 from collections.abc import Iterable
+from dataclasses import replace
 
 from bflnode.consensus.chain.task import LearningRound, SettledRound, Task
 from bflnode.consensus.chain.terms import (
@@ -9,6 +10,7 @@ from bflnode.consensus.chain.terms import (
     compresses,
     input_version,
     manifest_id,
+    optimiser_of,
     task_files,
 )
 from bflnode.consensus.codec.keys import account_text
@@ -26,7 +28,7 @@ from bflnode.storage.blob_store import BlobStore
 from .manifests import known_model, model_label, stored_manifest, task_class_names
 
 NOT_MODELS = ("vector", "solver-state")
-"""Kinds of files that only tasks on sums have."""
+"""Kinds of files that only tasks on sums or with a server optimiser have."""
 
 
 def models_json(
@@ -39,8 +41,20 @@ def models_json(
             kind = "initial" if name == INITIAL_MODEL else name.replace(" ", "-")
             rows.append(_row(blobs, kind, blob, f"{kind.replace('-', ' ')} of task {task.specification.name}"))
     for found in rounds:
-        rows += _round_rows(blobs, found) if profile_of(task).has_clusters else _sum_rows(blobs, task, found)
+        if profile_of(task).has_clusters:
+            rows += _round_rows(blobs, without_moments(task, found))
+            rows += [] if optimiser_of(task.terms) is None else _state_rows(blobs, found)
+        else:
+            rows += _sum_rows(blobs, task, found)
     return rows
+
+
+def without_moments(task: Task, found: LearningRound | SettledRound) -> LearningRound | SettledRound:
+    """A round whose outputs are all models, even if the task has a server optimiser."""
+    aggregation = found.aggregation
+    if aggregation is None or optimiser_of(task.terms) is None:
+        return found
+    return replace(found, aggregation=replace(aggregation, outputs=aggregation.outputs[::2]))
 
 
 def choose(
@@ -186,6 +200,14 @@ def _round_rows(blobs: BlobStore, found: LearningRound | SettledRound) -> list[M
     return rows
 
 
+def _state_rows(blobs: BlobStore, found: LearningRound | SettledRound) -> list[ModelLine]:
+    state = NO_BLOB if found.aggregation is None else state_among(found.aggregation.outputs)
+    if state == NO_BLOB:
+        return []
+    number = found.slot.number
+    return [{**_row(blobs, "solver-state", state, f"solver state of round {number}"), "round": number}]
+
+
 def _sum_rows(blobs: BlobStore, task: Task, found: LearningRound | SettledRound) -> list[ModelLine]:
     number = found.slot.number
     rows: list[ModelLine] = []
@@ -195,8 +217,7 @@ def _sum_rows(blobs: BlobStore, task: Task, found: LearningRound | SettledRound)
             row = _row(blobs, "vector", client.revealed.model, f"vector of client {account} in round {number}")
             rows.append({**row, "round": number, "client": account})
     outputs = () if found.aggregation is None else found.aggregation.outputs
-    if (state := state_among(outputs)) != NO_BLOB:
-        rows.append({**_row(blobs, "solver-state", state, f"solver state of round {number}"), "round": number})
+    rows += _state_rows(blobs, found)
     if outputs and profile_of(task).has_model:
         row = _row(blobs, "cluster", outputs[0], f"global model of round {number}")
         rows.append({**row, "round": number, "cluster": 0})

@@ -3,6 +3,7 @@
 from bflnode.consensus.chain.task import Task
 from bflnode.node.task_profile import profile_of
 from bflnode.node.workers.aggregation_jobs import rule_text
+from bflnode.node.workers.optimiser_jobs import optimiser_text
 
 SPOILT = (
     "The sum of the clients' vectors was invalid, so the round changed nothing: at least one client sent a faulty "
@@ -18,4 +19,4 @@ def method_name(task: Task) -> str:
 def strategy_text(task: Task) -> str:
     """How a task aggregates, in a few words."""
     profile = profile_of(task)
-    return rule_text(task.specification) if profile.has_clusters else profile.label
+    return (rule_text(task.specification) if profile.has_clusters else profile.label) + optimiser_text(task.terms)

@@ -5,7 +5,7 @@ from dataclasses import dataclass
 
 from bflnode.consensus.chain.genesis import Genesis
 from bflnode.consensus.chain.task import Task
-from bflnode.consensus.chain.terms import NO_BLOB, compresses, manifest_id
+from bflnode.consensus.chain.terms import NO_BLOB, compresses, manifest_id, optimiser_of
 from bflnode.consensus.codec.types import AccountId, BlobId
 from bflnode.consensus.economy.scheduling import ENDED
 from bflnode.consensus.rounds.duties import last_part
@@ -35,7 +35,10 @@ class KeptResult:
 def final_outputs(reader: StateReader, task: Task) -> tuple[BlobId, ...]:
     """The outputs of the last round with a result; the last one is the global model of a task with terms."""
     settled = SETTLED.get(reader, settled_key(task.id, last_successful_round(reader, task)))
-    return () if settled is None or settled.aggregation is None else settled.aggregation.outputs
+    if settled is None or settled.aggregation is None:
+        return ()
+    outputs = settled.aggregation.outputs
+    return outputs if optimiser_of(task.terms) is None else outputs[-1:]  # moments are no part of a result
 
 
 def kept_result(genesis: Genesis, reader: StateReader, task: Task, keys: Collection[AccountId]) -> KeptResult | None:

@@ -12,6 +12,7 @@ from typing import Any
 
 from bflnode.consensus.chain.edition import Rules
 from bflnode.consensus.chain.genesis import DEFAULTS_BY_RULE
+from bflnode.consensus.chain.optimiser_terms import NANO, PICO, Optimiser, OptimiserTerms
 from bflnode.consensus.chain.specification import (
     PERMILLE,
     Combination,
@@ -143,7 +144,8 @@ def unsupported_setting(terms: Terms | None, rules: Rules) -> str:
         method = "secure_aggregation" if profile.needs_all_updates else "Newton's method (solver, or a numeric target)"
         return method if profile.has_model else "analysis"
     keys = {name: key for key, (name, _) in TERM_FIELDS.items()}
-    return {**keys, "waits_for_all": "wait_for_all", "sums.method": "analysis"}.get(term, term)
+    keys |= {"waits_for_all": "wait_for_all", "sums.method": "analysis", "optimiser": "server_optimiser"}
+    return keys.get(term, term)
 
 
 def noise_warning(epsilon: float, classes: int) -> str:
@@ -271,6 +273,7 @@ def build_terms(
         class_names=settings.classes if fit_on_chain(settings.classes) else (),
         manifest=manifest,
         schema=schema,
+        optimiser=_optimiser_terms(settings),
         **numbers,
     )
     if settings.pay != "shapley":
@@ -286,6 +289,13 @@ def build_terms(
         centres=tuple(map(parse_account, settings.centres)),
         **{part: round(percent * PERCENT) for part, percent in settings.split},
     )
+
+
+def _optimiser_terms(settings: TaskSettings) -> OptimiserTerms | None:
+    if (chosen := settings.optimiser) is None:
+        return None
+    eta, beta1, beta2 = (round(value * NANO) for value in (chosen.eta, chosen.beta1, chosen.beta2))
+    return OptimiserTerms(Optimiser[choice_value(chosen.name)], eta, beta1, beta2, round(chosen.tau * PICO))
 
 
 def optional_terms(settings: TaskSettings, key: Hash | None = None, manifest: BlobId = NO_BLOB) -> Terms | None:

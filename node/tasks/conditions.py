@@ -12,7 +12,7 @@ from operator import attrgetter
 from .builder import OrderError, Spelling, toml_spelling
 from .task_file import DEFAULTS, TaskSettings
 
-SETTING = re.compile(r"<([a-z_.]+)(?:=([^>]+))?>")
+SETTING = re.compile(r"<([a-z0-9_.]+)(?:=([^>]+))?>")
 """A setting in a template: its key, and optionally a value."""
 
 

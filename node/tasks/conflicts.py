@@ -12,7 +12,7 @@ from enum import Enum, auto
 from bflnode.consensus.chain.edition import rules_of
 from bflnode.consensus.chain.specification import PERMILLE
 from bflnode.consensus.chain.sum_terms import MAX_COHORT
-from bflnode.fl.aggregate.registry import STRATEGIES, combinations_with
+from bflnode.fl.aggregate.registry import SERVER_OPTIMISERS, STRATEGIES, combinations_with
 from bflnode.fl.models.architectures import DENSE, NAMES
 from bflnode.fl.sums import newton
 from bflnode.fl.sums.analysis_registry import analyses_with
@@ -86,6 +86,7 @@ _ROBUST = Condition("<combination={s.combination}>", lambda s: s.combination != 
 _SHARED = Condition("<shared>", lambda s: s.shared not in (None, 1), "<shared> below 1")
 _OWN_PROBE = Condition("<probe_mode>", lambda s: s.probe_mode != "public", "<probe_mode=aggregator>")
 _PROTOTYPES = Condition("<similarity=prototypes>", uses_prototypes, "prototypes")
+_OPTIMISER = Condition("<server_optimiser>", lambda s: s.server_optimiser)
 _SHAPLEY = equals("pay", "shapley")
 _TERMS = Condition(
     "--pay, --election or classes", lambda s: optional_terms(s) is not None, "other <pay> or <election>, <classes>"
@@ -113,6 +114,7 @@ _GRADIENT_SETTINGS = (
     _COMPRESSION,
     *(replace(one, title="<training>") for one in given(*(f"training.{key}" for key in Training.model_fields))),
     *given("server_step", "momentum", "weighting"),
+    _OPTIMISER,
 )
 _SINGLE_UPDATES: tuple[tuple[Condition, str], ...] = (
     (Condition("<clusters>", lambda s: s.clusters not in (None, 1), "several <clusters>"), "clustering"),
@@ -289,6 +291,29 @@ CONFLICTS: Mapping[Scope, tuple[Conflict, ...]] = {
     ),
     Scope.TASK: (
         Conflict(
+            (
+                Condition("<clusters>", lambda s: s.clusters not in (None, 1), "several <clusters>"),
+                *(equals("rule", name) for name in STRATEGIES if name != "paa"),
+            ),
+            (_OPTIMISER,),
+            "its moments belong to one global model",
+        ),
+        Conflict(
+            (Condition("<server_step>", lambda s: s.server_step not in (None, 1)),),
+            (_OPTIMISER,),
+            "it has its own learning rate, eta",
+        ),
+        Conflict((_SHAPLEY,), (_OPTIMISER,), "a coalition's model would depend on the other clients' past updates"),
+        *(
+            Conflict(
+                given(key),
+                (without(equals("server_optimiser", *(k for k, v in SERVER_OPTIMISERS.items() if key in v.settings))),),
+                "",
+                _NO_EFFECT,
+            )
+            for key in ("eta", "beta1", "beta2", "tau")
+        ),
+        Conflict(
             (equals("weighting", "samples"),),
             (_ROBUST,),
             "robust aggregation counts clients equally",
@@ -449,6 +474,12 @@ CONFLICTS: Mapping[Scope, tuple[Conflict, ...]] = {
             _ONLY_GRADIENTS,
             "{setting} is for tasks on sums, and {reason}" + _USE_TESTNET,
         ),
+        Conflict(
+            (_OPTIMISER, *given("eta", "beta1", "beta2", "tau")),
+            (ALWAYS,),
+            "experiments do not simulate server optimisers",
+            "{setting} cannot be used, because {reason}" + _USE_TESTNET,
+        ),
         Conflict((_NUMERIC,), (ALWAYS,), _ONLY_GRADIENTS, NUMERIC_TARGET),
         Conflict(
             (_SHAPLEY,),
@@ -476,6 +507,7 @@ NEEDED_RULES: Mapping[str, tuple[Condition, ...]] = {
     "skips_leavers": used("wait_for_all"),
     "has_compression": (replace(_COMPRESSION, label="<compression>"),),
     "has_analysis_versions": used("report_times"),
+    "has_server_optimisers": (_OPTIMISER,),
     "has_contracts": (_TERMS,),
 }
 """The settings that need a consensus rule, by the rule's flag in `edition.Rules`."""

@@ -85,7 +85,10 @@ def footprint(specification: TaskSpecification, terms: Terms | None, clients: in
     outputs, stored = _distinct_outputs(specification, terms, clients), min(rounds, kept + valued)
     models = 1 + stored * outputs + (outputs if stored < rounds else 0)
     download_bytes = clients * update_bytes(specification, terms)
-    return Footprint(download_bytes, stored * download_bytes + models * specification.model_bytes, stored)
+    disk_bytes = stored * download_bytes + models * specification.model_bytes
+    if terms is not None and terms.optimiser is not None:
+        disk_bytes += min(rounds, stored + 1) * terms.optimiser.max_state_bytes(specification.model_bytes)
+    return Footprint(download_bytes, disk_bytes, stored)
 
 
 def _distinct_outputs(specification: TaskSpecification, terms: Terms | None, clients: int) -> int:

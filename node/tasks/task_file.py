@@ -7,6 +7,7 @@ the settings into a task. There is no `TaskProfile` before that, so the settings
 from collections import Counter
 from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import suppress
+from dataclasses import replace
 from functools import cache
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any, Literal, Self
@@ -23,6 +24,7 @@ from pydantic import (
 )
 
 from bflnode.consensus.chain.genesis import default_task
+from bflnode.consensus.chain.optimiser_terms import MAX_ETA, NANO, PICO
 from bflnode.consensus.chain.specification import (
     MAX_CLIP_PERMILLE,
     MAX_CLUSTERS,
@@ -35,7 +37,7 @@ from bflnode.consensus.chain.sum_terms import MAX_COHORT, MAX_REPORT_TIME_MILLI,
 from bflnode.consensus.chain.terms import MAX_CENTRES, MAX_EPSILON_MILLI, NO_BLOB, SHAPLEY_TERMS, WHOLE
 from bflnode.consensus.codec.keys import account_text, parse_account
 from bflnode.consensus.codec.types import MAX_CLIENTS, MAX_SUPPLY, TOKEN
-from bflnode.fl.aggregate.registry import COMBINATIONS, STRATEGIES
+from bflnode.fl.aggregate.registry import COMBINATIONS, SERVER_OPTIMISERS, STRATEGIES, ServerOptimiser
 from bflnode.fl.data.manifest import MAX_NAME, Preprocessing
 from bflnode.fl.models.architectures import MAX_CLASSES
 from bflnode.fl.sums.analysis_registry import ANALYSIS_KINDS, AnalysisKind
@@ -72,9 +74,11 @@ if TYPE_CHECKING:
     RuleName = str
     CombinationName = str
     AnalysisName = str
+    OptimiserName = str
 else:
     RuleName = Literal[tuple(STRATEGIES)]
     CombinationName = Literal[tuple(COMBINATIONS)]
+    OptimiserName = Literal[tuple(SERVER_OPTIMISERS)]
     AnalysisName = Literal[tuple(ANALYSIS_KINDS)]
 
 _ANY_CASE = BeforeValidator(lambda value: value.strip().lower() if isinstance(value, str) else value)
@@ -190,6 +194,9 @@ FOR_ENCODERS: Mapping[str, object] = {"architecture": "linear", "rounds": 10}
 FOR_RECIPES: Mapping[str, object] = {"architecture": "", "rule": "paa", "rounds": 10}
 """Defaults with a recipe: PAA with one cluster is FedAvg."""
 
+FOR_OPTIMISERS: Mapping[str, object] = {"rule": "paa", "similarity": "updates"}
+"""Defaults with a server optimiser, which follows FedAvg and needs no probe."""
+
 
 def _training_defaults(values: Mapping[str, Any]) -> Mapping[str, object]:
     if not values.get("epsilon"):
@@ -210,6 +217,8 @@ def _implied_settings(values: Mapping[str, Any]) -> dict[str, Any]:
 
 def _with_defaults(values: Mapping[str, Any]) -> dict[str, Any]:
     said = {**(FOR_TABLES if "schema" in values else {}), **_implied_settings(values), **values}
+    if said.get("server_optimiser"):
+        said = {**FOR_OPTIMISERS, **said}
     if said.get("recipe"):
         said = {**FOR_RECIPES, **said}
     elif said.get("encoder"):
@@ -304,6 +313,13 @@ class TaskSettings(Section):
     shared: Annotated[float, Field(ge=0, le=1)] | None = None
     """Minimum weight of the global model in each cluster's model."""
 
+    server_optimiser: Annotated[OptimiserName | None, _ANY_CASE] = None
+    """FedAvgM, FedAdam, FedYogi or FedAdagrad, with the next four settings as hyperparameters."""
+    eta: Annotated[float, Field(ge=1 / NANO, le=MAX_ETA)] | None = None
+    beta1: Annotated[float, Field(ge=0, le=0.999999)] | None = None
+    beta2: Annotated[float, Field(ge=0, le=0.999999)] | None = None
+    tau: Annotated[float, Field(ge=1 / PICO, le=1)] | None = None
+
     clusters: Annotated[int, Field(ge=1, le=MAX_CLUSTERS)] | None = None
     similarity: Annotated[Literal["prototypes", "updates"] | None, _ANY_CASE] = None
     probe: str = ""
@@ -352,6 +368,14 @@ class TaskSettings(Section):
         return ANALYSIS_KINDS.get(self.analysis or "")
 
     @property
+    def optimiser(self) -> ServerOptimiser | None:
+        """The server optimiser, with its defaults where no hyperparameter is given."""
+        default = SERVER_OPTIMISERS.get(self.server_optimiser or "")
+        if default is None:
+            return None
+        return replace(default, **{key: getattr(self, key) for key in default.settings if self.is_given(key)})
+
+    @property
     def has_model(self) -> bool:
         """As in `TaskProfile`: the result is a model, not a table of statistics."""
         return self.analysis is None
@@ -384,7 +408,8 @@ class TaskSettings(Section):
     @property
     def prefers_one_model(self) -> bool:
         """Whether aggregation defaults to one global model instead of clusters; see `builder.AS_ONE_MODEL`."""
-        return bool(self.columns is not None or self.epsilon or self.recipe or self.secure_aggregation)
+        reasons = (self.epsilon, self.recipe, self.secure_aggregation, self.server_optimiser)
+        return self.columns is not None or any(reasons)
 
     @property
     def update_share(self) -> float:

@@ -71,6 +71,12 @@ def _read_model(path: str, chosen: TaskModel, base: Tensors | None = None) -> Te
         return parse(data, chosen.table)
 
 
+def read_tensors(path: str, table: TensorTable) -> Tensors:
+    """A checked file of tensors that are no model, mapped into memory."""
+    with _naming(Path(path)):
+        return parse(_map(Path(path)), table)
+
+
 def model_bytes(model: Tensors, chosen: TaskModel) -> memoryview:
     """The canonical bytes of a model, whose parts may have to be computed."""
     return assemble(chosen.table, partial(part_of, model))

@@ -6,10 +6,11 @@ neither fetches files nor runs jobs: `duties.validator` adds peers and deadlines
 
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Hashable, Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
 
+from bflnode.consensus.chain.optimiser_terms import OptimiserTerms
 from bflnode.consensus.chain.specification import ProbeMode, TaskSpecification
 from bflnode.consensus.chain.sum_terms import SumTerms
 from bflnode.consensus.chain.task import Aggregation
@@ -28,10 +29,12 @@ from bflnode.storage.blob_files import StagedBlob, stage
 from bflnode.storage.blob_store import BlobStore
 
 from .aggregation_jobs import AggregationFiles, Included, aggregate_job, needs_bases, needs_probe, without_unsettled
+from .optimiser_jobs import server_optimiser
 from .sum_jobs import max_state_bytes, sum_files, sum_task
 from .worker_protocol import (
     AggregateJob,
     MatrixJob,
+    OptimiserStep,
     ProbeSamples,
     PublicProbe,
     Result,
@@ -279,6 +282,42 @@ class ModelScheme(RoundScheme):
                 raise InvalidWeights(WeightsFault.WRONG_TENSORS, "it changes no weight of the base model")
 
 
+class OptimisedScheme(ModelScheme):
+    """A `ModelScheme` with one cluster, whose aggregate a server optimiser turns into the next model and moments."""
+
+    def __init__(self, specification: TaskSpecification, blobs: BlobStore, terms: Terms) -> None:
+        super().__init__(specification, blobs, terms.manifest, is_compressed=compresses(terms))
+        assert terms.optimiser is not None, "the task has a server optimiser"
+        self._optimiser = terms.optimiser
+        self.max_file_bytes = terms.optimiser.max_state_bytes(specification.model_bytes)
+
+    def input_files(self, inputs: RoundInputs) -> dict[BlobId, int]:
+        """Also the base model and the moments."""
+        limits = {inputs.bases[0]: self._specification.model_bytes, inputs.state: self.max_file_bytes}
+        limits.pop(NO_BLOB, None)
+        return super().input_files(inputs) | limits
+
+    def plan_outputs(
+        self, inputs: RoundInputs, paths: Paths, triangle: bytes, labels: tuple[int, ...], place: Callable[[str], Path]
+    ) -> OutputPlan:
+        """The next model and moments."""
+        plan = super().plan_outputs(replace(inputs, has_global_model=False), paths, triangle, labels, place)
+        step = _optimiser_step(self._optimiser, inputs, paths, moments := place("state"))
+        return OutputPlan(replace(plan.job, step=step), (*plan.files, moments), triangle)
+
+    def collect(
+        self, inputs: RoundInputs, plan: OutputPlan, result: Result
+    ) -> tuple[AggregateBody, tuple[StagedBlob, ...]]:
+        """The outputs are arranged as those of a sum."""
+        body, staged = super().collect(inputs, plan, result)
+        return replace(body, outputs=sum_outputs(*body.outputs)), staged
+
+    def wrong_output(self, computed: AggregateBody, claim: Aggregation) -> WrongOutput | None:
+        """Compares the model and the moments together."""
+        ours, theirs = (" ".join(output.hex() for output in one.outputs) for one in (computed, claim))
+        return None if ours == theirs else WrongOutput("result of the server optimiser", ours, theirs)
+
+
 class SumScheme(RoundScheme):
     """Clients reveal vectors, whose sum gives the next model and solver state. Masks cancel, so no secret is needed."""
 
@@ -316,7 +355,9 @@ class SumScheme(RoundScheme):
         """The next model and solver state."""
         start = ("" if blob == NO_BLOB else paths[blob] for blob in (inputs.bases[0], inputs.state))
         current, model, state = SumRound(self.sum_task(), inputs.slot.number, *start), place(""), place("state")
-        return OutputPlan(SumJob(current, _files(paths, inputs.updates), str(model), str(state)), (model, state))
+        optimiser = self._terms.optimiser
+        step = None if optimiser is None else _optimiser_step(optimiser, inputs, paths, state)
+        return OutputPlan(SumJob(current, _files(paths, inputs.updates), str(model), str(state), step), (model, state))
 
     def collect(
         self, inputs: RoundInputs, plan: OutputPlan, result: Result
@@ -341,6 +382,8 @@ def round_scheme(specification: TaskSpecification, terms: Terms | None, blobs: B
     """The scheme of a task whose files are, or are going to be, in `blobs`."""
     if terms is not None and terms.sums is not None:
         return SumScheme(specification, blobs, terms)
+    if terms is not None and terms.optimiser is not None:
+        return OptimisedScheme(specification, blobs, terms)
     return ModelScheme(specification, blobs, manifest_id(terms), is_compressed=compresses(terms))
 
 
@@ -363,6 +406,11 @@ def outside_tolerance(computed: bytes, claimed: bytes, clients: int, tolerance: 
     for first, second in zip(*(abs(ours - theirs) > tolerance).nonzero(), strict=True):
         if first < second:
             yield WrongSimilarity(int(first), int(second), int(ours[first, second]), int(theirs[first, second]))
+
+
+def _optimiser_step(optimiser: OptimiserTerms, inputs: RoundInputs, paths: Paths, moments: Path) -> OptimiserStep:
+    previous = "" if inputs.state == NO_BLOB else paths[inputs.state]
+    return OptimiserStep(server_optimiser(optimiser), paths[inputs.bases[0]], previous, str(moments))
 
 
 def _files(paths: Paths, blobs: Sequence[BlobId]) -> tuple[str, ...]:

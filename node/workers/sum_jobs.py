@@ -22,6 +22,7 @@ from bflnode.fl.tensors.parts import parts
 from bflnode.fl.tensors.weights import parse, serialize
 
 from .job_files import mapped_models, read_samples, write_models, write_pieces, write_result
+from .optimiser_jobs import take_step
 from .worker_protocol import CoalitionsJob, CoalitionsResult, StatisticJob, StatisticResult, SumJob, SumResult, SumRound
 
 
@@ -64,7 +65,8 @@ def sum_round(task: SumTask | None, number: int, base_path: str, state_path: str
 def round_start(current: SumRound) -> RoundStart:
     """Read the model and the solver state that a round starts from."""
     model = task_model(current.task.architecture_id, current.task.manifest)
-    state = Path(current.state_path).read_bytes() if current.state_path else b""
+    has_state = current.state_path and current.task.method != MEAN  # only a server optimiser reads its moments
+    state = Path(current.state_path).read_bytes() if has_state else b""
     with mapped_models([current.base_path], model) as (base,):
         return RoundStart(current.number, parse(base, model.table), state)
 
@@ -89,7 +91,9 @@ def run_sum(job: SumJob) -> SumResult:
     try:
         if isinstance(reducer, MeanOfUpdates):
             _write_mean(job, reducer, start)
-            return SumResult(int(SumOutcome.CONTINUES), has_state=False)
+            if job.step is not None:
+                take_step(job.step, reducer.model, job.model_path)
+            return SumResult(int(SumOutcome.CONTINUES), has_state=job.step is not None)
         result = reducer.advance(start, total((Path(path).read_bytes() for path in job.input_paths), reducer.length))
     except SpoiltSumError:
         return SumResult(int(SumOutcome.SPOILT), has_state=False)

@@ -34,6 +34,7 @@ from .job_files import (
     write_result,
 )
 from .learners import Report, learner_for
+from .optimiser_jobs import take_step
 from .scoring_jobs import run_comparison
 from .sum_jobs import run_statistic, run_sum, run_sum_coalitions
 from .valuation_jobs import run_coalitions
@@ -174,6 +175,8 @@ def _aggregate(job: AggregateJob, report: Report) -> AggregateResult:
             yield part, aggregator.outputs(part)
 
     write_models(paths[: aggregator.distinct], chosen.table, computed())
+    if job.step is not None:
+        take_step(job.step, chosen, job.output_paths[0])
     for path in paths[aggregator.distinct :]:
         repeat_result(paths[aggregator.distinct - 1], path)
     return AggregateResult((chosen.size_bytes,) * len(paths))

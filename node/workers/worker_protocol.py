@@ -18,6 +18,7 @@ Here are the messages alone; `worker` runs jobs, `trainer` is the node's side.
 from dataclasses import dataclass, field
 from enum import StrEnum
 
+from bflnode.fl.aggregate.registry import ServerOptimiser
 from bflnode.fl.recipes.installation import Installation
 from bflnode.fl.scoring.comparison import CalibrationBin, Comparison, Score
 from bflnode.fl.scoring.evaluation import Evaluation
@@ -183,6 +184,16 @@ class RuleSettings:
 
 
 @dataclass(frozen=True, slots=True)
+class OptimiserStep:
+    """A server optimiser's step from a round's base model; `previous_path` is empty while there are no moments."""
+
+    optimiser: ServerOptimiser
+    base_path: str
+    previous_path: str
+    moments_path: str
+
+
+@dataclass(frozen=True, slots=True)
 class AggregateJob:
     """Make an output of models for each cluster.
 
@@ -194,6 +205,7 @@ class AggregateJob:
         base_paths: what each input was trained from; only where the rule or compression needs it.
         classes: which classes each input's client holds, a bit each, least significant first; only where the rule asks.
         triangle: strict upper triangle of how alike inputs' steps are, where that raises what clusters share; or None.
+        step: follows the aggregation, which then has one output.
     """
 
     architecture_id: str
@@ -206,6 +218,7 @@ class AggregateJob:
     classes: tuple[bytes, ...] = ()
     triangle: bytes | None = None
     manifest: bytes = field(default=b"", repr=False)
+    step: OptimiserStep | None = None
 
 
 def has_common_model(job: AggregateJob) -> bool:
@@ -244,6 +257,7 @@ class SumJob:
     input_paths: tuple[str, ...]
     model_path: str
     state_path: str
+    step: OptimiserStep | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -582,6 +596,7 @@ class JobRefused:
 WorkerMessage = Hello | RunJob | Progress | JobDone | JobRefused
 
 WORKER_MESSAGES: ProcessMessages[WorkerMessage] = ProcessMessages(
+    *(OptimiserStep, ServerOptimiser),
     *(LookAhead, Memory, TrainJob, RuleSettings, AggregateJob, PublicProbe, ProbeSamples, MatrixJob, UpdateMatrixJob),
     *(Noise, UnsettledJob, UnsettledResult, OwnProbeJob, EvaluateJob, PredictJob),
     *(InitialModelJob, TrainResult, AggregateResult, MatrixResult, OwnProbeResult, EvaluateResult, PredictResult),

@@ -100,6 +100,7 @@ def init(output: Path, compose: bool, **values: Any) -> None:
     from bflnode.node.testnets.homes import make_testnet
     from bflnode.node.testnets.models import founding_model, runs_in_containers
     from bflnode.node.workers.aggregation_jobs import rule_text
+    from bflnode.node.workers.optimiser_jobs import optimiser_text
 
     from .testnet_options import parse_options
 
@@ -113,7 +114,7 @@ def init(output: Path, compose: bool, **values: Any) -> None:
     click.echo(f"made {output}: {len(made.nodes)} nodes ({made.nodes[0]} to {made.nodes[-1]}), chain {genesis.name}")
     terms, profile = genesis.tasks[0].terms, profile_of(genesis.tasks[0])
     method = f"{rule_text(task)}, clusters {task.clusters}" if profile.has_clusters else profile.label
-    method += ", compressed updates" if compresses(terms) else ""
+    method += (", compressed updates" if compresses(terms) else "") + optimiser_text(terms)
     click.echo(f"  task {task.name}: {task.rounds} rounds, {model.label}, {method}")
     if not profile.has_clusters:
         click.echo(f"  visibility: {visibility_text(terms)}")

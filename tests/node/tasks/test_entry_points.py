@@ -11,6 +11,7 @@ import numpy as np
 import pytest
 import tomli_w
 
+from bflnode.consensus.chain.optimiser_terms import Optimiser
 from bflnode.consensus.chain.specification import Combination, ProbeMode, Rule, Similarity, Weighting
 from bflnode.consensus.chain.terms import Compression, Election, Pay
 from bflnode.consensus.codec.keys import account_text
@@ -86,6 +87,13 @@ CASES: Mapping[str, Mapping[str, tuple[Any, str, Any]]] = {
         "hostile": (0.34, "specification.hostile_permille", 340),
     },
     "compression": {"compression": ("int8", "terms.compression", Compression.INT8)},
+    "optimiser": {
+        "server_optimiser": ("Yogi", "terms.optimiser.kind", Optimiser.YOGI),
+        "eta": (0.0316, "terms.optimiser.eta_nano", 31_600_000),
+        "beta1": (0.5, "terms.optimiser.beta1_nano", 500_000_000),
+        "beta2": (0.999, "terms.optimiser.beta2_nano", 999_000_000),
+        "tau": (1e-9, "terms.optimiser.tau_pico", 1000),
+    },
     "linear": {
         "architecture": ("linear/1x2x2/2", "specification.similarity", Similarity.UPDATES),
         "rule": ("paa", "specification.rule", Rule.PAA),
@@ -203,6 +211,7 @@ ENTRY_POINTS = (task_file, network_file, partitioned, sites, experiment)
 
 REFUSED: Mapping[tuple[str, object], str] = {
     ("times", experiment): "never late",
+    ("optimiser", experiment): "do not simulate server optimisers",
     ("table", experiment): 'set data.kind = "sites"',
     ("table", partitioned): "with --sites",
     **{("shapley", entry): "needs a requester" for entry in (network_file, sites)},
@@ -262,6 +271,8 @@ def test_an_experiment_refuses_two_values_for_a_setting(folder: Path) -> None:
     [
         ({"combination": "krum", "weighting": "samples"}, "krum counts clients equally"),
         ({"participants": 3, "max_participants": 2}, "max_participants is below participants"),
+        ({"server_optimiser": "adagrad", "beta2": 0.9}, "beta2 has no effect without|do not simulate"),
+        ({"server_optimiser": "adam", "clusters": 2}, "one global model|do not simulate"),
         ({"clusters": 33}, "clusters: give at most 32"),
     ],
 )

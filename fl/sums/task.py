@@ -1,6 +1,9 @@
 """`SumTask`: the public facts from which every node builds the same engine. Light to import."""
 
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
+
+from bflnode.fl.formulas.plan import Analysis
+from bflnode.fl.formulas.terms import PlanError
 
 from .analysis_registry import ANALYSIS_KINDS, AnalysisKind
 
@@ -26,6 +29,8 @@ class SumTask:
         version: of an analysis' statistics. Version 2 corrects the survival curves, keeps the covariance matrix, and
             counts the values that the import changed.
         report_times: when survival is reported, ascending; empty for an even grid.
+        plan: the canonical bytes of a `Plan`, whose first analysis has the kind `method`; empty without one.
+        planned: the plan's analysis that this task stands for; None for a whole task. See `analyses`.
     """
 
     method: str
@@ -40,8 +45,43 @@ class SumTask:
     min_sites: int = 3
     version: int = 1
     report_times: tuple[float, ...] = ()
+    plan: bytes = field(default=b"", repr=False)
+    planned: Analysis | None = field(default=None, repr=False)
 
     @property
     def analysis(self) -> AnalysisKind:
         """The registry's entry for `method`, which must be one of `ANALYSES`."""
         return ANALYSIS_KINDS[self.method]
+
+    @property
+    def name(self) -> str:
+        """The name of a plan's analysis, or else the method."""
+        return self.method if self.planned is None else self.planned.name
+
+    def analyses(self) -> tuple["SumTask", ...]:
+        """A task for each analysis of the plan, in its order; without a plan, only this task.
+
+        Raises:
+            PlanError: the plan is malformed, does not suit the schema, or uses an option that is not implemented.
+            SchemaError: the schema is malformed.
+        """
+        if self.planned is not None or not self.plan:
+            return (self,)
+        from .plans.checks import checked_plan
+
+        analyses = checked_plan(self.plan, self.schema).analyses
+        if self.version == 1 or self.method != analyses[0].kind:
+            raise PlanError("the task's method or version contradicts its plan: publish it again")
+        return tuple(map(self.for_analysis, analyses))
+
+    def for_analysis(self, analysis: Analysis) -> "SumTask":
+        """The task for one validated analysis, or for a variant of it, such as one with a narrower subset."""
+        has_site_effects, times = analysis.site_effects != "none", analysis.report_times
+        return replace(
+            self,
+            method=analysis.kind,
+            has_site_effects=has_site_effects,
+            columns=(),
+            report_times=times,
+            planned=analysis,
+        )

@@ -4,7 +4,7 @@ from collections.abc import Sequence
 
 import numpy as np
 
-from bflnode.fl.data.samples import EXACT_TARGET, EXACT_TIME, DatasetError, Shard
+from bflnode.fl.data.samples import EXACT_TARGET, DatasetError, Shard
 from bflnode.fl.data.splitting import held_out
 from bflnode.fl.sums.task import SumTask
 from bflnode.fl.tables.checks.changes import MADE_MISSING, MERGED, REPEATED
@@ -41,8 +41,7 @@ class ChangeCounts:
         columns, time = self._selection.columns, self._selection.schema.time
         times = [time.name] if time is not None and task.analysis.has_curves else []
         self.names = (*(column.name for column in columns), *times)
-        width = len(self._selection.schema.columns) - EXACT_TARGET
-        self._positions = [*self._selection.positions, *(width + EXACT_TIME for _ in times)]
+        self._positions = [*self._selection.positions, *(self._selection.time_position for _ in times)]
         self._other_codes = other_codes(columns)
         self._reports_levels = task.analysis.reports_levels
         per_variable = dict.fromkeys(("merged", "listed_as_other", "made_missing"), len(self.names))
@@ -55,7 +54,7 @@ class ChangeCounts:
         if len(records) < len(parts):
             return {"unrecorded_sites": 1}
         changes = np.concatenate([codes for codes, _ in records])
-        if changes.shape[1] != len(self._selection.schema.columns) - EXACT_TARGET + 1:
+        if changes.shape[1] != len(self._selection.stored_schema.columns) - EXACT_TARGET + 1:
             raise DatasetError("the dataset's record of changed values is damaged: add it again")
         is_used = np.ones(len(changes), np.bool_) if self._is_of_test_rows else self._selection.rows(shard).is_used
         merged = np.count_nonzero(changes[is_used] == MERGED, axis=0)[self._positions]

@@ -41,10 +41,12 @@ class Statistic:
         sensitivity: (length,), independent of the data; None for exact statistics. Whatever the schema and the state
             say, adding or removing a privacy unit changes `values / sensitivity` by a Euclidean length of at most 1.
             Where it is 0, the value is 0.
+        objections: why the site replaced the sums of some analyses with random values. They stay at the site.
     """
 
     values: Vector
     sensitivity: Vector | None = None
+    objections: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)

@@ -32,3 +32,8 @@ def engine_for(task: SumTask) -> Engine:
 def update_bytes(task: SumTask) -> int:
     """The size of what a site sends in each round."""
     return size_bytes(reducer_for(task).length)
+
+
+def stages_of(task: SumTask) -> int:
+    """The rounds of disclosure checks that a task needs beyond its `rounds`."""
+    return int(getattr(reducer_for(task), "stages", 0))

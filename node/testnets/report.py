@@ -532,7 +532,9 @@ class _Reporter:
 
 def _check_analysis(result: AnalysisInfo) -> Check:
     detail = result["message"] or f"{result['status']} after round {result['round']}"
-    return Check("analysis", "the analysis has a result", result["status"] == "finished", detail)
+    if failed := sum(one["status"] == "failed" for one in result["analyses"]):
+        detail = f"{failed} of {len(result['analyses'])} analyses failed"
+    return Check("analysis", "the analysis has a result", result["status"] == "finished" and not failed, detail)
 
 
 def tokens_in(reader: StateReader) -> Amount:

@@ -6,9 +6,10 @@ if TYPE_CHECKING:
     from bflnode.fl.sums.task import SumTask
 
     from .engine import AnalysisEngine
+    from .staged.engine import StagedEngine
 
 
-def analysis_engine(task: "SumTask") -> "AnalysisEngine":
+def analysis_engine(task: "SumTask") -> "AnalysisEngine | StagedEngine":
     """The engine of an analysis.
 
     Raises:
@@ -16,5 +17,6 @@ def analysis_engine(task: "SumTask") -> "AnalysisEngine":
         SchemaError: the schema is malformed.
     """
     from .engine import AnalysisEngine
+    from .staged.engine import StagedEngine
 
-    return AnalysisEngine(task)
+    return AnalysisEngine(task) if task.version == 1 else StagedEngine(task)

@@ -11,7 +11,7 @@ from bflnode.fl.sums.task import SumTask
 from bflnode.fl.tables.schemas.columns import CategoryColumn, NumberColumn
 from bflnode.fl.tensors.weights import Tensors
 
-from .cells import mean_and_deviation, merged_ends, power_sums, round_step, run_totals, suppressed
+from .cells import SUPPRESSED, mean_and_deviation, merged_ends, power_sums, round_step, run_totals, suppressed
 from .curves.kaplan_meier import survival_curves
 from .layout import Layout, Parts, Sums, as_counts
 from .limits import MIN_CELL, ROWS_PER_BIN
@@ -66,7 +66,7 @@ class Description:
 
     def statistic(self, state: State, _model: Tensors, shard: Shard) -> Parts:
         """The site's sums for the variables that pass the disclosure checks."""
-        rows, released = self.selection.rows(shard), self._released(state)
+        rows, released = self.selection.rows(shard), self.released(state)
         parts: Parts = {}
         if self.survival and len(self.variables) - 1 in released and not 0 < state["varying"][-2] < MIN_CELL:
             # The overall curve minus those of both levels is the curve of the rows with a missing value.
@@ -92,7 +92,7 @@ class Description:
         if state.rounds == 0:
             return state
         arrays: Parts = {}
-        for index in self._released(state):
+        for index in self.released(state):
             column, levels, moments = self.variables[index], f"levels {index}", f"moments {index}"
             if isinstance(column, CategoryColumn):
                 arrays[levels] = suppressed(as_counts(sums[levels])) if state.rounds == 1 else state[levels]
@@ -108,9 +108,16 @@ class Description:
                 arrays[f"histogram {index}"] = run_totals(counts, ends)
         if state.rounds == 1:
             return state.updated(arrays)
-        return state.ended({**arrays, "present": state["present"], **curves_in(state)})
+        return state.ended({**arrays, "present": self._published_counts(state), **curves_in(state)})
 
-    def _released(self, state: State) -> list[int]:
+    def _published_counts(self, state: State) -> Vector:
+        """The numbers of values. That of a withheld variable may be a few people's, or the size of one site."""
+        present = state["present"]
+        is_shown = (present == 0) | (present == state.number("rows")) | (self.task.version == 1)
+        is_shown[self.released(state)] = True
+        return np.where(is_shown, present, SUPPRESSED)
+
+    def released(self, state: State) -> list[int]:
         """The variables whose summary singles out neither a few rows nor a site."""
         is_safe = (state["varying"] >= MIN_CELL) & (state["sites_with_values"] >= self.task.min_sites)
         return [int(index) for index in np.flatnonzero(is_safe)]

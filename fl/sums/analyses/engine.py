@@ -1,4 +1,7 @@
-"""Runs an analysis as a method on sums. The first round only counts, and nothing else leaves until the counts pass."""
+"""The interface of an analysis, and the engine of version 1. Later versions run on `staged.engine`.
+
+An analysis' first round only counts, and nothing else leaves until the counts pass.
+"""
 
 from dataclasses import replace
 from typing import ClassVar, Protocol
@@ -53,8 +56,8 @@ class AnalysisSteps(Protocol):
         """The state after a round, or `state.ended(...)` with the result; raises `AnalysisError`."""
 
 
-class AnalysisEngine:
-    """The `Engine` of every analysis. It never changes the model."""
+class SingleAnalysis:
+    """An analysis' steps, together with the counts of the values that imports changed."""
 
     def __init__(self, task: SumTask) -> None:
         if task.method not in ANALYSES:
@@ -76,6 +79,33 @@ class AnalysisEngine:
         """The layout of the vector that sites send after this many rounds."""
         return {**self.analysis.layout(rounds), **(self.changes.layout if self.changes and not rounds else {})}
 
+    def counts(self, shard: Shard) -> Parts:
+        """A site's parts in the counting round."""
+        return self.analysis.counts(shard) | (self.changes.counts(shard) if self.changes else {})
+
+    def require_own_rows(self, state: State, shard: Shard) -> None:
+        """Raise `DatasetError` if the pooled counts cannot include the site's rows."""
+        own_rows = len(held_out(shard)) + (0 if self.task.analysis.evaluates_model else len(shard.train))
+        if state.number("rows") + state.number("dropped") < own_rows:
+            raise DatasetError("the pooled counts do not include this dataset's rows: publish the analysis again")
+
+    def next_state(self, state: State, sums: Sums, *, is_last: bool) -> State:
+        """The state after one of the analysis' rounds, which it does not count yet."""
+        try:
+            if state.rounds == 0:
+                state = state.updated({name: as_counts(values) for name, values in sums.items()})
+                self.analysis.check(state)
+            advanced = self.analysis.advance(state, sums, is_last=is_last)
+        except AnalysisError as error:
+            return state.ended({"terms": error.terms}, error.status)
+        is_finished = advanced.status is Status.FINISHED
+        state = advanced.updated(self.changes.published(state, advanced)) if self.changes and is_finished else advanced
+        return state.ended({"terms": ()}, Status.OUT_OF_ROUNDS) if is_last and state.status is Status.RUNNING else state
+
+
+class AnalysisEngine(SingleAnalysis):
+    """The `Engine` of the analyses of version 1. It never changes the model."""
+
     def budget_share(self, number: int) -> float:
         """Equal parts, although exact sums have no privacy budget."""
         del number
@@ -90,7 +120,7 @@ class AnalysisEngine:
         try:
             with np.errstate(all="ignore"):  # the ring refuses values that are not finite
                 state = State.from_bytes(start.state)
-                parts = self._checked_parts(state, start, shard) if state.rounds else self._counts(shard)
+                parts = self._checked_parts(state, start, shard) if state.rounds else self.counts(shard)
                 return Statistic(pack(self.layout(state.rounds), parts, self.length))
         except DatasetError:
             raise
@@ -99,16 +129,11 @@ class AnalysisEngine:
         except (ValueError, LookupError, ArithmeticError) as error:
             raise DatasetError("the solver state does not fit the analysis: run `bflnode chain verify`") from error
 
-    def _counts(self, shard: Shard) -> Parts:
-        return self.analysis.counts(shard) | (self.changes.counts(shard) if self.changes else {})
-
     def _checked_parts(self, state: State, start: RoundStart, shard: Shard) -> Parts:
         if state.status is not Status.RUNNING:
             raise AnalysisError(state.status)
         self.analysis.check(state)
-        own_rows = len(held_out(shard)) + (0 if self.task.analysis.evaluates_model else len(shard.train))
-        if state.number("rows") + state.number("dropped") < own_rows:
-            raise DatasetError("the pooled counts do not include this dataset's rows: publish the analysis again")
+        self.require_own_rows(state, shard)
         return self.analysis.statistic(state, start.model, shard)
 
     def advance(self, start: RoundStart, total: Total) -> RoundResult:
@@ -120,22 +145,10 @@ class AnalysisEngine:
         try:
             with np.errstate(all="ignore"):  # a state refuses values that are not finite
                 state = replace(State.from_bytes(start.state), sites=total.sites)
-                state = self._next_state(state, total, is_last=start.number >= self.task.rounds)
+                sums = unpack(self.layout(state.rounds), total.values)
+                state = self.next_state(state, sums, is_last=start.number >= self.task.rounds)
         except (ValueError, LookupError, ArithmeticError) as error:
             # A member can make the sum anything, such as a mean of no rows. That must not stop the validators.
             raise SpoiltSumError(f"the sum contradicts itself: {error}") from error
         state = replace(state, rounds=state.rounds + 1)
         return RoundResult(start.model, state.to_bytes(), state.status is not Status.RUNNING)
-
-    def _next_state(self, state: State, total: Total, *, is_last: bool) -> State:
-        sums = unpack(self.layout(state.rounds), total.values)
-        try:
-            if state.rounds == 0:
-                state = state.updated({name: as_counts(values) for name, values in sums.items()})
-                self.analysis.check(state)
-            advanced = self.analysis.advance(state, sums, is_last=is_last)
-        except AnalysisError as error:
-            return state.ended({"terms": error.terms}, error.status)
-        is_finished = advanced.status is Status.FINISHED
-        state = advanced.updated(self.changes.published(state, advanced)) if self.changes and is_finished else advanced
-        return state.ended({"terms": ()}, Status.OUT_OF_ROUNDS) if is_last and state.status is Status.RUNNING else state

@@ -6,9 +6,11 @@ from itertools import groupby
 from bflnode.fl.sums.analysis_registry import load
 from bflnode.fl.sums.task import SumTask
 
+from .cells import SUPPRESSED
 from .design import Term
 from .fitting import END_OF_GROUP
 from .limits import MIN_CELL
+from .results import INTERCEPT
 from .state import State, Status
 
 _MESSAGES = {
@@ -27,11 +29,17 @@ _MESSAGES = {
     Status.NOT_CONVERGED: "no convergence in {rounds} rounds, the estimates for {names} still change: check these "
     "columns for separation and extreme values, or allow more rounds",
     Status.OUT_OF_ROUNDS: "failed rounds left too few of the task's {rounds}: publish it again",
+    Status.OBJECTED: "disclosure check: a site objected before {withheld}. The usual cause is a row that stands alone, "
+    "through an extreme value or a rare combination of levels: transform or remove such columns. The site stays "
+    "anonymous, and its owner sees the reason in `bflnode task result`",
+    Status.DEPENDENCY_FAILED: "it needs the result of an analysis that failed: correct that one",
+    Status.CONTRADICTORY: "its sums contradict each other, or overflow: check the columns' scales in the schema, and "
+    "publish it again",
 }
 
 
-def failure_message(task: SumTask, state: State, terms: Sequence[Term]) -> str:
-    """One line for a failed state."""
+def failure_message(task: SumTask, state: State, terms: Sequence[Term], withheld: str = "") -> str:
+    """One line for a failed state. After an objection, `withheld` names the sums that were not released."""
     runs = groupby(map(int, state["terms"]), lambda index: index == END_OF_GROUP)
     groups = [[_label(terms[index]) for index in run] for is_end, run in runs if not is_end]
     dependencies = (
@@ -40,15 +48,21 @@ def failure_message(task: SumTask, state: State, terms: Sequence[Term]) -> str:
         else f"{first} hardly varies, relative to its scale in the schema"
         for first, *others in groups
     )
-    return _MESSAGES[state.status].format(
+    rows, needed = int(state.number("rows")), load(task.analysis.implementation).ROWS_NEEDED
+    if task.analysis.is_regression and not state.rounds:
+        needed = f"at least {2 * MIN_CELL} are needed: remove columns with missing values, or widen the subset"
+    message = _MESSAGES[state.status].format(
         names=", ".join(name for group in groups for name in group) or "the columns",
         dependencies="; ".join(dependencies),
-        rows=int(state.number("rows")),
-        needed=load(task.analysis.implementation).ROWS_NEEDED,
+        rows=f"1 to {MIN_CELL - 1}" if rows == SUPPRESSED else rows,
+        needed=needed,
+        withheld=withheld,
         sites=task.min_sites,
         rounds=task.rounds,
         cell=MIN_CELL,
     )
+    columns = ", ".join(dict.fromkeys(term.column for term in terms if term.column != INTERCEPT))
+    return f"{message} (its columns: {columns})" if task.version > 1 and columns and not groups else message
 
 
 def _label(term: Term) -> str:

@@ -11,3 +11,6 @@ ROWS_PER_BIN = 10
 
 MAX_TERMS = 500
 """Terms of a regression. The vector then has 2 MB, and a validator inverts the matrix in about a second."""
+
+MAX_LEVERAGE = 0.9
+"""At leverage 1 the sums determine a row's values. The largest leverage in an ordinary table that we tried is 0.69."""

@@ -16,7 +16,7 @@ from .cells import SUPPRESSED
 from .curves.kaplan_meier import SurvivalCurves
 from .description import Description
 from .design import fitted_terms, reference_levels
-from .engine import AnalysisEngine
+from .engine import SingleAnalysis
 from .evaluation import ModelEvaluation
 from .failures import failure_message
 from .limits import MIN_CELL
@@ -62,26 +62,28 @@ def findings(task: SumTask, state_bytes: bytes) -> Findings:
         ValueError: the task cannot run, or the state does not belong to it.
     """
     try:
-        return _findings(task, State.from_bytes(state_bytes))
+        if task.version == 1:
+            return analysis_findings(SingleAnalysis(task), State.from_bytes(state_bytes))
+        return load("staged.report:task_findings")(task, state_bytes)  # type: ignore[no-any-return]  # it imports this
     except (LookupError, ArithmeticError) as error:
         raise ValueError("the solver state does not fit the analysis") from error
 
 
-def _findings(task: SumTask, state: State) -> Findings:
-    engine = AnalysisEngine(task)
-    analysis = engine.analysis
+def analysis_findings(engine: SingleAnalysis, state: State, withheld: str = "") -> Findings:
+    """The findings of one analysis. `withheld` is for `failure_message`."""
+    task, analysis = engine.task, engine.analysis
     found = no_findings(task.method, site_effects=task.has_site_effects, version=task.version)
     if (schema := analysis.schema) is not None:
         found["target"], found["time"] = schema.target, schema.time.name if schema.time else None
         found["event"] = schema.class_names[1] if len(schema.classes) == 2 else None
-    if state.rounds:
-        found["sites"] = state.sites
+    found["rounds"], found["sites"] = state.rounds, state.sites
+    if "rows" in state.arrays and state.number("rows") != SUPPRESSED:
         found["rows_used"], found["rows_dropped"] = int(state.number("rows")), int(state.number("dropped"))
     if state.status is Status.RUNNING:
         return found
     if state.status is not Status.FINISHED:
         found["status"], found["failure"] = "failed", state.status.value
-        found["message"] = failure_message(task, state, analysis.terms if isinstance(analysis, Regression) else ())
+        found["message"] = failure_message(task, state, getattr(analysis, "terms", ()), withheld)
         return found
     found["status"] = "finished"
     found["events"] = int(state.number("events")) if "events" in state.arrays else None
@@ -200,13 +202,14 @@ def _point(time: float, at_risk: float, events: float, survival: float, greenwoo
 
 
 def _variable(column: SchemaColumn, index: int, state: State) -> Variable:
-    present = int(state["present"][index])
+    present, rows = int(state["present"][index]), int(state.number("rows"))
     levels, moments = state.arrays.get(f"levels {index}"), state.arrays.get(f"moments {index}")
+    has_count = levels is not None or moments is not None or present in (0, rows)
     variable = Variable(
         name=column.name,
         unit="" if isinstance(column, CategoryColumn) else column.unit,
-        rows=present,
-        missing=int(state.number("rows")) - present,
+        rows=present if has_count else None,
+        missing=rows - present if has_count else None,
         is_withheld=levels is None and moments is None,
         mean=None,
         sd=None,

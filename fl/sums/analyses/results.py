@@ -5,6 +5,9 @@ from typing import TypedDict
 INTERCEPT = "(Intercept)"
 """The term of a common intercept."""
 
+PLAN = "plan"
+"""The `analysis` of the findings of a task with several analyses."""
+
 
 class Coefficient(TypedDict):
     """A term of a regression. `ratio` is the odds or hazard ratio, and None in a linear model or if it overflows."""
@@ -49,12 +52,15 @@ class Bin(TypedDict):
 
 
 class Variable(TypedDict):
-    """A column's summary. `centre` and `scale` are its rounded mean and deviation, to be copied into a schema."""
+    """A column's summary. `centre` and `scale` are its rounded mean and deviation, to be copied into a schema.
+
+    A withheld column has no `rows` and `missing` either, unless all of its values are present, or none.
+    """
 
     name: str
     unit: str
-    rows: int
-    missing: int
+    rows: int | None
+    missing: int | None
     is_withheld: bool
     mean: float | None
     sd: float | None
@@ -107,6 +113,10 @@ class Findings(TypedDict):
     """What an analysis found. `status` is "running", "finished" or "failed"; lists that do not apply are empty.
 
     The rows and columns of `covariance` are in the order of `coefficients`. It and `changes` are empty in `version` 1.
+
+    If a task has several analyses, `analysis` is "plan" and `analyses` has their findings. Each has its `name`, and a
+    repetition for one `level` of a column has that column in `by`. A plan has "failed" only if all its analyses have.
+    `rounds` counts the successful rounds without the `stages` of disclosure checks.
     """
 
     analysis: str
@@ -131,6 +141,12 @@ class Findings(TypedDict):
     version: int
     covariance: list[list[float]]
     changes: list[Change]
+    name: str
+    by: str | None
+    level: str | None
+    rounds: int
+    stages: int
+    analyses: list["Findings"]
 
 
 def no_findings(analysis: str, *, site_effects: bool, version: int = 1) -> Findings:
@@ -158,4 +174,15 @@ def no_findings(analysis: str, *, site_effects: bool, version: int = 1) -> Findi
         version=version,
         covariance=[],
         changes=[],
+        name="",
+        by=None,
+        level=None,
+        rounds=0,
+        stages=0,
+        analyses=[],
     )
+
+
+def analysis_label(name: str, by: str | None, level: str | None) -> str:
+    """An analysis among several, such as "adjusted (sex = F)"."""
+    return name if by is None else f"{name} ({by} = {level})"

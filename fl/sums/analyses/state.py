@@ -8,11 +8,13 @@ import json
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from enum import StrEnum
+from typing import Any
 
 import numpy as np
 from numpy.typing import ArrayLike
 
 from bflnode.fl.sums.ring import SpoiltSumError, Vector
+from bflnode.fl.sums.task import SumTask
 
 
 class Status(StrEnum):
@@ -30,6 +32,9 @@ class Status(StrEnum):
     SEPARATION = "separation"
     NOT_CONVERGED = "not_converged"
     OUT_OF_ROUNDS = "out_of_rounds"
+    OBJECTED = "objected"
+    DEPENDENCY_FAILED = "dependency_failed"
+    CONTRADICTORY = "contradictory"
 
 
 class AnalysisError(Exception):
@@ -41,18 +46,29 @@ class AnalysisError(Exception):
 
 
 @dataclass(frozen=True, slots=True)
+class Finished:
+    """An analysis on whose result another depends: its task, its `engine.AnalysisSteps` and its final state."""
+
+    task: SumTask
+    steps: Any
+    state: "State"
+
+
+@dataclass(frozen=True, slots=True)
 class State:
     """Named arrays of pooled numbers.
 
     Attributes:
-        rounds: successful rounds so far.
+        rounds: the analysis' successful rounds so far, without the extra stages of disclosure checks.
         sites: the size of the cohort.
+        inputs: the analyses that this one `depends_on`, by name. The engine sets them; they are not stored.
     """
 
     status: Status = Status.RUNNING
     rounds: int = 0
     sites: int = 0
     arrays: Mapping[str, Vector] = field(default_factory=dict)
+    inputs: Mapping[str, Finished] = field(default_factory=dict, compare=False, repr=False)
 
     def __getitem__(self, name: str) -> Vector:
         return self.arrays[name]
@@ -70,17 +86,29 @@ class State:
         """The final state, which holds only these arrays and the numbers of rows."""
         return replace(self, status=status, arrays={name: self[name] for name in ("rows", "dropped")}).updated(arrays)
 
-    def to_bytes(self) -> bytes:
-        """The canonical bytes. Python writes each float as the shortest text that reads back exactly.
-
-        Raises:
-            SpoiltSumError: a number is not finite.
-        """
+    def require_finite(self) -> None:
+        """Raise `SpoiltSumError` if a number is not finite."""
         if not all(np.isfinite(values).all() for values in self.arrays.values()):
             raise SpoiltSumError("the sum gives a number that is not finite")
+
+    def to_document(self) -> dict[str, object]:
+        """The state as JSON values; raises as `require_finite`."""
+        self.require_finite()
         arrays = {name: values.tolist() for name, values in self.arrays.items()}
-        document = {"status": self.status.value, "rounds": self.rounds, "sites": self.sites, "arrays": arrays}
-        return json.dumps(document, sort_keys=True, separators=(",", ":")).encode()
+        return {"status": self.status.value, "rounds": self.rounds, "sites": self.sites, "arrays": arrays}
+
+    def to_bytes(self) -> bytes:
+        """The canonical bytes; raises as `require_finite`."""
+        return canonical_json(self.to_document())
+
+    @staticmethod
+    def from_document(document: Any) -> "State":
+        """The inverse of `to_document`; raises `ValueError`."""
+        try:
+            state = State(Status(document["status"]), int(document["rounds"]), int(document["sites"]))
+            return state.updated(document["arrays"])
+        except (KeyError, TypeError, AttributeError, OverflowError) as error:
+            raise ValueError("the solver state is malformed") from error
 
     @staticmethod
     def from_bytes(data: bytes) -> "State":
@@ -92,11 +120,14 @@ class State:
         if not data:
             return State()
         try:
-            document = json.loads(data)
-            state = State(Status(document["status"]), int(document["rounds"]), int(document["sites"]))
-            state = state.updated(document["arrays"])
-        except (KeyError, TypeError, AttributeError, OverflowError, RecursionError) as error:
+            state = State.from_document(json.loads(data))
+        except RecursionError as error:
             raise ValueError("the solver state is malformed") from error
         if state.to_bytes() != data:
             raise ValueError("the solver state is not canonical")
         return state
+
+
+def canonical_json(document: Mapping[str, object]) -> bytes:
+    """Sorted keys without spaces. Python writes each float as the shortest text that reads back exactly."""
+    return json.dumps(document, sort_keys=True, separators=(",", ":")).encode()

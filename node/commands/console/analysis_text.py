@@ -5,6 +5,7 @@ from typing import TYPE_CHECKING
 
 import click
 
+from bflnode.fl.sums.analyses.results import Findings, analysis_label
 from bflnode.node.api.analysis_tables import result_tables, summary, survival_table, title
 from bflnode.node.api.analysis_types import AnalysisInfo
 
@@ -47,12 +48,33 @@ def require_success(found: AnalysisInfo) -> None:
 
 
 def show_analysis(found: AnalysisInfo) -> None:
-    """Print the result."""
-    click.echo(printable(title(found)))
-    if found["status"] != "finished":
-        facts([(found["status"], found["message"] or f"there is no result after round {found['round']}")])
+    """Print the result. A node of an earlier release answers without `analyses`, `rounds` and `stages`."""
+    rounds = ("rounds", _rounds_text(found) if found.get("stages") else found["round"])
+    if not found.get("analyses"):
+        waiting = f"there is no result after round {found['round']}"
+        _show_findings(found, title(found), [*([("model", found["model"])] if found["model"] else []), rounds], waiting)
         return
-    facts([*summary(found), *([("model", found["model"])] if found["model"] else []), ("rounds", found["round"])])
+    click.echo(f"Plan of {len(found['analyses'])} analyses")
+    facts([("sites", found["sites"]), rounds])
+    for one in found["analyses"]:
+        click.echo()
+        heading = f"{analysis_label(one['name'], one['by'], one['level'])}: {title(one)}"
+        _show_findings(one, heading, [("rounds", _rounds_text(one))], "there is no result yet")
+    for note in found["notes"]:
+        click.echo(f"\n{printable(note)}")
+
+
+def _rounds_text(found: Findings) -> str:
+    stages = "1 stage" if found["stages"] == 1 else f"{found['stages']} stages"
+    return f"{found['rounds']}, and {stages} of disclosure checks"
+
+
+def _show_findings(found: Findings, heading: str, details: list[tuple[str, object]], waiting: str) -> None:
+    click.echo(printable(heading))
+    if found["status"] != "finished":
+        facts([(found["status"], found["message"] or waiting)])
+        return
+    facts([*summary(found), *details])
     for one in (*result_tables(found), *(survival_table(found, curve) for curve in found["curves"][:1])):
         click.echo(f"\n{printable(one.title)}")
         table(one.headings, one.rows)

@@ -19,7 +19,7 @@ from bflnode.node.commands.console.options import (
     reading,
     require_free,
 )
-from bflnode.node.commands.console.output import emit, facts
+from bflnode.node.commands.console.output import emit, facts, printable
 from bflnode.node.commands.proofs.proof import ANCHOR_KEYS, show_check_command, start_option, write_proof
 
 if TYPE_CHECKING:
@@ -87,6 +87,7 @@ def task_result(
         if wait:
             _wait_for_end(reader, reference)
         if not has_model:
+            _show_own_objections(home, reference)
             _analysis_result(reader, reference, output, start=start, force=force, as_json=as_json)
             return
         found = wait_for_result(reader, reference)
@@ -102,6 +103,14 @@ def task_result(
             copy_model(found, target)
     answer = {**found, "output": str(target), "proof": str(proof), "proven": proven["proven"]}
     emit(answer | {key: proven[key] for key in ANCHOR_KEYS}, as_json, _render_result)
+
+
+def _show_own_objections(home: "Home", task: str) -> None:
+    """Tell the owner why this site objected. Standard output, which may be passed on, does not show that it did."""
+    from bflnode.node.privacy.objections import own_objections
+
+    for reason in own_objections(home, task):
+        click.echo(printable(f"Only at this site: it objected anonymously to {reason}."), err=True)
 
 
 def _analysis_result(
@@ -122,7 +131,7 @@ def _analysis_result(
             if output or start or (isinstance(error, CommandError) and error.code == VERIFICATION_FAILED):
                 raise
             click.echo(f"no proof was written: {error}", err=True)
-    if as_json or found["status"] == "finished":
+    if as_json or found["status"] == "finished" or found.get("analyses"):
         emit(answer, as_json, lambda _: show_analysis(found))
     require_success(found)
     if answer["proof"] and not as_json:

@@ -45,7 +45,7 @@ def analysed(root, method, columns=COLUMNS, *, is_final=True, spoilt_rounds=0, i
     """A home whose chain has one round with the state of a real analysis, and that analysis' findings."""
     study = Study(columns, DIED, SITE, DAYS)
     found = study.run(method)
-    files = (study.schema.to_bytes(), study.states[-1 if is_final else 0])
+    files = (study.schema.to_bytes(), study.task_states[-1 if is_final else 1])
     schema, state = (manifest_of([content]).id for content in files)
     harness = ordered(replace(terms(Method[method.upper()], 0, version=2), schema=schema), ALL, **SHAPE)
     outcome = SumOutcome.FINISHED if is_final else SumOutcome.CONTINUES

@@ -1,12 +1,18 @@
 """Builds sites from arrays, and runs an analysis among them through the fixed-point ring."""
 
+from dataclasses import replace
+
 import numpy as np
 
 from bflnode.fl.data.samples import LabelledData, Shard
 from bflnode.fl.sums.analyses import analysis_engine
+from bflnode.fl.sums.analyses.layout import unpack
 from bflnode.fl.sums.analyses.report import findings
+from bflnode.fl.sums.analyses.staged.site_rules import SiteRules
+from bflnode.fl.sums.analyses.staged.state import TaskState
 from bflnode.fl.sums.analysis_registry import ANALYSIS_KINDS
 from bflnode.fl.sums.engine import RoundStart
+from bflnode.fl.sums.methods import stages_of
 from bflnode.fl.sums.ring import encode, total
 from bflnode.fl.sums.task import SumTask
 from bflnode.fl.tables.schemas.columns import CategoryColumn, NumberColumn, TargetClass
@@ -15,6 +21,8 @@ from bflnode.fl.tables.schemas.schema import Schema
 
 class Study:
     """Columns of text become categories. Numbers keep centre 0 and scale 1, the hardest case, unless `is_scaled`."""
+
+    rules = ()
 
     def __init__(self, columns, target, site, time=None, *, is_scaled=False):
         def number(name, values):
@@ -58,23 +66,51 @@ class Study:
         return SumTask(method=method, schema=self.schema.to_bytes(), **settings)
 
     def run(self, method, model=None, **settings):
-        """The findings. Afterwards `starts`, `totals` and `states` have an entry for each round."""
-        task = self.task(method, **settings)
+        """The findings of one analysis; see `run_task`."""
+        return self.run_task(self.task(method, **settings), model)
+
+    def run_task(self, task, model=None):
+        """The findings. `rules` may be set to a dict of `SiteRules` by the site's index.
+
+        Afterwards `starts`, `totals` and `task_states` have an entry for each round, stages included. `states` has the
+        first analysis' state after each of its own rounds, and `objections` each site's reasons.
+        """
         engine, state = analysis_engine(task), b""
-        self.starts, self.totals, self.states = [], [], []
-        for number in range(1, task.rounds + 1):
+        self.starts, self.totals, self.task_states = [], [], []
+        self.objections = [[] for _ in self.shards]
+        for number in range(1, task.rounds + stages_of(task) + 1):
             start = RoundStart(number, model or {}, state)
-            summed = total(
-                (encode(engine.statistic(start, one).values).tobytes() for one in self.shards), engine.length
-            )
+            summed = total((self._vector(engine, start, site) for site in range(len(self.shards))), engine.length)
             result = engine.advance(start, summed)
             state = result.state
             self.starts.append(start)
             self.totals.append(summed)
-            self.states.append(state)
+            self.task_states.append(state)
             if result.is_final:
+                self.states = self.task_states if task.version == 1 else _own_rounds(self.task_states)
                 return findings(task, state)
         raise AssertionError("the last round must be final")
+
+    def sent(self, task, rounds, index=0):
+        """The sums of an analysis after this many of its own rounds, in the last run."""
+        engine = analysis_engine(task)
+        member, first = engine.members[index], sum(one.length + 1 for one in engine.members[:index])
+        done = rounds + (member.extra_stages() if rounds else 1)
+        return unpack(member.single.layout(rounds), self.totals[done].values[first : first + member.length])
+
+    def _vector(self, engine, start, site):
+        rules = replace(dict(self.rules).get(site, SiteRules()), secret=f"site {site}".encode())
+        statistic = engine.statistic(start, self.shards[site], *([rules] if engine.task.version > 1 else []))
+        self.objections[site] += statistic.objections
+        return encode(statistic.values).tobytes()
+
+
+def _own_rounds(task_states):
+    first = {}
+    for state in task_states:
+        own = TaskState.from_bytes(state).analyses[0]
+        first.setdefault((own.rounds, own.status), own.to_bytes())
+    return [state for key, state in first.items() if key != (0, "running")]
 
 
 def patients(rows=300, seed=0):

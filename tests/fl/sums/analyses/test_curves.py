@@ -6,7 +6,6 @@ from scipy.stats import CensoredData, ecdf
 
 from bflnode.fl.sums.analyses import analysis_engine
 from bflnode.fl.sums.analyses.footprint import conflicts, footprint
-from bflnode.fl.sums.analyses.layout import unpack
 from bflnode.fl.sums.engine import UnsupportedTaskError
 from tests.fl.sums.analyses.sites import Study
 from tests.fl.sums.analyses.trials import ENDS, Trial, trial
@@ -28,7 +27,7 @@ def pooled(case, curve):
 
 
 def sent(study, rounds):
-    return unpack(analysis_engine(study.task("describe")).layout(rounds), study.totals[rounds].values)
+    return study.sent(study.task("describe"), rounds)
 
 
 @pytest.mark.parametrize("seed", range(63))

@@ -3,8 +3,6 @@
 import numpy as np
 import pytest
 
-from bflnode.fl.sums.analyses import analysis_engine
-from bflnode.fl.sums.analyses.layout import unpack
 from tests.fl.sums.analyses.sites import Study, patients
 
 COLUMNS, DIED, SITE, DAYS = patients()
@@ -35,8 +33,7 @@ def test_values_of_a_few_rows_or_of_one_site_never_leave():
     study = Study(columns, DIED, SITE)
 
     assert [one["is_withheld"] for one in study.run("describe")["variables"]] == [True, True, False]
-    layout = analysis_engine(study.task("describe")).analysis.layout
-    sent = [name for at in (1, 2) for name, sums in unpack(layout(at), study.totals[at].values).items() if sums.any()]
+    sent = [name for at in (1, 2) for name, sums in study.sent(study.task("describe"), at).items() if sums.any()]
     assert sent == ["levels 2"]
 
 

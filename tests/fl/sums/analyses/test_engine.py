@@ -42,11 +42,11 @@ def test_an_unsuitable_task_is_refused(method, time, settings, message):
 )
 def test_a_site_checks_the_state_itself(arrays, message):
     study = Study(COLUMNS, DIED, SITE)
-    study.run("logistic")
+    study.run("logistic", version=1)
     state = State.from_bytes(study.states[0]).updated(arrays).to_bytes()
 
     with pytest.raises(DatasetError, match=message):
-        analysis_engine(study.task("logistic")).statistic(RoundStart(2, {}, state), study.shards[0])
+        analysis_engine(study.task("logistic", version=1)).statistic(RoundStart(2, {}, state), study.shards[0])
 
 
 @pytest.mark.parametrize(
@@ -64,8 +64,8 @@ def test_repeated_persons_and_datasets_without_exact_values_are_refused(change, 
 @pytest.mark.parametrize("method", ["describe", "linear", "cox"])
 def test_a_damaged_sum_gives_a_state_or_is_spoilt(method):
     study = Study(COLUMNS, DAYS, SITE) if method == "linear" else Study(COLUMNS, DIED, SITE, DAYS)
-    study.run(method)
-    engine, draw, outcomes = analysis_engine(study.task(method)), np.random.default_rng(0), set()
+    study.run(method, version=1)
+    engine, draw, outcomes = analysis_engine(study.task(method, version=1)), np.random.default_rng(0), set()
     for start, total in list(zip(study.starts, study.totals, strict=True)) * 30:
         values = total.values.copy()
         values[draw.choice(np.flatnonzero(values), 3)] = draw.choice([0, -1, 1, 2**50], 3) / GRID

@@ -95,7 +95,7 @@ def test_a_step_that_lowers_the_likelihood_is_halved():
 @pytest.mark.parametrize("method", ["logistic", "cox"])
 def test_an_extreme_value_is_not_mistaken_for_separation(method):
     age = np.where(np.flatnonzero(~DIED)[0] == ROW, -99_999, COLUMNS["age"])
-    found = Study({"age": age}, DIED, SITE, DAYS).run(method)
+    found = Study({"age": age}, DIED, SITE, DAYS).run(method, version=1)  # later, its site objects
     without = Study({"age": np.where(age < 0, np.nan, age)}, DIED, SITE, DAYS).run(method)
 
     assert values_of(found, "coef") == pytest.approx(values_of(without, "coef"))

@@ -1,0 +1,1 @@
+"""Runs the exact analyses of version 2: several side by side, each released in stages that sites may object to."""

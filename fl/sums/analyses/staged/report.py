@@ -1,0 +1,51 @@
+"""The reported result of a task with staged analyses. Not part of consensus."""
+
+from bflnode.fl.sums.analyses.report import analysis_findings
+from bflnode.fl.sums.analyses.results import PLAN, Findings, no_findings
+from bflnode.fl.sums.analyses.state import State, Status
+from bflnode.fl.sums.task import SumTask
+
+from .engine import StagedEngine
+from .members import Member, Stage
+from .state import TaskState
+
+_WITHHELD = {
+    Stage.ROWS: "its rows were counted",
+    Stage.COUNTS: "its one-way counts were summed",
+    Stage.TASK_CHECK: "any of its values were summed",
+    Stage.CATEGORICAL: "the cross-products of its categorical terms were summed",
+    Stage.NUMERIC: "the cross-products of its numeric terms were summed",
+    Stage.OUTCOME: "further sums were released",
+}
+"""Completes "a site objected before ..."."""
+
+
+def task_findings(task: SumTask, state_bytes: bytes) -> Findings:
+    """The findings of a task's only analysis, or those of its plan. Raises as `report.findings`."""
+    engine = StagedEngine(task)
+    state = engine.read_state(state_bytes)
+    each = [_member_findings(member, own, state) for member, own in zip(engine.members, state.analyses, strict=True)]
+    if len(each) == 1:
+        return each[0]
+    found = no_findings(PLAN, site_effects=task.has_site_effects, version=task.version)
+    found["analyses"], found["sites"] = each, state.shared.sites
+    found["stages"] = max(one["stages"] for one in each)
+    found["rounds"] = state.shared.rounds - found["stages"]
+    found["rows_used"] = max(one["rows_used"] for one in each)
+    failed = [member.source.label for member, one in zip(engine.members, each, strict=True) if one["failure"]]
+    if state.is_final and len(failed) == len(each):
+        found["status"], found["failure"] = "failed", "all_failed"
+        found["message"] = f"all {len(each)} analyses failed"
+    elif state.is_final:
+        found["status"] = "finished"
+        found["notes"] += [f"{len(failed)} of {len(each)} analyses failed: {', '.join(failed)}."] if failed else []
+    return found
+
+
+def _member_findings(member: Member, own: State, state: TaskState) -> Findings:
+    has_failed = own.status not in (Status.RUNNING, Status.FINISHED)
+    stage = Stage(int(own.number("stage"))) if has_failed else member.stage(max(0, state.shared.rounds - 1))
+    found = analysis_findings(member.single, own, withheld=_WITHHELD[stage])
+    found["name"], found["by"], found["level"] = member.source.name, member.source.by, member.source.level
+    found["stages"] = member.extra_stages(stage) if state.shared.rounds else 0
+    return found

@@ -1,0 +1,22 @@
+"""What a site contributes to its own disclosure checks. Light to import."""
+
+from dataclasses import dataclass, field
+
+from bflnode.fl.sums.analyses.limits import MAX_LEVERAGE, MIN_CELL
+
+
+@dataclass(frozen=True, slots=True)
+class SiteRules:
+    """The owner's thresholds, and the randomness of objections. Values laxer than the defaults have no effect.
+
+    Attributes:
+        min_cell: the fewest pooled rows behind a term, a mean or a level's count.
+        max_leverage: the site objects if one of its rows reaches this leverage in the pooled design.
+        secret: seeds the site's objections in one task. It stays at the site, and is the same in every attempt.
+        refused: positions among the task's analyses, after `by` is expanded, to which the site objects in any case.
+    """
+
+    min_cell: int = MIN_CELL
+    max_leverage: float = MAX_LEVERAGE
+    secret: bytes = field(default=b"", repr=False)
+    refused: tuple[int, ...] = ()

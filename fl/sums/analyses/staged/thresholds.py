@@ -1,0 +1,31 @@
+"""The disclosure checks with an owner's raised threshold. Only the site applies them, so it objects if one fails."""
+
+from collections.abc import Iterator
+
+import numpy as np
+
+from bflnode.fl.sums.analyses.description import Description
+from bflnode.fl.sums.analyses.engine import AnalysisSteps
+from bflnode.fl.sums.analyses.evaluation import ModelEvaluation
+from bflnode.fl.sums.analyses.limits import MIN_CELL
+from bflnode.fl.sums.analyses.regression import Regression
+from bflnode.fl.sums.analyses.state import State
+
+
+def small_groups(steps: AnalysisSteps, state: State, min_cell: int) -> list[str]:
+    """Names of the pooled counts that passed the task's checks, but are below `min_cell`."""
+    return list(dict.fromkeys(name for name, count in _counts(steps, state) if MIN_CELL <= count < min_cell))
+
+
+def _counts(steps: AnalysisSteps, state: State) -> Iterator[tuple[str, float]]:
+    if isinstance(steps, Regression):
+        yield "the outcome", state.number("varying_outcome")
+        for term, count, varying in zip(steps.terms, state["counts"], state["varying"], strict=True):
+            if count and term.position is not None:
+                yield term.name, min(count, varying)
+    elif isinstance(steps, Description):
+        for index in steps.released(state):
+            yield steps.variables[index].name, state["varying"][index]
+            yield from ((steps.variables[index].name, count) for count in state.arrays.get(f"levels {index}", ()))
+    elif isinstance(steps, ModelEvaluation):
+        yield from (("the outcome", count) for count in np.ravel(state["class_persons"]))

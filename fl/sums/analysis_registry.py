@@ -31,6 +31,8 @@ class AnalysisKind:
         reports_levels: the result has each level's row count, of which small ones are suppressed.
         evaluates_model: it scores the task's model on the test rows, and needs no schema. Every other analysis reads
             selected columns of all rows.
+        private_implementation: `module:Class` in `fl.sums.private`; empty if the analysis takes no epsilon.
+        private_rounds: the exact number of rounds with an epsilon.
     """
 
     label: str
@@ -47,6 +49,8 @@ class AnalysisKind:
     uses_complete_cases: bool = False
     reports_levels: bool = False
     evaluates_model: bool = False
+    private_implementation: str = ""
+    private_rounds: int = 0
 
     @property
     def is_regression(self) -> bool:
@@ -79,6 +83,8 @@ ANALYSIS_KINDS: Mapping[str, AnalysisKind] = MappingProxyType(
             min_rounds=3,
             follow_up="optional",
             reports_levels=True,
+            private_implementation="description:PrivateDescription",
+            private_rounds=1,
         ),
         "linear": AnalysisKind(
             label="linear regression",
@@ -123,10 +129,16 @@ ANALYSIS_KINDS: Mapping[str, AnalysisKind] = MappingProxyType(
             implementation="evaluation:ModelEvaluation",
             min_rounds=3,
             evaluates_model=True,
+            private_implementation="evaluation:PrivateEvaluation",
+            private_rounds=2,
         ),
     }
 )
 """A name is the member of the consensus enum `Method` in lower case."""
+
+
+PRIVATE_ANALYSES = tuple(name for name, kind in ANALYSIS_KINDS.items() if kind.private_implementation)
+"""The analyses that take an epsilon."""
 
 
 def analyses_with(setting: str) -> tuple[str, ...]:

@@ -7,6 +7,8 @@ from dataclasses import dataclass, replace
 from bflnode.fl.sums.analyses.results import Bin, Coefficient, Curve, Findings, Variable
 from bflnode.fl.sums.analysis_registry import ANALYSIS_KINDS, AnalysisKind
 
+from . import noisy_tables
+
 MAX_DECIMALS = 10
 
 SMALLEST_P = 0.001
@@ -55,6 +57,8 @@ def summary(found: Findings) -> list[tuple[str, str]]:
     """Rows, events and metrics, each with its name."""
     lines, metrics = [("rows used", f"{found['rows_used']:,} at {found['sites']} sites")], found["metrics"]
     kind = _kind(found)
+    if noisy_tables.is_noisy(found):
+        return noisy_tables.noisy_summary(found, {**_METRICS, **kind.metrics})
     if not kind.evaluates_model:
         reason = "missing values; complete-case analysis" if kind.uses_complete_cases else "missing outcome"
         reason = reason if found["analysis"] in ANALYSIS_KINDS else "missing values"
@@ -76,6 +80,8 @@ def summary(found: Findings) -> list[tuple[str, str]]:
 
 def result_tables(found: Findings) -> list[ResultTable]:
     """The tables that the analysis has, without survival curves."""
+    if noisy_tables.is_noisy(found):
+        return _noisy_tables(found)
     ratio = [RATIOS[found["analysis"]]] if found["analysis"] in RATIOS else []
     variables = [row for variable in found["variables"] for row in _variable_rows(variable)]
     risks = [
@@ -85,6 +91,16 @@ def result_tables(found: Findings) -> list[ResultTable]:
         ResultTable("Estimates", ["term", "rows", "coefficient", "SE", *ratio, "95 % CI", "p"], [*_term_rows(found)]),
         ResultTable("Columns", ["column", "rows", "missing", "mean (SD) or %", "for a schema"], variables),
         ResultTable("Calibration by predicted risk", ["rows", "predicted", "observed"], risks),
+    ]
+    return [_without_empty_columns(table) for table in tables if table.rows]
+
+
+def _noisy_tables(found: Findings) -> list[ResultTable]:
+    variables = [row for variable in found["variables"] for row in noisy_tables.column_rows(variable)]
+    risks, intervals = noisy_tables.calibration_rows(found), noisy_tables.INTERVALS
+    tables = [
+        ResultTable(f"Columns, {intervals}", noisy_tables.COLUMN_HEADINGS, variables),
+        ResultTable(f"Calibration by predicted risk, {intervals}", ["persons", "predicted", "observed"], risks),
     ]
     return [_without_empty_columns(table) for table in tables if table.rows]
 

@@ -31,13 +31,13 @@ from bflnode.consensus.store.tables import (
 )
 from bflnode.consensus.store.tree import StateReader
 from bflnode.fl.data.manifest import is_recipe
-from bflnode.fl.dp.accounting import TaskCost, task_cost
+from bflnode.fl.dp.accounting import TaskCost
 from bflnode.node.api import chain_types
 from bflnode.node.config.settings import Configuration
 from bflnode.node.state.participation import registration_refusal
 from bflnode.node.task_profile import TaskProfile, profile_of
 
-from .guarantee import epsilon_asked, has_exact_sums, has_fixed_delta, rounds_in, rounds_share, summed_cohort
+from .guarantee import cost_of, epsilon_asked, has_exact_sums, rounds_in, rounds_share, summed_cohort
 
 NO_TASK = Hash(bytes(32))
 """Stands for the id of a founding task before there is a genesis."""
@@ -103,12 +103,12 @@ class TaskView(Record):
 
     @property
     def is_analysis(self) -> bool:
-        """Whether the task computes exact statistics."""
-        return is_analysis(self.terms)
+        """Whether the task computes exact statistics. An analysis with an epsilon is a private task like any other."""
+        return is_analysis(self.terms) and not self.is_private
 
     @property
     def has_exact_sums(self) -> bool:
-        """Whether the task is an analysis, or uses Newton's method without noise."""
+        """Whether the task is an analysis or uses Newton's method, without noise."""
         return has_exact_sums(self.terms)
 
     @property
@@ -127,7 +127,7 @@ class TaskView(Record):
 
     def cost(self, count: int) -> TaskCost:
         """The privacy loss of the whole task at a site with this published count."""
-        return task_cost(epsilon_asked(self.terms), count, is_fixed=has_fixed_delta(self.terms))
+        return cost_of(self.terms, count)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -270,6 +270,8 @@ class ContextReader:
         current = round_of(state, task.id)
         if current is not None and self._has_committed(current):
             rounds.add(current.slot.number)
+        if len(flags) < task.round and task.attempt and task.status not in OPEN:
+            rounds.add(task.round)  # as for a settled round: the COMMITs of its void attempts are forgotten
         if len(flags) < task.round and (task.attempt or task.status not in OPEN):
             # Copy detection remembers the models of the void attempts of an unsettled round.
             rounds.update(seen.number for _, seen in MODELS.scan(state, task.id) if seen.owner in self._keys)

@@ -20,7 +20,16 @@ from bflnode.consensus.codec.types import AccountId, Hash
 from bflnode.consensus.store.membership import lineage
 from bflnode.consensus.store.tables import PARTICIPANTS, SETTLED, all_tasks, participant_key, round_of
 from bflnode.consensus.store.tree import StateReader
-from bflnode.fl.dp.accounting import LEAST_COUNTED, cost_at, delta_for, epsilon_at, right_picks, task_cost
+from bflnode.fl.dp.accounting import (
+    DELTA,
+    LEAST_COUNTED,
+    TaskCost,
+    cost_at,
+    delta_for,
+    epsilon_at,
+    right_picks,
+    task_cost,
+)
 from bflnode.fl.sums.newton_budget import budget_share
 from bflnode.node.api.chain_types import PendingTask, PrivacyBudget, PrivacyTold
 from bflnode.node.config.settings import Training
@@ -80,8 +89,15 @@ def task_delta(terms: Terms | None, samples: int) -> float:
     return delta_for(samples, is_fixed=has_fixed_delta(terms))
 
 
+def cost_of(terms: Terms | None, samples: int) -> TaskCost:
+    """The privacy loss of a whole task at a site that registered this count. An analysis registers no count."""
+    if is_analysis(terms):
+        return TaskCost(0.0, cost_at(epsilon_asked(terms), DELTA), DELTA)
+    return task_cost(epsilon_asked(terms), samples, is_fixed=has_fixed_delta(terms))
+
+
 def has_exact_sums(terms: Terms | None) -> bool:
-    """Whether such sums have no noise: in an analysis, and in Newton's method without an epsilon."""
+    """Whether such sums have no noise: in an analysis or in Newton's method, without an epsilon."""
     return sends_statistics(terms) and not epsilon_asked(terms)
 
 
@@ -106,13 +122,13 @@ def summed_cohort(learning: LearningRound | SettledRound) -> tuple[AccountId, ..
 def unconditional_epsilon(terms: Terms, clients: int, samples: int = LEAST_COUNTED) -> float:
     """A task's epsilon at a site that shares noise in a cohort of this size, if all other sites collude."""
     assert terms.sums is not None, "only sums share noise"
-    cost = task_cost(epsilon_asked(terms), samples, is_fixed=has_fixed_delta(terms))
+    cost = cost_of(terms, samples)
     return epsilon_at(cost.count + cost.models * max(1, clients - terms.sums.colluders), cost.delta)
 
 
 def _loss(terms: Terms | None, samples: int, share: float) -> float:
     """The part of a task's epsilon, as mu², that a site has spent after this share of the rounds."""
-    cost = task_cost(epsilon_asked(terms), samples, is_fixed=has_fixed_delta(terms))
+    cost = cost_of(terms, samples)
     return cost.models * min(1, share) + (cost.count if has_fixed_delta(terms) else 0.0)
 
 
@@ -225,7 +241,7 @@ WITHOUT_PRIVACY = (
 
 _RELATION = "with the Gaussian mechanism, for adding or removing one row (with --unit, one person)"
 
-MECHANISM = f"Newton's method or DP-SGD {_RELATION}"
+MECHANISM = f"Bounded sums, Newton's method or DP-SGD {_RELATION}"
 """Mechanism, neighbouring relation and unit, stated with every epsilon."""
 
 
@@ -266,6 +282,7 @@ def _noise_text(terms: Terms | None) -> str:
     if has_exact_sums(terms):
         return EXACT if is_analysis(terms) else EXACT_NEWTON
     epsilon, method = epsilon_asked(terms), "Newton's method" if sends_statistics(terms) else "DP-SGD"
+    method = "bounded counts and sums" if is_analysis(terms) else method
     if not epsilon:
         return WITHOUT_PRIVACY if is_of_table(terms) else ""
     delta = task_delta(terms, LEAST_COUNTED)

@@ -4,7 +4,7 @@ from collections.abc import Iterator
 
 from bflnode.consensus.chain.specification import TaskSpecification
 from bflnode.consensus.chain.sum_terms import FIRST_VERSION, METHOD_RULES
-from bflnode.consensus.chain.terms import NO_BLOB, Terms, is_valued_by_recipe, sums_of
+from bflnode.consensus.chain.terms import NO_BLOB, Terms, is_analysis, is_valued_by_recipe, sums_of
 from bflnode.fl.data.manifest import RecipeSpec, TaskManifest
 from bflnode.node.config.settings import Tasks
 from bflnode.node.formatting import duration
@@ -91,6 +91,8 @@ def task_notes(specification: TaskSpecification, terms: Terms | None, manifest: 
     """The risks that follow from the task's kind of model, a sentence each."""
     if terms is not None:
         yield from _sum_notes(specification, terms)
+    if is_analysis(terms):
+        return  # the other notes are about training
     if warning := noise_warning(terms.epsilon_milli / MILLI if terms else 0, specification.classes):
         yield f"Warning: {warning}."
     elif terms and terms.epsilon_milli and manifest.preprocessing.encoder is not None:

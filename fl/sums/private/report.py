@@ -1,0 +1,28 @@
+"""Derives the reported result of private analyses from their noisy sums. Not part of consensus."""
+
+from bflnode.fl.sums.analyses.results import Findings, no_findings
+from bflnode.fl.sums.task import SumTask
+
+from .engine import PrivateEngine, State
+
+NOISE_NOTE = (
+    "Differentially private: all figures have noise. A 95 % noise interval covers the figure that these rows would "
+    "give without noise; it does not include sampling error. Each person counts once, however many rows they have."
+)
+
+
+def private_findings(task: SumTask, state_bytes: bytes) -> list[Findings]:
+    """The result of each analysis of a task; raises `ValueError` if the state does not belong to the task."""
+    engine = PrivateEngine(task)
+    state, results = State.from_bytes(state_bytes, engine.length), []
+    for member, analysis, known in zip(engine.members, engine.analyses, engine.measurements(state), strict=True):
+        found = no_findings(member.method, site_effects=member.has_site_effects, version=task.version)
+        found["sites"], found["intervals"] = state.sites, {}
+        if (schema := analysis.schema) is not None:
+            found["target"], found["time"] = schema.target or None, schema.time.name if schema.time else None
+            found["event"] = schema.class_names[1] if len(schema.classes) == 2 else None
+        if len(state.sums) == task.rounds:
+            found["status"], found["notes"] = "finished", [NOISE_NOTE]
+            analysis.report(found, known)
+        results.append(found)
+    return results

@@ -80,15 +80,16 @@ UNTUNED = {
 SOURCES = TUNED | UNTUNED | {"diabetes-130-persons": _DIABETES}
 
 
-def load(folder: Path, source: Source) -> tuple[Schema, list[LabelledData]]:
-    """The schema that the largest site drafts, and each site's encoded rows."""
+def load(folder: Path, source: Source, *, exact: bool = False) -> tuple[Schema, list[LabelledData]]:
+    """The schema that the largest site drafts, and each site's encoded rows; with `exact`, also their values."""
     tables = [read_table(path, source.reading) for path in sorted(folder.glob(source.files))]
     if len(tables) == 1:
         tables = _sites(tables[0], source)
     options = DraftOptions(regression=source.is_numeric, exclude=source.exclude)
     schema = drafted(max(tables, key=lambda table: table.rows), source.target, source.cuts, options=options).schema
     schema = replace(schema, classes=source.classes or schema.classes)
-    return schema, [replace(encoded(table, schema), exact=None) for table in tables]
+    sites = (encoded(table, schema) for table in tables)
+    return schema, [site if exact else replace(site, exact=None) for site in sites]
 
 
 def _sites(table: Table, source: Source) -> list[Table]:

@@ -162,7 +162,7 @@ def test_people_see_what_is_told_and_what_is_left() -> None:
     assert shown["left_epsilon"] == pytest.approx(3.1, abs=0.05)
     assert budget_text(shown) == (
         "epsilon 1.01 spent at delta 0.0029, 2 including reserved budget; the limit is 4, another task may ask for "
-        "3.06. Newton's method or DP-SGD with the Gaussian mechanism, "
+        "3.06. Bounded sums, Newton's method or DP-SGD with the Gaussian mechanism, "
         "for adding or removing one row (with --unit, one person). "
         "Membership inference between two records succeeds in at most 78 of 100 cases (guessing: 50)"
     )

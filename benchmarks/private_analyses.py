@@ -4,7 +4,8 @@
 
 FOLDER has the tables of `benchmarks.tabular_data`. Their rows are dealt to four sites. `describe` takes the first five
 columns and the target. `evaluate` scores a linear model on a fifth of the rows. Each figure is compared with its exact
-value on the pooled rows, without clipping or binning; a mean's error is in standard deviations of its column.
+value on the pooled rows, without binning or capping. Means and deviations are those of the clipped values, and their
+errors are in standard deviations of the column.
 """
 
 import random
@@ -75,7 +76,8 @@ def description_figures(found: Findings, table: np.ndarray) -> Iterator[Figure]:
         values = column[~np.isnan(column)]
         for key, exact in (("mean", np.mean), ("sd", np.std)):
             if variable[key] is not None:
-                yield key, variable[key], variable["intervals"][key], exact(values), values.std() or 1.0
+                clipped = exact(np.clip(values, *variable["clipped_to"]))
+                yield key, variable[key], variable["intervals"][key], clipped, values.std() or 1.0
         for index, level in enumerate(variable["levels"]):
             if level["share"] is not None:
                 yield "share", level["share"], level["intervals"]["share"], np.mean(values == index), 1.0

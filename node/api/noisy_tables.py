@@ -11,7 +11,7 @@ TOO_NOISY = "too noisy"
 MAX_DIGITS = 6
 """Significant digits of a figure whose noise is negligible."""
 
-COLUMN_HEADINGS = ["column", "persons", "missing", "mean or %", "SD"]
+COLUMN_HEADINGS = ["column", "persons", "missing", "mean or %", "SD", "values clipped to"]
 INTERVALS = "with 95 % noise intervals"
 
 
@@ -39,9 +39,10 @@ def column_rows(variable: Variable) -> Iterator[list[str]]:
     moments = [_figure_text(variable, key) for key in ("mean", "sd")] if "clipped_to" in variable else ["", ""]
     moments = ["withheld", "withheld"] if variable["is_withheld"] else moments
     label = f"{name} ({variable['unit']})" if variable["unit"] else name
-    yield [label, count_text(variable, "rows"), count_text(variable, "missing"), *moments]
+    clipping = " to ".join(f"{end:.6g}" for end in variable.get("clipped_to", ()))
+    yield [label, count_text(variable, "rows"), count_text(variable, "missing"), *moments, clipping]
     for level in variable["levels"]:
-        yield [f"{name} = {level['level']}", count_text(level, "rows"), "", _figure_text(level, "share", 100), ""]
+        yield [f"{name} = {level['level']}", count_text(level, "rows"), "", _figure_text(level, "share", 100), "", ""]
 
 
 def calibration_rows(found: Findings) -> list[list[str]]:

@@ -145,14 +145,22 @@ def _edges(scores: Measured) -> Vector:
 
 
 def _area(controls: Vector, cases: Vector) -> Estimate | None:
-    """The AUC from the forms of each bin's counts. Its interval, by the delta method, also allows for the ties."""
-    if not (intervals.is_significant(controls.sum(axis=0)) and intervals.is_significant(cases.sum(axis=0))):
+    """The AUC from the forms of each bin's counts.
+
+    It is a mean over the rarer class, so it gets a ratio's interval. The other class's noise enters to first order. The
+    interval also allows for an error in the correction for ties.
+    """
+    if cases[:, 0].sum() > controls[:, 0].sum():
+        controls, cases = cases[::-1], controls[::-1]
+    if not intervals.is_significant(cases.sum(axis=0)):
         return None
     control_count, case_count = controls[:, 0].sum(), cases[:, 0].sum()
     negative, positive = controls[:, 0] / control_count, cases[:, 0] / case_count
     below, above = np.cumsum(negative) - negative / 2, 1 - np.cumsum(positive) + positive / 2
     area = float(positive @ below)
-    noise = (below - area) @ cases / case_count + (above - area) @ controls / control_count
+    placements = below @ cases + (above - area) @ controls * case_count / control_count
+    binned = intervals.ratio(placements, cases.sum(axis=0))
+    assert binned is not None, "the count is significant"
     ties = TIE_GAIN * (2 * area - 1) * max(0.0, float(positive @ negative))
-    margin = intervals.QUANTILE * math.hypot(intervals.deviation(noise), ties / 2)
-    return intervals.informative(Estimate(area + ties, area + ties - margin, area + ties + margin))
+    down, up = (math.hypot(end - area, ties) for end in (binned.low, binned.high))
+    return intervals.informative(Estimate(area + ties, area + ties - down, area + ties + up))

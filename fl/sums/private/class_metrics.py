@@ -24,11 +24,14 @@ SCORE_GRID = np.linspace(-8.0, 8.0, 21)
 MIN_BINS, MAX_BINS = 4, 32
 """Of the second round."""
 
-BIN_FACTOR = 0.6
+BIN_FACTOR = 0.45
 """Bins per square root of the signal-to-noise ratio of the count. More bins add noise, and fewer add ties."""
 
-TIE_GAIN = 0.25
+TIE_GAIN = 0.13
 """Pairs within a bin are ordered correctly more often than not. This times 2 AUC - 1 estimates by how much."""
+
+AREA_SIGNAL = 5.0
+"""Standard deviations that the rarer class's count must reach for an AUC. Below, only those near 0.5 look precise."""
 
 MAX_GROUPS, GROUP_SIGNAL = 10, 25.0
 """Calibration has up to ten groups, each with this many times more persons than the noise of a cell."""
@@ -152,7 +155,7 @@ def _area(controls: Vector, cases: Vector) -> Estimate | None:
     """
     if cases[:, 0].sum() > controls[:, 0].sum():
         controls, cases = cases[::-1], controls[::-1]
-    if not intervals.is_significant(cases.sum(axis=0)):
+    if not intervals.is_significant(cases.sum(axis=0), AREA_SIGNAL):
         return None
     control_count, case_count = controls[:, 0].sum(), cases[:, 0].sum()
     negative, positive = controls[:, 0] / control_count, cases[:, 0] / case_count

@@ -70,9 +70,9 @@ def deviation(form: Vector) -> float:
     return float(np.linalg.norm(form[1:]))
 
 
-def is_significant(form: Vector) -> bool:
+def is_significant(form: Vector, deviations: float = SIGNIFICANT) -> bool:
     """Whether a count is clearly more than noise, and than rounding."""
-    return bool(form[0] > max(SIGNIFICANT * deviation(form), 1e-3))
+    return bool(form[0] > max(deviations * deviation(form), 1e-3))
 
 
 def count(form: Vector) -> Estimate:

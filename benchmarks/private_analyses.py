@@ -146,7 +146,9 @@ def main(*, folder: Path, tables: tuple[str, ...], epsilon: float, shared_noise:
         click.echo(f"{name}: {len(data):,} rows")
         for kind, found in results.items():
             errors, covered = np.array(found).T
-            click.echo(f"  {kind:14} error {np.sqrt(np.mean(errors**2)):.4f}  covered {covered.mean():.2f} of {len(found)}")
+            click.echo(
+                f"  {kind:14} error {np.sqrt(np.mean(errors**2)):.4f}  covered {covered.mean():.2f} of {len(found)}"
+            )
 
 
 if __name__ == "__main__":

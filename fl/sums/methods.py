@@ -24,6 +24,10 @@ def engine_for(task: SumTask) -> Engine:
         from .newton import newton_engine
 
         return newton_engine(task)
+    if task.is_private:
+        from .private.engine import PrivateEngine
+
+        return PrivateEngine(task)
     from .analyses import analysis_engine
 
     return analysis_engine(task)

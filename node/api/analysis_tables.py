@@ -63,6 +63,8 @@ def summary(found: Findings) -> list[tuple[str, str]]:
         reason = "missing values; complete-case analysis" if kind.uses_complete_cases else "missing outcome"
         reason = reason if found["analysis"] in ANALYSIS_KINDS else "missing values"
         lines.append(("rows dropped", f"{found['rows_dropped']:,} ({reason})" if found["rows_dropped"] else "0"))
+    if (excluded := found.get("rows_excluded", 0)) != 0:
+        lines.append(("rows outside the subset", "suppressed" if excluded is None else f"{excluded:,}"))
     if found["events"] is not None:
         lines.append(("events", f"{found['events']:,}"))
     for key, name in {**_METRICS, **kind.metrics}.items():
@@ -191,8 +193,9 @@ def _variable_rows(variable: Variable) -> Iterator[list[str]]:
         text = f"{number_text(mean, deviation)} ({number_text(deviation, deviation)})"
     scaling = f"centre = {variable['centre']:.12g}, scale = {variable['scale']:.12g}" if variable["scale"] else ""
     label = f"{name} ({variable['unit']})" if variable["unit"] else name
-    yield [label, f"{variable['rows']:,}", f"{variable['missing']:,}", text, scaling]
+    counts = ("" if count is None else f"{count:,}" for count in (variable["rows"], variable["missing"]))
+    yield [label, *counts, text, scaling]
     for level in variable["levels"]:
         rows = level["rows"]
-        cells = ["suppressed", "", ""] if rows is None else [f"{rows:,}", "", _percent(rows / max(1, variable["rows"]))]
+        cells = ["suppressed", "", ""] if rows is None else [f"{rows:,}", "", _percent(rows / (variable["rows"] or 1))]
         yield [f"{name} = {level['level']}", *cells, ""]

@@ -2,6 +2,7 @@
 
 import math
 from itertools import pairwise
+from pkgutil import resolve_name
 from statistics import NormalDist
 
 import numpy as np
@@ -31,6 +32,7 @@ from .results import (
     ReferenceLevel,
     RiskGroup,
     Variable,
+    combined,
     no_findings,
 )
 from .state import State, Status
@@ -62,9 +64,15 @@ def findings(task: SumTask, state_bytes: bytes) -> Findings:
         ValueError: the task cannot run, or the state does not belong to it.
     """
     try:
+        if task.is_private:
+            each: list[Findings] = resolve_name("bflnode.fl.sums.private.report:private_findings")(task, state_bytes)
+            for one, analysis in zip(each, task.analyses(), strict=True):
+                one["name"], one["rounds"] = analysis.name, task.rounds if one["status"] == "finished" else 0
+            return combined(each, successful_rounds=each[0]["rounds"])
         if task.version == 1:
             return analysis_findings(SingleAnalysis(task), State.from_bytes(state_bytes))
-        return load("staged.report:task_findings")(task, state_bytes)  # type: ignore[no-any-return]  # it imports this
+        found: Findings = load("staged.report:task_findings")(task, state_bytes)  # which imports this module
+        return found
     except (LookupError, ArithmeticError) as error:
         raise ValueError("the solver state does not fit the analysis") from error
 

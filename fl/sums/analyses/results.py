@@ -1,6 +1,6 @@
 """The result of an analysis as JSON, in original units. Intervals have 95 % confidence. Light to import."""
 
-from typing import TypedDict
+from typing import NotRequired, TypedDict
 
 INTERCEPT = "(Intercept)"
 """The term of a common intercept."""
@@ -41,6 +41,8 @@ class LevelCount(TypedDict):
 
     level: str
     rows: int | None
+    share: NotRequired[float | None]
+    intervals: NotRequired[dict[str, list[float]]]
 
 
 class Bin(TypedDict):
@@ -49,6 +51,7 @@ class Bin(TypedDict):
     low: float | None
     high: float | None
     rows: int
+    intervals: NotRequired[dict[str, list[float]]]
 
 
 class Variable(TypedDict):
@@ -68,6 +71,8 @@ class Variable(TypedDict):
     scale: float | None
     levels: list[LevelCount]
     histogram: list[Bin]
+    clipped_to: NotRequired[list[float]]
+    intervals: NotRequired[dict[str, list[float]]]
 
 
 class CurvePoint(TypedDict):
@@ -95,6 +100,7 @@ class RiskGroup(TypedDict):
     rows: int
     predicted: float
     observed: float
+    intervals: NotRequired[dict[str, list[float]]]
 
 
 class Change(TypedDict):
@@ -116,7 +122,8 @@ class Findings(TypedDict):
 
     If a task has several analyses, `analysis` is "plan" and `analyses` has their findings. Each has its `name`, and a
     repetition for one `level` of a column has that column in `by`. A plan has "failed" only if all its analyses have.
-    `rounds` counts the successful rounds without the `stages` of disclosure checks.
+    `rounds` counts the successful rounds without the `stages` of disclosure checks. `rows_excluded` are outside
+    the subset, and not among `rows_dropped`; the count is None if it is suppressed.
     """
 
     analysis: str
@@ -146,7 +153,10 @@ class Findings(TypedDict):
     level: str | None
     rounds: int
     stages: int
+    rows_excluded: int | None
     analyses: list["Findings"]
+    too_noisy: NotRequired[list[str]]
+    intervals: NotRequired[dict[str, list[float]]]
 
 
 def no_findings(analysis: str, *, site_effects: bool, version: int = 1) -> Findings:
@@ -179,6 +189,7 @@ def no_findings(analysis: str, *, site_effects: bool, version: int = 1) -> Findi
         level=None,
         rounds=0,
         stages=0,
+        rows_excluded=0,
         analyses=[],
     )
 
@@ -186,3 +197,21 @@ def no_findings(analysis: str, *, site_effects: bool, version: int = 1) -> Findi
 def analysis_label(name: str, by: str | None, level: str | None) -> str:
     """An analysis among several, such as "adjusted (sex = F)"."""
     return name if by is None else f"{name} ({by} = {level})"
+
+
+def combined(each: list[Findings], *, successful_rounds: int) -> Findings:
+    """The findings of a task: those of its only analysis, or else those of a plan that holds them."""
+    if len(each) == 1 and each[0]["by"] is None:
+        return each[0]
+    found = no_findings(PLAN, site_effects=each[0]["site_effects"], version=each[0]["version"])
+    found["analyses"], found["sites"] = each, max(one["sites"] for one in each)
+    found["stages"], found["rows_used"] = max(one["stages"] for one in each), max(one["rows_used"] for one in each)
+    found["rounds"] = successful_rounds - found["stages"]
+    failed = [analysis_label(one["name"], one["by"], one["level"]) for one in each if one["status"] == "failed"]
+    if len(failed) == len(each):
+        found["status"], found["failure"] = "failed", "all_failed"
+        found["message"] = f"none of its {len(each)} analyses has a result"
+    elif all(one["status"] != "running" for one in each):
+        found["status"] = "finished"
+        found["notes"] += [f"{len(failed)} of {len(each)} analyses failed: {', '.join(failed)}."] if failed else []
+    return found

@@ -45,12 +45,12 @@ class CrossProducts:
         self._has_site_effects = regression.task.has_site_effects
         self._is_centred = self._has_site_effects and regression.family.is_least_squares
         terms = [term for term in regression.terms if term.position is not None]
-        factors = {term.column for term in terms if term.level is not None}
-        self.has_numeric_stage = any(term.level is None for term in terms)
+        factors = {term.group for term in terms if term.is_categorical}
+        self.has_numeric_stage = not all(term.is_categorical for term in terms)
         # The one-way counts are the plain cross-products of a single factor.
         is_only_stage = regression.family.is_least_squares and not self.has_numeric_stage
         self.has_categorical_stage = len(factors) > (0 if is_only_stage else 1)
-        self.size = upper_length(1 + sum(term.code != 0 for term in terms))
+        self.size = upper_length(1 + len(fitted_terms(terms, np.ones(len(terms)))))
 
     def site_products(self, state: State, shard: Shard, *, with_numeric: bool) -> Vector:
         """The site's part of the matrix of the categorical terms, or of all terms."""
@@ -94,7 +94,7 @@ class CrossProducts:
     def _terms(self, state: State, *, with_numeric: bool) -> list[int]:
         terms = self._regression.terms
         fitted = (index for index in fitted_terms(terms, state["counts"]) if terms[index].position is not None)
-        return [index for index in fitted if with_numeric or terms[index].level is not None]
+        return [index for index in fitted if with_numeric or terms[index].is_categorical]
 
     def _design(self, shard: Shard, indices: list[int]) -> tuple[Vector, bool]:
         """(terms, rows), and whether the site's rows affect the estimates."""

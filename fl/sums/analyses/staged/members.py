@@ -11,6 +11,7 @@ from bflnode.fl.sums.analyses.engine import LAYOUTS, SingleAnalysis
 from bflnode.fl.sums.analyses.layout import Layout, Parts, Sums, as_counts, packed_length
 from bflnode.fl.sums.analyses.limits import MAX_LEVERAGE, MIN_CELL
 from bflnode.fl.sums.analyses.regression import Regression
+from bflnode.fl.sums.analyses.rows import Selection
 from bflnode.fl.sums.analyses.state import AnalysisError, State, Status
 from bflnode.fl.sums.task import SumTask
 from bflnode.fl.tensors.weights import Tensors
@@ -48,6 +49,7 @@ class Member:
         self.source, self.single = source, SingleAnalysis(source.task)
         self.task: SumTask = source.task
         self.steps = self.single.analysis
+        self._has_subset = self.task.planned is not None and bool(self.task.planned.subset)
         self._products = products = CrossProducts(self.steps) if isinstance(self.steps, Regression) else None
         is_skipped = {
             Stage.TASK_CHECK: not has_task_check,
@@ -70,7 +72,7 @@ class Member:
         """What is summed in a stage, after this many of the analysis' own rounds."""
         if stage is Stage.ROWS:
             sizes = (name for name in ("rows", "dropped", "persons") if name in self.single.layout(0))
-            return dict.fromkeys((*sizes, "sites_with_rows"), 1)
+            return dict.fromkeys((*sizes, "sites_with_rows", *(["excluded"] if self._has_subset else [])), 1)
         if stage in (Stage.COUNTS, Stage.OUTCOME):
             return self.single.layout(0 if stage is Stage.COUNTS else rounds)
         return {PRODUCTS: self._products.size} if self._products and stage is not Stage.TASK_CHECK else {}
@@ -85,6 +87,8 @@ class Member:
         if stage is Stage.ROWS:
             counts = self.steps.counts(shard)
             sizes = {name: counts.get(name, 0) for name in self.layout(stage, 0)}
+            if self._has_subset:
+                sizes["excluded"] = np.count_nonzero(~Selection(self.task).subset_mask(shard))
             return sizes | {"sites_with_rows": np.any(counts["rows"])}
         self._check_as_site(stage, state, shard, rules)
         if stage is Stage.COUNTS:
@@ -105,11 +109,7 @@ class Member:
             except AnalysisError as error:
                 return self.failed(stage, state, error.status)
         elif stage in (Stage.COUNTS, Stage.OUTCOME):
-            arrays = {name: values for name, values in state.arrays.items() if name != PRODUCTS}
-            state = self.single.next_state(replace(state, arrays=arrays), sums, is_last=is_last)
-            state = replace(state, rounds=state.rounds + 1)
-            if state.status not in (Status.RUNNING, Status.FINISHED):
-                return self.failed(stage, state, state.status)
+            return self._after_own_round(stage, state, sums, is_last=is_last)
         elif self._products is not None and stage is not Stage.TASK_CHECK:
             pooled = self._products.pooled(state, sums[PRODUCTS], with_numeric=stage is Stage.NUMERIC)
             state = state.updated({PRODUCTS: pooled})
@@ -118,9 +118,24 @@ class Member:
     def failed(self, stage: Stage, state: State, status: Status) -> State:
         """The final state of a failure. It withholds a number of rows that is small, or may be one site's."""
         rows = state.number("rows") if "rows" in state.arrays else SUPPRESSED
+        state = state.updated({"dropped": _incomplete(state)} if "dropped" in state.arrays else {})
         if 0 < rows < MIN_CELL or rows == SUPPRESSED or status is Status.FEW_SITES or self._has_few_sites(state):
             state = state.updated({"rows": SUPPRESSED, "dropped": SUPPRESSED})
         return state.ended({"terms": state.arrays.get("terms", ()), "stage": int(stage)}, status)
+
+    def _after_own_round(self, stage: Stage, before: State, sums: Sums, *, is_last: bool) -> State:
+        arrays = {name: values for name, values in before.arrays.items() if name != PRODUCTS}
+        state = self.single.next_state(replace(before, arrays=arrays), sums, is_last=is_last)
+        state = replace(state, rounds=state.rounds + 1)
+        if state.status is Status.RUNNING:
+            return state
+        if state.status is not Status.FINISHED:
+            return self.failed(stage, replace(state, arrays={**arrays, **state.arrays}), state.status)
+        if not self._has_subset:
+            return state
+        excluded = before.number("excluded")
+        shown = SUPPRESSED if 0 < excluded < MIN_CELL else excluded
+        return state.updated({"dropped": _incomplete(before), "excluded": shown})
 
     def _has_few_sites(self, state: State) -> bool:
         return "sites_with_rows" in state.arrays and 0 < state.number("sites_with_rows") < self.task.min_sites
@@ -153,6 +168,11 @@ class Member:
                     f"{leverage.value:.2f}, limit {limit:g}), so the sums would show its {exposed}: check these "
                     "columns for an extreme or wrong value, or ask the requester to transform or remove one"
                 )
+
+
+def _incomplete(state: State) -> float:
+    """The dropped rows that are within the subset."""
+    return state.number("dropped") - (state.number("excluded") if "excluded" in state.arrays else 0)
 
 
 def _people(state: State) -> float:

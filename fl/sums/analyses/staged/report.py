@@ -1,7 +1,8 @@
 """The reported result of a task with staged analyses. Not part of consensus."""
 
+from bflnode.fl.sums.analyses.cells import SUPPRESSED
 from bflnode.fl.sums.analyses.report import analysis_findings
-from bflnode.fl.sums.analyses.results import PLAN, Findings, no_findings
+from bflnode.fl.sums.analyses.results import Findings, combined
 from bflnode.fl.sums.analyses.state import State, Status
 from bflnode.fl.sums.task import SumTask
 
@@ -25,21 +26,7 @@ def task_findings(task: SumTask, state_bytes: bytes) -> Findings:
     engine = StagedEngine(task)
     state = engine.read_state(state_bytes)
     each = [_member_findings(member, own, state) for member, own in zip(engine.members, state.analyses, strict=True)]
-    if len(each) == 1:
-        return each[0]
-    found = no_findings(PLAN, site_effects=task.has_site_effects, version=task.version)
-    found["analyses"], found["sites"] = each, state.shared.sites
-    found["stages"] = max(one["stages"] for one in each)
-    found["rounds"] = state.shared.rounds - found["stages"]
-    found["rows_used"] = max(one["rows_used"] for one in each)
-    failed = [member.source.label for member, one in zip(engine.members, each, strict=True) if one["failure"]]
-    if state.is_final and len(failed) == len(each):
-        found["status"], found["failure"] = "failed", "all_failed"
-        found["message"] = f"all {len(each)} analyses failed"
-    elif state.is_final:
-        found["status"] = "finished"
-        found["notes"] += [f"{len(failed)} of {len(each)} analyses failed: {', '.join(failed)}."] if failed else []
-    return found
+    return combined(each, successful_rounds=state.shared.rounds)
 
 
 def _member_findings(member: Member, own: State, state: TaskState) -> Findings:
@@ -47,5 +34,9 @@ def _member_findings(member: Member, own: State, state: TaskState) -> Findings:
     stage = Stage(int(own.number("stage"))) if has_failed else member.stage(max(0, state.shared.rounds - 1))
     found = analysis_findings(member.single, own, withheld=_WITHHELD[stage])
     found["name"], found["by"], found["level"] = member.source.name, member.source.by, member.source.level
+    if "excluded" in own.arrays:
+        excluded = int(own.number("excluded"))
+        found["rows_excluded"] = None if excluded == SUPPRESSED else excluded
+        found["rows_dropped"] -= excluded if own.status is Status.RUNNING else 0
     found["stages"] = member.extra_stages(stage) if state.shared.rounds else 0
     return found

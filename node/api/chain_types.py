@@ -94,6 +94,8 @@ class PendingTask(TypedDict):
     model_label: NotRequired[str]
     """The encoder and head, the recipe, or the architecture id."""
     is_exact: NotRequired[bool]
+    analysis: NotRequired[str]
+    """The kind of an analysis; for a plan, that of its first analysis."""
     members: NotRequired[list[str]]
     """Names of the sites that have registered for a masked task."""
     shared_noise: NotRequired[SharedNoise]

@@ -1,4 +1,9 @@
-"""The gate's rules for the sites of an exact analysis: no published result may give away one site's totals."""
+"""The gate's rules for the sites of an exact analysis: no published result may give away one site's totals.
+
+Two results whose cohorts differ in one site differ by exactly that site's data, so that site is the one to decide. A
+newcomer's own node refuses to join. For a site that is left out, the other sites refuse until it has abstained on the
+chain.
+"""
 
 from collections.abc import Iterator, Sequence
 
@@ -6,8 +11,10 @@ from bflnode.consensus.codec.keys import account_text
 from bflnode.node.state.privacy_ledger import Entry, Event
 
 from .cohorts import names_text, released_cohort, strangers
+from .consent import approve_command, is_overridden, latest_approval
 from .context import Context, TaskView
 from .policy import PolicyError
+from .site_intercepts import check_site_intercepts
 from .store import DatasetStore
 
 
@@ -21,8 +28,7 @@ def check_cohort_policy(store: DatasetStore, task: TaskView, entry: Entry) -> No
             f"{policy.min_colluders + 2}: ask for a task with colluders = {policy.min_colluders}, or see "
             f"`bflnode data policy {name} --min-colluders`"
         )
-    cohort = set(entry.cohort or map(account_text, task.members))
-    if policy.peers and (unknown := strangers(policy, task, cohort)):
+    if policy.peers and (unknown := strangers(policy, task, _cohort(task, entry))):
         raise PolicyError(
             f"the peers of dataset {name} do not include {names_text(store.home, unknown)}: see "
             f"`bflnode data policy {name} --peers`"
@@ -41,16 +47,106 @@ def check_site_totals(
         entry: the step that is checked.
         others: this site's other analyses, except those whose differencing the owner has accepted.
     """
+    # A cohort is pinned on the chain before its first release, so of two analyses the later one sees the earlier.
+    has_released = any(one.event is Event.MASKED for one in store.ledger.entries(task.key))
+    if not (has_released and task.takes_abstentions):
+        for other in others:
+            _check_same_sites(store, task, other, entry)
+    if not has_released:
+        _check_newcomer(store, context, task, entry)
+        check_site_intercepts(store, task, entry, others)
 
 
-def cohort_differences(store: DatasetStore, task: TaskView, other: TaskView, entry: Entry) -> Iterator[str]:
+def analyses_without_site(store: DatasetStore, context: Context, task: TaskView) -> list[TaskView]:
+    """The exact analyses that have got sums from other sites, but none from this one."""
+    return [
+        other
+        for other in context.tasks
+        if other.pinned and other.id != task.id and not other.profile.has_model and not released_cohort(store, other)
+    ]
+
+
+def newcomer_warning(store: DatasetStore, context: Context, task: TaskView) -> str:
+    """The risk of joining sites that have run an analysis without this one; empty if the cohort cannot expose it."""
+    assert task.sums is not None, "an analysis sums vectors"
+    earlier = analyses_without_site(store, context, task)
+    if not earlier or task.specification.clients_min - len(_sites_of(earlier)) >= task.sums.min_cohort:
+        return ""
+    return (
+        f"{_ran_without_site(store, earlier[-1])}. If they take part again, subtracting the two results can give this "
+        "site's totals (differencing)"
+    )
+
+
+def absent_sites(store: DatasetStore, task: TaskView, others: Sequence[TaskView]) -> set[str]:
+    """The other sites of earlier analyses that have neither registered for a task nor abstained from it."""
+    earlier = {account for other in others for account in released_cohort(store, other)}
+    own = {account_text(other.participant.account) for other in others if other.participant is not None}
+    return earlier - own - set(map(account_text, (*task.members, *task.abstained)))
+
+
+def abstain_command(task: TaskView) -> str:
+    """The command by which a site consents to being left out of a task."""
+    return f"bflnode task reject {task.key[:12]} --allow-differencing"
+
+
+def _check_same_sites(store: DatasetStore, task: TaskView, other: TaskView, entry: Entry) -> None:
+    if found := list(_cohort_differences(store, task, other, entry)):
+        ask = f"wait for the missing sites, or ask each to consent with `{abstain_command(task)}`. To decide for them"
+        raise PolicyError(
+            f"compared with the analysis {other.specification.name!r} ({other.key[:12]}), {'; '.join(found)}. "
+            "Subtracting their exact sums can expose the totals of the sites in which they differ (a differencing "
+            f"attack): {ask if task.takes_abstentions else 'to accept that risk for them'}, run "
+            f"`{approve_command(task)} --allow-differencing`"
+        )
+
+
+def _cohort_differences(store: DatasetStore, task: TaskView, other: TaskView, entry: Entry) -> Iterator[str]:
     """Until the cohort is known the registered sites stand for it, so that a refusal comes before the COMMIT."""
-    pinned, cohort = released_cohort(store, other), set(entry.cohort or map(account_text, task.members))
-    if not pinned:
-        return
-    if added := cohort - pinned:
+    pinned, cohort = released_cohort(store, other), _cohort(task, entry)
+    # On earlier editions a newcomer may run a version that does not protect it.
+    if pinned and not task.takes_abstentions and (added := cohort - pinned):
         yield f"the cohort also has {names_text(store.home, added)}"
-    if task.specification.clients_max < len(pinned):
-        yield f"the cohort has at most {task.specification.clients_max} sites instead of {len(pinned)}"
-    elif entry.event in (Event.MODEL, Event.MASKED) and (missing := pinned - cohort):
+    needed = pinned - set(map(account_text, task.abstained))
+    if task.specification.clients_max < len(needed):
+        yield (
+            f"the cohort has at most {task.specification.clients_max} sites instead of {len(needed)} "
+            f"({names_text(store.home, needed)})"
+        )
+    elif entry.event in (Event.MODEL, Event.MASKED) and (missing := needed - cohort):
         yield f"the cohort lacks {names_text(store.home, missing)}"
+
+
+def _check_newcomer(store: DatasetStore, context: Context, task: TaskView, entry: Entry) -> None:
+    """The results of all earlier analyses can be subtracted at once, so only sites that were in none hide this one."""
+    assert task.sums is not None, "an analysis sums vectors"
+    cohort = _cohort(task, entry) - ({account_text(task.participant.account)} if task.participant else set())
+    earlier = [other for other in analyses_without_site(store, context, task) if cohort & _sites_of([other])]
+    newcomers = len(cohort - _sites_of(earlier)) + 1
+    if entry.event not in (Event.MODEL, Event.MASKED):
+        newcomers = max(newcomers, task.specification.clients_min - len(_sites_of(earlier)))
+    if newcomers >= task.sums.min_cohort:
+        return
+    # An owner who has accepted the risk once is still asked for each task, but need not lift all other pins again.
+    accepted = {key for one in store.ledger.entries() if one.budget == entry.budget for key in one.overrides}
+    is_approved = latest_approval(store, task, entry) is not None
+    for other in earlier:
+        if not is_overridden(store, task, other, entry) and not (is_approved and other.key in accepted):
+            raise PolicyError(
+                f"{_ran_without_site(store, other)}, so subtracting the two results can give this site's totals (a "
+                f"differencing attack): to accept that risk, run `{approve_command(task)}"
+                f"{'' if other.key in accepted else ' --allow-differencing'}`"
+            )
+
+
+def _ran_without_site(store: DatasetStore, other: TaskView) -> str:
+    sites = names_text(store.home, _sites_of([other]))
+    return f"{sites} ran the analysis {other.specification.name!r} ({other.key[:12]}) without this site"
+
+
+def _sites_of(analyses: Sequence[TaskView]) -> set[str]:
+    return {account_text(account) for one in analyses for account in one.pinned}
+
+
+def _cohort(task: TaskView, entry: Entry) -> set[str]:
+    return set(entry.cohort or map(account_text, task.members))

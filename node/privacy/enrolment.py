@@ -4,7 +4,7 @@ A task is bound to a dataset's name, so the owner can withdraw a person by addin
 the methods of `Gate` do.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from enum import IntEnum
@@ -20,6 +20,7 @@ from bflnode.node.formatting import short
 from bflnode.node.state.privacy_ledger import Approval, Entry, Event
 
 from .budget import balance, last_registration, models_cost, unrecorded_count_cost
+from .cohort_rules import analyses_without_site
 from .context import Context, TaskView
 from .exact import other_analyses, with_footprint
 from .gate import Gate
@@ -38,23 +39,27 @@ class Consent(IntEnum):
     """Exact sums, even though their rows or cohort differ from those of the analyses so far."""
 
 
-def candidates(gate: Gate, context: Context, task: TaskView, consent: Consent = Consent.NONE) -> dict[str, str]:
+def candidates(
+    gate: Gate, context: Context, task: TaskView, consent: Consent = Consent.NONE, *, named: Sequence[str] = ()
+) -> dict[str, str]:
     """The datasets that fit a task, each with the reason why it may not be used, or an empty text."""
     found = {}
     for name in gate.store.names():
         with suppress(DatasetError):
             if not summary(gate.store.path(name)).misfit(task.specification, task.terms):
                 try:
-                    gate.check(context, task, approval_entry(gate, context, task, name, consent))
+                    gate.check(context, task, approval_entry(gate, context, task, name, consent, named=named))
                     found[name] = ""
                 except PolicyError as refusal:
                     found[name] = str(refusal)
     return found
 
 
-def usable_datasets(gate: Gate, context: Context, task: TaskView, consent: Consent = Consent.NONE) -> list[str]:
+def usable_datasets(
+    gate: Gate, context: Context, task: TaskView, consent: Consent = Consent.NONE, *, named: Sequence[str] = ()
+) -> list[str]:
     """The datasets that fit a task and whose policy and budget allow it; raises with the reasons if there is none."""
-    found = candidates(gate, context, task, consent)
+    found = candidates(gate, context, task, consent, named=named)
     usable = [name for name, reason in found.items() if not reason]
     if not found and manifest_id(task.terms) != NO_BLOB:
         raise DatasetError(missing_dataset_text(gate.store.home, task))
@@ -67,16 +72,29 @@ def usable_datasets(gate: Gate, context: Context, task: TaskView, consent: Conse
     return usable
 
 
-def approval_entry(gate: Gate, context: Context, task: TaskView, name: str, consent: Consent = Consent.NONE) -> Entry:
+def approval_entry(
+    gate: Gate,
+    context: Context,
+    task: TaskView,
+    name: str,
+    consent: Consent = Consent.NONE,
+    *,
+    named: Sequence[str] = (),
+) -> Entry:
     """The entry that approves a task for a dataset and reserves its cost.
 
-    Others see whether a node takes part, so the cost is estimated from published counts alone.
+    Others see whether a node takes part, so the cost is estimated from published counts alone. `named` lists the
+    accepted `NAMED_CONSENTS`.
     """
     _require_fit(gate, task, name)
     entry = replace(gate.store.describe(Event.APPROVED, name), task=task.key, approval=Approval.MANUAL)
     if task.profile.needs_exact_consent and consent:
-        others = other_analyses(gate.store, context, task, entry.budget) if consent is Consent.DIFFERENCING else ()
-        return replace(entry, is_exact=True, overrides=tuple(other.key for other in others))
+        entry = replace(entry, is_exact=True, consents=tuple(named))
+        if consent is not Consent.DIFFERENCING:
+            return entry
+        others = other_analyses(gate.store, context, task, entry.budget)
+        keys = (other.key for other in (*others, *analyses_without_site(gate.store, context, task)))
+        return replace(entry, overrides=tuple(dict.fromkeys(keys)))
     if not task.is_private:
         return entry
     count = _registered_count(gate, task, name) or gate.published_count(task, entry)
@@ -87,14 +105,22 @@ def approval_entry(gate: Gate, context: Context, task: TaskView, name: str, cons
     return _within_limit(gate, context, task, entry, counting)
 
 
-def approve(gate: Gate, context: Context, task: TaskView, name: str, consent: Consent = Consent.NONE) -> None:
+def approve(
+    gate: Gate,
+    context: Context,
+    task: TaskView,
+    name: str,
+    consent: Consent = Consent.NONE,
+    *,
+    named: Sequence[str] = (),
+) -> None:
     """Approve a task for a dataset; the running node then registers. A task that has lost its binding resumes."""
     binding = gate.ledger.binding(task.key)
     if task.takes_part and binding is not None and binding.dataset not in ("", name):
         raise PolicyError(
             f"it is bound to dataset {binding.dataset}: leave it with `bflnode task leave` before you register another"
         )
-    entry = approval_entry(gate, context, task, name, consent)
+    entry = approval_entry(gate, context, task, name, consent, named=named)
     if (
         task.takes_part and not task.profile.needs_exact_consent
     ):  # which has no reservation, and resumes once it has the consent
@@ -118,7 +144,7 @@ def register(gate: Gate, context: Context, task: TaskView, name: str, approval: 
     """
     gate.check(context, task, replace(approval_entry(gate, context, task, name), approval=approval))
     classes, profile = task.specification.classes, task.profile
-    if task.is_private:
+    if task.is_private and profile.publishes_count:
         count = _registered_count(gate, task, name) or gate.release_count(context, task, name)
         histogram = uniform_histogram(count, classes)
     elif not profile.publishes_count:

@@ -19,7 +19,7 @@ from bflnode.node.workers.sum_jobs import sum_task
 
 from .analysed_rows import analysed_rows
 from .budget import last_registration
-from .cohort_rules import check_cohort_policy, check_site_totals, cohort_differences
+from .cohort_rules import check_cohort_policy, check_site_totals
 from .cohorts import has_registered_content, released_cohort
 from .consent import approve_command, check_consent, is_overridden
 from .context import Context, TaskView
@@ -38,10 +38,10 @@ def check_analysis(store: DatasetStore, context: Context, task: TaskView, entry:
         if not is_overridden(store, task, other, entry)
     ]
     for other in others:
-        if found := [*_row_differences(store, other, entry, own), *cohort_differences(store, task, other, entry)]:
+        if found := _row_differences(store, other, entry, own):
             raise PolicyError(
                 f"compared with the analysis {other.specification.name!r} ({other.key[:12]}), {'; '.join(found)}. "
-                "Subtracting their exact sums can expose single records or this site's totals (a differencing "
+                "Subtracting their exact sums can expose single records (a differencing "
                 f"attack): to accept that risk, run `{approve_command(task)} --allow-differencing`"
             )
     check_site_totals(store, context, task, entry, others)

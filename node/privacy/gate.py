@@ -26,7 +26,7 @@ from bflnode.node.workers.worker_protocol import Noise
 
 from .budget import TOLERANCE, balance, last_registration, models_cost, round_cost
 from .cohorts import check_masked, check_unmasked_sums
-from .consent import check_consent
+from .consent import check_consent, check_training_filters
 from .context import NO_TASK, Context, TaskView
 from .exact import check_analysis
 from .guarantee import is_of_table
@@ -252,6 +252,8 @@ class Gate:
             )
         elif task.has_exact_sums and not task.is_founding:  # an owner accepts a founding task's risks by joining
             check_consent(self.store, task, entry)
+        elif not has_noise:
+            check_training_filters(self.store, task, entry)
 
     def _check_recipe(self, context: Context, task: TaskView, entry: Entry) -> None:
         """The node adds no noise to a recipe's output, so the owner's approval of the code is the only protection."""

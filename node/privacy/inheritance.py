@@ -27,6 +27,9 @@ _STRICTNESS = ("optional", "default", "required")
 """Values of `privacy` in a resolved policy, where `default` means that privacy is required by default. An explicit
 `required` is stricter: it rules out consent to single exact analyses, and holds without a privacy limit."""
 
+_EXACT_STRICTNESS = (False, "ask", True)
+"""Values of `exact`, the strictest first."""
+
 
 def _common_accounts(own: tuple[str, ...], other: tuple[str, ...]) -> tuple[str, ...] | None:
     """An empty list allows every account, so it cannot stand for two lists with no account in common."""
@@ -38,13 +41,15 @@ RULES: Mapping[str, Callable[[Any, Any], Any]] = {
     "requesters": _common_accounts,
     "budget": lambda own, other: own if own == other else None,
     "unit": lambda own, other: own or other,
-    "exact": lambda own, other: own and other,
+    "exact": lambda own, other: min(own, other, key=_EXACT_STRICTNESS.index),
     "peers": _common_accounts,
     "min_colluders": max,
+    "min_cell": max,
+    "max_leverage": min,
 }
 """By policy field, the weakest value that honours a dataset's own value and another's; None if there is none."""
 
-_CONSENTS = {"privacy": "optional", "exact": True}
+_CONSENTS = {"privacy": ("optional",), "exact": (True, "ask")}
 """Values that only the owner's explicit choice sets. They stay when a dataset is replaced by the same people."""
 
 
@@ -261,7 +266,7 @@ class Relatives:
 
     def _consents(self, name: str, other: str, policy: Policy) -> list[str]:
         """The consents that the owner gave while this dataset already held people of the other."""
-        given = [one for one, value in _CONSENTS.items() if getattr(policy, one) == value]
+        given = [one for one, values in _CONSENTS.items() if getattr(policy, one) in values]
         return (
             given
             if given and name in self.holders and self.holders[other].shares_people(self.holders[name].people)
@@ -316,6 +321,8 @@ def _describe(theirs: Policy, fields: Sequence[str]) -> str:
         "exact": "the need for consent to each exact analysis",
         "peers": "a limit on peers",
         "min_colluders": f"the collusion threshold {theirs.min_colluders}",
+        "min_cell": f"the minimum cell size {theirs.min_cell}",
+        "max_leverage": f"the maximum leverage {theirs.max_leverage:g}",
     }
     return ", ".join(texts[one] for one in fields)
 
@@ -329,7 +336,9 @@ def _advice(name: str, theirs: Policy, fields: Sequence[str], own: Policy, peopl
     }
     options = {
         "privacy": "--privacy required",
-        "exact": "--no-exact",
+        "exact": "--ask-exact" if theirs.exact else "--no-exact",
+        "min_cell": f"--min-cell {theirs.min_cell}",
+        "max_leverage": f"--max-leverage {theirs.max_leverage:g}",
         "min_colluders": f"--min-colluders {theirs.min_colluders}",
         **{one: f"--{one} {','.join(value)}" for one, value in accounts.items()},
     }

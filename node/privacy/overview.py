@@ -7,6 +7,7 @@ from math import floor
 from bflnode.consensus.chain.terms import NO_BLOB, manifest_id
 from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.economy.payment import net_round_pay
+from bflnode.fl.data.samples import DatasetError
 from bflnode.fl.dp.accounting import delta_for, epsilon_at, right_picks
 from bflnode.fl.models.architectures import UnknownArchitecture
 from bflnode.node.api import chain_types
@@ -17,6 +18,7 @@ from .budget import balance, last_registration, shared_cost
 from .cohorts import member_names, released_cohort, relies_on_peers
 from .context import Context, TaskView
 from .enrolment import approval_entry, candidates
+from .filters import filter_texts
 from .gate import Gate
 from .guarantee import epsilon_asked, unconditional_epsilon
 from .policy import load_policies
@@ -90,7 +92,9 @@ def pending_tasks(gate: Gate, context: Context) -> list[chain_types.PendingTask]
         decision, has_manifest = gate.ledger.decision(task.key), manifest_id(task.terms) != NO_BLOB
         needs_decision, profile = decision is None and not context.is_automatic, task.profile
         needs_consent = profile.needs_code_approval or profile.needs_exact_consent
-        may_wait = needs_decision or ((has_manifest or profile.needs_exact_consent) and decision is not Event.REJECTED)
+        needs_consent = needs_consent or (decision is None and _has_filters(gate, task))
+        has_prerequisite = has_manifest or needs_consent or not profile.has_model
+        may_wait = needs_decision or (has_prerequisite and decision is not Event.REJECTED)
         if task.refusal or not (may_wait and task.is_open and task.participant is None):
             continue
         with suppress(UnknownArchitecture):
@@ -99,9 +103,20 @@ def pending_tasks(gate: Gate, context: Context) -> list[chain_types.PendingTask]
                 folders = {} if profile.defines_inputs else gate.store.folders()
                 name = min(found, key=lambda name: (bool(found[name]), name not in folders))
                 pending.append(offer(gate, context, task, name, found[name]))
-            elif has_manifest and not found:
+            elif not found and (has_manifest or not profile.has_model):
                 pending.append(offer(gate, context, task, "", missing_dataset_text(gate.store.home, task)))
     return pending
+
+
+def _has_filters(gate: Gate, task: TaskView) -> bool:
+    """Whether a task that trains without noise would filter one of the registered tables."""
+    if not task.is_open or task.is_private or not task.profile.has_model:
+        return False
+    for name in gate.store.names():
+        with suppress(DatasetError):
+            if filter_texts(gate.store, task, name):
+                return True
+    return False
 
 
 def offer(gate: Gate, context: Context, task: TaskView, name: str, obstacle: str = "") -> chain_types.PendingTask:
@@ -127,6 +142,8 @@ def offer(gate: Gate, context: Context, task: TaskView, name: str, obstacle: str
         "model_label": task.specification.architecture if model is None else model.label,
     }
     profile = task.profile
+    if not profile.has_model:
+        answer["analysis"] = profile.method
     if profile.colluders is not None or profile.needs_exact_consent:
         answer["is_exact"] = profile.needs_exact_consent
     if task.terms is not None and profile.colluders is not None:

@@ -19,6 +19,12 @@ from bflnode.storage.errors import disk_errors
 
 _Account = Annotated[str, AfterValidator(lambda text: account_text(parse_account(text)))]
 
+MIN_CELL, MAX_LEVERAGE = 5, 0.9
+"""The disclosure thresholds of all exact analyses. A policy can only make them stricter."""
+
+MAX_MIN_CELL = 1000
+"""Far above the thresholds that data protection rules ask for, so a higher value is a typing error."""
+
 
 class PolicyError(HomeError):
     """A dataset may not be used in this way; the message gives the reason and the next step."""
@@ -37,12 +43,17 @@ class Policy(Table):
     """Name of a separate privacy budget, for people who are in no dataset outside it; empty for the home's budget."""
     unit: str = ""
     """The column that identifies a person. It is kept here so that replacing or restoring a dataset cannot drop it."""
-    exact: bool = False
-    """Consent to exact analyses, which are not differentially private. Without it, each needs its own consent."""
+    exact: bool | Literal["ask"] = False
+    """Consent to exact analyses, which are not differentially private. True is blanket consent, whose scope is in
+    `consent`. "ask" allows consent per task. So does False, unless `privacy` is "required"."""
     peers: tuple[_Account, ...] = ()
     """Accounts with which noise may be shared. If there are any, exact analyses are limited to them as well."""
     min_colluders: Annotated[int, Field(ge=0, le=MAX_COHORT - 2)] = 1
     """How many colluding sites shared noise and exact analyses must withstand."""
+    min_cell: Annotated[int, Field(ge=MIN_CELL, le=MAX_MIN_CELL)] = MIN_CELL
+    """The fewest people that a task without noise may single out, by a filter or a count."""
+    max_leverage: Annotated[float, Field(gt=0, le=MAX_LEVERAGE)] = MAX_LEVERAGE
+    """The leverage of one row at which this site objects to an exact analysis."""
 
 
 class _PolicyFile(Table):

@@ -27,9 +27,14 @@ def manifest_model(home: Home, task: TaskView) -> TaskModel | None:
 
 
 def missing_dataset_text(home: Home, task: TaskView) -> str:
-    """How to add a dataset for a task with a manifest."""
+    """How to add a dataset for a task with a manifest, or for an analysis."""
     if not task.profile.defines_inputs:
         return "no dataset is prepared for it: run `bflnode data add NAME folder:PATH`, then `bflnode recipe add`"
+    if manifest_id(task.terms) == NO_BLOB:
+        return (
+            "no dataset fits it: register a table that offers its columns, or import one for this task with "
+            f"`bflnode data add NAME FILE --task {task.key[:12]}`"
+        )
     model = manifest_model(home, task)
     encoder = None if model is None else model.manifest.preprocessing.encoder
     fetch = "" if encoder is None else f"`bflnode encoder fetch {shlex.quote(encoder.name)}`, then "

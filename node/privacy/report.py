@@ -78,9 +78,12 @@ def policy_json(gate: Gate, context: Context, name: str) -> Json:
         "requesters": list(policy.requesters),
         "budget": policy.budget,
         "unit": unit,
-        "exact": policy.exact,
+        "exact": policy.exact is True,
+        "asks_exact": policy.exact == "ask",
         "peers": list(policy.peers),
         "min_colluders": policy.min_colluders,
+        "min_cell": policy.min_cell,
+        "max_leverage": policy.max_leverage,
     }
 
 
@@ -140,6 +143,7 @@ def _use(gate: Gate, task: TaskView | None, entries: Sequence[Entry]) -> Json:
         "is_exact": task is not None and task.profile.needs_exact_consent,
         "cohort": [] if task is None else sorted(released_cohort(gate.store, task)),
         "differencing_accepted": sorted({key for entry in entries for key in entry.overrides}),
+        "consents": sorted({name for entry in entries for name in entry.consents}),
         "shared_noise": None if task is None else shared_noise_json(gate, [task], cost, delta),
         "first_ms": min(times, default=None),
         "last_ms": max(times, default=None),

@@ -24,6 +24,7 @@ from bflnode.node.clock import now_ms
 from bflnode.node.config.account_names import Names
 from bflnode.node.config.settings import shard_path
 from bflnode.node.data.datasets import DataSets
+from bflnode.node.privacy.guarantee import is_of_table
 from bflnode.node.privacy.overview import privacy_status
 from bflnode.node.queries.analyses import locate_analysis
 from bflnode.node.queries.decisions import display_names
@@ -60,6 +61,8 @@ MAX_WAITING_LISTED = 100
 MEASURE_S = 300.0
 """How old the sizes of the home's parts may be: a thousand learning rounds have thousands of files, and how fast they
 grow shows over hours."""
+
+LOCAL_REASON = "only this node's owner can see why it does not take part"
 
 Answer = TypeVar("Answer")
 
@@ -150,11 +153,26 @@ class RpcMethods:
             return await self._shareable(answer)
         if method == "round":
             return {**answer, "own": await self._shareable(answer["own"])}
+        if method in ("task", "tasks"):
+            local = self._tasks_with_local_reasons()
+            for line in answer if method == "tasks" else [answer]:
+                line["obstacle"] = LOCAL_REASON if line["obstacle"] and line["id"] in local else line["obstacle"]
         if method == "status":  # the note has the training loss so far
             answer = {**answer, "trainer": {**answer["trainer"], "note": ""}}
+            local = self._tasks_with_local_reasons() if answer.get("pending_tasks") else ()
+            for pending in answer.get("pending_tasks", ()):
+                pending["obstacle"] = LOCAL_REASON if pending["task"] in local else pending["obstacle"]
         if method == "status" and answer["accuracy"]:
             return {**answer, "accuracy": next(iter(await self._shareable([answer["accuracy"]])), None)}
         return answer
+
+    def _tasks_with_local_reasons(self) -> set[str]:
+        """The tasks without noise whose refusal can depend on this site's rows, and would so answer their query."""
+        return {
+            task.key
+            for task in self._node.participant.context().tasks
+            if not task.is_private and (task.profile.needs_exact_consent or is_of_table(task.terms))
+        }
 
     async def _shareable(self, entries: list[learning_types.JournalEntry]) -> list[learning_types.JournalEntry]:
         gate, context = self._node.participant.gate, self._node.participant.context()

@@ -81,6 +81,7 @@ class Entry:
         cohort: the accounts with whose updates a masked update is summed.
         shared_cost: the further mu² of a masked update if the noise of all other sites is known.
         is_exact: an approval that consents to an exact analysis.
+        consents: the names of the further consents that an approval gives.
         overrides: ids of the analyses whose differencing with this one the owner has accepted.
         footprint: digests of the rows and values that an analysis uses.
         analysed_rows: exact number of rows that an analysis uses, in its registration; otherwise 0.
@@ -110,6 +111,7 @@ class Entry:
     overrides: tuple[str, ...] = ()
     footprint: tuple[tuple[str, str], ...] = ()
     analysed_rows: int = 0
+    consents: tuple[str, ...] = ()
 
 
 _ENTRY = TypeAdapter(Entry)

@@ -1,5 +1,6 @@
 """The command `data policy`, and the policy options that it shares with `data add`."""
 
+import math
 import re
 from typing import TYPE_CHECKING, Any
 
@@ -20,7 +21,18 @@ if TYPE_CHECKING:
     from bflnode.node.privacy.gate import Gate
     from bflnode.node.privacy.policy import Policy
 
-POLICY_OPTIONS = ("privacy", "requesters", "disjoint", "budget", "exact", "peers", "min_colluders")
+POLICY_OPTIONS = (
+    "privacy",
+    "requesters",
+    "disjoint",
+    "budget",
+    "exact",
+    "peers",
+    "min_colluders",
+    "ask_exact",
+    "min_cell",
+    "max_leverage",
+)
 
 
 def policy_options(function: Function) -> Function:
@@ -43,7 +55,25 @@ def policy_options(function: Function) -> Function:
     exact = click.option(
         "--exact/--no-exact",
         default=None,
-        help="Allow exact analyses, which are not differentially private, without separate consent to each.",
+        help="Allow plain exact analyses, which are not differentially private, without separate consent to each.",
+    )
+    ask_exact = click.option(
+        "--ask-exact",
+        is_flag=True,
+        default=None,
+        help="Allow exact analyses only with your consent to each task, even if the dataset requires privacy.",
+    )
+    min_cell = click.option(
+        "--min-cell",
+        type=click.IntRange(5, 1000),
+        metavar="N",
+        help="The fewest people that a filter or count of an exact analysis may single out; 5 by default.",
+    )
+    max_leverage = click.option(
+        "--max-leverage",
+        type=click.FloatRange(0, 0.9, min_open=True),
+        metavar="H",
+        help="The leverage of one row at which this site objects to an exact analysis; 0.9 by default.",
     )
     peers = click.option(
         "--peers",
@@ -56,7 +86,10 @@ def policy_options(function: Function) -> Function:
         metavar="N",
         help="How many colluding sites shared noise and exact analyses must withstand; 1 by default.",
     )
-    return privacy(requesters(disjoint(budget(exact(peers(min_colluders(function)))))))
+    options = (privacy, requesters, disjoint, budget, exact, ask_exact, peers, min_colluders, min_cell, max_leverage)
+    for option in reversed(options):
+        function = option(function)
+    return function
 
 
 def changed_policy(
@@ -70,6 +103,9 @@ def changed_policy(
     exact: bool | None = None,
     peers: str | None = None,
     min_colluders: int | None = None,
+    ask_exact: bool | None = None,
+    min_cell: int | None = None,
+    max_leverage: float | None = None,
 ) -> "Policy":
     """A dataset's policy with the given options applied."""
     from bflnode.consensus.chain.sum_terms import MAX_COHORT
@@ -81,7 +117,17 @@ def changed_policy(
         raise click.UsageError("give --disjoint or --budget, not both.")
     if min_colluders is not None and min_colluders > MAX_COHORT - 2:
         raise click.BadParameter(f"use at most {MAX_COHORT - 2}", param_hint="--min-colluders")
-    given = {"privacy": privacy, "exact": exact, "min_colluders": min_colluders}
+    if ask_exact and exact is not None:
+        raise click.UsageError("give only one of --exact, --no-exact and --ask-exact.")
+    if max_leverage is not None and math.isnan(max_leverage):
+        raise click.BadParameter("give a number above 0 and up to 0.9", param_hint="--max-leverage")
+    given = {
+        "privacy": privacy,
+        "exact": "ask" if ask_exact else exact,
+        "min_colluders": min_colluders,
+        "min_cell": min_cell,
+        "max_leverage": max_leverage,
+    }
     changes |= {field: value for field, value in given.items() if value is not None}
     for field, text, empty in (("requesters", requesters, "any"), ("peers", peers, "none")):
         if text is not None:
@@ -114,6 +160,7 @@ def inherited_policy(
 def chosen_fields(given: dict[str, Any]) -> set[str]:
     """The policy fields that these options set, and that inheritance therefore leaves alone."""
     chosen = {field for field, value in given.items() if value is not None and field != "disjoint"}
+    chosen = {"exact" if field == "ask_exact" else field for field in chosen}
     return chosen - {"privacy"} if given.get("privacy") == "default" else chosen
 
 
@@ -157,6 +204,7 @@ def _removed_accounts(home: "Home") -> list[str]:
     epilog=examples(
         "bflnode data policy shard",
         "bflnode data policy shard --privacy required --requesters north,south",
+        "bflnode data policy shard --ask-exact --min-cell 10",
         "bflnode data policy march --disjoint",
         "bflnode data policy shard --peers north,south,east --min-colluders 1",
     ),
@@ -231,8 +279,20 @@ def policy_facts(home: "Home", policy: dict[str, Any]) -> list[tuple[str, object
     return [
         ("policy", rule + (" (default)" if policy["is_default"] and policy["requires_privacy"] is not None else "")),
         ("requesters", requesters or "any member"),
-        ("exact sums", "allowed, without differential privacy" if policy.get("exact") else "only with your consent"),
+        ("exact sums", _exact_text(policy)),
         ("peers", f"{peers or 'none, so this site adds all noise itself'}; {threshold}"),
         ("privacy unit", f"one person, by {policy['unit']}" if policy["unit"] else "one row"),
         ("budget", f"{budget}: {budget_text(policy['privacy'])}" if "privacy" in policy else budget),
     ]
+
+
+def _exact_text(policy: dict[str, Any]) -> str:
+    if policy.get("exact"):
+        rule = "allowed, without differential privacy; filters and formulas only with your consent"
+    elif policy["requires_privacy"] and not policy["is_default"] and not policy.get("asks_exact"):
+        rule = "not allowed; --ask-exact lets you consent to single tasks"
+    else:
+        rule = "only with your consent"
+    if "min_cell" not in policy:  # a report of an earlier version
+        return rule
+    return f"{rule} (minimum cell size {policy['min_cell']}, maximum leverage {policy['max_leverage']:g})"

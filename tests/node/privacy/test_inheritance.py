@@ -111,6 +111,8 @@ def test_every_policy_field_has_an_inheritance_rule_that_keeps_the_restriction()
         "exact": (True, False),
         "peers": ((), (one,)),
         "min_colluders": (1, 3),
+        "min_cell": (5, 10),
+        "max_leverage": (0.9, 0.5),
     }
     assert set(RULES) == set(Policy.model_fields) == {*lax_and_strict, "budget"}
     for name, (lax, strict) in lax_and_strict.items():

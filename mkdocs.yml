@@ -76,6 +76,7 @@ nav:
   - Reference:
       - reference/cli.md
       - reference/task-file.md
+      - reference/formulas.md
       - reference/schema.md
       - reference/table-formats.md
       - reference/image-formats.md

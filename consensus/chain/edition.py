@@ -134,6 +134,9 @@ class Rules:
     has_abstentions: bool = False
     """A site may consent on the chain to being left out of an exact analysis. Else the other sites decide for it."""
 
+    has_plans: bool = False
+    """A task may publish a plan of several analyses with formulas and subsets. Else it has one analysis of columns."""
+
 
 _SECOND = Rules(
     waits_by_heads=True,
@@ -176,6 +179,7 @@ _FIFTH = replace(
     has_server_optimisers=True,
     has_plain_names=True,
     has_analysis_versions=True,
+    has_plans=True,
     has_input_versions=True,
     has_abstentions=True,
 )

@@ -11,7 +11,7 @@ from typing import Annotated
 
 from bflnode.consensus.codec.blob import MAX_BLOB_BYTES
 from bflnode.consensus.codec.records import Record
-from bflnode.consensus.codec.types import AtMost, Between
+from bflnode.consensus.codec.types import AtMost, Between, BlobId
 
 from .edition import Rules
 
@@ -32,6 +32,9 @@ MAX_REPORT_TIMES = 24
 
 MAX_REPORT_TIME_MILLI = 10**13
 """Three centuries, if follow-up is measured in seconds."""
+
+NO_PLAN = BlobId(bytes(32))
+"""The id of an absent file."""
 
 
 class Method(IntEnum):
@@ -105,6 +108,8 @@ class SumTerms(Record):
         tuple[Annotated[int, Between(1, MAX_REPORT_TIME_MILLI)], ...], AtMost(MAX_REPORT_TIMES)
     ] = ()
     """When survival is reported, in thousandths of the follow-up time's unit, ascending; empty for an even grid."""
+    plan: BlobId = NO_PLAN
+    """The file that lists the task's analyses, of which `method` is the first. Consensus never reads it."""
 
     @property
     def is_analysis(self) -> bool:

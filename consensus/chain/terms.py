@@ -227,6 +227,8 @@ def unsupported_term(terms: Terms | None, rules: Rules) -> str:
     sums = sums_of(terms)
     if sums is not None and not METHOD_RULES[sums.method].is_enabled(rules):
         return "sums.method"
+    if plan_id(terms) != NO_BLOB and not rules.has_plans:
+        return "sums.plan"
     is_versioned = sums is not None and (sums.version != FIRST_VERSION or bool(sums.report_times_milli))
     return "sums.version" if is_versioned and not rules.has_analysis_versions else ""
 
@@ -239,6 +241,11 @@ def input_version(terms: Terms | None) -> int:
 def manifest_id(terms: Terms | None) -> BlobId:
     """The id of a task's manifest; `NO_BLOB` if it has none."""
     return NO_BLOB if terms is None else terms.manifest
+
+
+def plan_id(terms: Terms | None) -> BlobId:
+    """The id of a task's analysis plan; `NO_BLOB` if it has none."""
+    return NO_BLOB if terms is None or terms.sums is None else terms.sums.plan
 
 
 def sums_of(terms: Terms | None) -> SumTerms | None:
@@ -304,6 +311,7 @@ def task_files(specification: TaskSpecification, terms: Terms | None) -> dict[st
         "probe set": specification.probe_set,
         "validation set": specification.validation_set,
         "schema": NO_BLOB if terms is None else terms.schema,
+        "plan": plan_id(terms),
         "manifest": manifest_id(terms),
     }
     return {name: blob for name, blob in files.items() if blob != NO_BLOB}
@@ -416,6 +424,10 @@ def _sum_faults(specification: TaskSpecification, terms: Terms, sums: SumTerms) 
     has_curves = sums.version != FIRST_VERSION and METHOD_RULES[sums.method].has_curves
     if times != tuple(sorted(set(times))) or (times and not has_curves):
         yield FieldFault("terms.sums.report_times_milli", "are not the ascending times of a curve", "sort or omit them")
+    suits_plan = sums.version != FIRST_VERSION and METHOD_RULES[sums.method].needs_schema and terms.manifest == NO_BLOB
+    if sums.plan != NO_BLOB and (not suits_plan or sums.columns or times):
+        fault = "needs an analysis of a table from version 2 on, without columns, report times or a manifest"
+        yield FieldFault("terms.sums.plan", fault, "omit it")
     if sums.is_masked and specification.clients_min < sums.min_cohort:
         fault = f"is {specification.clients_min}, too few to hide an update from {sums.colluders} of them"
         yield FieldFault("specification.clients_min", fault, f"make it {sums.min_cohort} or more")

@@ -19,7 +19,7 @@ from typing import Annotated, TypeAlias, TypeVar
 from bflnode.consensus.chain.block import Header
 from bflnode.consensus.chain.specification import STRATEGY_RULES, Weighting
 from bflnode.consensus.chain.task import SettledClient, SettledRound, Task
-from bflnode.consensus.chain.terms import NO_BLOB, is_analysis
+from bflnode.consensus.chain.terms import NO_BLOB, is_analysis, plan_id
 from bflnode.consensus.chain.transaction import MAX_AGGREGATE_BYTES, Fault, Transaction
 from bflnode.consensus.codec.blob import manifest_of
 from bflnode.consensus.codec.encoding import encode
@@ -300,14 +300,17 @@ def _proven_analysis(header: Header, claim: AnalysisClaim) -> ProvenAnalysis:
     if not is_analysis(task.terms):
         raise Rejection(Reason.MALFORMED, fault="the task is not an analysis")
     if tuple(manifest_of([content]).id for content in claim.files) != analysis_files(task, settled):
-        raise Rejection(Reason.WRONG_HASH, fault="the schema, manifest or solver state is not the one on the chain")
+        raise Rejection(
+            Reason.WRONG_HASH, fault="a schema, manifest, plan or solver state differs from the chain's"
+        )
     return ProvenAnalysis(describe_result(task, settled), claim.files)
 
 
 def analysis_files(task: Task, settled: SettledRound | None) -> tuple[BlobId, ...]:
-    """The files that determine an analysis' result after a round: schema, manifest and solver state, if they exist."""
+    """The files that determine an analysis' result after a round: any schema, manifest or plan, and the state."""
     assert task.terms is not None, "an analysis has terms"
-    return tuple(blob for blob in (task.terms.schema, task.terms.manifest, state_after(settled)) if blob != NO_BLOB)
+    files = (task.terms.schema, task.terms.manifest, plan_id(task.terms), state_after(settled))
+    return tuple(blob for blob in files if blob != NO_BLOB)
 
 
 def _proven_round(header: Header, claim: ModelClaim | ResultClaim) -> tuple[Task, SettledRound]:

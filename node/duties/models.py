@@ -114,7 +114,7 @@ async def fetch_sum_task(tools: Tools, specification: TaskSpecification, terms: 
 
     try:
         for blob in sum_files(terms):
-            await _fetch_bounded(tools, blob, "schema or manifest", MAX_MANIFEST_BYTES)
+            await _fetch_bounded(tools, blob, "schema, plan or manifest", MAX_MANIFEST_BYTES)
         return await trio.to_thread.run_sync(resolve)
     except ValueError as error:
         raise CannotFulfilError(f"cannot run task {specification.name!r}: {error}") from error

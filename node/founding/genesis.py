@@ -50,6 +50,7 @@ class Founded:
         schema: bytes of that of the tables, which it names too; empty without tables.
         probe_set: the serialised probe set; empty if the task has none.
         manifest: the task's manifest; empty if it has none.
+        plan: the task's analysis plan; empty if it has none.
     """
 
     genesis: Genesis
@@ -58,6 +59,7 @@ class Founded:
     schema: bytes
     probe_set: bytes = b""
     manifest: bytes = b""
+    plan: bytes = b""
 
 
 def found(agreement: Agreement, given: Iterable[SignedMember], edition: int = LATEST_EDITION) -> Founded:
@@ -129,7 +131,8 @@ def _founded(agreement: Agreement, members: tuple[SignedMember, ...], beacon: Ha
             "lower the reward in the network file"
         )
     schema = b"" if network.columns is None else network.columns.to_bytes()
-    return Founded(genesis, members, task.files[0], schema, task.files[1] if network.probe else b"", task.manifest)
+    probe = task.files[1] if network.probe else b""
+    return Founded(genesis, members, task.files[0], schema, probe, task.manifest, task.plan)
 
 
 def _check(agreement: Agreement, members: Sequence[Member]) -> None:

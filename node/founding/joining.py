@@ -90,7 +90,9 @@ def join(joining: Joining) -> None:
     home, founded = joining.home, joining.founded
     try:
         blobs = BlobStore(home.blobs)
-        for file in filter(None, (founded.initial_model, founded.schema, founded.probe_set, founded.manifest)):
+        for file in filter(
+            None, (founded.initial_model, founded.schema, founded.probe_set, founded.manifest, founded.plan)
+        ):
             blobs.put(file)
         p2p: dict[str, Any] = {"persistent_peers": list(joining.file.peers_of(joining.own.account))}
         if joining.network_key is not None:

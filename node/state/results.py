@@ -5,7 +5,7 @@ from dataclasses import dataclass
 
 from bflnode.consensus.chain.genesis import Genesis
 from bflnode.consensus.chain.task import Task
-from bflnode.consensus.chain.terms import NO_BLOB, compresses, manifest_id, optimiser_of
+from bflnode.consensus.chain.terms import NO_BLOB, compresses, manifest_id, optimiser_of, plan_id
 from bflnode.consensus.codec.types import AccountId, BlobId
 from bflnode.consensus.economy.scheduling import ENDED
 from bflnode.consensus.rounds.duties import last_part
@@ -50,7 +50,7 @@ def kept_result(genesis: Genesis, reader: StateReader, task: Task, keys: Collect
     if not (is_own or personal) or not (outputs := final_outputs(reader, task)):
         return None
     schema = NO_BLOB if task.terms is None else task.terms.schema
-    files = frozenset({*outputs, *personal, schema, manifest_id(task.terms)} - {NO_BLOB})
+    files = frozenset({*outputs, *personal, schema, manifest_id(task.terms), plan_id(task.terms)} - {NO_BLOB})
     return KeptResult(task.number, task.specification.name, is_own, files)
 
 

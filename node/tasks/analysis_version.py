@@ -12,7 +12,7 @@ from bflnode.fl.sums.methods import stages_of
 from bflnode.node.task_profile import profile_of
 from bflnode.node.workers.sum_jobs import sum_task
 
-from .builder import OrderError
+from .builder import PLAN_SETTINGS, OrderError
 from .publish import Draft
 from .sums import with_sized_sums
 
@@ -31,8 +31,8 @@ def with_analysis_version(draft: Draft, rules: Rules) -> Draft:
     terms, sums = draft.body.terms, draft.body.terms.sums
     assert sums is not None, "statistics are sums"
     if not rules.has_analysis_versions:
-        if sums.report_times_milli:
-            raise OrderError("report_times needs edition 5: leave it out, or see `bflnode chain upgrade status`")
+        if setting := PLAN_SETTINGS if draft.plan else "report_times" if sums.report_times_milli else "":
+            raise OrderError(f"{setting} needs edition 5: leave it out, or see `bflnode chain upgrade status`")
         return draft
     files = {manifest_of([content]).id: content for content in draft.files}
     terms = with_sized_sums(draft.body.specification, terms, replace(sums, version=LATEST_VERSION), files.__getitem__)

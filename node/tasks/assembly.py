@@ -25,6 +25,7 @@ from .builder import (
 )
 from .conditions import refuse
 from .conflicts import check_model_settings, check_settings, unused_settings
+from .plans import plan_of
 from .sizing import with_valuation_time
 from .sums import resolve_method, with_sum_terms
 from .task_file import STANDARD_TASK, TaskSettings
@@ -53,6 +54,7 @@ def resolve(settings: TaskSettings, venue: Venue, has_sums: bool, spell: Spellin
 def check_for_venue(settings: TaskSettings, venue: Venue, spell: Spelling = toml_spelling) -> None:
     """The checks of `resolve` that follow the choice of the method; raises `OrderError`."""
     check_settings(settings, spell)
+    plan_of(settings)
     refuse(venue.required, settings, spell)
     for key, message in unused_settings(settings, spell):
         if key not in venue.tolerated:
@@ -73,7 +75,8 @@ def task_inputs(
         key: None without contribution evaluation.
     """
     schema, manifest = b"" if settings.columns is None else settings.columns.to_bytes(), manifest_bytes(model)
-    contents = tuple(filter(None, (initial, probe, sealed, schema, manifest)))
+    plan = b"" if (planned := plan_of(settings)) is None else planned.to_bytes()
+    contents = tuple(filter(None, (initial, probe, sealed, schema, plan, manifest)))
     ids = {b"": NO_BLOB} | {content: manifest_of([content]).id for content in contents}
     return TaskInputs(
         model.id,
@@ -84,6 +87,7 @@ def task_inputs(
         validation_set=ids[sealed],
         schema=ids[schema],
         manifest=ids[manifest],
+        plan=ids[plan],
         key=key,
         compressed_bytes=0 if settings.compression == "none" else compressed_format(model).size_bytes,
         files=tuple((ids[content], content) for content in contents),
@@ -114,4 +118,4 @@ def _terms(settings: TaskSettings, inputs: TaskInputs, venue: Venue, specificati
         return None
     if venue.sizes_deadlines:
         terms = with_valuation_time(terms, specification)
-    return with_sum_terms(settings, specification, terms, dict(inputs.files).__getitem__)
+    return with_sum_terms(settings, specification, terms, dict(inputs.files).__getitem__, inputs.plan)

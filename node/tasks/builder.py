@@ -104,6 +104,11 @@ class TaskInputs:
     key: Hash | None = None
     compressed_bytes: int = 0
     files: tuple[tuple[BlobId, bytes], ...] = field(default=(), repr=False)
+    plan: BlobId = NO_BLOB
+
+
+PLAN_SETTINGS = "an analysis plan (formula, subset, outcome or analyses)"
+"""The name in messages of the settings that need a plan."""
 
 
 def toml_spelling(key: str, value: str) -> str:
@@ -145,7 +150,7 @@ def unsupported_setting(terms: Terms | None, rules: Rules) -> str:
         return method if profile.has_model else "analysis"
     keys = {name: key for key, (name, _) in TERM_FIELDS.items()}
     keys |= {"waits_for_all": "wait_for_all", "sums.method": "analysis", "optimiser": "server_optimiser"}
-    return keys.get(term, term)
+    return (keys | {"sums.plan": PLAN_SETTINGS}).get(term, term)
 
 
 def noise_warning(epsilon: float, classes: int) -> str:

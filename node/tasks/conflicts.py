@@ -16,8 +16,10 @@ from bflnode.fl.aggregate.registry import SERVER_OPTIMISERS, STRATEGIES, combina
 from bflnode.fl.models.architectures import DENSE, NAMES
 from bflnode.fl.sums import newton
 from bflnode.fl.sums.analysis_registry import analyses_with
+from bflnode.fl.sums.plans.keys import PLAN_KEYS
 
 from .builder import (
+    PLAN_SETTINGS,
     OrderError,
     Spelling,
     fit_on_chain,
@@ -187,6 +189,13 @@ CONFLICTS: Mapping[Scope, tuple[Conflict, ...]] = {
         ),
     ),
     Scope.METHOD: (
+        Conflict(
+            given("columns", "site_effects", "report_times", *PLAN_KEYS),
+            used("analyses"),
+            "each analysis has its own",
+            "{setting} cannot be used beside {other}, because {reason}: move it into their tables",
+        ),
+        _only_for_analyses((*given(*PLAN_KEYS), *used("analyses")), "columns"),
         *(_only_for_analyses(given(key), key) for key in ("columns", "site_effects", "evaluate")),
         _only_for_analyses(used("report_times"), "report_times"),
         Conflict(
@@ -467,7 +476,8 @@ CONFLICTS: Mapping[Scope, tuple[Conflict, ...]] = {
             (
                 *used("evaluate", "analysis", "shared_noise", "secure_aggregation"),
                 *given("colluders", "columns", "site_effects"),
-                *used("report_times"),
+                *used("report_times", "analyses"),
+                *given(*PLAN_KEYS),
                 equals("solver", "newton"),
             ),
             (ALWAYS,),
@@ -506,6 +516,9 @@ NEEDED_RULES: Mapping[str, tuple[Condition, ...]] = {
     "waits_for_approvals": used("times.approval"),
     "skips_leavers": used("wait_for_all"),
     "has_compression": (replace(_COMPRESSION, label="<compression>"),),
+    "has_plans": (
+        Condition(PLAN_SETTINGS, lambda s: s.has_plan, "<formula>, <analyses> and the other keys of a plan"),
+    ),
     "has_analysis_versions": used("report_times"),
     "has_server_optimisers": (_OPTIMISER,),
     "has_contracts": (_TERMS,),

@@ -38,6 +38,7 @@ from .conflicts import unused_settings
 from .evaluation import with_evaluated_model
 from .initial_model import initial_model
 from .inputs import classifier_manifest, load_options, open_dataset, preprocessing_of
+from .plans import with_used_columns
 from .recipe_task import RECIPE_HASH, checked_recipe_start, recipe_validation
 from .task_file import TaskSettings
 from .venues import PUBLISHED, Venue
@@ -61,6 +62,7 @@ class Draft:
         key: opens the validation set; None without one.
         manifest: the content of the manifest, which is also the last of the files; empty if the task has none.
         warnings: how the initial model was adapted to the task, or what could not be checked.
+        plan: the content of the analysis plan, which is also among the files; empty if the task has none.
     """
 
     body: TaskPublish
@@ -68,6 +70,7 @@ class Draft:
     key: Hash | None
     manifest: bytes = b""
     warnings: tuple[str, ...] = ()
+    plan: bytes = b""
 
     @property
     def model(self) -> TaskModel:
@@ -114,7 +117,7 @@ def draft(
     Raises:
         OrderError: the settings conflict, or the samples or the initial model cannot be used.
     """
-    order = resolve(with_evaluated_model(order, folder), PUBLISHED, has_sums)
+    order = with_used_columns(resolve(with_evaluated_model(order, folder), PUBLISHED, has_sums))
     warn_of_unused(order)
     if order.needs_code_approval:
         validation = recipe_validation(order, folder)
@@ -173,7 +176,8 @@ def _draft(settings: TaskSettings, model: TaskModel, files: tuple[bytes, bytes, 
     specification, terms = assemble(settings, inputs, venue)
     assert terms is not None, "the venues of drafts keep default terms"
     contents = tuple(content for _, content in inputs.files)
-    return Draft(TaskPublish(specification, terms), contents, key, manifest_bytes(model))
+    plan = dict(inputs.files).get(inputs.plan, b"")
+    return Draft(TaskPublish(specification, terms), contents, key, manifest_bytes(model), plan=plan)
 
 
 def waiting_text(body: TaskPublish, rules: Rules) -> str:

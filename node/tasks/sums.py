@@ -15,8 +15,9 @@ from bflnode.consensus.chain.sum_terms import (
     Method,
     SumTerms,
 )
-from bflnode.consensus.chain.terms import Terms
+from bflnode.consensus.chain.terms import NO_BLOB, Terms
 from bflnode.consensus.codec.types import BlobId
+from bflnode.fl.formulas.plan import Plan
 from bflnode.fl.sums import newton
 from bflnode.fl.sums.methods import update_bytes
 from bflnode.fl.tables.schemas.columns import comparable
@@ -67,9 +68,13 @@ def _uses_newton(settings: TaskSettings, has_sums: bool, spell: Spelling) -> boo
 
 
 def with_sum_terms(
-    settings: TaskSettings, specification: TaskSpecification, terms: Terms, read: Callable[[BlobId], bytes]
+    settings: TaskSettings,
+    specification: TaskSpecification,
+    terms: Terms,
+    read: Callable[[BlobId], bytes],
+    plan: BlobId = NO_BLOB,
 ) -> Terms:
-    """The terms with the method of the resolved settings; `read` gives the task's schema and manifest.
+    """The terms with the method of the resolved settings; `read` gives the task's schema, manifest and plan.
 
     An analysis gets the earliest version that has its settings; `with_analysis_version` raises it to the chain's.
 
@@ -84,7 +89,14 @@ def with_sum_terms(
         is_masked=settings.secure_aggregation,
         colluders=settings.colluders,
         shares_noise=settings.shared_noise,
-        has_site_effects=settings.site_effects,
+    )
+    if plan != NO_BLOB:
+        first = Plan.from_bytes(read(plan)).analyses[0]
+        sums = replace(sums, method=Method[first.kind.upper()], version=LATEST_VERSION, plan=plan)
+        return with_sized_sums(specification, terms, sums, read)
+    sums = replace(
+        sums,
+        has_site_effects=bool(settings.site_effects),
         columns=_column_positions(settings),
         version=LATEST_VERSION if settings.report_times else FIRST_VERSION,
         report_times_milli=tuple(sorted({round(time * MILLI) for time in settings.report_times})),

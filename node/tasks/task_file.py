@@ -39,8 +39,10 @@ from bflnode.consensus.codec.keys import account_text, parse_account
 from bflnode.consensus.codec.types import MAX_CLIENTS, MAX_SUPPLY, TOKEN
 from bflnode.fl.aggregate.registry import COMBINATIONS, SERVER_OPTIMISERS, STRATEGIES, ServerOptimiser
 from bflnode.fl.data.manifest import MAX_NAME, Preprocessing
+from bflnode.fl.formulas.plan import MAX_ANALYSES, MAX_IMPUTATIONS
 from bflnode.fl.models.architectures import MAX_CLASSES
 from bflnode.fl.sums.analysis_registry import ANALYSIS_KINDS, AnalysisKind
+from bflnode.fl.sums.plans.keys import PLAN_KEYS
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.node.config.toml_file import Section, TomlFileError, first_fault, parse_toml, read_bytes, shown
 from bflnode.node.workers.aggregation_jobs import choice_name
@@ -116,6 +118,24 @@ def _intensity(value: object) -> tuple[float, float] | None:
         with suppress(ValueError, OverflowError):
             return Preprocessing(intensity=(value[0], value[1])).intensity
     raise ValueError("give the values that become black and white, the lower one first, such as [-1000, 400]")
+
+
+def _site_effects(value: object) -> object:
+    choice = {"fixed": True, "none": False, "random": "random"}.get(str(value).strip().lower(), value)
+    if not isinstance(choice, bool) and choice != "random":
+        raise ValueError('write "fixed" or true, "none" or false, or "random"')
+    return choice
+
+
+def _as_tuple(value: object) -> tuple[object, ...]:
+    return tuple(value) if isinstance(value, list | tuple) else (value,)
+
+
+def _weights(value: object) -> object:
+    is_model = isinstance(value, Mapping) and list(value) == ["propensity"] and isinstance(value["propensity"], str)
+    if not (is_model or isinstance(value, str | None)):
+        raise ValueError('name a column, or write { propensity = "NAME" }')
+    return value
 
 
 class Training(Section):
@@ -205,12 +225,20 @@ def _training_defaults(values: Mapping[str, Any]) -> Mapping[str, object]:
 
 
 def _implied_settings(values: Mapping[str, Any]) -> dict[str, Any]:
-    """The defaults that follow from `evaluate`, `analysis` and `shared_noise`."""
+    """The defaults that follow from `evaluate`, `analysis`, `analyses` and `shared_noise`."""
     model = values.get("evaluate")
     implied: dict[str, Any] = {"analysis": "evaluate", "initial": model} if model and isinstance(model, str) else {}
-    analysis = str(values.get("analysis", implied.get("analysis"))).strip().lower()
-    if analysis in ANALYSIS_KINDS:
-        implied |= {"secure_aggregation": True, "epsilon": 0, "rounds": ANALYSIS_KINDS[analysis].rounds}
+    default, listed = values.get("analysis", implied.get("analysis")), values.get("analyses")
+    tables = [one for one in listed if isinstance(one, Mapping)] if isinstance(listed, list | tuple) else []
+    names = [str(one.get("analysis", default)).strip().lower() for one in tables or [{}]]
+    # A table without a valid kind still makes the task an analysis; compiling the plan then names the table.
+    kinds = [name for name in names if name in ANALYSIS_KINDS] or (["describe"] if tables else [])
+    if kinds:
+        # An analysis with propensity weights starts when their model has finished.
+        phases = 1 + any(isinstance(one.get("weights"), Mapping) for one in tables)
+        rounds = phases * max(ANALYSIS_KINDS[name].rounds for name in kinds)
+        implied |= {"secure_aggregation": True, "epsilon": 0, "rounds": rounds}
+        implied |= {"analysis": kinds[0]} if tables else {}
         implied |= {} if "schema" in values else {"architecture": ""}
     return implied | ({"secure_aggregation": True} if values.get("shared_noise") else {})
 
@@ -280,13 +308,32 @@ class TaskSettings(Section):
         tuple[str, ...], Field(alias="columns", strict=False, max_length=MAX_SELECTED_COLUMNS)
     ] = ()
     """The schema's columns that an analysis uses; empty for all."""
-    site_effects: bool = True
+    site_effects: Annotated[bool | Literal["random"], BeforeValidator(_site_effects)] = True
     """Whether a regression has an intercept, or a baseline hazard, for each site."""
     report_times: Annotated[
         tuple[Annotated[float, Field(ge=1 / MILLI, le=MAX_REPORT_TIME_MILLI // MILLI)], ...],
         Field(strict=False, max_length=MAX_REPORT_TIMES),
     ] = ()
     """When survival curves are reported, in the unit of the follow-up time. A list in `times` means the same."""
+    formula: str | None = None
+    """The terms of a regression, optionally after `outcome ~`. This and the following make a plan; see `plans`."""
+    outcome: str | None = None
+    event: Annotated[tuple[str | bool | int | float, ...], BeforeValidator(_as_tuple)] = ()
+    """The values of `outcome` that count as the event."""
+    time: str | None = None
+    entry: str | None = None
+    censor_at: Annotated[float, Field(gt=0)] | None = None
+    subset: str | None = None
+    strata: Annotated[tuple[str, ...], BeforeValidator(_as_tuple)] = ()
+    offset: str | None = None
+    weights: Annotated[str | dict[str, str] | None, BeforeValidator(_weights)] = None
+    by: str | None = None
+    hazard_cuts: Annotated[tuple[float, ...], BeforeValidator(_as_tuple)] = ()
+    errors: Annotated[Literal["model", "robust", "clustered"] | None, _ANY_CASE] = None
+    per_site: bool | None = None
+    imputations: Annotated[int, Field(ge=0, le=MAX_IMPUTATIONS)] | None = None
+    analyses: Annotated[tuple[dict[str, Any], ...], Field(strict=False, max_length=MAX_ANALYSES)] = ()
+    """Several analyses, each a table with `name` and the keys from `analysis` to `imputations`."""
     evaluate: str = ""
     """The model file to evaluate, which becomes `initial`. `task publish` also takes a finished task."""
 
@@ -374,6 +421,15 @@ class TaskSettings(Section):
         if default is None:
             return None
         return replace(default, **{key: getattr(self, key) for key in default.settings if self.is_given(key)})
+
+    @property
+    def has_plan(self) -> bool:
+        """Whether the task publishes an analysis plan. One analysis of the schema's own target needs none."""
+        if (kind := self.analysis_kind) is None or kind.evaluates_model:
+            return False
+        has_dictionary = self.columns is not None and self.columns.is_dictionary
+        has_keys = any(getattr(self, key) not in (None, ()) for key in PLAN_KEYS)
+        return bool(self.analyses) or has_keys or has_dictionary or self.site_effects == "random"
 
     @property
     def has_model(self) -> bool:
@@ -519,7 +575,7 @@ def flatten(table: Mapping[str, Any]) -> dict[str, Any]:
     """Settings by dotted key, such as `training.epochs`. A schema is one value."""
     flat = {}
     for key, value in table.items():
-        is_section = isinstance(value, Mapping) and key != "schema"
+        is_section = isinstance(value, Mapping) and key not in ("schema", "weights")
         flat.update({f"{key}.{name}": inner for name, inner in value.items()} if is_section else {key: value})
     return flat
 

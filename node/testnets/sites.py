@@ -81,7 +81,7 @@ def make_of_sites(directory: Path, options: TestnetOptions, progress: Progress) 
     require_approval(options, stated)
     settings = model_settings(stated, flag_spelling)
     _check_columns(options, settings, sites)
-    if settings.needs_exact_consent and not options.agreed.keys() & {"analysis", "evaluate"}:
+    if settings.needs_exact_consent and not options.agreed.keys() & {"analysis", "analyses", "evaluate"}:
         raise HomeError(
             f"{folder / NETWORK_FILE} asks for an analysis, which has no differential privacy: consent with "
             f"--analysis {settings.analysis}"

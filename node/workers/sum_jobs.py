@@ -7,7 +7,7 @@ from time import monotonic
 
 from bflnode.consensus.chain.specification import PERMILLE, TaskSpecification
 from bflnode.consensus.chain.sum_terms import MAX_COHORT, Method, SumTerms
-from bflnode.consensus.chain.terms import NO_BLOB, Terms
+from bflnode.consensus.chain.terms import NO_BLOB, Terms, plan_id
 from bflnode.consensus.chain.transaction import SumOutcome
 from bflnode.consensus.codec.types import BlobId
 from bflnode.fl.data.samples import load_shard
@@ -30,6 +30,8 @@ def sum_task(specification: TaskSpecification, terms: Terms, read: Callable[[Blo
     """A task on sums as `fl.sums` takes it; `read` gives the content of its `sum_files`."""
     sums, contents = terms.sums, {blob: read(blob) for blob in sum_files(terms)}
     assert sums is not None, "the task sums vectors"
+    if sums.plan != NO_BLOB and not contents[sums.plan]:
+        raise ValueError("the task's plan is empty: publish the task again")
     return SumTask(
         method=sums.method.name.lower(),
         architecture_id=specification.architecture,
@@ -43,13 +45,15 @@ def sum_task(specification: TaskSpecification, terms: Terms, read: Callable[[Blo
         min_sites=sums.min_cohort,
         version=sums.version,
         report_times=tuple(time / PERMILLE for time in sums.report_times_milli),
+        plan=contents.get(sums.plan, b""),
     )
 
 
 def sum_files(terms: Terms) -> tuple[BlobId, ...]:
     """The files that define a task's method."""
     needs_schema = terms.sums is not None and terms.sums.method is not Method.MEAN
-    return tuple(blob for blob in (terms.manifest, terms.schema if needs_schema else NO_BLOB) if blob != NO_BLOB)
+    files = (terms.manifest, terms.schema if needs_schema else NO_BLOB, plan_id(terms))
+    return tuple(blob for blob in files if blob != NO_BLOB)
 
 
 def max_state_bytes(sums: SumTerms) -> int:

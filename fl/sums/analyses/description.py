@@ -6,6 +6,7 @@ from typing import ClassVar
 import numpy as np
 
 from bflnode.fl.data.samples import Shard
+from bflnode.fl.sums.engine import UnsupportedTaskError
 from bflnode.fl.sums.ring import Vector
 from bflnode.fl.sums.task import SumTask
 from bflnode.fl.tables.schemas.columns import CategoryColumn, NumberColumn
@@ -31,8 +32,10 @@ class Description:
     def __init__(self, task: SumTask) -> None:
         self.task, self.selection = task, Selection(task)
         self.schema = schema = self.selection.schema
-        target = schema.numeric_target or CategoryColumn(name=schema.target, levels=schema.class_names)
-        self.variables = (*self.selection.columns, target, *([schema.time] if schema.time else []))
+        target = CategoryColumn(name=schema.target, levels=schema.class_names) if schema.classes else None
+        self.variables = (*self.selection.columns, *filter(None, (schema.numeric_target or target, schema.time)))
+        if not self.variables:
+            raise UnsupportedTaskError("there is nothing to describe: name at least one column in `columns`")
         self.survival = None if schema.time is None else survival_curves(task, schema.time, self.selection.columns)
 
     def layout(self, rounds: int) -> Layout:
@@ -61,7 +64,8 @@ class Description:
         """Apply the disclosure checks to the pooled counts; raises `AnalysisError`."""
         if state.number("rows") < ROWS_PER_BIN:
             raise AnalysisError(Status.FEW_ROWS)
-        if state["sites_with_values"][-1] < self.task.min_sites:
+        sites = state["sites_with_values"]
+        if (sites[-1] if self.schema.target else sites.max()) < self.task.min_sites:
             raise AnalysisError(Status.FEW_SITES)
 
     def statistic(self, state: State, _model: Tensors, shard: Shard) -> Parts:

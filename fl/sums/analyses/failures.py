@@ -22,6 +22,13 @@ _MESSAGES = {
     Status.RARE_LEVEL: "disclosure check: fewer than {cell} rows have {names}: merge rare levels, or remove the column",
     Status.NO_VARIATION: "disclosure check: within sites, fewer than {cell} rows vary in {names}, which would expose "
     "those rows or a site: remove the column",
+    Status.SPARSE_INTERVAL: "disclosure check: fewer than {cell} rows lie between or beyond the points of {names}: "
+    "move or remove points",
+    Status.UNDEFINED_VALUE: "{names} is undefined for some rows, as the logarithm of 0 is: use log1p() or another "
+    "function, or leave those rows out with `subset`",
+    Status.INVALID_OFFSET: "the offset is undefined for some rows, as the logarithm of 0 is: leave those rows out with "
+    "`subset`",
+    Status.INVALID_WEIGHT: "some weights are 0 or negative: leave those rows out with `subset`",
     Status.COLLINEAR: "collinear columns: {dependencies}: remove the redundant columns",
     Status.PERFECT_FIT: "the target follows exactly from {names}: remove columns that are derived from the target",
     Status.SEPARATION: "separation: some outcomes are predicted perfectly by {names}, so the estimates are infinite: "
@@ -41,7 +48,8 @@ _MESSAGES = {
 def failure_message(task: SumTask, state: State, terms: Sequence[Term], withheld: str = "") -> str:
     """One line for a failed state. After an objection, `withheld` names the sums that were not released."""
     runs = groupby(map(int, state["terms"]), lambda index: index == END_OF_GROUP)
-    groups = [[_label(terms[index]) for index in run] for is_end, run in runs if not is_end]
+    label = _pointed_factors if state.status is Status.SPARSE_INTERVAL else _label
+    groups = [[label(terms[index]) for index in run] for is_end, run in runs if not is_end]
     dependencies = (
         f"{first} is a linear combination of {', '.join(others)}"
         if others
@@ -63,6 +71,12 @@ def failure_message(task: SumTask, state: State, terms: Sequence[Term], withheld
     )
     columns = ", ".join(dict.fromkeys(term.column for term in terms if term.column != INTERCEPT))
     return f"{message} (its columns: {columns})" if task.version > 1 and columns and not groups else message
+
+
+def _pointed_factors(term: Term) -> str:
+    return " or ".join(
+        part.factor.text for part in term.parts if len(part.factor.numbers) > 1 or part.factor.kind == "cut"
+    )
 
 
 def _label(term: Term) -> str:

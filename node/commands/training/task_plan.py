@@ -15,6 +15,8 @@ from bflnode.consensus.chain.transaction import TaskPublish
 from bflnode.consensus.codec.record_json import record_to_json
 from bflnode.consensus.rounds.publication import price_factor
 from bflnode.fl.data.manifest import FIRST_VERSION, LATEST_VERSION
+from bflnode.fl.formulas.plan import Plan as AnalysisPlan
+from bflnode.fl.formulas.text import plan_lines
 from bflnode.fl.models.model_file import ModelDescription, ModelFileError, read_model
 from bflnode.fl.tensors.weights import MAX_FILE_SIZE
 from bflnode.node.api.errors import InspectionError, RpcError
@@ -183,6 +185,8 @@ def duplicate_warning(task: str) -> str:
 def _notes(reader: Reader, order: Draft) -> Iterator[str]:
     specification, terms, manifest = order.body.specification, order.body.terms, order.model.manifest
     yield from order.warnings
+    if order.plan:
+        yield from (f"Analysis {line}" for line in plan_lines(AnalysisPlan.from_bytes(order.plan)))
     yield from task_notes(specification, terms, manifest)
     yield from participation_notes(manifest)
     yield from publishing_notes(specification, terms)
@@ -241,7 +245,7 @@ def plan_for(reader: Reader, order: Draft, keep_rounds: int = Storage().keep_rou
         "privacy": privacy_text(terms_in_force(terms, rules_of(edition)), specification.clients_max),
         "waiting": waiting_text(order.body, rules_of(edition)),
         "spent": {one: spent for one in accounts if (spent := reader.account(reference=one).get("privacy"))},
-        "unprotected_files": [name for name in files if name not in (INITIAL_MODEL, "manifest")],
+        "unprotected_files": [name for name in files if name not in (INITIAL_MODEL, "manifest", "plan")],
         "obstacle": "",
         **found,
     }

@@ -21,6 +21,7 @@ from bflnode.fl.data.samples import LabelledData, Shard, save_shard
 from bflnode.fl.models.architectures import architecture
 from bflnode.fl.simulation.population import make_population
 from bflnode.fl.tables.schemas.schema import Schema
+from bflnode.fl.sums.plans.keys import PLAN_KEYS
 from bflnode.node.config.home import HomeError
 from bflnode.node.config.settings import load_configuration
 from bflnode.node.experiments.file import parse_experiment
@@ -223,6 +224,7 @@ def test_the_cases_cover_the_model() -> None:
     in_test_models = {"encoder", "text", "target", "recipe"}
     in_test_sums = {"solver", "secure_aggregation", "colluders", "shared_noise"}
     in_test_sums |= {"analysis", "columns", "site_effects", "report_times", "evaluate"}
+    in_test_sums |= {*PLAN_KEYS, "analyses"}  # in test_plans
     assert {key for case in CASES.values() for key in case} | in_test_models | in_test_sums == set(setting_schemas())
 
 

@@ -300,9 +300,8 @@ def _proven_analysis(header: Header, claim: AnalysisClaim) -> ProvenAnalysis:
     if not is_analysis(task.terms):
         raise Rejection(Reason.MALFORMED, fault="the task is not an analysis")
     if tuple(manifest_of([content]).id for content in claim.files) != analysis_files(task, settled):
-        raise Rejection(
-            Reason.WRONG_HASH, fault="a schema, manifest, plan or solver state differs from the chain's"
-        )
+        fault = "the plan, schema, manifest or solver state is not the one on the chain"
+        raise Rejection(Reason.WRONG_HASH, fault=fault)
     return ProvenAnalysis(describe_result(task, settled), claim.files)
 
 

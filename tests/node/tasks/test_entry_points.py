@@ -20,8 +20,8 @@ from bflnode.fl.data.manifest import Preprocessing, TaskManifest
 from bflnode.fl.data.samples import LabelledData, Shard, save_shard
 from bflnode.fl.models.architectures import architecture
 from bflnode.fl.simulation.population import make_population
-from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.sums.plans.keys import PLAN_KEYS
+from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.node.config.home import HomeError
 from bflnode.node.config.settings import load_configuration
 from bflnode.node.experiments.file import parse_experiment

@@ -31,6 +31,7 @@ class AnalysisKind:
         reports_levels: the result has each level's row count, of which small ones are suppressed.
         evaluates_model: it scores the task's model on the test rows, and needs no schema. Every other analysis reads
             selected columns of all rows.
+        options: the `Analysis.options` of a plan that it implements; all others are refused.
         private_implementation: `module:Class` in `fl.sums.private`; empty if the analysis takes no epsilon.
         private_rounds: the exact number of rounds with an epsilon.
     """
@@ -49,6 +50,7 @@ class AnalysisKind:
     uses_complete_cases: bool = False
     reports_levels: bool = False
     evaluates_model: bool = False
+    options: frozenset[str] = frozenset()
     private_implementation: str = ""
     private_rounds: int = 0
 
@@ -72,6 +74,8 @@ class AnalysisKind:
         )
 
 
+_REGRESSION_OPTIONS = frozenset({"subset", "by", "site_effects=none"})
+
 ANALYSIS_KINDS: Mapping[str, AnalysisKind] = MappingProxyType(
     {
         "describe": AnalysisKind(
@@ -83,6 +87,7 @@ ANALYSIS_KINDS: Mapping[str, AnalysisKind] = MappingProxyType(
             min_rounds=3,
             follow_up="optional",
             reports_levels=True,
+            options=frozenset({"subset", "by", "censor_at"}),
             private_implementation="description:PrivateDescription",
             private_rounds=1,
         ),
@@ -96,6 +101,7 @@ ANALYSIS_KINDS: Mapping[str, AnalysisKind] = MappingProxyType(
             family="regression:LinearFamily",
             min_rounds=2,
             uses_complete_cases=True,
+            options=_REGRESSION_OPTIONS,
         ),
         "logistic": AnalysisKind(
             label="logistic regression",
@@ -108,6 +114,7 @@ ANALYSIS_KINDS: Mapping[str, AnalysisKind] = MappingProxyType(
             family="regression:LogisticFamily",
             min_rounds=3,
             uses_complete_cases=True,
+            options=_REGRESSION_OPTIONS,
         ),
         "cox": AnalysisKind(
             label="Cox regression",
@@ -120,6 +127,7 @@ ANALYSIS_KINDS: Mapping[str, AnalysisKind] = MappingProxyType(
             min_rounds=3,
             follow_up="required",
             uses_complete_cases=True,
+            options=_REGRESSION_OPTIONS | {"censor_at"},
         ),
         "evaluate": AnalysisKind(
             label="evaluation of a model on the sites' test data",

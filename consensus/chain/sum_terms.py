@@ -27,6 +27,9 @@ MAX_SUM_TERMS_BYTES = 1024
 FIRST_VERSION, LATEST_VERSION = 1, 2
 """Versions of the statistics of analyses. A corrected statistic gets a new one, so that old tasks re-execute."""
 
+MAX_STAGES = 16
+"""Rounds of disclosure checks in one task; an analysis has at most four so far."""
+
 MAX_REPORT_TIMES = 24
 """As many as a survival curve has intervals. With 256 columns, they still fit into `MAX_SUM_TERMS_BYTES`."""
 
@@ -110,6 +113,8 @@ class SumTerms(Record):
     """When survival is reported, in thousandths of the follow-up time's unit, ascending; empty for an even grid."""
     plan: BlobId = NO_PLAN
     """The file that lists the task's analyses, of which `method` is the first. Consensus never reads it."""
+    stages: Annotated[int, Between(0, MAX_STAGES)] = 0
+    """How many of the specification's rounds are for an analysis' disclosure checks, and not for its fit."""
 
     @property
     def is_analysis(self) -> bool:

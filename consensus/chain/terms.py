@@ -229,7 +229,7 @@ def unsupported_term(terms: Terms | None, rules: Rules) -> str:
         return "sums.method"
     if plan_id(terms) != NO_BLOB and not rules.has_plans:
         return "sums.plan"
-    is_versioned = sums is not None and (sums.version != FIRST_VERSION or bool(sums.report_times_milli))
+    is_versioned = sums is not None and (sums.version != FIRST_VERSION or bool(sums.report_times_milli or sums.stages))
     return "sums.version" if is_versioned and not rules.has_analysis_versions else ""
 
 
@@ -420,6 +420,8 @@ def _sum_faults(specification: TaskSpecification, terms: Terms, sums: SumTerms) 
         yield FieldFault("terms.sums.columns", "are not the ascending columns of an analysis", "sort or omit them")
     if sums.version != FIRST_VERSION and not sums.is_analysis:
         yield FieldFault("terms.sums.version", "is set, but only analyses have versions", "omit it")
+    if sums.stages and (sums.version == FIRST_VERSION or sums.stages >= specification.rounds):
+        yield FieldFault("terms.sums.stages", "need an analysis of version 2 with further rounds", "make it 0")
     times = sums.report_times_milli
     has_curves = sums.version != FIRST_VERSION and METHOD_RULES[sums.method].has_curves
     if times != tuple(sorted(set(times))) or (times and not has_curves):

@@ -48,4 +48,5 @@ def _with_stages(body: TaskPublish, read: Callable[[BlobId], bytes]) -> TaskPubl
     return replace(
         body,
         specification=replace(specification, rounds=min(task.rounds + stages, MAX_ROUNDS)),
+        terms=replace(body.terms, sums=replace(sums, stages=stages)),
     )

@@ -37,7 +37,7 @@ def sum_task(specification: TaskSpecification, terms: Terms, read: Callable[[Blo
         architecture_id=specification.architecture,
         manifest=contents.get(terms.manifest, b""),
         schema=contents.get(terms.schema, b""),
-        rounds=specification.rounds,
+        rounds=specification.rounds - sums.stages,
         is_private=terms.epsilon_milli > 0,
         has_site_effects=sums.has_site_effects,
         columns=sums.columns,

@@ -5,7 +5,7 @@ import pytest
 from bflnode.consensus.chain.edition import rules_of
 from bflnode.consensus.chain.terms import unsupported_term
 from bflnode.consensus.codec.blob import manifest_of
-from bflnode.fl.sums.methods import update_bytes
+from bflnode.fl.sums.methods import stages_of, update_bytes
 from bflnode.node.tasks.analysis_version import with_analysis_version
 from bflnode.node.tasks.builder import OrderError
 from bflnode.node.tasks.notes import publishing_notes
@@ -47,3 +47,14 @@ def test_an_older_chain_gets_version_1_with_a_warning_and_refuses_version_2(tmp_
 def test_report_times_are_refused_where_they_would_have_no_effect(tmp_path, edition, analysis, message):
     with pytest.raises(OrderError, match=message):
         drafted(tmp_path, edition, analysis=analysis, times=[12])
+
+
+@pytest.mark.parametrize("edition", [4, 5])
+def test_stages_come_on_top_of_the_rounds_of_the_task_file(tmp_path, edition):
+    order = drafted(tmp_path, edition, rounds=3)
+    files = {manifest_of([content]).id: content for content in order.files}
+    specification, terms = order.body.specification, order.body.terms
+    task = sum_task(specification, terms, files.__getitem__)
+
+    assert (task.rounds, specification.rounds) == (3, 3 + stages_of(task))
+    assert (terms.sums.stages >= 3) == (edition == 5)

@@ -12,6 +12,7 @@ from collections.abc import Sequence
 from typing import Literal, NotRequired, TypeAlias, TypedDict
 
 from .learning_types import JournalEntry, Json
+from .query_types import Query
 
 # The node
 
@@ -96,6 +97,8 @@ class PendingTask(TypedDict):
     is_exact: NotRequired[bool]
     analysis: NotRequired[str]
     """The kind of an analysis; for a plan, that of its first analysis."""
+    query: NotRequired[Query]
+    """Added by commands from the home's files; never part of an RPC response."""
     members: NotRequired[list[str]]
     """Names of the sites that have registered for a masked task."""
     shared_noise: NotRequired[SharedNoise]

@@ -92,7 +92,8 @@ def abstain_command(task: TaskView) -> str:
 
 def _check_same_sites(store: DatasetStore, task: TaskView, other: TaskView, entry: Entry) -> None:
     if found := list(_cohort_differences(store, task, other, entry)):
-        ask = f"wait for the missing sites, or ask each to consent with `{abstain_command(task)}`. To decide for them"
+        theirs = abstain_command(task).removeprefix("bflnode ")  # a whole command would get this site's --home
+        ask = f"wait for the missing sites, or ask each to consent with `{theirs}`. To decide for them"
         raise PolicyError(
             f"compared with the analysis {other.specification.name!r} ({other.key[:12]}), {'; '.join(found)}. "
             "Subtracting their exact sums can expose the totals of the sites in which they differ (a differencing "

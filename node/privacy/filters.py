@@ -35,11 +35,13 @@ class FilterEffect:
     Attributes:
         kept: people with a value that passes it.
         excluded: people with a value that does not. An empty cell counts on neither side.
+        is_stated: whether the task states it. Otherwise it stands for the rows that remain of an analysis.
     """
 
     text: str
     kept: int
     excluded: int
+    is_stated: bool = True
 
     def singles_out(self, min_cell: int) -> bool:
         """Whether it keeps or excludes some people, but fewer than `min_cell`."""
@@ -88,10 +90,14 @@ def count_people(shard: Shard, is_member: Mask) -> int:
     return len(np.unique(np.concatenate(units)[is_member])) if units else int(np.count_nonzero(is_member))
 
 
-def has_value(shard: Shard, position: int) -> Mask:
-    """Which rows have a value in a column of `LabelledData.exact`."""
+def stored_values(shard: Shard, position: int) -> NDArray[np.float64]:
+    """A column of `LabelledData.exact`; training rows come before test rows."""
     parts = [part.exact for part in (shard.train, held_out(shard)) if part.exact is not None]
-    return np.concatenate([~np.isnan(part[:, position]) for part in parts])
+    return np.concatenate([part[:, position] for part in parts])
+
+
+def _has_value(shard: Shard, position: int) -> Mask:
+    return ~np.isnan(stored_values(shard, position))
 
 
 def _discards_values(request: Request, names: tuple[str, ...]) -> bool:
@@ -109,7 +115,8 @@ def _view_effects(path: Path, _version: str, derived: Derivation) -> tuple[Filte
     table = load_shard(path)
     positions = {column.name: position for position, column in enumerate(derived.dictionary.columns)}
     sets = [
-        (str(one), has_value(table, positions[one.column]), mask) for one, mask in filtered_rows(table, derived).items()
+        (str(one), _has_value(table, positions[one.column]), mask)
+        for one, mask in filtered_rows(table, derived).items()
     ]
     if len(sets) > 1:
         texts, known, discarded = zip(*sets, strict=True)
@@ -135,10 +142,10 @@ def _analysis_effects(path: Path, _version: str, task: SumTask) -> tuple[FilterE
     effects = []
     for conditions in (*((one,) for one in subset), *([subset] if subset else [])):
         text = " and ".join(one.text for one in conditions)
-        known = [has_value(shard, selection.variables.position(one.column)) for one in conditions]
+        known = [_has_value(shard, selection.variables.position(one.column)) for one in conditions]
         is_excluded = np.logical_and.reduce(known) & ~sets[text]
         effects.append(FilterEffect(text, count_people(shard, sets[text]), count_people(shard, is_excluded)))
     if not is_used.all() or shard.is_view:
         text = f"for complete rows in the analysis {task.name}"
-        effects.append(FilterEffect(text, count_people(shard, is_used), 0))
+        effects.append(FilterEffect(text, count_people(shard, is_used), 0, is_stated=False))
     return tuple(effects)

@@ -155,8 +155,10 @@ def _candidates(candidates: list[learning_types.Candidate]) -> str:
     return f"{len(candidates)} accounts have registered matching data: {', '.join(shown)}"
 
 
-def render_task(answer: learning_types.Task, names: Mapping[str, str] | None = None) -> None:
-    """A task with its participants; `names` has the owner's names of accounts."""
+def render_task(
+    answer: learning_types.Task, names: Mapping[str, str] | None = None, query: Sequence[tuple[str, object]] = ()
+) -> None:
+    """A task with its participants; `names` has the owner's names of accounts, and `query` the lines of its query."""
     awaited = ", ".join(named_account(account, names or {}) for account in answer.get("waiting_for", ()))
     specification = dict(answer["specification"])
     deadlines = specification.pop("deadlines")
@@ -170,6 +172,7 @@ def render_task(answer: learning_types.Task, names: Mapping[str, str] | None = N
             *([("reason", answer["status_reason"])] if answer.get("status_reason") else []),
             *([("waiting for", awaited)] if awaited else []),
             *([("model", answer.get("model_label", answer["architecture"]))] if answer["has_model"] else []),
+            *query,
             *_method_facts(answer),
             ("requester", answer["requester"]),
             ("escrow", f"{answer['escrow']} micro-tokens"),

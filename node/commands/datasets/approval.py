@@ -1,17 +1,29 @@
 """The commands by which the owner decides on tasks: `task pending`, `task approve` and `task reject`."""
 
+import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any
 
 import click
 
-from bflnode.node.commands.console.options import CommandError, examples, local_options, reading, reading_options
+from bflnode.node.commands.console.advice import with_home
+from bflnode.node.commands.console.options import (
+    CommandError,
+    examples,
+    local_options,
+    reading,
+    reading_options,
+    rpc_url,
+)
 from bflnode.node.commands.console.output import emit, facts, printable
 from bflnode.node.formatting import short
 
+from .query_report import queries_of, query_facts
+
 if TYPE_CHECKING:
     from bflnode.node.api import chain_types, learning_types
+    from bflnode.node.api.query_types import Query
     from bflnode.node.config.home import Home
     from bflnode.node.privacy.context import Context, TaskView
     from bflnode.node.privacy.gate import Gate
@@ -21,6 +33,8 @@ MAX_REASON = 500
 """Characters of a rejection's reason, which stays in the privacy ledger for good."""
 
 NEXT_ROUND = "the node takes part from the next round"
+
+ABSTAINED = "The chain has your consent that the other sites run it without yours."
 
 approval_option = click.option(
     "--approval",
@@ -35,21 +49,29 @@ approval_option = click.option(
 def task_pending(home: "Home", as_json: bool) -> None:
     """List the tasks that wait for your approval.
 
-    Shows each task's requester, dataset, privacy cost, net pay and model. For a task with an encoder or a recipe,
-    also shows the command that prepares this node for it.
+    Shows each task's requester, dataset, privacy cost, net pay and model. For a task on tables, also shows its query
+    and the rows that it keeps and drops at this site (not with --rpc). If no dataset fits, shows the next step.
     """
     with reading(home) as reader:
         status = reader.status()
-    if status.get("privacy_fault"):
-        raise CommandError(status["privacy_fault"])
+        if status.get("privacy_fault"):
+            raise CommandError(status["privacy_fault"])
+        pending = status.get("pending_tasks", [])
+        queries = local_queries(home, reader, dict.fromkeys((one["task"] for one in pending), ""))
+    for one in pending:
+        if one["task"] in queries:
+            one["query"] = queries[one["task"]]
     lines = pending_facts(home, status) or [("pending", f"no task; approval is {status.get('approval', 'automatic')}")]
-    emit(status.get("pending_tasks", []), as_json, lambda _: facts(lines))
+    emit(pending, as_json, lambda _: facts(lines))
 
 
 @click.command(
     "approve",
     epilog=examples(
-        "bflnode task approve 3", "bflnode task approve study --data consented", "bflnode task approve odds --exact"
+        "bflnode task approve 3",
+        "bflnode task approve study --data consented",
+        "bflnode task approve odds --exact",
+        "bflnode task approve forest --exact --allow per-site",
     ),
 )
 @click.argument("reference", metavar="TASK")
@@ -63,21 +85,37 @@ def task_pending(home: "Home", as_json: bool) -> None:
     "--allow-differencing",
     is_flag=True,
     help="With --exact: allow other rows, values or sites than earlier analyses had. Members can then subtract the "
-    "results, which can expose single records or this site's totals.",
+    "results, which can expose single records or a site's totals.",
 )
+@click.option(
+    "--allow",
+    multiple=True,
+    metavar="CONSENT",
+    help="With --exact: accept a further risk that `task show` names, such as per-site. Repeatable.",
+)
+@click.option("--yes", is_flag=True, help="Skip the confirmation prompt that follows warnings at a terminal.")
 @local_options
 def task_approve(
-    reference: str, name: str, home: "Home", as_json: bool, *, exact: bool = False, allow_differencing: bool = False
+    reference: str,
+    name: str,
+    home: "Home",
+    as_json: bool,
+    *,
+    exact: bool = False,
+    allow_differencing: bool = False,
+    allow: tuple[str, ...] = (),
+    yes: bool = False,
 ) -> None:
     """Let a task use one dataset, and reserve its privacy cost.
 
     The node registers as soon as it runs and the task is open. Approval never overrides a dataset's policy or budget.
+    `task show` shows the query of a task on tables beforehand.
     """
-    from bflnode.node.privacy.enrolment import Consent, approve, usable_datasets
+    from bflnode.node.privacy.enrolment import Consent, approval_entry, approve, usable_datasets
     from bflnode.node.privacy.overview import offer
 
-    if allow_differencing and not exact:
-        raise click.UsageError("--allow-differencing needs --exact.")
+    if (allow_differencing or allow) and not exact:
+        raise click.UsageError(f"{'--allow-differencing' if allow_differencing else '--allow'} needs --exact.")
     consent = Consent.DIFFERENCING if allow_differencing else Consent.EXACT if exact else Consent.NONE
     with reading(home) as reader:
         gate, context = open_gate(home, reader)
@@ -87,30 +125,53 @@ def task_approve(
             when = f"the node is stopped: {home.how_to_start}"
     if exact and not task.profile.needs_exact_consent:
         raise CommandError(f"task {printable(task.specification.name)} publishes no exact sums: omit --exact")
-    with refusals(f"cannot approve task {task.specification.name}"):
+    with refusals(f"cannot approve task {task.specification.name}"), _with_named_consents(gate, task, allow):
         _require_room(context, task)
         binding = gate.ledger.binding(task.key)
         name = name or (binding.dataset if binding else "")
         if not name and task.takes_part:
             raise CommandError("this node is registered for the task: give the registered dataset with --data NAME")
-        usable = [name] if name else usable_datasets(gate, context, task, consent)
+        usable = [name] if name else usable_datasets(gate, context, task, consent, named=allow)
         if len(usable) > 1:
             raise CommandError(f"the datasets {', '.join(usable)} all fit the task: choose one with --data NAME")
         require_dataset(gate, usable[0])
         answer = offer(gate, context, task, usable[0])
-        approve(gate, context, task, usable[0], consent)
-    lines = [("approved", offer_text(home, answer)), ("next", when)]
+        if query := queries_of(gate, context, {task.key: usable[0]}).get(task.key):
+            answer["query"] = query
+            query["refusal"] = ""  # `approve` decides, with the owner's overrides
+            query["warnings"] += _absence_warnings(gate, context, task, usable[0]) if allow_differencing else ()
+            if query["warnings"] and sys.stdin.isatty() and sys.stdout.isatty() and not (yes or as_json):
+                gate.check(context, task, approval_entry(gate, context, task, usable[0], consent, named=allow))
+                facts(query_facts(query))
+                click.confirm("Approve the task despite these warnings?", abort=True)
+                query = None
+        approve(gate, context, task, usable[0], consent, named=allow)
+    lines = [("approved", offer_text(home, answer)), *(query_facts(query) if query else ()), ("next", when)]
     emit({**answer, "next": when}, as_json, lambda _: facts(lines))
 
 
-@click.command("reject", epilog=examples("bflnode task reject 3", 'bflnode task reject study --reason "no consent"'))
+@click.command(
+    "reject",
+    epilog=examples(
+        "bflnode task reject 3",
+        'bflnode task reject study --reason "no consent"',
+        "bflnode task reject study --allow-differencing",
+    ),
+)
 @click.argument("reference", metavar="TASK")
 @click.option("--reason", default="", help="A note for the audit report; the requester does not see it.")
+@click.option(
+    "--allow-differencing",
+    is_flag=True,
+    help="Consent on the chain that the other sites run this exact analysis without yours. Subtracting it from "
+    "earlier results can then give this site's totals. This cannot be revoked.",
+)
 @local_options
-def task_reject(reference: str, reason: str, home: "Home", as_json: bool) -> None:
+def task_reject(reference: str, reason: str, home: "Home", as_json: bool, *, allow_differencing: bool = False) -> None:
     """Keep this node out of a task.
 
-    `task approve` reverses the decision.
+    `task approve` reverses the decision. If this site took part in earlier exact analyses, the other sites refuse to
+    run a new one without it, unless you give --allow-differencing.
     """
     from bflnode.node.privacy.enrolment import reject
 
@@ -122,9 +183,20 @@ def task_reject(reference: str, reason: str, home: "Home", as_json: bool) -> Non
     name = printable(task.specification.name)
     if task.takes_part:
         raise CommandError(f"this node already takes part in task {name}: run `bflnode task leave {short(task.key)}`")
+    if allow_differencing:
+        _abstain(home, task)
     reject(gate, task, printable(reason))
-    answer = {"task": task.key, "name": task.specification.name, "reason": reason}
-    emit(answer, as_json, lambda _: click.echo(f"rejected task {name} ({short(task.key)}): it gets none of your data"))
+    note = ABSTAINED if allow_differencing else _abstention_advice(gate, context, task)
+    answer = {"task": task.key, "name": task.specification.name, "reason": reason, "note": note}
+    text = f"rejected task {name} ({short(task.key)}): it gets none of your data"
+    emit(answer, as_json, lambda _: click.echo(f"{text}\n{with_home(note)}" if note else text))
+
+
+def local_queries(home: "Home", reader: "Reader", datasets: dict[str, str]) -> "dict[str, Query]":
+    """`queries_of` for a reading command. A node at --rpc has other data than this home, and so gets none."""
+    if not datasets or rpc_url() is not None or "approval" not in reader.status():
+        return {}
+    return queries_of(*open_gate(home, reader, is_writing=False), datasets)
 
 
 def open_gate(home: "Home", reader: "Reader", *, is_writing: bool = True) -> "tuple[Gate, Context]":
@@ -166,7 +238,9 @@ def require_dataset(gate: "Gate", name: str) -> None:
 
 def pending_facts(home: "Home", status: "chain_types.Status") -> list[tuple[str, object]]:
     """One line for each pending task, and one that says how to decide."""
-    lines: list[tuple[str, object]] = [("pending", offer_text(home, one)) for one in status.get("pending_tasks", ())]
+    lines: list[tuple[str, object]] = []
+    for one in status.get("pending_tasks", ()):
+        lines += [("pending", offer_text(home, one)), *(query_facts(one["query"], "  ") if "query" in one else ())]
     return [*lines, ("", "decide with `bflnode task approve ID` or `bflnode task reject ID`")] if lines else []
 
 
@@ -182,7 +256,9 @@ def offer_text(home: "Home", offer: "chain_types.PendingTask") -> str:
         f"dataset {offer['dataset'] or '(none)'}, "
         f"{cost_text(offer)}, net pay about {tokens_text(offer['net_pay'])}"
     )
-    if "model_label" in offer and not offer.get("is_exact"):
+    if "analysis" in offer:
+        text += "" if "query" in offer else f", analysis {offer['analysis']} (`bflnode task show` has its query)"
+    elif "model_label" in offer and not offer.get("is_exact"):
         text += f", model {offer['model_label']}"
     return (
         f"{text}. {'Not allowed' if offer['dataset'] else 'Not ready'}: {offer['obstacle']}"
@@ -210,6 +286,74 @@ def approval_facts(answer: dict[str, Any]) -> list[tuple[str, str]]:
     from bflnode.node.privacy.guarantee import APPROVALS, limit_text
 
     return [("approval", APPROVALS[answer["approval"]]), ("limit", limit_text(answer["limit"], answer["limit_delta"]))]
+
+
+@contextmanager
+def _with_named_consents(gate: "Gate", task: "TaskView", given: tuple[str, ...]) -> Iterator[None]:
+    """Refuse consents that the task does not need, and keep the given ones in the command that a refusal advises."""
+    from bflnode.node.privacy.consent import approve_command, needed_consents
+    from bflnode.node.privacy.policy import PolicyError
+
+    needed = needed_consents(gate.store, task) if given else []
+    if unknown := [one for one in given if one not in needed]:
+        remedy = f"it needs {', '.join(needed)}" if needed else "omit --allow"
+        raise PolicyError(f"it needs no consent named {unknown[0]!r}: {remedy}")
+    try:
+        yield
+    except PolicyError as error:
+        override = f"{approve_command(task)} --allow-differencing"
+        raise PolicyError(str(error).replace(override, " --allow ".join((override, *given)))) from error
+
+
+def _absence_warnings(gate: "Gate", context: "Context", task: "TaskView", name: str) -> list[str]:
+    """An override also decides for the sites that are left out, so it names them."""
+    from bflnode.node.privacy.cohort_rules import absent_sites
+    from bflnode.node.privacy.cohorts import names_text
+    from bflnode.node.privacy.exact import other_analyses
+
+    others = list(other_analyses(gate.store, context, task, gate.store.policy(name).budget))
+    if not (absent := absent_sites(gate.store, task, others)):
+        return []
+    return [
+        f"sites of earlier analyses have not registered so far: {names_text(gate.store.home, absent)}. If one stays "
+        "out, your override lets members compute its totals by subtraction, without its consent"
+    ]
+
+
+def _abstain(home: "Home", task: "TaskView") -> None:
+    """Send the consent to being left out, unless the chain has it already."""
+    from bflnode.consensus.chain.transaction import TaskAbstain
+    from bflnode.node.commands.console.sending import require_running, send
+
+    if task.profile.has_model or not task.profile.needs_exact_consent:
+        name = printable(task.specification.name)
+        raise CommandError(f"task {name} is not an exact analysis: omit --allow-differencing")
+    if not task.takes_abstentions:
+        raise CommandError(
+            "this consent needs edition 5: see `bflnode chain upgrade status`, or omit --allow-differencing and tell "
+            "the other sites that they may override their refusal"
+        )
+    if home.load_account() not in task.abstained:
+        with reading(home) as reader:
+            require_running(reader, home)
+            send(reader, home, TaskAbstain(task.id), reader.account(), wait=True)
+
+
+def _abstention_advice(gate: "Gate", context: "Context", task: "TaskView") -> str:
+    from bflnode.node.privacy.cohort_rules import abstain_command
+    from bflnode.node.privacy.cohorts import released_cohort
+
+    if task.profile.has_model or not task.profile.needs_exact_consent or not task.takes_abstentions:
+        return ""
+    if gate.store.home.load_account() in task.abstained:
+        return ABSTAINED
+    earlier = (one for one in context.tasks if one.profile.pins_cohort and not one.profile.has_model)
+    if not any(released_cohort(gate.store, one) for one in earlier if one.id != task.id):
+        return ""
+    return (
+        "The sites of your earlier analyses will refuse to run it without yours, because subtracting the results can "
+        f"give this site's totals. To let them, run `{abstain_command(task)}`."
+    )
 
 
 def _open_task(reader: "Reader", context: "Context", reference: str) -> "TaskView":

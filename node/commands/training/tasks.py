@@ -113,14 +113,20 @@ def _render_tasks(tasks: "list[learning_types.TaskLine]") -> None:
 def task_show(reference: str, home: "Home", as_json: bool) -> None:
     """Show a task's settings, acceptance and participants.
 
-    TASK is a task number, name or id prefix.
+    TASK is a task number, name or id prefix. For a task on tables, also shows its query and the rows that it keeps and
+    drops at this site (not with --rpc).
     """
-    from bflnode.node.commands.console.task_report import render_task
+    from bflnode.node.commands.console.task_report import NO_FILE, render_task
+    from bflnode.node.commands.datasets.approval import local_queries
+    from bflnode.node.commands.datasets.query_report import query_facts
     from bflnode.node.config.account_names import Names
 
     with reading(home) as reader:
         answer = reader.task(reference=reference)
-    emit(answer, as_json, lambda found: render_task(found, Names(home.names_file).accounts()))
+        has_query = not answer["has_model"] or (answer["terms"] or {}).get("schema", NO_FILE) != NO_FILE
+        query = local_queries(home, reader, {answer["id"]: ""} if has_query else {}).get(answer["id"])
+    names, lines = Names(home.names_file).accounts(), query_facts(query) if query else []
+    emit({**answer, **({"query": query} if query else {})}, as_json, lambda _: render_task(answer, names, lines))
 
 
 @task.command(

@@ -1,0 +1,65 @@
+"""A task's query in `task pending`, `task show` and `task approve`. It is computed from the home's own files."""
+
+from collections.abc import Iterator, Mapping
+from typing import TYPE_CHECKING
+
+from bflnode.node.api.query_types import Query, QueryPart
+
+if TYPE_CHECKING:
+    from bflnode.node.privacy.context import Context
+    from bflnode.node.privacy.gate import Gate
+
+MAX_LINE = 4000
+"""Characters of one analysis: several hundred columns."""
+
+
+def queries_of(gate: "Gate", context: "Context", datasets: Mapping[str, str]) -> dict[str, Query]:
+    """The queries of the tasks on tables among `datasets`, which maps task ids to dataset names or empty texts."""
+    from bflnode.node.privacy.query import task_query
+
+    tasks = filter(None, map(context.task, datasets))
+    return {task.key: query for task in tasks if (query := task_query(gate, context, task, datasets[task.key]))}
+
+
+def query_facts(query: Query, indent: str = "") -> list[tuple[str, object]]:
+    """A query as names and values."""
+    return [(indent + name, value) for name, value in _facts(query)]
+
+
+def _facts(query: Query) -> Iterator[tuple[str, str]]:
+    for part in query["parts"]:
+        text = part["text"] if len(query["parts"]) == 1 else f"{part['name']}: {part['text']}"
+        yield "query", _shortened(text)
+        if part["rows"] is not None:
+            yield "  rows here", _rows_text(part, query["dataset"])
+    if query["classes"]:
+        yield "classes", _shortened("; ".join(f"{name}: {values}" for name, values in query["classes"].items()))
+    for one in query["filters"]:
+        yield "filter", f"{one['text']}: keeps {one['kept']:,} and excludes {one['excluded']:,} of this site's people"
+    cohort = query["cohort"]
+    if cohort["colluders"] is not None:
+        size = " to ".join(map(str, dict.fromkeys((cohort["minimum"], cohort["maximum"]))))
+        members = ", ".join(cohort["members"]) or "nobody"
+        yield "sites", f"{size}, collusion threshold {cohort['colluders']}; registered: {members}"
+    for name, risk in query["consents"].items():
+        yield "own consent", f"{risk} (--allow {name})"
+    for warning in query["warnings"]:
+        yield "warning", warning
+    if query["refusal"]:
+        yield "not possible", query["refusal"]
+
+
+def _rows_text(part: QueryPart, dataset: str) -> str:
+    rows = part["rows"]
+    assert rows is not None, "the caller has checked"
+    if rows["are_test_rows"]:
+        return f"the {rows['kept']:,} test rows of dataset {dataset}"
+    reasons = {"outside the subset": rows["outside_subset"], "incomplete": rows["dropped"] - rows["outside_subset"]}
+    why = ", ".join(f"{count:,} {reason}" for reason, count in reasons.items() if count)
+    return f"{rows['kept']:,} kept and {rows['dropped']:,} dropped{f' ({why})' if why else ''} in dataset {dataset}"
+
+
+def _shortened(text: str) -> str:
+    """Keeps the end, which has the subset and the options."""
+    half = MAX_LINE // 2
+    return text if len(text) <= MAX_LINE else f"{text[:half]} [shortened: --json has all of it] {text[-half:]}"

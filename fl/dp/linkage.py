@@ -102,8 +102,14 @@ def linked_rows(new: Trace, known: Trace) -> int:
     Columns are paired by name, and failing that by their values. One paired column may differ throughout, as an
     updated follow-up time does.
     """
-    named = list(_pairs(new, known, by_name=True))
-    return _linked(named) or _linked(_pairs_by_value(new, known, named))
+    link = _link(new, known)
+    return 0 if link is None else link[0]
+
+
+def linked_values(new: Trace, known: Trace) -> tuple[Tokens, Tokens] | None:
+    """(rows, columns) tokens of both tables in the columns by which `linked_rows` links them; None if it does not."""
+    link = _link(new, known)
+    return None if link is None else link[1:]
 
 
 def row_values(trace: Trace, names: Sequence[frozenset[str]]) -> NDArray[np.uint64] | None:
@@ -113,18 +119,24 @@ def row_values(trace: Trace, names: Sequence[frozenset[str]]) -> NDArray[np.uint
     return np.stack(columns, axis=1) if columns and len(columns) == len(names) else None
 
 
-def _linked(pairs: Sequence[_Pair]) -> int:
+def _link(new: Trace, known: Trace) -> tuple[int, Tokens, Tokens] | None:
+    named = list(_pairs(new, known, by_name=True))
+    return _linked(named) or _linked(_pairs_by_value(new, known, named))
+
+
+def _linked(pairs: Sequence[_Pair]) -> tuple[int, Tokens, Tokens] | None:
     if not pairs:
-        return 0
+        return None
     new, known = (np.stack(side, axis=1) for side in zip(*pairs, strict=True))
     if shared := _shared(new, known):
-        return shared
+        return shared, new, known
     if len(pairs) > 2 and (new.size + known.size) * len(pairs) <= MAX_RETRIED_CELLS:
         for left_out in range(len(pairs)):
-            shared = _shared(np.delete(new, left_out, axis=1), np.delete(known, left_out, axis=1))
+            one, other = np.delete(new, left_out, axis=1), np.delete(known, left_out, axis=1)
+            shared = _shared(one, other)
             if 2 * shared >= min(len(new), len(known)):  # each further test is a further chance of a false match
-                return shared
-    return 0
+                return shared, one, other
+    return None
 
 
 def _shared(new: NDArray[np.uint64], known: NDArray[np.uint64]) -> int:

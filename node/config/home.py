@@ -10,6 +10,7 @@ HOME/config/names.toml         what its owner calls accounts (see `names`)
 HOME/config/network.toml       what this founder agreed to, where it founded the network (see `founding`)
 HOME/config/datasets.toml      the policies of the datasets (see `privacy.policy`)
 HOME/config/data.key           secret for train/test splits and data commitments, mode 0600
+HOME/config/withdrawals.json   keyed hashes of the people who have withdrawn (see `privacy.withdrawal_list`), mode 0600
 HOME/config/served-task        the task whose model is served (see `state.served_task`)
 HOME/data/privacy/             the privacy ledger, and fingerprints of datasets that were used
 HOME/data/chain/               LevelDB
@@ -20,6 +21,7 @@ HOME/data/rounds/              what this node did in each learning round (see `j
 HOME/data/evidence/            proofs of double signatures that this node found and no block has yet
 HOME/data/signer.wal           what this node has signed
 HOME/data/first-start          present until the first start: the key has signed nothing on this chain
+HOME/data/withdrawals.stamp    tells the withdrawal list from a restored copy of it
 HOME/data/shard.npz            the node's own data, where it is not elsewhere
 HOME/data/sets/                further data of the node (see `data.datasets`)
 HOME/data/recipes/             approved recipes, with their state and logs (see `data.recipes`)
@@ -157,6 +159,33 @@ class Home:
     def data_key_file(self) -> Path:
         """Secret for train/test splits and data commitments, independent of the account key."""
         return self.root / "config" / "data.key"
+
+    @property
+    def withdrawal_file(self) -> Path:
+        """The withdrawal list, JSON. It is beside the data key, so that every backup with the keys has it."""
+        return self.root / "config" / "withdrawals.json"
+
+    @property
+    def withdrawal_stamp_file(self) -> Path:
+        """The inode and modification time of the withdrawal list when it was last known to be complete."""
+        return self.root / "data" / "withdrawals.stamp"
+
+    def has_confirmed_withdrawals(self) -> bool:
+        """Whether the withdrawal list is not a copy, or the owner has confirmed it. Homes of 0.3.0 have no list."""
+        try:
+            return self.withdrawal_stamp_file.read_bytes() == self._withdrawal_stamp()
+        except FileNotFoundError:
+            return not self.withdrawal_file.exists() and not self.withdrawal_stamp_file.exists()
+
+    def confirm_withdrawals(self) -> None:
+        """Record that the withdrawal list is complete, and create an empty list if there is none. Raises `OSError`."""
+        if not self.withdrawal_file.exists():
+            write_durably(self.withdrawal_file, b"{}\n", mode=KEY_MODE)
+        write_durably(self.withdrawal_stamp_file, self._withdrawal_stamp(), mode=KEY_MODE)
+
+    def _withdrawal_stamp(self) -> bytes:
+        status = self.withdrawal_file.stat()
+        return b"%d %d\n" % (status.st_ino, status.st_mtime_ns)
 
     @property
     def privacy_ledger(self) -> Path:
@@ -427,6 +456,8 @@ def make_home(root: Path, *, account_seed: bytes | None = None, remote_key: Remo
         home.rounds.mkdir(exist_ok=True)
         if not home.account_key_file.exists():
             write_durably(home.first_start_file, b"", mode=KEY_MODE)
+        if not home.withdrawal_file.exists() and not home.data_key_file.exists():
+            home.confirm_withdrawals()
         if remote_key is not None and not home.account_key_file.exists():
             write_durably(home.account_key_file, remote_key.to_text().encode(), mode=KEY_MODE)
         for path, seed in (

@@ -17,6 +17,7 @@ from bflnode.consensus.chain.transaction import Slot
 from bflnode.consensus.codec.types import BlobId
 from bflnode.fl.data.samples import DatasetError
 from bflnode.node.data.datasets import summary
+from bflnode.node.privacy.withdrawal_list import load_withdrawals
 from bflnode.node.task_profile import task_profile
 from bflnode.node.workers.trainer import Trainer
 from bflnode.node.workers.worker_protocol import EvaluateJob, Noise
@@ -90,7 +91,8 @@ class Controls:
             evaluate = EvaluateJob(specification.architecture, str(base), str(self._test_set))
             tools.journal.update(slot, global_accuracy=(await self._trainer.run(evaluate)).accuracy)
         control = tools.journal.directory / f"control-{slot.task.hex()[:16]}.safetensors"
-        start = control
+        start, home = control, tools.open_gate().store.home
+        listed = await trio.to_thread.run_sync(load_withdrawals, home)
         if not control.exists():
             await tools.exchange.fetch(specification.initial_model, max_bytes=specification.model_bytes)
             start = await trio.to_thread.run_sync(tools.blobs.path, specification.initial_model)
@@ -98,6 +100,8 @@ class Controls:
         if trained.is_private:
             train = replace(train, noise=Noise(0.0, b""))
         trained_alone = await self._trainer.run(train)
+        if (await trio.to_thread.run_sync(load_withdrawals, home)).people != listed.people:
+            control.unlink(missing_ok=True)  # a withdrawal has deleted the baseline that this job continued
         tools.journal.update(slot, control_accuracy=trained_alone.post_accuracy, control=trained_alone.post)
 
 

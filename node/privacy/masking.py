@@ -37,6 +37,7 @@ from .context import Context, TaskView
 from .gate import Gate
 from .held import HeldFiles
 from .masks import KEY_BYTES, masked, public_key, view_of
+from .withdrawal_list import load_withdrawals
 
 MIN_COST = 1e-30
 """Stands in for a privacy loss of 0, which an absurd registered count gives; its noise does not fit into the ring."""
@@ -143,10 +144,11 @@ class MaskingClient:
         return variance, max(0.0, 1 / variance - cost) if relies else 0.0
 
     def _held_entry(self, task: TaskView, number: int) -> Entry | None:
-        """The charge of the round's held update, unless the task has been registered anew since."""
+        """The charge of the round's held update, unless a new registration or a withdrawal has followed it."""
         for entry in reversed(self._gate.ledger.entries(task.key)):
             if (entry.event, entry.round) == (Event.MODEL, number):
-                return entry if self._update_path(task, entry).exists() else None
+                is_outdated = load_withdrawals(self._gate.store.home).forbids(entry.version)
+                return entry if self._update_path(task, entry).exists() and not is_outdated else None
             if entry.event is Event.REGISTRATION:
                 break
         return None

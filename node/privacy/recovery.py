@@ -11,11 +11,13 @@ from bflnode.node.state.privacy_ledger import Approval, Entry, Event
 from .budget import EVERY_BUDGET, last_registration, missing_rounds, models_cost, recovered_cost, unrecorded_count_cost
 from .context import Context, TaskView
 from .store import DatasetStore
+from .withdrawal_checks import finish_withdrawal
 
 
 def recover(store: DatasetStore, context: Context) -> None:
-    """Complete the ledger from the chain. Raises as `DatasetStore` does."""
+    """Complete the ledger from the chain, and an interrupted withdrawal. Raises as `DatasetStore` does."""
     with store.ledger.locked():
+        finish_withdrawal(store)
         for task in context.tasks:
             if entries := _missing_entries(store, task):
                 store.ledger.append(*entries)

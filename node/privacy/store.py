@@ -1,6 +1,7 @@
 """The datasets of a home by name: storing them with a keyed split, and keeping their privacy budgets disjoint."""
 
 import hashlib
+import logging
 import secrets
 from contextlib import suppress
 from dataclasses import replace
@@ -17,6 +18,7 @@ from bflnode.fl.data.overlap import fingerprints, merged, shared_records
 from bflnode.fl.data.samples import DatasetError, Shard, load_shard, save_shard
 from bflnode.fl.data.splitting import is_split_by, split_by_key
 from bflnode.fl.dp.former_people import Former, former_file, load_former
+from bflnode.fl.tables.values.table import Table
 from bflnode.fl.tables.views import keys
 from bflnode.fl.tables.views.derivation import Derivation, Filter, NotDerivableError
 from bflnode.fl.tables.views.rows import filtered_rows
@@ -31,9 +33,12 @@ from bflnode.storage.errors import disk_errors
 
 from .policy import Policy, PolicyError, load_policies, save_policy
 from .views import ViewCache, task_derivation
+from .withdrawal_checks import Filtered, finish_withdrawal, staged_path, without_withdrawn
 
 TAG_BYTES = 16
 """Length of the part of a data commitment from which a restored home recognises the dataset's name and budget."""
+
+_log = logging.getLogger(__name__)
 
 
 class DatasetStore:
@@ -183,6 +188,22 @@ class DatasetStore:
     def add(self, name: str, shard: Shard, policy: Policy | None = None, *, is_private: bool = False) -> Shard:
         """Store a dataset, or replace it, and return it as stored.
 
+        As with `data add`, it inherits the restrictions of datasets with the same people, except in the fields that
+        `policy` sets, and people who have withdrawn are left out. Warnings are logged.
+        """
+        from .direct_import import inherited_policy  # which compares the datasets of a store
+
+        policy, warnings = inherited_policy(self, name, self._comparable(shard), policy)
+        stored = self.put(name, shard, policy, is_private=is_private)
+        for warning in filter(None, (*warnings, stored.warning)):
+            _log.warning("%s", warning)
+        return stored.shard
+
+    def put(
+        self, name: str, shard: Shard, policy: Policy, *, is_private: bool = False, source: Table | None = None
+    ) -> Filtered:
+        """`add` with a policy that has inherited already; `source` is the dataset's file with all its columns.
+
         Tables and private datasets get the keyed split at once; others get it before their first private task.
         """
         self._ensure_key()
@@ -191,10 +212,29 @@ class DatasetStore:
         elif is_private or shard.schema:
             shard = split_by_key(shard, self._secret("split"))
         with self.ledger.locked():
-            policy = policy or self.policy(name)
-            self._set_policy(name, policy.model_copy(update={"unit": shard.unit or policy.unit}), shard)
-            self._replace(name, shard)
-        return shard
+            finish_withdrawal(self)
+            stored = without_withdrawn(self, name, shard, source)
+            self._set_policy(name, policy.model_copy(update={"unit": shard.unit or policy.unit}), stored.shard)
+            self._replace(name, stored.shard)
+        return stored
+
+    def version(self, name: str) -> str:
+        """The `version_of` a dataset's file."""
+        return version_of(self.path(name))
+
+    def owns(self, name: str) -> bool:
+        """Whether a dataset's file is the home's own, and not a link or a file that `training.shard` names."""
+        path = self.path(name)
+        return not path.is_symlink() and (name != FIRST or path == self.home.shard)
+
+    def copies(self, name: str) -> list[Path]:
+        """The copies that `for_private_use` has made of a dataset."""
+        return sorted((self._copies / name).glob(f"*{SUFFIX}"))
+
+    def stage(self, name: str, shard: Shard) -> None:
+        """Write a dataset's next content beside it, for a withdrawal; the caller holds the ledger's lock."""
+        self._keep_fingerprints(name)
+        _write(staged_path(self.path(name)), shard)
 
     def check_folder(self, dataset: FolderDataset) -> None:
         """Refuse a folder through which a recipe would get other datasets, past their policies, or the keys."""
@@ -221,6 +261,7 @@ class DatasetStore:
         """Delete a dataset. Its policy and its spent budget stay."""
         self._ensure_key()
         with self.ledger.locked(), disk_errors(self.path(name), "removing a dataset"):
+            finish_withdrawal(self)
             self._retire(name)
             self.path(name).unlink()
             self.views.clear(name)
@@ -242,12 +283,13 @@ class DatasetStore:
         if is_split_by(summary(path).split, key):
             return path
         with self.ledger.locked():
+            finish_withdrawal(self)
             target = path
-            if path.is_symlink() or (name == FIRST and path != self.home.shard):
+            if not self.owns(name):
                 target = self._copies / name / f"{version_of(path)}{SUFFIX}"
                 if target.exists():
                     return target
-                self._drop_copies(name)
+                self.drop_copies(name)
             _write(target, split_by_key(load_shard(path), key))
         return target
 
@@ -367,7 +409,10 @@ class DatasetStore:
 
     def _retire(self, name: str) -> None:
         """Before a dataset is replaced or removed, keep fingerprints: with its name, and if used with its budget."""
-        self._drop_copies(name)
+        self.drop_copies(name)
+        self._keep_fingerprints(name)
+
+    def _keep_fingerprints(self, name: str) -> None:
         key = self._secret("fingerprints")
         try:
             shard = self.load(name)
@@ -386,7 +431,8 @@ class DatasetStore:
         with disk_errors(path, "writing fingerprints of a dataset"):
             write_durably(path, merged(path.read_bytes(), own) if path.exists() else own, mode=KEY_MODE)
 
-    def _drop_copies(self, name: str) -> None:
+    def drop_copies(self, name: str) -> None:
+        """Delete the cached views and the copies of a dataset."""
         self.views.clear(name)
         with disk_errors(self._copies, "removing an outdated copy of a dataset"):
             for path in (self._copies / name).glob("*"):

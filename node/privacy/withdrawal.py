@@ -36,6 +36,6 @@ def withdrawal_warnings(store: DatasetStore, replaced: Holder, new: People, othe
 def _advice(names: Sequence[str]) -> str:
     source, name = ("that dataset's", names[0]) if len(names) == 1 else ("each such dataset's", "NAME")
     return (
-        f"delete them from {source} source and repeat its `data add` command with `--force`, or run "
-        f"`bflnode data remove {name}`"
+        f"give their identifiers to `data withdraw`. Without identifiers, delete them from {source} source "
+        f"and repeat its `data add` command with `--force`, or run `bflnode data remove {name}`"
     )

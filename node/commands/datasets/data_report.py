@@ -131,7 +131,19 @@ def _render(home: "Home", remark: str, document: dict[str, Any], *, is_own: bool
     ]
     texts = [f"{one['kind']}: {one['text']}. Next step: {one['advice']}" for one in report.get("findings", ())]
     found = [("finding", advised(text)) for text in texts]
-    facts([*cohorts, *found, ("signature", document["signature"]), ("", remark)])
+    changes = [("withdrawal list", _change_text(change)) for change in report.get("withdrawals", ())]
+    facts([*cohorts, *changes, *found, ("signature", document["signature"]), ("", remark)])
+
+
+def _change_text(change: dict[str, Any]) -> str:
+    people = "1 person" if change["people"] == 1 else f"{change['people']} people"
+    what = f"confirmed with {people}" if change["action"] == "confirmed" else f"{people} {change['action']}"
+    parts = [f"{moment(change['time_ms'])}: {what}"]
+    if change["rows"]:
+        parts.append(f"rows deleted: {', '.join(f'{rows} from {name}' for name, rows in change['rows'].items())}")
+    if change["unreached"]:
+        parts.append(f"not reached: {', '.join(change['unreached'])}")
+    return "; ".join(parts)
 
 
 def _loss(use: dict[str, Any]) -> str:

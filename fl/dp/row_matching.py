@@ -1,0 +1,85 @@
+"""Finds a person's rows in a dataset that lacks their identifier, and removes rows from a dataset."""
+
+from dataclasses import dataclass, replace
+
+import numpy as np
+from numpy.typing import NDArray
+
+from bflnode.fl.data.samples import DatasetError, Shard, input_digests
+from bflnode.fl.data.splitting import all_records, held_out, split_mark
+
+from .linkage import Tokens, linked_values
+from .people import People
+
+NOBODY = -1
+"""The owner of a row that belongs to none of the people who are searched for."""
+
+Owners = NDArray[np.int64]
+"""For each row of `all_records`, the index of its person among those searched for, or `NOBODY`."""
+
+
+@dataclass(frozen=True, slots=True, eq=False)
+class RowMatch:
+    """The result of searching a dataset for the records of some people.
+
+    Attributes:
+        owners: of its rows. A row that could also be another person's has none.
+        ambiguous: the number of such rows.
+        unmatched: the number of rows that equal no known record, so that they could be anybody's.
+    """
+
+    owners: Owners
+    ambiguous: int
+    unmatched: int
+
+
+def match_rows(known: People, owners: Owners, searched: People) -> RowMatch | None:
+    """Transfer the owners of records to equal records of another dataset; None if the two cannot be linked."""
+    values = _comparable_values(known, searched)
+    if values is None:
+        return None
+    groups = np.unique(np.concatenate(values), axis=0, return_inverse=True)[1].ravel()
+    own, theirs, size = groups[: len(owners)], groups[len(owners) :], int(groups.max()) + 1
+    lowest, highest = np.full(size, np.iinfo(np.int64).max), np.full(size, NOBODY)
+    np.minimum.at(lowest, own, owners)
+    np.maximum.at(highest, own, owners)
+    own_counts, their_counts = np.bincount(own, minlength=size), np.bincount(theirs, minlength=size)
+    # Equal records are one person's only if nobody else has them, and the other dataset has no more of them.
+    is_certain = ((lowest == highest) & (their_counts <= own_counts))[theirs]
+    return RowMatch(
+        np.where(is_certain, highest[theirs], NOBODY),
+        ambiguous=int(np.count_nonzero(~is_certain & (highest[theirs] != NOBODY))),
+        unmatched=int(np.maximum(their_counts - own_counts, 0).sum()),
+    )
+
+
+def without_rows(shard: Shard, is_removed: NDArray[np.bool_]) -> Shard:
+    """A dataset without these rows of `all_records`; the others keep their order and their side of the split.
+
+    Raises:
+        DatasetError: no training row would remain.
+    """
+    train, test = map(np.flatnonzero, np.split(~is_removed, [len(shard.train)]))
+    if not len(train):
+        raise DatasetError("no training row would remain")
+    return replace(
+        shard,
+        train=shard.train.take(train),
+        test=held_out(shard).take(test) if len(test) else shard.train.take(train[:1]),
+        split=split_mark(shard.split, has_test_rows=bool(len(test))),
+    )
+
+
+def _comparable_values(known: People, searched: People) -> tuple[Tokens, Tokens] | None:
+    """Tables are compared by their common columns, and images by their files or pixels."""
+    if known.shard is None or searched.shard is None:
+        return None
+    if known.traces or searched.traces:
+        return linked_values(known.traces[0], searched.traces[0]) if known.traces and searched.traces else None
+    one, other = all_records(known.shard), all_records(searched.shard)
+    if one.digests is not None and other.digests is not None and np.isin(one.digests, other.digests).any():
+        return one.digests[:, None], other.digests[:, None]
+    if one.input_shape != other.input_shape:
+        return None
+    own, theirs = input_digests(one.inputs), input_digests(other.inputs)
+    return (own[:, None], theirs[:, None]) if np.isin(own, theirs).any() else None

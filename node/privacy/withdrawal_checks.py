@@ -1,0 +1,215 @@
+"""Enforces the withdrawal list: at each import, at each release, and after an interrupted withdrawal.
+
+`DatasetStore` and the gate call these functions, which raise as `DatasetStore` does.
+"""
+
+import logging
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import numpy as np
+from numpy.typing import NDArray
+
+from bflnode.fl.data.samples import DatasetError, Shard, load_shard
+from bflnode.fl.data.splitting import held_out
+from bflnode.fl.dp.people import People
+from bflnode.fl.dp.row_matching import NOBODY, without_rows
+from bflnode.fl.encoders.cache import clear_cache
+from bflnode.fl.tables.schemas.persons import hash_identifiers
+from bflnode.fl.tables.values.table import Table
+from bflnode.node.config.home import HomeError
+from bflnode.node.data.datasets import MAX_REMEMBERED, summary
+from bflnode.node.state.privacy_ledger import Entry, Event
+from bflnode.storage.durable import sync_folder
+from bflnode.storage.errors import disk_errors
+
+from .policy import PolicyError
+from .withdrawal_list import WithdrawalList, load_withdrawals, save_withdrawals
+
+if TYPE_CHECKING:
+    from .store import DatasetStore
+
+STAGED_SUFFIX = ".staged"
+"""Added to the name of a dataset's file for its next content, until the withdrawal is committed."""
+
+_cleared: set[object] = set()
+"""Dataset versions that hold nobody of a given list: each status asks the gate again, and must not load them."""
+
+_log = logging.getLogger(__name__)
+
+
+@dataclass(frozen=True, slots=True)
+class Filtered:
+    """A dataset that is being imported, without the people who have withdrawn.
+
+    Attributes:
+        rows: the number that were left out.
+        warning: says so, or that the dataset could not be checked; otherwise empty.
+    """
+
+    shard: Shard
+    rows: int = 0
+    warning: str = ""
+
+
+def key_check(store: "DatasetStore") -> int:
+    """The value of `WithdrawalList.key_check` under the home's present data key."""
+    return int(store.person_keys(np.ones(1, np.uint64))[0])
+
+
+def withdrawals(store: "DatasetStore") -> WithdrawalList:
+    """The list; raises `HomeError` if its hashes have another key, since they would then match nobody."""
+    listed, home = load_withdrawals(store.home), store.home
+    if listed.people and listed.key_check != key_check(store):
+        raise HomeError(
+            f"the withdrawal list {home.withdrawal_file} was made with another data key: restore {home.data_key_file}, "
+            "or delete the list and give all withdrawn people to `bflnode data withdraw --allow-unknown` again"
+        )
+    return listed
+
+
+def identified_keys(store: "DatasetStore", shard: Shard) -> NDArray[np.uint64] | None:
+    """The person key of each row of `all_records`; None for a dataset without identifiers."""
+    keys = []
+    for part in (shard.train, held_out(shard)):
+        if part.units is None:
+            return None
+        keys.append(store.person_keys(part.units) if part.person_keys is None else part.person_keys)
+    return np.concatenate(keys)
+
+
+def without_withdrawn(store: "DatasetStore", name: str, shard: Shard, source: Table | None = None) -> Filtered:
+    """Leave the listed people out of a dataset that is about to be stored.
+
+    Args:
+        store: the home's datasets.
+        name: of the dataset.
+        shard: its content.
+        source: its file with all columns, in which an undeclared column may have a listed identifier.
+
+    Raises:
+        PolicyError: it lacks the identifiers of a dataset that it has records of, or no training row would remain.
+    """
+    listed = withdrawals(store)
+    if not listed.people:
+        return Filtered(shard)
+    keys = identified_keys(store, shard)
+    if keys is None:
+        _require_unrelated(store, listed, People(shard, source))
+        text = f"dataset {name} has no identifiers, so people who have withdrawn cannot be left out of it"
+        return Filtered(shard, warning=f"{text}: if it may hold some, add it again with --force --unit COLUMN")
+    is_listed = listed.owners(keys, shard.unit) != NOBODY
+    for column in listed.columns:
+        if source is not None and source.has(column) and source.has(shard.unit):
+            own, other = (store.person_keys(hash_identifiers(source.column(one))) for one in (shard.unit, column))
+            is_listed |= np.isin(keys, own[listed.owners(other, column) != NOBODY])
+    if not is_listed.any():
+        return Filtered(shard)
+    rows, people = int(is_listed.sum()), len(np.unique(keys[is_listed]))
+    try:
+        kept = without_rows(shard, is_listed)
+    except DatasetError as error:
+        raise PolicyError(f"without the people who have withdrawn, {error} in dataset {name}: add more data") from error
+    if shard.preprocessing.encoder is not None:  # encoding has cached their embeddings again
+        _clear_embeddings()
+    who = "1 person who has" if people == 1 else f"{people} people who have"
+    text = f"left {rows} {'row' if rows == 1 else 'rows'} of {who} withdrawn out of dataset {name} (by {shard.unit})"
+    return Filtered(kept, rows, f"{text}: delete them from its source too")
+
+
+def _require_unrelated(store: "DatasetStore", listed: WithdrawalList, new: People) -> None:
+    """Without identifiers, an old export of a dataset would bring its withdrawn people back."""
+    from .people import Holder, Match
+
+    for name in dict.fromkeys(name for change in listed.history for name in change.rows):
+        holder = Holder(store, name)
+        if holder.unit and holder.match(new) in (Match.SAME, Match.FORMER):
+            raise PolicyError(
+                f"some of these records are of dataset {name}, from which people have withdrawn, and without "
+                f"identifiers they cannot be left out: give --unit {holder.unit}, with data that has this identifier"
+            )
+
+
+def check_withdrawals(store: "DatasetStore", entry: Entry) -> None:
+    """Raise `PolicyError` if an output may contain a person who has withdrawn."""
+    listed, name, path = withdrawals(store), entry.dataset, store.path(entry.dataset)
+    if not entry.version or not path.is_file():
+        return
+    if summary(path).is_table and not store.home.has_confirmed_withdrawals():
+        raise PolicyError(
+            "this home was restored or copied, so its withdrawal list may be out of date: check it with "
+            "`bflnode data withdraw --confirm-list`"
+        )
+    if not listed.people:
+        return
+    current = store.version(name)
+    if listed.forbids(current) or _holds_listed(store, listed, path, current):
+        raise PolicyError(f"dataset {name} holds people who have withdrawn: run `bflnode data withdraw --resume`")
+    if listed.forbids(entry.version):
+        raise PolicyError(f"people were withdrawn from dataset {name} during the round: trying again")
+
+
+def _holds_listed(store: "DatasetStore", listed: WithdrawalList, path: Path, version: str) -> bool:
+    """A file can be put in place without an import: from a backup, or by the setting `training.shard`."""
+    found = summary(path)
+    state = (version, listed.key_check, listed.history[-1:] and listed.history[-1].time_ms, len(listed.people))
+    if found.unit and state not in _cleared:
+        keys = identified_keys(store, load_shard(path, exact=False))
+        if keys is not None and (listed.owners(keys, found.unit) != NOBODY).any():
+            return True
+        if len(_cleared) >= MAX_REMEMBERED:
+            _cleared.clear()
+        _cleared.add(state)
+    return False
+
+
+def staged_path(path: Path) -> Path:
+    """The place of a dataset's next content."""
+    return path.with_name(path.name + STAGED_SUFFIX)
+
+
+def finish_withdrawal(store: "DatasetStore") -> None:
+    """Do the pending work of a committed withdrawal, if there is any; the caller holds the ledger's lock."""
+    listed = load_withdrawals(store.home)
+    if listed.pending is None:
+        return
+    for name, version in listed.pending.datasets.items():
+        path = store.path(name)
+        with disk_errors(path, "replacing a dataset"):
+            if path.is_file() and staged_path(path).exists() and store.version(name) == version:
+                staged_path(path).replace(path)
+                sync_folder(path.parent)
+        store.drop_copies(name)
+        if path.is_file():
+            entry = replace(store.describe(Event.ADDED, name), note="withdrawal")
+            last = next((one for one in reversed(store.ledger.entries("")) if one.dataset == name), None)
+            if entry.version != version and (last is None or last.version != entry.version):
+                store.ledger.append(entry)
+    with disk_errors(store.home.root, "deleting files of withdrawn people"):
+        files = [path for pattern in listed.pending.files for path in store.home.root.glob(pattern)]
+        for path in files:
+            path.unlink(missing_ok=True)
+        for folder in {path.parent for path in files}:
+            sync_folder(folder)
+    if listed.pending.clears_cache:
+        _clear_embeddings()
+    discard_unfinished_files(store)
+    save_withdrawals(store.home, replace(listed, pending=None))
+
+
+def discard_unfinished_files(store: "DatasetStore") -> None:
+    """Delete staged datasets, and those that a crash left half written; the caller holds the ledger's lock."""
+    home = store.home
+    with disk_errors(home.root, "deleting unfinished datasets"):
+        for path in (*home.shard.parent.glob(f"{home.shard.name}.*"), *home.data_sets.glob("*.npz.*")):
+            if path.suffix in (STAGED_SUFFIX, ".partial"):
+                path.unlink(missing_ok=True)
+
+
+def _clear_embeddings() -> None:
+    """The cache is keyed by raw records, which the node does not keep, so it cannot delete single entries."""
+    try:
+        clear_cache()
+    except OSError as error:
+        _log.warning("cannot delete %s (%s): run `bflnode encoder clear-cache`", error.filename, error.strerror)

@@ -27,6 +27,7 @@ from bflnode.node.privacy.enrolment import register_by_node, registered_dataset
 from bflnode.node.privacy.gate import Plan
 from bflnode.node.privacy.guarantee import epsilon_asked
 from bflnode.node.privacy.held import ensure_folder, own_model_path
+from bflnode.node.privacy.objections import record_objections, site_rules
 from bflnode.node.state.journal import RoundEntry
 from bflnode.node.state.privacy_ledger import Event
 from bflnode.node.task_profile import UpdateFormat, task_profile
@@ -214,7 +215,13 @@ class ClientWork(Work):
             await tools.trainer.run(StatisticJob(current, str(trained), str(path)))
         else:
             plan = await self._plan(duty)
-            result = await tools.trainer.run(StatisticJob(current, str(plan.path), str(path)))
+            store, rules = self._gate.store, None
+            if current.task.version > 1 and not current.task.is_private:
+                rules = await look_at_data(
+                    duty.specification, partial(site_rules, store, plan.entry.dataset, slot.task)
+                )
+            result = await tools.trainer.run(StatisticJob(current, str(plan.path), str(path), rules))
+            await trio.to_thread.run_sync(record_objections, store.home, slot.task, result.objections)
             measured = {"training_s": result.seconds}
             _log.info("learning round %d: computed the site's sums in %.1f s", slot.number, result.seconds)
         await look_at_data(duty.specification, plan.require_unchanged)

@@ -14,18 +14,19 @@ from bflnode.fl.sums.analyses.staged.site_rules import SiteRules
 from bflnode.node.config.home import Home
 
 from .held import HeldFiles, ensure_folder
+from .store import DatasetStore
 
 SECRET_BYTES = 32
 
 
-def site_rules(home: Home, task: Hash) -> SiteRules:
-    """The site's rules for a task, with the same secret in all rounds; raises `StorageError`."""
-    held = HeldFiles(home)
+def site_rules(store: DatasetStore, dataset: str, task: Hash) -> SiteRules:
+    """The thresholds of the dataset's policy, and a secret that is the same in all rounds; raises `StorageError`."""
+    held, policy = HeldFiles(store.home), store.policy(dataset)
     ensure_folder(held.folder)
     path = held.folder / f"{task.hex()}-all-objection"
     if len(secret := held.read(path)) != SECRET_BYTES:
         held.write(path, secret := secrets.token_bytes(SECRET_BYTES))
-    return SiteRules(secret=secret)
+    return SiteRules(policy.min_cell, policy.max_leverage, secret)
 
 
 def record_objections(home: Home, task: Hash, reasons: Sequence[str]) -> None:

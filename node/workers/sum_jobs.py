@@ -4,6 +4,7 @@ from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 from time import monotonic
+from typing import TYPE_CHECKING, cast
 
 from bflnode.consensus.chain.specification import PERMILLE, TaskSpecification
 from bflnode.consensus.chain.sum_terms import MAX_COHORT, Method, SumTerms
@@ -24,6 +25,9 @@ from bflnode.fl.tensors.weights import parse, serialize
 from .job_files import mapped_models, read_samples, write_models, write_pieces, write_result
 from .optimiser_jobs import take_step
 from .worker_protocol import CoalitionsJob, CoalitionsResult, StatisticJob, StatisticResult, SumJob, SumResult, SumRound
+
+if TYPE_CHECKING:
+    from bflnode.fl.sums.analyses.staged.engine import StagedEngine
 
 
 def sum_task(specification: TaskSpecification, terms: Terms, read: Callable[[BlobId], bytes]) -> SumTask:
@@ -78,6 +82,7 @@ def round_start(current: SumRound) -> RoundStart:
 def run_statistic(job: StatisticJob) -> StatisticResult:
     """Do a `StatisticJob`."""
     task, start, started_s = job.round.task, round_start(job.round), monotonic()
+    objections: tuple[str, ...] = ()
     if task.method == MEAN:
         model = task_model(task.architecture_id, task.manifest)
         with mapped_models([job.input_path], model) as (trained,):
@@ -85,8 +90,13 @@ def run_statistic(job: StatisticJob) -> StatisticResult:
         write_pieces(Path(job.output_path), serialize_update(update, max_weight=MAX_COHORT))
     else:
         shard = load_shard(Path(job.input_path), exact=task.method in ANALYSES)
-        write_result(Path(job.output_path), serialize_statistic(engine_for(task).statistic(start, shard)))
-    return StatisticResult(monotonic() - started_s)
+        if job.rules is None:
+            statistic = engine_for(task).statistic(start, shard)
+        else:
+            statistic = cast("StagedEngine", engine_for(task)).statistic(start, shard, job.rules)
+        write_result(Path(job.output_path), serialize_statistic(statistic))
+        objections = statistic.objections
+    return StatisticResult(monotonic() - started_s, objections)
 
 
 def run_sum(job: SumJob) -> SumResult:

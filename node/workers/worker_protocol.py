@@ -22,6 +22,7 @@ from bflnode.fl.aggregate.registry import ServerOptimiser
 from bflnode.fl.recipes.installation import Installation
 from bflnode.fl.scoring.comparison import CalibrationBin, Comparison, Score
 from bflnode.fl.scoring.evaluation import Evaluation
+from bflnode.fl.sums.analyses.staged.site_rules import SiteRules
 from bflnode.fl.sums.task import SumTask
 
 from .process_messages import ProcessMessages
@@ -235,18 +236,23 @@ class AggregateResult:
 
 @dataclass(frozen=True, slots=True)
 class StatisticJob:
-    """Write a site's vector without noise or masks. The input is the dataset, or for FedAvg the trained model."""
+    """Write a site's vector without noise or masks. The input is the dataset, or for FedAvg the trained model.
+
+    `rules` are only for an analysis that is released in stages.
+    """
 
     round: SumRound
     input_path: str
     output_path: str
+    rules: SiteRules | None = None
 
 
 @dataclass(frozen=True, slots=True)
 class StatisticResult:
-    """How long the computation took."""
+    """How long the computation took, and why the site objected to analyses."""
 
     seconds: float
+    objections: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -603,5 +609,6 @@ WORKER_MESSAGES: ProcessMessages[WorkerMessage] = ProcessMessages(
     *(CompareJob, CompareResult, Comparison, Score, CalibrationBin),
     *(InitialModelResult, WarmUpJob, WarmUpResult, Hello, RunJob, Progress, JobDone, JobRefused),
     *(ValuedClient, CoalitionsJob, CoalitionsResult, Evaluation, RecipeRun, Installation),
+    SiteRules,
     *(SumTask, SumRound, SumJob, SumResult, StatisticJob, StatisticResult, CompressJob, CompressResult),
 )

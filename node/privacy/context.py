@@ -75,6 +75,8 @@ class TaskView(Record):
     """Whether the chain lets a site consent to being left out of the open task."""
     abstained: Annotated[tuple[AccountId, ...], AtMost(1_000_000)] = ()
     """The accounts that have given that consent, with the keys that they replaced."""
+    status: TaskStatus | None = None
+    """None for a task that is not on this chain."""
 
     @property
     def key(self) -> str:
@@ -224,6 +226,7 @@ class ContextReader:
             requester=task.requester,
             is_founding=task.number < len(self._genesis.tasks),
             is_open=task.status in OPEN,
+            status=task.status,
             round=task.round,
             clients=task.clients,
             participant=participant,

@@ -94,7 +94,7 @@ def approval_entry(
             return entry
         others = other_analyses(gate.store, context, task, entry.budget)
         keys = (other.key for other in (*others, *analyses_without_site(gate.store, context, task)))
-        return replace(entry, overrides=tuple(dict.fromkeys(keys)))
+        return replace(entry, overrides=tuple(dict.fromkeys(keys)), allows_differencing=True)
     if not task.is_private:
         return entry
     count = _registered_count(gate, task, name) or gate.published_count(task, entry)

@@ -1,20 +1,23 @@
-"""The gate's rules for exact analyses, and their row pins. `consent` and `cohort_rules` have the other rules.
+"""The gate's rules for exact analyses, and their pins. `consent`, `cohort_rules` and `differencing` have the others.
 
-Two exact sums that differ in a few rows, or in one site, expose that difference. So all analyses under one privacy
-budget must have the same cohort, rows and values, whatever their datasets are called, unless the owner overrides that.
+Two exact sums that differ in a few rows expose that difference. So all analyses under one privacy budget must read the
+same rows and values, whatever their datasets are called, unless the owner overrides that. From analysis version 2 on
+they may select different rows of those, which `differencing` checks; a task of version 1 must use the very same ones.
 """
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from functools import lru_cache
 from pathlib import Path
 
 from bflnode.consensus.chain.specification import TaskSpecification
+from bflnode.consensus.chain.sum_terms import FIRST_VERSION
 from bflnode.consensus.chain.terms import NO_BLOB, Terms
 from bflnode.fl.data.samples import DatasetError, load_shard
+from bflnode.fl.sums.analysis_registry import ANALYSIS_KINDS
 from bflnode.node.data.datasets import MAX_REMEMBERED, OTHER_SCHEMA, summary
-from bflnode.node.state.privacy_ledger import Entry, Event
+from bflnode.node.state.privacy_ledger import PIN, Entry, Event
 from bflnode.node.workers.sum_jobs import sum_task
 
 from .analysed_rows import analysed_rows
@@ -24,21 +27,33 @@ from .cohorts import has_registered_content, released_cohort
 from .consent import approve_command, check_consent, is_overridden
 from .context import Context, TaskView
 from .policy import PolicyError
+from .requests import request_of
 from .store import DatasetStore, version_of
+
+COUNTING_ROUNDS = 1
+"""Rounds in which an analysis of version 1 only counts; later versions take one more."""
+
+_UNKNOWN = "the data is not known to be the same"
+
+_SECOND_EVALUATION = "it scores the same test rows again, and two similar models can differ in one person's prediction"
 
 
 def check_analysis(store: DatasetStore, context: Context, task: TaskView, entry: Entry) -> None:
     """Raise `PolicyError` unless a dataset may take this step of an exact analysis."""
     check_consent(store, task, entry)
     check_cohort_policy(store, task, entry)
-    own = footprint_of(store, task, entry.dataset)
+    footprint_of(store, task, entry.dataset)
+    if has_row_sets(task):
+        from .row_pins import require_usable
+
+        require_usable(store, task, entry.dataset)
     others = [
         other
         for other in other_analyses(store, context, task, entry.budget)
         if not is_overridden(store, task, other, entry)
     ]
     for other in others:
-        if found := _row_differences(store, other, entry, own):
+        if found := _differences(store, task, other, entry):
             raise PolicyError(
                 f"compared with the analysis {other.specification.name!r} ({other.key[:12]}), {'; '.join(found)}. "
                 "Subtracting their exact sums can expose single records (a differencing "
@@ -64,19 +79,54 @@ def with_footprint(store: DatasetStore, task: TaskView, registration: Entry) -> 
     if not task.is_analysis:
         return registration
     footprint = tuple(footprint_of(store, task, registration.dataset).items())
+    if has_row_sets(task):
+        from .pin_files import save_pin
+        from .row_pins import use_of
+
+        footprint += ((PIN, save_pin(store.home, use_of(store, task, registration.dataset).pin)),)
     return replace(registration, footprint=footprint, analysed_rows=analysed_rows(store, task, registration))
 
 
+def has_row_sets(task: TaskView) -> bool:
+    """Whether the leverage rule applies to a task."""
+    return task.is_analysis and _is_staged(task) and not is_evaluation(task)
+
+
+def is_evaluation(task: TaskView) -> bool:
+    """Whether an analysis scores a model on the test rows."""
+    assert task.sums is not None, "an analysis sums vectors"
+    return ANALYSIS_KINDS[task.sums.method.name.lower()].evaluates_model
+
+
 def footprint_of(store: DatasetStore, task: TaskView, name: str) -> Mapping[str, str]:
-    """Digests of the rows and values that an analysis uses; raises `PolicyError` if it cannot use the dataset."""
+    """Digests of the rows and values that an analysis uses, in their stored order; none for a task with a plan.
+
+    Raises:
+        PolicyError: the analysis cannot use the dataset.
+    """
     assert task.terms is not None, "an analysis has terms"
-    path = store.path(name)
-    if task.terms.schema not in (NO_BLOB, summary(path).schema):
-        raise PolicyError(f"dataset {name} {OTHER_SCHEMA}")
+    _require_schema(store, task, name)
+    if _has_plan(store, task):
+        return {}
+    path = store.view(name, task.terms)
     found = _footprint(path, version_of(path), task.specification, task.terms)
     if isinstance(found, str):
         raise PolicyError(f"dataset {name} cannot be analysed: {found}")
     return found
+
+
+def _is_staged(task: TaskView) -> bool:
+    return task.sums is not None and task.sums.version > FIRST_VERSION
+
+
+def _has_plan(store: DatasetStore, task: TaskView) -> bool:
+    return has_row_sets(task) and bool(request_of(store, task).planned)
+
+
+def _require_schema(store: DatasetStore, task: TaskView, name: str) -> None:
+    found = summary(store.path(name))
+    if task.terms is not None and not found.is_table and task.terms.schema not in (NO_BLOB, found.schema):
+        raise PolicyError(f"dataset {name} {OTHER_SCHEMA}")
 
 
 @lru_cache(maxsize=MAX_REMEMBERED)
@@ -93,12 +143,30 @@ def _footprint(path: Path, _version: str, specification: TaskSpecification, term
         return str(error)
 
 
-def _row_differences(store: DatasetStore, other: TaskView, entry: Entry, own: Mapping[str, str]) -> list[str]:
+def _differences(store: DatasetStore, task: TaskView, other: TaskView, entry: Entry) -> Sequence[str]:
+    """Why a pair of analyses counts as differencing, as clauses for a message."""
+    if not _is_staged(task):
+        return _footprint_differences(store, task, other, entry)
+    if is_evaluation(task) != is_evaluation(other):
+        return ()
+    if is_evaluation(task):
+        has_scored = other.is_open or other.status is None or other.round > COUNTING_ROUNDS + _is_staged(other)
+        return _footprint_differences(store, task, other, entry) or (_SECOND_EVALUATION,) * has_scored
+    from .row_pins import pin_differences
+
+    found = pin_differences(store, task, entry.dataset, other)
+    if found is None and _footprint_differences(store, task, other, entry):
+        return (f"{_UNKNOWN} (its dataset has been changed or removed)",)
+    return found or ()
+
+
+def _footprint_differences(store: DatasetStore, task: TaskView, other: TaskView, entry: Entry) -> Sequence[str]:
     from bflnode.fl.sums.analyses.footprint import conflicts
 
     registration = last_registration(store.ledger.entries(other.key))
-    pinned = dict(registration.footprint) if registration else {}
+    pinned = {key: digest for key, digest in (registration.footprint if registration else ()) if key != PIN}
     if not pinned and has_registered_content(store, other, entry):  # the ledger was restored from a backup
         with suppress(PolicyError):
             pinned = dict(footprint_of(store, other, entry.dataset))
-    return conflicts(pinned, dict(own)) if pinned else ["the data is not known to be the same"]
+    own = footprint_of(store, task, entry.dataset)
+    return conflicts(pinned, own) if pinned and own else (_UNKNOWN,)

@@ -62,12 +62,16 @@ def request_of(store: DatasetStore, task: TaskView) -> Request:
     try:
         if task.profile.has_model:
             return Request(_schema(_file(store, task.terms.schema)))
-        manifest = task.terms.manifest  # only describes the model that an evaluation scores
-        return _request(
-            sum_task(task.specification, task.terms, lambda blob: b"" if blob == manifest else _file(store, blob))
-        )
+        return _request(analysis_task(store, task))
     except ValueError as error:
         raise PolicyError(f"its schema or plan is invalid: {error}") from error
+
+
+def analysis_task(store: DatasetStore, task: TaskView) -> SumTask:
+    """An analysis as `fl.sums` takes it; raises `ValueError`, or `PolicyError` if its files are not in this home."""
+    assert task.terms is not None, "an analysis has terms"
+    manifest = task.terms.manifest  # only describes the model that an evaluation scores
+    return sum_task(task.specification, task.terms, lambda blob: b"" if blob == manifest else _file(store, blob))
 
 
 def _file(store: DatasetStore, blob: BlobId) -> bytes:

@@ -44,10 +44,15 @@ class Event(StrEnum):
     """A charge for a model that the chain knows and the ledger had lost."""
     MASKED = "masked"
     """A masked update was released. Its round was charged before, with a `MODEL` entry that names no blob."""
+    ROW_SETS = "row_sets"
+    """A step of the leverage rule of an exact analysis; see `privacy.differencing`."""
 
 
 RELEASES = frozenset({Event.COUNT, Event.REGISTRATION, Event.MODEL, Event.PROBE, Event.MASKED})
 """Events with which something derived from a dataset leaves the node."""
+
+PIN = "pin"
+"""The key in `Entry.footprint` of the id of a pin; see `privacy.pin_files`."""
 
 
 class Approval(StrEnum):
@@ -83,7 +88,8 @@ class Entry:
         is_exact: an approval that consents to an exact analysis.
         consents: the names of the further consents that an approval gives.
         overrides: ids of the analyses whose differencing with this one the owner has accepted.
-        footprint: digests of the rows and values that an analysis uses.
+        allows_differencing: an approval that accepts differencing, also within the task.
+        footprint: digests of the rows and values that an analysis uses, the id of its pin, or a step of `ROW_SETS`.
         analysed_rows: exact number of rows that an analysis uses, in its registration; otherwise 0.
     """
 
@@ -112,6 +118,7 @@ class Entry:
     footprint: tuple[tuple[str, str], ...] = ()
     analysed_rows: int = 0
     consents: tuple[str, ...] = ()
+    allows_differencing: bool = False
 
 
 _ENTRY = TypeAdapter(Entry)

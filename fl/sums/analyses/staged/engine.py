@@ -23,7 +23,7 @@ from .members import Member, Stage
 from .objections import ObjectionError, random_slot
 from .site_rules import SiteRules
 from .state import TaskState
-from .task_check import TaskCheck, task_check
+from .task_check import task_check
 
 MAX_LENGTH = 640_000
 """Words of a task's vector: two of the largest regressions. The final state then still fits into a proof."""
@@ -82,23 +82,20 @@ class StagedEngine:
         step = "before" if since < 0 else ("send", "judge", "after")[since]
         return step, running, state.shared[CHECKED] if step == "judge" else None
 
-    def statistic(
-        self, start: RoundStart, shard: Shard, rules: SiteRules | None = None, check: TaskCheck | None = None
-    ) -> Statistic:
+    def statistic(self, start: RoundStart, shard: Shard, rules: SiteRules | None = None) -> Statistic:
         """The site's vector. The site repeats the disclosure checks instead of relying on the validators' verdict.
 
         Args:
             start: the round.
             shard: the site's data.
             rules: the owner's thresholds. Without a secret, the site sends nothing where it would object.
-            check: replaces the task's own check, if the site also knows of earlier tasks.
 
         Raises:
             DatasetError: the dataset cannot be used, or the state is malformed or fails the checks.
         """
         try:
             with np.errstate(all="ignore"):  # a value that is not finite becomes an objection
-                return self._statistic(start, shard, rules or SiteRules(), check or self.check)
+                return self._statistic(start, shard, rules or SiteRules())
         except DatasetError:
             raise
         except AnalysisError as error:
@@ -134,17 +131,19 @@ class StagedEngine:
             shared = shared.updated(unpack(self._check_layout, total.values[self._offsets[-1] :]))
         return RoundResult(start.model, TaskState(shared, tuple(analyses)).to_bytes(), is_final)
 
-    def _statistic(self, start: RoundStart, shard: Shard, rules: SiteRules, check: TaskCheck | None) -> Statistic:
+    def _statistic(self, start: RoundStart, shard: Shard, rules: SiteRules) -> Statistic:
         state = self.read_state(start.state)
         if state.is_final or state.shared.rounds >= start.number:
             raise ValueError("the state is not that of an earlier round")
         (step, running, pooled), values = self.overlap_step(start.state), np.zeros(self.length)
         reasons = dict.fromkeys(rules.refused, "this site's policy does not allow it")
-        if check is not None and pooled is not None:
-            reason = "its rows, combined with those of other analyses, single out fewer than five of this site's people"
-            reasons = dict.fromkeys(check.objections(pooled, shard, running), reason) | reasons
-        if check is not None and step == "send":
-            parts = {CHECKED: check.site_sums(shard, running)}
+        if self.check is not None and pooled is not None:
+            if rules.overlap_reasons is None:
+                reasons = {**self.check.objections(pooled, shard, state.analyses, rules.min_cell), **reasons}
+            reasons = dict(rules.overlap_reasons or ()) | reasons
+        if self.check is not None and step == "send":
+            sums = np.frombuffer(rules.overlap_sums, "<f8")
+            parts = {CHECKED: sums if len(sums) else self.check.site_sums(shard, state.analyses)}
             values[self._offsets[-1] :] = pack(self._check_layout, dict(parts), self.length - self._offsets[-1])
         objections = []
         for index in running:

@@ -14,9 +14,13 @@ class SiteRules:
         max_leverage: the site objects if one of its rows reaches this leverage in the pooled design.
         secret: seeds the site's objections in one task. It stays at the site, and is the same in every attempt.
         refused: positions among the task's analyses, after `by` is expanded, to which the site objects in any case.
+        overlap_sums: the site's values of the task-wide check with its other tasks, as little-endian float64.
+        overlap_reasons: its objections from that check. Without these two, the engine checks the task alone.
     """
 
     min_cell: int = MIN_CELL
     max_leverage: float = MAX_LEVERAGE
     secret: bytes = field(default=b"", repr=False)
     refused: tuple[int, ...] = ()
+    overlap_sums: bytes = field(default=b"", repr=False)
+    overlap_reasons: tuple[tuple[int, str], ...] | None = None

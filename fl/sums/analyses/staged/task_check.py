@@ -1,31 +1,34 @@
 """The stage that checks all analyses of a task together, after their one-way counts have passed."""
 
-from collections.abc import Collection, Sequence
+from collections.abc import Mapping, Sequence
 from typing import Protocol
 
 from bflnode.fl.data.samples import Shard
+from bflnode.fl.sums.analyses.state import State
+from bflnode.fl.sums.differencing.overlaps import Overlaps
 from bflnode.fl.sums.ring import Vector
 from bflnode.fl.sums.task import SumTask
+
+from .expansion import member_tasks
 
 
 class TaskCheck(Protocol):
     """One round sums `size` values. In the next, each site judges their total before it sends anything else.
 
-    `running` holds the positions, among the task's `member_tasks`, of the analyses that passed the one-way checks.
+    `states` are those of the task's `member_tasks`. A node with other tasks passes its results in `SiteRules`.
     """
 
     @property
     def size(self) -> int:
         """The number of values, which follows from the task alone."""
 
-    def site_sums(self, shard: Shard, running: Sequence[int]) -> Vector:
+    def site_sums(self, shard: Shard, states: Sequence[State]) -> Vector:
         """The site's values."""
 
-    def objections(self, pooled: Vector, shard: Shard, running: Sequence[int]) -> Collection[int]:
-        """The analyses to which the site objects."""
+    def objections(self, pooled: Vector, shard: Shard, states: Sequence[State], min_cell: int) -> Mapping[int, str]:
+        """The positions of the analyses to which the site objects, with its reasons."""
 
 
 def task_check(task: SumTask) -> TaskCheck | None:
-    """The task's check; None if it has no such stage."""
-    del task
-    return None
+    """The leverage rule on the task's row sets; None for an evaluation, whose rows the requester cannot choose."""
+    return None if task.analysis.evaluates_model else Overlaps([member.task for member in member_tasks(task)])

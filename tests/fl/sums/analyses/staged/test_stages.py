@@ -76,6 +76,7 @@ def test_of_one_patient_or_one_site_only_the_size_is_summed_and_it_is_not_publis
 )
 def test_a_site_objects_to_a_row_that_stands_alone(method, has_site_effects, extra, withheld, named):
     study = study_of(method, {**COLUMNS, "extra": extra})
+    study.rules = {1: SiteRules(overlap_reasons=())}  # the rule on row sets would stop twin levels a round earlier
 
     found = study.run(method, has_site_effects=has_site_effects)
 

@@ -1,0 +1,124 @@
+"""The row sets over which an analysis sums values, as far as its requester chooses them.
+
+These are its rows after subset and filters, and their parts by level, interval, cell of an interaction and censoring
+time. Empty cells are not a choice, and one patient's missing value would make most real plans fail. So the sets are
+taken from a copy of the data in which each empty cell has the most common value of its column.
+"""
+
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+
+import numpy as np
+
+from bflnode.fl.data.samples import EXACT_TARGET, EXACT_TIME, LabelledData, Shard
+from bflnode.fl.data.splitting import held_out
+from bflnode.fl.sums.analyses.cells import SUPPRESSED, suppressed
+from bflnode.fl.sums.analyses.curves.kaplan_meier import SurvivalCurves
+from bflnode.fl.sums.analyses.design import Design
+from bflnode.fl.sums.analyses.rows import Selection
+from bflnode.fl.sums.analyses.state import State, Status
+from bflnode.fl.sums.ring import Vector
+from bflnode.fl.sums.task import SumTask
+from bflnode.fl.tables.checks.changes import MADE_MISSING
+from bflnode.fl.tables.schemas.columns import CategoryColumn
+from bflnode.fl.tables.schemas.schema import Schema
+
+from .leverage import Mask
+
+
+class RowSets:
+    """The sets of one analysis.
+
+    Attributes:
+        count: their number, which depends only on the task.
+        columns: the names of all columns that the analysis reads.
+        time: the name of its follow-up time; empty if it uses none.
+    """
+
+    def __init__(self, task: SumTask) -> None:
+        self.task, self._selection = task, Selection(task)
+        schema, planned = self._selection.schema, self._selection.planned
+        self.time = schema.time.name if schema.time is not None and task.analysis.has_curves else ""
+        names = planned.columns if planned else (*(one.name for one in self._selection.columns), schema.target)
+        self.columns = tuple(filter(None, (*names, self.time)))
+        terms = Design(self._selection, has_intercept=False).terms if task.analysis.is_regression else ()
+        supports = {
+            frozenset(part.name for part in term.parts if part.level is not None) or term.name: term
+            for term in terms
+            if term.has_support
+        }
+        self._terms = list(supports.values())
+        self._curves = SurvivalCurves(self._selection.columns if self.time and not terms else ())
+        self._censor_at = planned.censor_at if planned else None
+        self.count = len(self._curves.groups) + len(self._terms) + (self._censor_at is not None)
+
+    def masks(self, shard: Shard) -> Mask:
+        """(sets, stored rows)."""
+        rows = self._selection.rows(shard)
+        parts = [
+            np.ones(len(rows), np.bool_) if one is None else rows.values[one[0]] == one[1]
+            for one in self._curves.groups
+        ]
+        parts += [term.support(rows) for term in self._terms]
+        parts += [] if self._censor_at is None else [rows.time >= self._censor_at]
+        return np.array([rows.stored_mask(part) for part in parts])
+
+    def summed(self, state: State) -> list[int]:
+        """The sets that the pooled one-way counts allow. A description draws no curve for a suppressed level."""
+        if state.status is not Status.RUNNING:
+            return []
+        withheld = {
+            index
+            for curves in self._curves.groupings.values()
+            for index, count in zip(curves, suppressed(state["group_rows"][curves]), strict=True)
+            if count == SUPPRESSED
+        }
+        return [index for index in range(self.count) if index not in withheld]
+
+
+def without_empty_cells(shard: Shard, names: Sequence[str], filtered: Mapping[str, Mask] | None = None) -> Shard:
+    """A dataset in which the empty cells of these columns have the column's most common value.
+
+    Args:
+        shard: a table's rows.
+        names: columns of its schema.
+        filtered: by column name, the rows whose value the task's schema discards; they stay missing. By default these
+            are all values that the import made missing, since a stored dataset has no dictionary to compare with.
+    """
+    schema, parts = Schema.from_bytes(shard.schema), (shard.train, held_out(shard))
+    tables = [part.exact for part in parts if part.exact is not None]
+    if len(tables) < len(parts):
+        return shard
+    places = [*enumerate(schema.columns), (EXACT_TIME, schema.time)]
+    filled: list[Vector] = []
+    for position, column in ((at, one) for at, one in places if one is not None and one.name in names):
+        values = np.concatenate([table[:, position] for table in tables])
+        is_empty = is_missing = np.isnan(values)
+        if filtered is None:
+            is_empty = is_missing & ~np.concatenate([_made_missing(part, position) for part in parts])
+        elif column.name in filtered:
+            is_empty = is_missing & ~filtered[column.name]
+        if is_empty.any() and not is_missing.all():
+            filled = filled or [table.copy() for table in tables]
+            levels = column.levels if isinstance(column, CategoryColumn) else ()
+            common = _most_common(values[~is_missing], levels)
+            for table, rows in zip(filled, np.split(is_empty, [len(shard.train)]), strict=True):
+                table[rows, position] = common
+    if not filled:
+        return shard
+    test = replace(shard.test, exact=filled[1]) if len(parts[1]) else shard.test
+    return replace(shard, train=replace(shard.train, exact=filled[0]), test=test)
+
+
+def _made_missing(data: LabelledData, position: int) -> Mask:
+    if data.changes is None:
+        return np.zeros(len(data), np.bool_)
+    return np.asarray(data.changes[:, position - (position in (EXACT_TARGET, EXACT_TIME))] == MADE_MISSING)
+
+
+def _most_common(values: Vector, levels: Sequence[str]) -> float:
+    """Among equally common values, the middle one; levels are ordered by name, whatever the schema's order."""
+    distinct, counts = np.unique(values, return_counts=True)
+    tied = distinct[counts == counts.max()].tolist()
+    tied = sorted(tied, key=lambda code: levels[int(code)].casefold()) if levels else tied
+    return float(tied[len(tied) // 2])

@@ -1,0 +1,213 @@
+"""The pins of a home's exact analyses: computed from a dataset, found again for earlier tasks, and compared."""
+
+from collections.abc import Callable, Hashable
+from contextlib import suppress
+from dataclasses import dataclass
+from functools import cached_property, lru_cache
+from typing import Any, TypeVar
+
+import numpy as np
+
+from bflnode.fl.data.samples import DatasetError, Shard
+from bflnode.fl.data.splitting import held_out
+from bflnode.fl.sums.analyses.footprint import footprint
+from bflnode.fl.sums.analyses.staged.expansion import member_tasks
+from bflnode.fl.sums.differencing.columns import Columns, Keys, numbered, positions_in
+from bflnode.fl.sums.differencing.leverage import Mask
+from bflnode.fl.sums.differencing.overlaps import Overlaps, persons_of
+from bflnode.fl.sums.differencing.pins import Comparison, Pin, compare
+from bflnode.fl.sums.differencing.row_sets import without_empty_cells
+from bflnode.fl.sums.task import SumTask
+from bflnode.node.data.datasets import summary
+from bflnode.node.state.privacy_ledger import PIN, Event
+
+from .budget import last_registration
+from .cohorts import has_registered_content
+from .context import TaskView
+from .pin_files import load_pin, pin_files
+from .policy import PolicyError
+from .requests import analysis_task
+from .store import DatasetStore, version_of
+
+MAX_COMPARISONS = 16_384
+"""Results that are remembered: the gate compares a task with all earlier ones at every step and for every status."""
+
+_Value = TypeVar("_Value")
+
+
+@dataclass(frozen=True)
+class Use:
+    """One task's use of a dataset as it is now.
+
+    Attributes:
+        sets: (sets, rows), the row sets without empty cells; `actual` has them as they are summed.
+    """
+
+    task: SumTask
+    shard: Shard
+    columns: Columns
+    overlaps: Overlaps
+    sets: Mask
+    actual: Mask
+    unlabelled: Keys
+
+    @property
+    def persons(self) -> Keys | None:
+        """The person of each row; None without identifiers."""
+        return persons_of(self.shard)
+
+    @cached_property
+    def pin(self) -> Pin:
+        """The record that later tasks are compared with."""
+        columns, order = self.columns, self.columns.order
+        used, times = columns.keys_of(self.overlaps.columns), dict[str, tuple[float, ...]]()
+        for one in self.overlaps.analyses:
+            for key in columns.keys_of([one.time] if one.task.report_times else []):
+                times[key] = tuple(sorted({*times.get(key, ()), *one.task.report_times}))
+        return Pin(
+            keys=columns.keys[order],
+            content=np.zeros(0, np.uint64) if columns.has_identifiers else numbered(columns.content(used)[order]),
+            columns=columns.digests(used, order),
+            target=columns.target,
+            dropped=columns.dropped,
+            unlabelled=self.unlabelled,
+            chosen=np.packbits(self.sets[:, order], axis=1),
+            actual=np.packbits(self.actual[:, order], axis=1),
+            report_times=times,
+        )
+
+
+def use_of(store: DatasetStore, task: TaskView, name: str) -> Use:
+    """What a task reads of a dataset; raises `PolicyError` if it cannot use it."""
+    return _remembered(_latest_uses, _use_key(store, task, name), lambda: _read_use(store, task, name))
+
+
+def require_usable(store: DatasetStore, task: TaskView, name: str) -> None:
+    """Raise as `use_of`, without reading a dataset twice."""
+    _remembered(_results, _use_key(store, task, name), lambda: bool(use_of(store, task, name)))
+
+
+def pin_id(store: DatasetStore, task: TaskView) -> str:
+    """The id of a task's pin in the ledger; empty if it has none."""
+    found = (
+        value for entry in reversed(store.ledger.entries(task.key)) for key, value in entry.footprint if key == PIN
+    )
+    return next(found, "")
+
+
+def earlier_pin(store: DatasetStore, task: TaskView) -> Pin | None:
+    """A task's pin. If it was never stored or is lost, it is computed again from the unchanged dataset."""
+    if pin := load_pin(store.home, pin_id(store, task)):
+        return pin
+    use = earlier_use(store, task)
+    return None if use is None else use.pin
+
+
+def earlier_use(store: DatasetStore, task: TaskView) -> Use | None:
+    """A task's use of a dataset that still has the content that it was registered with, under any name."""
+    registration = last_registration(store.ledger.entries(task.key))
+    pinned, identifier = dict(registration.footprint if registration else ()), pin_id(store, task)
+    for name in sorted(store.names(), key=lambda name: registration is None or name != registration.dataset):
+        with suppress(DatasetError, PolicyError):
+            if store.misfit(name, task.specification, task.terms):
+                continue
+            is_same = has_registered_content(store, task, store.describe(Event.MODEL, name))
+            if not (is_same or pinned):
+                continue
+            use = _read_use(store, task, name)
+            if is_same or (pin_files(use.pin)[0] == identifier if identifier else _has_footprint(use, pinned)):
+                return use
+    return None
+
+
+def comparison(store: DatasetStore, other: TaskView, pin: Pin, use: Use) -> Comparison:
+    """Compare another task's pin with the present use."""
+
+    @lru_cache(maxsize=1)
+    def earlier() -> Columns | None:
+        found = earlier_use(store, other)
+        return None if found is None else found.columns
+
+    return compare(pin, use.pin, use.columns, earlier)
+
+
+def pin_differences(store: DatasetStore, task: TaskView, name: str, other: TaskView) -> tuple[str, ...] | None:
+    """Why a task's rows and values count as differencing with another's; None if the other's pin is unknown."""
+
+    def differences() -> tuple[str, ...] | None:
+        pin = earlier_pin(store, other)
+        return None if pin is None else comparison(store, other, pin, use_of(store, task, name)).differences
+
+    slot = _results((*_use_key(store, task, name), pin_id(store, other) or other.key))
+    if not slot or slot[0] not in (None, _datasets_state(store)):
+        found = differences()
+        slot[:] = [None if found == () else _datasets_state(store), found]  # adding a dataset again can cure a refusal
+    result: tuple[str, ...] | None = slot[1]
+    return result
+
+
+def _datasets_state(store: DatasetStore) -> tuple[object, ...]:
+    return tuple((name, store.path(name).stat().st_mtime_ns) for name in store.names())
+
+
+def _has_footprint(use: Use, pinned: dict[str, str]) -> bool:
+    """Version 0.3.0 recorded digests of the rows in their stored order."""
+    return not use.task.plan and footprint(use.task, use.shard) == pinned
+
+
+def _use_key(store: DatasetStore, task: TaskView, name: str) -> tuple[Hashable, ...]:
+    return store.path(name), version_of(store.path(name)), _salt(store), task.specification, task.terms
+
+
+def _salt(store: DatasetStore) -> bytes:
+    """A secret of the home, from its data key."""
+    return store.person_keys(np.arange(4, dtype=np.uint64)).tobytes()
+
+
+def _read_use(store: DatasetStore, task: TaskView, name: str) -> Use:
+    shard = store.keyed(store.view(name, task.terms))
+    analysis = analysis_task(store, task)
+    try:
+        overlaps = Overlaps([member.task for member in member_tasks(analysis)])
+        actual, keys = overlaps.masks(shard), _row_keys(shard)
+        filtered, unlabelled = _filters(store, task, name, keys)
+        filled = without_empty_cells(shard, overlaps.columns, filtered)
+        sets = actual if filled is shard else overlaps.masks(filled)
+        return Use(analysis, shard, Columns(shard, keys, _salt(store)), overlaps, sets, actual, unlabelled)
+    except ValueError as error:
+        raise PolicyError(f"dataset {name} cannot be analysed: {error}") from error
+
+
+def _filters(store: DatasetStore, task: TaskView, name: str, keys: Keys) -> tuple[dict[str, Mask] | None, Keys]:
+    """For a view: by column, the rows whose value it discards; and the keys of the rows with an empty target cell."""
+    if not summary(store.path(name)).is_table:
+        return None, np.zeros(0, np.uint64)
+    table, masks = _row_keys(store.keyed(store.path(name))), store.filtered_rows(name, task.terms)
+    positions, is_unlabelled = positions_in(table, keys), np.ones(len(table), np.bool_)
+    is_unlabelled[positions] = False
+    derived = store.derivation(name, task.terms)
+    for one, mask in masks.items():
+        if derived is not None and one.column == derived.schema.target:
+            is_unlabelled &= ~mask
+    return {one.column: mask[positions] for one, mask in masks.items()}, np.sort(table[is_unlabelled])
+
+
+def _row_keys(shard: Shard) -> Keys:
+    return np.concatenate([part.row_keys for part in (shard.train, held_out(shard)) if part.row_keys is not None])
+
+
+@lru_cache(maxsize=2)
+def _latest_uses(_key: Hashable) -> list[Any]:
+    return []
+
+
+@lru_cache(maxsize=MAX_COMPARISONS)
+def _results(_key: Hashable) -> list[Any]:
+    return []
+
+
+def _remembered(cache: Callable[[Hashable], list[Any]], key: Hashable, compute: Callable[[], _Value]) -> _Value:
+    if not (slot := cache(key)):
+        slot.append(compute())
+    value: _Value = slot[0]
+    return value

@@ -117,6 +117,6 @@ def test_the_registries_import_neither_numpy_nor_torch():
 
 
 def test_the_result_of_a_newer_nodes_analysis_is_shown_under_its_name():
-    found = no_findings("poisson", site_effects=True) | {"target": "visits", "rows_dropped": 7}
-    assert title(found) == "Analysis poisson of visits"
+    found = no_findings("ordinal", site_effects=True) | {"target": "visits", "rows_dropped": 7}
+    assert title(found) == "Analysis ordinal of visits"
     assert summary(found)[1] == ("rows dropped", "7 (missing values)")

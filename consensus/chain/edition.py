@@ -137,6 +137,9 @@ class Rules:
     has_plans: bool = False
     """A task may publish a plan of several analyses with formulas and subsets. Else it has one analysis of columns."""
 
+    has_poisson: bool = False
+    """An analysis may be a Poisson regression. Else regressions are linear, logistic or Cox."""
+
 
 _SECOND = Rules(
     waits_by_heads=True,
@@ -180,6 +183,7 @@ _FIFTH = replace(
     has_plain_names=True,
     has_analysis_versions=True,
     has_plans=True,
+    has_poisson=True,
     has_input_versions=True,
     has_abstentions=True,
 )

@@ -52,6 +52,7 @@ class Method(IntEnum):
     LOGISTIC = 4
     COX = 5
     EVALUATE = 6
+    POISSON = 7
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -84,6 +85,7 @@ METHOD_RULES: Mapping[Method, MethodRules] = MappingProxyType(
         Method.LOGISTIC: MethodRules(is_enabled=_has_sums),
         Method.COX: MethodRules(is_enabled=_has_sums, has_curves=True),
         Method.EVALUATE: MethodRules(is_enabled=_has_sums, needs_schema=False),
+        Method.POISSON: MethodRules(is_enabled=lambda rules: rules.has_poisson),
     }
 )
 

@@ -20,11 +20,12 @@ class AnalysisKind:
         title: the heading of a result. `{subject}` becomes " of OUTCOME", and `{intercept}` names the site effects.
         reporter: `module:function` in `fl.sums.analyses`, which adds a finished state's results to the `Findings`.
         ratio: the name of an exponentiated coefficient; empty if there is none.
+        events_label: the name of `Findings["events"]`.
         metrics: labels of the keys in `Findings["metrics"]` that only this analysis has.
         target: the type of target that a drafted schema needs.
         rounds: the default round limit, which allows for a failed round. An analysis ends as soon as it has a result.
         implementation: `module:Class` in `fl.sums.analyses`; see `engine.AnalysisSteps`.
-        family: `module:Class` of a regression's `regression.Family`; empty for other analyses.
+        family: `module:Class` of a regression's `regressions.families.Family`; empty for other analyses.
         min_rounds: the counting round, and the fewest further rounds that can give a result.
         follow_up: the use of the schema's follow-up time. An analysis that uses it reports survival curves.
         uses_complete_cases: rows with a missing value in a selected column are dropped.
@@ -40,6 +41,7 @@ class AnalysisKind:
     title: str
     reporter: str
     ratio: str = ""
+    events_label: str = "events"
     metrics: Mapping[str, str] = field(default_factory=dict)
     target: Literal["numeric", "classes", "any"] = "any"
     rounds: int
@@ -74,7 +76,10 @@ class AnalysisKind:
         )
 
 
-_REGRESSION_OPTIONS = frozenset({"subset", "by", "site_effects=none"})
+_REGRESSION_OPTIONS = frozenset(
+    {"subset", "by", "offset", "weights", "propensity", "site_effects=none", "errors=robust", "errors=clustered"}
+)
+_GLM_OPTIONS = _REGRESSION_OPTIONS | {"site_effects=random"}
 
 ANALYSIS_KINDS: Mapping[str, AnalysisKind] = MappingProxyType(
     {
@@ -98,10 +103,10 @@ ANALYSIS_KINDS: Mapping[str, AnalysisKind] = MappingProxyType(
             target="numeric",
             rounds=3,
             implementation="regression:Regression",
-            family="regression:LinearFamily",
+            family="regressions.families:LinearFamily",
             min_rounds=2,
             uses_complete_cases=True,
-            options=_REGRESSION_OPTIONS,
+            options=_GLM_OPTIONS,
         ),
         "logistic": AnalysisKind(
             label="logistic regression",
@@ -111,10 +116,23 @@ ANALYSIS_KINDS: Mapping[str, AnalysisKind] = MappingProxyType(
             target="classes",
             rounds=25,
             implementation="regression:Regression",
-            family="regression:LogisticFamily",
+            family="regressions.families:LogisticFamily",
             min_rounds=3,
             uses_complete_cases=True,
-            options=_REGRESSION_OPTIONS,
+            options=_GLM_OPTIONS,
+        ),
+        "poisson": AnalysisKind(
+            label="Poisson regression",
+            title="Poisson regression{subject}, with {intercept}",
+            reporter="report:add_regression",
+            ratio="rate ratio",
+            events_label="rows with events",
+            rounds=25,
+            implementation="regression:Regression",
+            family="regressions.families:PoissonFamily",
+            min_rounds=3,
+            uses_complete_cases=True,
+            options=_GLM_OPTIONS,
         ),
         "cox": AnalysisKind(
             label="Cox regression",
@@ -123,11 +141,11 @@ ANALYSIS_KINDS: Mapping[str, AnalysisKind] = MappingProxyType(
             ratio="hazard ratio",
             rounds=25,
             implementation="regression:Regression",
-            family="regression:CoxFamily",
+            family="regressions.families:CoxFamily",
             min_rounds=3,
             follow_up="required",
             uses_complete_cases=True,
-            options=_REGRESSION_OPTIONS | {"censor_at"},
+            options=_REGRESSION_OPTIONS | {"censor_at", "entry", "strata", "hazard_cuts"},
         ),
         "evaluate": AnalysisKind(
             label="evaluation of a model on the sites' test data",

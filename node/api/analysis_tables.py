@@ -4,7 +4,7 @@ import math
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
 
-from bflnode.fl.sums.analyses.results import Bin, Coefficient, Curve, Findings, Variable
+from bflnode.fl.sums.analyses.results import Bin, Coefficient, Curve, Findings, JointTest, Variable
 from bflnode.fl.sums.analysis_registry import ANALYSIS_KINDS, AnalysisKind
 
 from . import noisy_tables
@@ -27,7 +27,12 @@ _METRICS = {
     "mean_error": "mean error",
     "r_squared": "R²",
     "residual_sd": "residual SD",
+    "site_sd": "SD of site intercepts",
+    "concordance": "concordance",
 }
+
+
+_ERRORS = {"robust": "robust (HC0)", "clustered": "robust (HC0), clustered by person"}
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,6 +55,12 @@ def title(found: Findings) -> str:
     outcome = found["target"] if found["event"] is None else f"{found['target'] or 'class'} = {found['event']}"
     subject = f" of {outcome}" if outcome else ""
     intercept = "an intercept for each site" if found["site_effects"] else "a common intercept"
+    options = found.get("options")
+    if options and options["hazard_cuts"]:
+        intervals = len(options["hazard_cuts"]) + 1
+        return f"Proportional hazards regression{subject}, with a common baseline hazard in {intervals} intervals"
+    if options and options["site_effects"] == "random":
+        intercept = "random site intercepts"
     return _kind(found).title.format(name=found["analysis"], subject=subject, intercept=intercept)
 
 
@@ -66,18 +77,35 @@ def summary(found: Findings) -> list[tuple[str, str]]:
     if (excluded := found.get("rows_excluded", 0)) != 0:
         lines.append(("rows outside the subset", "suppressed" if excluded is None else f"{excluded:,}"))
     if found["events"] is not None:
-        lines.append(("events", f"{found['events']:,}"))
+        lines.append((kind.events_label, f"{found['events']:,}"))
+    if metrics.get("persons", found["rows_used"]) < found["rows_used"]:
+        lines.append(("persons", f"{metrics['persons']:,.0f}"))
     for key, name in {**_METRICS, **kind.metrics}.items():
         if key in metrics:
-            text = number_text(metrics[key], metrics[key])
+            text = number_text(metrics[key], metrics[key] or 1)
             if key == "auc" and "auc_low" in metrics:
                 text += f" (95 % CI {metrics['auc_low']:.3f} to {metrics['auc_high']:.3f})"
             is_within = key == "r_squared" and kind.is_regression and found["site_effects"]
             lines.append((f"{name} within sites" if is_within else name, text))
     if "log_likelihood" in metrics:
-        null = f"{metrics['null_log_likelihood']:,.2f} without covariates"
-        lines.append(("log-likelihood", f"{metrics['log_likelihood']:,.2f} ({null})"))
-    return lines
+        null = metrics.get("null_log_likelihood")
+        compared = "" if null is None else f" ({null:,.2f} without covariates)"
+        lines.append(("log-likelihood", f"{metrics['log_likelihood']:,.2f}{compared}"))
+    return lines + _option_lines(found)
+
+
+def _option_lines(found: Findings) -> list[tuple[str, str]]:
+    if not (options := found.get("options")):
+        return []
+    propensity = options["propensity"] and f"inverse probability of treatment, from {options['propensity']}"
+    lines = {
+        "standard errors": _ERRORS.get(options["errors"]),
+        "weights": options["weights"] or propensity,
+        "offset": options["offset"],
+        "delayed entry": options["entry"],
+        "strata": options["strata"] and ", ".join(["site", *options["strata"]]),
+    }
+    return [(name, text) for name, text in lines.items() if text]
 
 
 def result_tables(found: Findings) -> list[ResultTable]:
@@ -91,6 +119,8 @@ def result_tables(found: Findings) -> list[ResultTable]:
     ]
     tables = [
         ResultTable("Estimates", ["term", "rows", "coefficient", "SE", *ratio, "95 % CI", "p"], [*_term_rows(found)]),
+        _test_table("Joint Wald tests", found.get("joint_tests", [])),
+        _test_table("Tests of proportional hazards, against log time", found.get("hazards_tests", [])),
         ResultTable("Columns", ["column", "rows", "missing", "mean (SD) or %", "for a schema"], variables),
         ResultTable("Calibration by predicted risk", ["rows", "predicted", "observed"], risks),
     ]
@@ -105,6 +135,15 @@ def _noisy_tables(found: Findings) -> list[ResultTable]:
         ResultTable(f"Calibration by predicted risk, {intervals}", ["persons", "predicted", "observed"], risks),
     ]
     return [_without_empty_columns(table) for table in tables if table.rows]
+
+
+def _test_table(heading: str, tests: list[JointTest]) -> ResultTable:
+    rows = [[one["term"], f"{one['chi_squared']:,.2f}", str(one["df"]), _p_text(one["p"])] for one in tests]
+    return ResultTable(heading, ["term", "chi-squared", "df", "p"], rows)
+
+
+def _p_text(p_value: float) -> str:
+    return f"<{SMALLEST_P}" if p_value < SMALLEST_P else f"{p_value:.3f}"
 
 
 def _without_empty_columns(table: ResultTable) -> ResultTable:
@@ -182,7 +221,7 @@ def _term_rows(found: Findings) -> Iterator[list[str]]:
             *(number_text(value, term["se"]) for value in (term["coef"], term["se"])),
             *([effect] if is_ratio else []),
             interval,
-            f"<{SMALLEST_P}" if term["p"] < SMALLEST_P else f"{term['p']:.3f}",
+            _p_text(term["p"]),
         ]
 
 

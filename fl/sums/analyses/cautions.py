@@ -41,12 +41,18 @@ def add_changes(found: Findings, counts: ChangeCounts, state: State) -> None:
                 rows = None if count == SUPPRESSED else int(count)
                 found["changes"].append(Change(kind=kind, column=column, rows=rows))
                 text = "some rows (count suppressed)" if rows is None else f"{rows:,} rows"
-                found["notes"].append(_CHANGES[kind].format(column=column, rows=text))
+                if kind != "repeated" or not _accounts_for_repeats(state):
+                    found["notes"].append(_CHANGES[kind].format(column=column, rows=text))
     if sites := int(state.number("unrecorded_sites")):
         found["notes"].append(
             f"At {sites} of {state.sites} sites, changed values and repeated identifiers were not counted, because "
             "bflnode 0.3.0 stored the dataset: `bflnode data check` shows them there."
         )
+
+
+def _accounts_for_repeats(state: State) -> bool:
+    """Whether a regression allows repeated persons, and every site has named the column that identifies them."""
+    return "sites_without_unit" in state.arrays and not state.number("sites_without_unit")
 
 
 def curve_notes(found: Findings, survival: SurvivalCurves, columns: Sequence[SchemaColumn]) -> Iterator[str]:

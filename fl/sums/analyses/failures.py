@@ -3,13 +3,15 @@
 from collections.abc import Sequence
 from itertools import groupby
 
+from bflnode.fl.formulas.basis import interval_labels
 from bflnode.fl.sums.analysis_registry import load
 from bflnode.fl.sums.task import SumTask
 
 from .cells import SUPPRESSED
 from .design import Term
-from .fitting import END_OF_GROUP
+from .fitting import BASELINE, END_OF_GROUP, SITE_VARIANCE
 from .limits import MIN_CELL
+from .regressions.disclosure import MIN_RANDOM_SITES
 from .results import INTERCEPT
 from .state import State, Status
 
@@ -29,6 +31,17 @@ _MESSAGES = {
     Status.INVALID_OFFSET: "the offset is undefined for some rows, as the logarithm of 0 is: leave those rows out with "
     "`subset`",
     Status.INVALID_WEIGHT: "some weights are 0 or negative: leave those rows out with `subset`",
+    Status.FEW_PERSONS: "disclosure check: the {rows} usable rows belong to too few persons, since {needed}",
+    Status.FEW_RANDOM_SITES: f"disclosure check: random intercepts need {MIN_RANDOM_SITES} sites with usable rows, or "
+    'their sums could be solved for single sites: add sites, or set site_effects = "fixed"',
+    Status.SPARSE_HAZARD: "disclosure check: fewer than {cell} persons have an event in {names}: remove some of the "
+    "hazard_cuts",
+    Status.UNEVEN_WEIGHTS: "disclosure check: a few persons hold most of the weight, so the sums would show their "
+    "values: truncate the weights, or remove terms",
+    Status.NOT_A_COUNT: "the outcome is not a count, since some values are negative or not whole: correct `outcome`, "
+    'or for fractions set errors = "robust"',
+    Status.OVERFLOW: "the sums are too large or too small to compute: check the columns for extreme values, and that "
+    "an offset is a logarithm, such as log(years)",
     Status.COLLINEAR: "collinear columns: {dependencies}: remove the redundant columns",
     Status.PERFECT_FIT: "the target follows exactly from {names}: remove columns that are derived from the target",
     Status.SEPARATION: "separation: some outcomes are predicted perfectly by {names}, so the estimates are infinite: "
@@ -48,8 +61,11 @@ _MESSAGES = {
 def failure_message(task: SumTask, state: State, terms: Sequence[Term], withheld: str = "") -> str:
     """One line for a failed state. After an objection, `withheld` names the sums that were not released."""
     runs = groupby(map(int, state["terms"]), lambda index: index == END_OF_GROUP)
-    label = _pointed_factors if state.status is Status.SPARSE_INTERVAL else _label
-    groups = [[label(terms[index]) for index in run] for is_end, run in runs if not is_end]
+    groups = [
+        list(dict.fromkeys(_name(task, state.status, terms, index) for index in run))
+        for is_end, run in runs
+        if not is_end
+    ]
     dependencies = (
         f"{first} is a linear combination of {', '.join(others)}"
         if others
@@ -77,6 +93,15 @@ def _pointed_factors(term: Term) -> str:
     return " or ".join(
         part.factor.text for part in term.parts if len(part.factor.numbers) > 1 or part.factor.kind == "cut"
     )
+
+
+def _name(task: SumTask, status: Status, terms: Sequence[Term], index: int) -> str:
+    """The term, the other parameter or the interval of hazard_cuts that an index in a failure stands for."""
+    if status is Status.SPARSE_HAZARD and task.planned is not None:
+        return f"the interval {interval_labels(task.planned.hazard_cuts)[index]}"
+    if index in (BASELINE, SITE_VARIANCE):
+        return "the baseline hazard" if index == BASELINE else "the variance between sites"
+    return _pointed_factors(terms[index]) if status is Status.SPARSE_INTERVAL else _label(terms[index])
 
 
 def _label(term: Term) -> str:

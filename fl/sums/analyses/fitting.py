@@ -31,6 +31,9 @@ MAX_DEPENDENCIES = 20
 END_OF_GROUP = -1
 """Follows each group of collinear terms in a failure."""
 
+BASELINE, SITE_VARIANCE = -2, -3
+"""Stand in a failure for parameters that are not terms: a baseline hazard, and the variance of random intercepts."""
+
 
 @dataclass(frozen=True, slots=True)
 class Fit:
@@ -54,7 +57,9 @@ def first_step(likelihood: Likelihood, terms: list[int]) -> Fit:
         raise AnalysisError(Status.COLLINEAR, culprits) from error
 
 
-def iterate(state: State, likelihood: Likelihood, terms: list[int], *, is_last: bool) -> State | Fit:
+def iterate(
+    state: State, likelihood: Likelihood, terms: list[int], *, is_last: bool, is_first_version: bool = False
+) -> State | Fit:
     """The fit if it has converged, or else the state with the next coefficients to evaluate.
 
     Args:
@@ -62,6 +67,7 @@ def iterate(state: State, likelihood: Likelihood, terms: list[int], *, is_last: 
         likelihood: summed over the sites.
         terms: the fitted terms, to name them in a failure.
         is_last: the task has no further round.
+        is_first_version: reproduce version 1, which never converges on a positive log-likelihood.
 
     Raises:
         AnalysisError: collinearity, separation, or no convergence.
@@ -70,7 +76,7 @@ def iterate(state: State, likelihood: Likelihood, terms: list[int], *, is_last: 
         step = first_step(likelihood, terms)
         state = state.updated({"first_variances": step.covariance.diagonal(), "null_likelihood": likelihood.value})
         state = _accept(state, likelihood, step)
-    elif likelihood.has_underflow or likelihood.value < state.number("likelihood") * (1 + ROUNDING) - ROUNDING:
+    elif likelihood.has_underflow or likelihood.value < _lowest_accepted(state, is_first_version):
         state = state.updated({"coefficients": state["coefficients"] - state["step"] / 2, "step": state["step"] / 2})
     else:
         try:
@@ -86,6 +92,11 @@ def iterate(state: State, likelihood: Likelihood, terms: list[int], *, is_last: 
     if is_last:
         raise AnalysisError(Status.NOT_CONVERGED, _moving(state, terms))
     return state
+
+
+def _lowest_accepted(state: State, is_first_version: bool) -> float:
+    best = state.number("likelihood")
+    return best * (1 + ROUNDING if best <= 0 or is_first_version else 1 - ROUNDING) - ROUNDING
 
 
 def _newton_step(likelihood: Likelihood) -> Fit:
@@ -136,14 +147,3 @@ def in_original_units(fit: Fit, centres: Vector, scales: Vector, *, has_intercep
         coefficients[0] = dot(origin, fit.coefficients)
         errors[0] = np.sqrt(dot(origin, product(fit.covariance, origin)))
     return coefficients, errors
-
-
-def covariance_in_original_units(fit: Fit, centres: Vector, scales: Vector, *, has_intercept: bool) -> Vector:
-    """The covariance matrix of the coefficients of `in_original_units`."""
-    covariance = fit.covariance / np.outer(scales, scales)
-    if has_intercept:
-        origin = np.concatenate([[1.0], -centres[1:] / scales[1:]])
-        with_intercept = product(fit.covariance, origin)
-        covariance[0] = covariance[:, 0] = with_intercept / scales
-        covariance[0, 0] = dot(origin, with_intercept)
-    return covariance

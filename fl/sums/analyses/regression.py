@@ -1,10 +1,9 @@
-"""Regression on complete cases: a counting round, and then one round per Newton step.
+"""Regression on complete cases: a counting round, and then one round per step of a solver.
 
-`Regression` is common to all types of regression. A `Family` has the outcome and the likelihood of one type.
+`Regression` is common to all types of regression. The package `regressions` has its parts: a `Family` is the outcome
+and the likelihood of one type, a `Solver` fits it, and `Disclosure` checks the counts.
 """
 
-import math
-from abc import ABC, abstractmethod
 from typing import ClassVar
 
 import numpy as np
@@ -12,28 +11,39 @@ import numpy as np
 from bflnode.fl.data.samples import Shard
 from bflnode.fl.sums.analysis_registry import load
 from bflnode.fl.sums.engine import UnsupportedTaskError
-from bflnode.fl.sums.linalg import dot, symmetric, upper, upper_length
+from bflnode.fl.sums.linalg import product, upper
 from bflnode.fl.sums.ring import Vector
 from bflnode.fl.sums.task import SumTask
-from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tensors.weights import Tensors
 
-from .curves.kaplan_meier import survival_curves
-from .design import candidate_terms, design_matrix, fitted_terms
-from .fitting import Fit, covariance_in_original_units, first_step, in_original_units, iterate
+from .curves.kaplan_meier import SurvivalCurves, survival_curves
+from .design import Design
+from .fitting import Fit, in_original_units
 from .layout import Layout, Parts, Sums
-from .likelihoods import Likelihood, cox, least_squares, logistic
-from .limits import MAX_TERMS, MIN_CELL, ROWS_PER_TERM
-from .rows import Rows, Selection, standardised, varying_rows
+from .limits import MAX_TERMS, ROWS_PER_TERM
+from .regressions.diagnostics import cox_diagnostics
+from .regressions.disclosure import Disclosure
+from .regressions.families import Family as Family
+from .regressions.generalised import linear_predictor
+from .regressions.mixed import RandomIntercepts, RestrictedLikelihood
+from .regressions.sample import Sample
+from .regressions.solvers import MIN_RESIDUAL as MIN_RESIDUAL
+from .regressions.solvers import LeastSquares, Newton, Solution, Solver, within_range
+from .rows import Rows, Selection
+from .staged.objections import ObjectionError
 from .state import AnalysisError, State, Status
-from .survival import curves_in
+from .survival import KaplanMeier, curves_in
 
-MIN_RESIDUAL = 1e-12
-"""A residual sum of squares below this fraction of the target's is rounding error."""
+MAX_WEIGHT_SHARE = 1 / 5
+"""Each arm's inverse probability weights sum to about the number of rows. One person may not hold more of that."""
 
 
 class Regression:
-    """The sums of a regression, and the fit that follows from them."""
+    """The sums of a regression, and the fit that follows from them.
+
+    Attributes:
+        depends_on: the name of the analysis that gives its propensity weights, if any.
+    """
 
     ROWS_NEEDED: ClassVar[str] = (
         f"each term needs {ROWS_PER_TERM}: remove columns, especially those with missing values"
@@ -43,251 +53,152 @@ class Regression:
         self.task, self.selection = task, Selection(task)
         self.schema = self.selection.schema
         self.family: Family = load(task.analysis.family)(task, self.schema)
-        self.terms = candidate_terms(self.selection.columns, has_intercept=not task.has_site_effects)
-        self._size = sum(term.code != 0 for term in self.terms)
-        if not 0 < self._size <= MAX_TERMS:
-            raise UnsupportedTaskError(f"the regression has {self._size} terms: select 1 to {MAX_TERMS} with `columns`")
-        time = self.schema.time if task.analysis.has_curves else None
-        self.survival = None if time is None else survival_curves(task, time, self.selection.columns)
+        self._has_intercept = self.family.has_intercept and not self.family.has_own_baseline
+        self.design = Design(self.selection, has_intercept=self._has_intercept)
+        self.terms, size = self.design.terms, self.design.size
+        if not 0 < size <= MAX_TERMS:
+            raise UnsupportedTaskError(f"the regression has {size} terms: select 1 to {MAX_TERMS} with `columns`")
+        self.disclosure, self._solver = Disclosure(self.design, self.family), _solver(self.family, size)
+        self.depends_on = (task.planned.propensity,) if task.planned and task.planned.propensity else ()
+        self.survival = self._curves()
 
     def layout(self, rounds: int) -> Layout:
         """What is summed after this many rounds."""
-        if rounds == 0:
-            singles = ("rows", "dropped", "events", "varying_outcome", "sites_with_rows", "informative_sites")
-            counts = dict.fromkeys(singles, 1) | dict.fromkeys(("counts", "varying"), len(self.terms))
-            return {**counts, **(self.survival.layout(0) if self.survival else {})}
-        fit = {"likelihood": 1, "underflows": 1, "gradient": self._size, "information": upper_length(self._size)}
-        return {**fit, **(self.survival.layout(rounds) if self.survival else {})}
+        own = self._solver.layout if rounds else self.disclosure.layout
+        if rounds == 1 and self.family.needs_totals:
+            own = {"underflows": 1, **dict.fromkeys(("observed", "exposure"), max(1, self.family.intervals))}
+        return {**own, **(self.survival.layout(rounds) if self.survival else {})}
 
     def counts(self, shard: Shard) -> Parts:
-        """One-way counts. Variation counts only at sites whose rows will enter the cross-products."""
+        """One-way counts."""
         rows = self.selection.rows(shard)
-        is_informative = self._is_informative(rows)
-        return {
-            "rows": len(rows),
-            "dropped": rows.dropped,
-            "events": self.family.events(rows),
-            "varying_outcome": self.family.varying_outcomes(rows),
-            "sites_with_rows": len(rows) > 0,
-            "informative_sites": is_informative,
-            "counts": [len(rows) if term.level is None else term.values(rows).sum() for term in self.terms],
-            "varying": [varying_rows(term.values(rows)) if is_informative else 0 for term in self.terms],
-            **(self.survival.counts(rows) if self.survival else {}),
-        }
+        counts = self.disclosure.counts(rows, self.is_informative(rows))
+        if "sites_without_unit" in self.disclosure.layout:
+            counts["sites_without_unit"] = shard.train.units is None
+        return {**counts, **(self.survival.counts(rows) if self.survival else {})}
 
     def check(self, state: State) -> None:
         """Apply the disclosure checks to the pooled counts; raises `AnalysisError`."""
-        counts = state["counts"]
-        if state.number("rows") < max(MIN_CELL, ROWS_PER_TERM * self._parameters(state)):
-            raise AnalysisError(Status.FEW_ROWS)
-        if state.number("varying_outcome") < MIN_CELL:
-            raise AnalysisError(Status.RARE_OUTCOME)
-        if state.number("informative_sites") < self.task.min_sites:
-            raise AnalysisError(Status.FEW_SITES)
-        present = [index for index, term in enumerate(self.terms) if counts[index] and term.position is not None]
-        if rare := [index for index in present if counts[index] < MIN_CELL]:
-            raise AnalysisError(Status.RARE_LEVEL, rare)
-        if constant := [index for index in present if state["varying"][index] < MIN_CELL]:
-            raise AnalysisError(Status.NO_VARIATION, constant)
+        self.disclosure.check(state)
 
     def statistic(self, state: State, _model: Tensors, shard: Shard) -> Parts:
-        """The site's likelihood at the state's coefficients."""
-        rows = self.selection.rows(shard, by_time=self.survival is not None)
+        """The site's sums at the state's coefficients."""
+        rows = self.selection.rows(shard, by_time=self.task.analysis.has_curves)
         parts = self.survival.statistic(state, rows, [True] * len(rows.values)) if self.survival else {}
-        if self._is_informative(rows):
-            design = design_matrix([self.terms[index] for index in fitted_terms(self.terms, state["counts"])], rows)
-            own = self.family.likelihood(design, rows, state)
-            parts |= {"likelihood": own.value, "underflows": own.has_underflow}
-            parts |= {"gradient": own.gradient, "information": upper(own.information)}
-        return parts
+        if not self.is_informative(rows):
+            return parts
+        sample = self._sample(state, rows, self._propensity_weights(state, shard, rows) if self.depends_on else None)
+        if state.rounds == 1 and self.family.needs_totals:
+            return parts | within_range(self.family.totals(sample))
+        return parts | self._solver.statistic(state, sample)
 
     def advance(self, state: State, sums: Sums, *, is_last: bool) -> State:
-        """Take a Newton step; raises `AnalysisError`."""
-        fitted = fitted_terms(self.terms, state["counts"])
+        """Take a step of the solver; raises `AnalysisError`."""
+        fitted = self.design.fitted(state["counts"])
         if state.rounds == 0:
-            return state.updated({"coefficients": np.zeros(len(fitted))})
-        gradient, information = sums["gradient"][: len(fitted)], sums["information"][: upper_length(len(fitted))]
-        pooled = Likelihood(float(sums["likelihood"][0]), gradient, symmetric(information), bool(sums["underflows"][0]))
-        if self.family.is_least_squares:
-            return self._least_squares(state, pooled, fitted)
+            return state.updated(self._solver.start(fitted))
         state = self.survival.advance(state, sums) if self.survival else state
-        result = iterate(state, pooled, fitted, is_last=is_last)
-        if isinstance(result, State):
-            return result
-        kept = {name: state[name] for name in ("events", "null_likelihood")}
-        return state.ended({**self._estimates(state, result), **kept, "likelihood": pooled.value, **curves_in(state)})
+        if state.rounds == 1 and self.family.needs_totals:
+            if sums["underflows"][0] or not ((sums["observed"] > 0) & (sums["exposure"] > 0)).all():
+                raise AnalysisError(Status.OVERFLOW)
+            return state.updated({name: sums[name] for name in ("observed", "exposure")})
+        result = self._solver.advance(state, sums, fitted, is_last=is_last)
+        return result if isinstance(result, State) else state.ended(self._result(state, sums, result))
 
     def offset(self, state: State) -> float:
         """The part of a common intercept that is not fitted. It needs a logarithm, so validators never use it."""
         return self.family.offset(state)
 
-    def _is_informative(self, rows: Rows) -> bool:
+    def is_informative(self, rows: Rows) -> bool:
         """Whether the site's likelihood depends on the coefficients."""
-        return self.family.is_informative(rows) if self.task.has_site_effects else len(rows) > 0
+        return self.family.is_informative(rows) if self.family.has_own_baseline else len(rows) > 0
 
-    def _parameters(self, state: State) -> float:
-        has_intercepts = self.task.has_site_effects and self.family.has_intercept
-        return len(fitted_terms(self.terms, state["counts"])) + has_intercepts * state.number("sites_with_rows")
+    def groups(self, state: State) -> dict[str, list[int]]:
+        """For each term of the formula, the positions of its coefficients among the fitted ones."""
+        groups: dict[str, list[int]] = {}
+        for position, index in enumerate(self.design.fitted(state["counts"])):
+            if self.terms[index].position is not None:
+                groups.setdefault(self.terms[index].group, []).append(position)
+        return groups
 
-    def _least_squares(self, state: State, pooled: Likelihood, fitted: list[int]) -> State:
-        assert self.schema.numeric_target is not None, "the constructor checked the outcome"
-        step, squares, rows = first_step(pooled, fitted), -2 * pooled.value, state.number("rows")
-        residual = squares - dot(step.coefficients, pooled.gradient)
-        if not residual > MIN_RESIDUAL * squares:
-            explained = step.coefficients * step.coefficients * pooled.information.diagonal()
-            raise AnalysisError(Status.PERFECT_FIT, np.array(fitted)[explained > 1e-6 * squares])
-        if not self.task.has_site_effects:
-            squares -= pooled.gradient[0] * pooled.gradient[0] / rows
-        freedom, scale = rows - self._parameters(state), self.schema.numeric_target.scale
-        variance = residual / freedom * scale * scale
-        estimates = self._estimates(state, Fit(step.coefficients * scale, step.covariance * variance))
-        fit = {"degrees_of_freedom": freedom, "residual_sd": np.sqrt(variance), "r_squared": 1 - residual / squares}
-        return state.ended({**estimates, **fit})
+    def outcome_probabilities(self, final: State, shard: Shard) -> Vector:
+        """For each stored row, the probability of its own outcome in a finished logistic regression; NaN if unused."""
+        rows = self.selection.rows(shard)
+        probabilities = np.where(rows.is_used, 1.0, np.nan)
+        if self.is_informative(rows):
+            family, sample = self.family, self._sample(final, rows, None)
+            conversion = self.design.original_units(self.design.fitted(final["counts"]))
+            start = None if family.has_own_baseline else family.offset(final)
+            logits = linear_predictor(
+                family.distribution, sample, np.linalg.solve(conversion, final["estimates"]), start
+            )
+            probabilities[rows.indices] = np.exp(family.distribution.evaluate(logits, sample.outcome)[0])
+        return probabilities
 
-    def _estimates(self, state: State, fit: Fit) -> Parts:
-        terms = [self.terms[index] for index in fitted_terms(self.terms, state["counts"])]
+    def _curves(self) -> KaplanMeier | SurvivalCurves | None:
+        """Curves count each row as one person who is observed from time 0."""
+        if self.schema.time is None or not self.task.analysis.has_curves:
+            return None
+        if not (self.family.is_weighted or self.disclosure.allows_repeats):
+            return survival_curves(self.task, self.schema.time, self.selection.columns)
+        if self.task.report_times:
+            raise UnsupportedTaskError(
+                "a model with weights, delayed entry or clustered errors has no survival curves: remove report_times"
+            )
+        return None
+
+    def _sample(self, state: State, rows: Rows, weights: Vector | None) -> Sample:
+        weights = rows.weights if weights is None else weights
+        outcome, offset = self.family.outcome_and_offset(rows)
+        return Sample(
+            design=self.design.matrix(self.design.fitted(state["counts"]), rows),
+            outcome=outcome,
+            weights=np.ones(len(rows)) if weights is None else weights,
+            offset=offset,
+            time=rows.time,
+            entry=rows.entry,
+            strata=rows.strata,
+            persons=rows.persons,
+        )
+
+    def _propensity_weights(self, state: State, shard: Shard, rows: Rows) -> Vector:
+        """Inverse probability of treatment weights, for the average effect in all rows."""
+        model = state.inputs[self.depends_on[0]]
+        assert isinstance(model.steps, Regression), "the plan was checked"
+        weights: Vector = 1 / model.steps.outcome_probabilities(model.state, shard)[rows.indices]
+        totals = weights if rows.persons is None else np.bincount(np.unique(rows.persons, False, True)[1], weights)
+        if not totals.max() <= MAX_WEIGHT_SHARE * state.number("rows"):
+            raise ObjectionError(
+                f"one of this site's people has the propensity weight {totals.max():.3g} and would dominate the sums: "
+                "ask the requester for a simpler propensity model, or for a subset in which both treatments occur"
+            )
+        return weights
+
+    def _result(self, state: State, sums: Sums, solution: Solution) -> Parts:
+        """The arrays of the final state."""
+        fitted = self.design.fitted(state["counts"])
+        names = ["counts", "informative_sites", *([] if self.family.is_least_squares else ["events"])]
+        names += ["persons", "sites_without_unit"] if self.disclosure.allows_repeats else []
+        names += ["observed", "exposure"] if self.family.needs_totals and self._has_intercept else []
+        result: Parts = {**{name: state[name] for name in names}, **solution.reported, **curves_in(state)}
+        if self.task.version == 1:
+            return result | self._first_version_estimates(fitted, solution.fit)
+        conversion = self.design.original_units(fitted)
+        covariance = product(conversion, product(conversion, solution.fit.covariance).T)
+        result |= {"estimates": product(conversion, solution.fit.coefficients), "covariance": upper(covariance)}
+        result |= {"errors": np.sqrt(covariance.diagonal())}
+        if "pairs" in sums and solution.inverse_information is not None:
+            result |= cox_diagnostics(sums, solution.inverse_information, conversion, self.groups(state).values())
+        return result
+
+    def _first_version_estimates(self, fitted: list[int], fit: Fit) -> Parts:
+        terms = [self.terms[index] for index in fitted]
         centres, scales = np.array([term.centre for term in terms]), np.array([term.scale for term in terms])
-        estimates, errors = in_original_units(fit, centres, scales, has_intercept=not self.task.has_site_effects)
-        kept = {name: state[name] for name in ("counts", "informative_sites")}
-        if self.task.version > 1:
-            matrix = covariance_in_original_units(fit, centres, scales, has_intercept=not self.task.has_site_effects)
-            kept["covariance"] = upper(matrix)
-        return {**kept, "estimates": estimates, "errors": errors}
+        estimates, errors = in_original_units(fit, centres, scales, has_intercept=self._has_intercept)
+        return {"estimates": estimates, "errors": errors}
 
 
-class Family(ABC):
-    """The outcome and the likelihood of one type of regression.
-
-    The constructor raises `UnsupportedTaskError` if the task does not suit the family. Only sites and reports call the
-    methods, so they may use any floating-point function.
-    """
-
-    is_least_squares: ClassVar[bool] = False
-    """One round solves it, and the errors follow from the residuals. Otherwise Newton's method runs to convergence."""
-
-    has_intercept: ClassVar[bool] = True
-    """False if a site effect is not a parameter, such as a baseline hazard."""
-
-    def __init__(self, task: SumTask, schema: Schema) -> None:
-        self.task, self.schema = task, schema
-
-    def events(self, rows: Rows) -> float:
-        """A site's number of events, a whole number."""
-        return float(rows.target.sum())
-
-    def varying_outcomes(self, rows: Rows) -> float:
-        """The number of a site's rows that the disclosure check for rare outcomes counts."""
-        return varying_rows(rows.target)
-
-    def effective_events(self, events: int, rows: int) -> int:
-        """The pooled count for the rule of thumb on events per term."""
-        del rows
-        return events
-
-    def offset(self, state: State) -> float:
-        """The part of a common intercept that is not fitted."""
-        del state
-        return 0.0
-
-    @abstractmethod
-    def is_informative(self, rows: Rows) -> bool:
-        """Whether a site's likelihood depends on the coefficients, given that the site has its own effect."""
-
-    @abstractmethod
-    def likelihood(self, design: Vector, rows: Rows, state: State) -> Likelihood:
-        """A site's log-likelihood at the state's coefficients; `design` is (terms, rows).
-
-        The value must not be positive, so keep its constant terms: `fitting.iterate` relies on the sign.
-        """
-
-
-class LinearFamily(Family):
-    """Ordinary least squares on the standardised target."""
-
-    is_least_squares = True
-
-    def __init__(self, task: SumTask, schema: Schema) -> None:
-        super().__init__(task, schema)
-        if schema.numeric_target is None:
-            raise UnsupportedTaskError(
-                f"linear regression needs a numeric target, but {schema.target} has classes: give the schema a "
-                "numeric_target, or use the analysis logistic"
-            )
-        self._target = schema.numeric_target
-
-    def events(self, rows: Rows) -> float:
-        """A numeric target has none."""
-        del rows
-        return 0
-
-    def offset(self, state: State) -> float:
-        """The target's centre in the schema."""
-        del state
-        return self._target.centre
-
-    def is_informative(self, rows: Rows) -> bool:
-        """The site's intercept fits a single row."""
-        return len(rows) > 1
-
-    def likelihood(self, design: Vector, rows: Rows, state: State) -> Likelihood:
-        """The cross-products, which do not depend on the state."""
-        del state
-        target = standardised(rows.target, self._target)
-        return least_squares(design, target, has_own_intercept=self.task.has_site_effects)
-
-
-class LogisticFamily(Family):
-    """A binary outcome with the logit link."""
-
-    def __init__(self, task: SumTask, schema: Schema) -> None:
-        super().__init__(task, schema)
-        if len(schema.classes) != 2:
-            kind = f"has {len(schema.classes)}" if schema.classes else "is numeric"
-            raise UnsupportedTaskError(
-                f"logistic regression needs two classes, but {schema.target} {kind}: define two in schema.classes"
-            )
-
-    def effective_events(self, events: int, rows: int) -> int:
-        """The rarer of the two outcomes."""
-        return min(events, rows - events)
-
-    def offset(self, state: State) -> float:
-        """The pooled log odds."""
-        return math.log(state.number("events") / (state.number("rows") - state.number("events")))
-
-    def is_informative(self, rows: Rows) -> bool:
-        """The site needs both outcomes."""
-        return bool(0 < rows.target.sum() < len(rows))
-
-    def likelihood(self, design: Vector, rows: Rows, state: State) -> Likelihood:
-        """The binomial likelihood."""
-        offset = None if self.task.has_site_effects else self.offset(state)
-        return logistic(design, rows.target, state["coefficients"], offset)
-
-
-class CoxFamily(Family):
-    """Proportional hazards, stratified by site."""
-
-    has_intercept = False
-
-    def __init__(self, task: SumTask, schema: Schema) -> None:
-        super().__init__(task, schema)
-        if schema.time is None:
-            raise UnsupportedTaskError("Cox regression needs a follow-up time: name its column in schema.time")
-        if not task.has_site_effects:
-            raise UnsupportedTaskError(
-                "Cox regression is always stratified by site, because common risk sets would expose single event "
-                "times: remove site_effects = false"
-            )
-
-    def varying_outcomes(self, rows: Rows) -> float:
-        """All events count, since their times differ."""
-        return self.events(rows)
-
-    def is_informative(self, rows: Rows) -> bool:
-        """The site needs an event and another row."""
-        return len(rows) > 1 and bool(rows.target.any())
-
-    def likelihood(self, design: Vector, rows: Rows, state: State) -> Likelihood:
-        """The partial likelihood of the site's stratum."""
-        return cox(design, rows.target, rows.time, state["coefficients"])
+def _solver(family: Family, size: int) -> Solver:
+    if family.is_least_squares:
+        return RestrictedLikelihood(family, size) if family.is_random else LeastSquares(family, size)
+    return RandomIntercepts(family, size) if family.is_random else Newton(family, size)

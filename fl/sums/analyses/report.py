@@ -3,12 +3,8 @@
 import math
 from itertools import pairwise
 from pkgutil import resolve_name
-from statistics import NormalDist
-
-import numpy as np
 
 from bflnode.fl.sums.analysis_registry import load
-from bflnode.fl.sums.linalg import symmetric
 from bflnode.fl.sums.task import SumTask
 from bflnode.fl.tables.schemas.columns import CategoryColumn, SchemaColumn
 
@@ -16,37 +12,28 @@ from .cautions import add_changes, curve_notes, mark_first_version_curves, uncou
 from .cells import SUPPRESSED
 from .curves.kaplan_meier import SurvivalCurves
 from .description import Description
-from .design import fitted_terms, reference_levels
 from .engine import SingleAnalysis
 from .evaluation import ModelEvaluation
 from .failures import failure_message
 from .limits import MIN_CELL
 from .regression import Regression
+from .regressions.inference import MAX_EXPONENT as MAX_EXPONENT
+from .regressions.inference import NORMAL_QUANTILE as NORMAL_QUANTILE
+from .regressions.inference import UPPER_QUANTILE as UPPER_QUANTILE
+from .regressions.reporting import EVENTS_PER_TERM as EVENTS_PER_TERM
+from .regressions.reporting import add_estimates, model_options
 from .results import (
     Bin,
-    Coefficient,
     Curve,
     CurvePoint,
     Findings,
     LevelCount,
-    ReferenceLevel,
     RiskGroup,
     Variable,
     combined,
     no_findings,
 )
 from .state import State, Status
-
-UPPER_QUANTILE = 0.975
-"""Of a two-sided 95 % interval."""
-
-NORMAL_QUANTILE = NormalDist().inv_cdf(UPPER_QUANTILE)
-
-MAX_EXPONENT = 700
-"""The exponential function overflows a little above this."""
-
-EVENTS_PER_TERM = 10
-"""The usual rule of thumb for logistic and Cox regression."""
 
 _METRICS = {
     **{name: name for name in ("auc", "log_loss", "accuracy", "rmse", "mae", "mean_error", "r_squared")},
@@ -84,6 +71,8 @@ def analysis_findings(engine: SingleAnalysis, state: State, withheld: str = "") 
     if (schema := analysis.schema) is not None:
         found["target"], found["time"] = schema.target, schema.time.name if schema.time else None
         found["event"] = schema.class_names[1] if len(schema.classes) == 2 else None
+    if isinstance(analysis, Regression):
+        found["options"] = model_options(analysis.family)
     found["rounds"], found["sites"] = state.rounds, state.sites
     if "rows" in state.arrays and state.number("rows") != SUPPRESSED:
         found["rows_used"], found["rows_dropped"] = int(state.number("rows")), int(state.number("dropped"))
@@ -104,8 +93,7 @@ def analysis_findings(engine: SingleAnalysis, state: State, withheld: str = "") 
 
 def add_regression(found: Findings, regression: Regression, state: State) -> None:
     """Add the coefficients, curves and notes of a finished regression."""
-    _add_coefficients(found, regression, state)
-    found["notes"] += _regression_notes(found, regression, state)
+    add_estimates(found, regression, state)
     _add_curves_and_cautions(found, regression, state)
 
 
@@ -127,67 +115,6 @@ def _add_curves_and_cautions(found: Findings, analysis: Regression | Description
         found["notes"] += curve_notes(found, analysis.survival, analysis.selection.columns)
     elif found["curves"]:
         mark_first_version_curves(found)
-
-
-def _add_coefficients(found: Findings, regression: Regression, state: State) -> None:
-    terms, counts = regression.terms, state["counts"]
-    references, freedom = reference_levels(terms, counts), found["metrics"].get("degrees_of_freedom")
-    for column, index in references.items():
-        found["references"].append(
-            ReferenceLevel(column=column, level=str(terms[index].level), rows=int(counts[index]))
-        )
-    fitted = zip(fitted_terms(terms, counts), state["estimates"].tolist(), state["errors"].tolist(), strict=True)
-    for index, estimate, error in sorted(fitted, key=lambda one: terms[one[0]].position is None):
-        term = terms[index]
-        value = estimate + (regression.offset(state) if term.position is None else 0)
-        quantile, p_value = _wald_test(abs(value / error), freedom)
-        low, high = value - quantile * error, value + quantile * error
-        has_ratio = freedom is None and high < MAX_EXPONENT
-        found["coefficients"].append(
-            Coefficient(
-                term=term.name,
-                column=term.column,
-                level=term.level,
-                reference=None if term.level is None else terms[references[term.column]].level,
-                unit=term.unit,
-                rows=int(counts[index]),
-                coef=value,
-                se=error,
-                coef_low=low,
-                coef_high=high,
-                p=p_value,
-                ratio=math.exp(value) if has_ratio else None,
-                ratio_low=math.exp(low) if has_ratio else None,
-                ratio_high=math.exp(high) if has_ratio else None,
-            )
-        )
-    if "covariance" in state.arrays:
-        is_intercept = [terms[index].position is None for index in fitted_terms(terms, counts)]
-        order = np.argsort(is_intercept, kind="stable")
-        found["covariance"] = symmetric(state["covariance"])[np.ix_(order, order)].tolist()
-
-
-def _wald_test(statistic: float, freedom: float | None) -> tuple[float, float]:
-    """The critical value and the two-sided p-value: by Student's t with degrees of freedom, else normal."""
-    if freedom is None:
-        return NORMAL_QUANTILE, math.erfc(statistic / math.sqrt(2))
-    from scipy.special import stdtr, stdtrit
-
-    return float(stdtrit(freedom, UPPER_QUANTILE)), 2 * float(stdtr(freedom, -statistic))
-
-
-def _regression_notes(found: Findings, regression: Regression, state: State) -> list[str]:
-    notes = []
-    if empty := [term.name for term, count in zip(regression.terms, state["counts"], strict=True) if not count]:
-        notes.append(f"Levels without rows are left out: {', '.join(empty)}.")
-    if idle := state.sites - int(state.number("informative_sites")):
-        reason = "they have no complete rows, or their outcome does not vary"
-        notes.append(f"{idle} of {state.sites} sites do not affect the estimates: {reason}.")
-    if (events := found["events"]) is not None:
-        rarer = regression.family.effective_events(events, found["rows_used"])
-        if rarer < EVENTS_PER_TERM * len(found["coefficients"]):
-            notes.append(f"With fewer than {EVENTS_PER_TERM} events per term, the intervals may be unreliable.")
-    return notes
 
 
 def _curves(analysis: Regression | Description, state: State) -> list[Curve]:

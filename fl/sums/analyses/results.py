@@ -5,6 +5,9 @@ from typing import NotRequired, TypedDict
 INTERCEPT = "(Intercept)"
 """The term of a common intercept."""
 
+ALL_TERMS = "(all terms)"
+"""The term of the global test of proportional hazards."""
+
 PLAN = "plan"
 """The `analysis` of the findings of a task with several analyses."""
 
@@ -26,6 +29,36 @@ class Coefficient(TypedDict):
     ratio: float | None
     ratio_low: float | None
     ratio_high: float | None
+
+
+class TermGroup(TypedDict):
+    """A term of the formula, such as "arm:sex", and the names of its coefficients. Only a spline has `knots`."""
+
+    term: str
+    coefficients: list[str]
+    knots: list[float]
+
+
+class JointTest(TypedDict):
+    """A test of `df` coefficients. In least squares, `p` compares `chi_squared / df` with the F distribution."""
+
+    term: str
+    chi_squared: float
+    df: int
+    p: float
+
+
+class ModelOptions(TypedDict):
+    """The settings of a regression, as in a task file. `propensity` names the analysis that gave the weights."""
+
+    site_effects: str
+    errors: str
+    weights: str | None
+    propensity: str | None
+    offset: str | None
+    entry: str | None
+    strata: list[str]
+    hazard_cuts: list[float]
 
 
 class ReferenceLevel(TypedDict):
@@ -119,6 +152,8 @@ class Findings(TypedDict):
     """What an analysis found. `status` is "running", "finished" or "failed"; lists that do not apply are empty.
 
     The rows and columns of `covariance` are in the order of `coefficients`. It and `changes` are empty in `version` 1.
+    So are `joint_tests`, the Wald tests of terms with several coefficients, and `hazards_tests`, the tests of
+    proportional hazards for each term and for all. Only a regression has `options`.
 
     If a task has several analyses, `analysis` is "plan" and `analyses` has their findings. Each has its `name`, and a
     repetition for one `level` of a column has that column in `by`. A plan has "failed" only if all its analyses have.
@@ -148,6 +183,10 @@ class Findings(TypedDict):
     version: int
     covariance: list[list[float]]
     changes: list[Change]
+    options: ModelOptions | None
+    term_groups: list[TermGroup]
+    joint_tests: list[JointTest]
+    hazards_tests: list[JointTest]
     name: str
     by: str | None
     level: str | None
@@ -184,6 +223,10 @@ def no_findings(analysis: str, *, site_effects: bool, version: int = 1) -> Findi
         version=version,
         covariance=[],
         changes=[],
+        options=None,
+        term_groups=[],
+        joint_tests=[],
+        hazards_tests=[],
         name="",
         by=None,
         level=None,

@@ -11,6 +11,7 @@ from bflnode.fl.formulas.basis import Mask, matches, numeric_values, satisfies
 from bflnode.fl.formulas.plan import Analysis
 from bflnode.fl.formulas.variables import Variables
 from bflnode.fl.sums.engine import UnsupportedTaskError
+from bflnode.fl.sums.plans.checks import checked_plan
 from bflnode.fl.sums.plans.roles import analysis_schema
 from bflnode.fl.sums.ring import Vector
 from bflnode.fl.sums.task import SumTask
@@ -171,6 +172,10 @@ class Selection:
         optional = () if self._task.analysis.uses_complete_cases else analysis.term_columns
         for name in (name for name in analysis.columns if name not in optional):
             is_used &= np.isfinite(self._stored(shard, name))
+        if analysis.propensity:  # a row without a propensity score has no weight
+            plan = checked_plan(self._task.plan, self._task.schema)
+            model = next(one for one in plan.analyses if one.name == analysis.propensity)
+            is_used &= Selection(self._task.for_analysis(model)).rows(shard).is_used
         indices = np.flatnonzero(is_used)
         if by_time:
             indices = indices[np.lexsort((target[indices], -time[indices]))]

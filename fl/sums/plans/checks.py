@@ -38,8 +38,8 @@ def check_plan(plan: Plan, variables: Variables) -> None:
             _check_outcome(analysis, kind, variables)
             _check_roles(analysis, variables)
             _check_terms(analysis, kind, variables)
-            if analysis.propensity and planned_kind(named[analysis.propensity].kind).target != "classes":
-                raise PlanError(f"weights: {analysis.propensity} gives no probabilities: name a logistic regression")
+            if analysis.propensity:
+                _check_propensity(analysis, named[analysis.propensity])
 
 
 def planned_kind(name: str) -> AnalysisKind:
@@ -67,6 +67,17 @@ def _check_options(analysis: Analysis, kind: AnalysisKind) -> None:
         advice = f", or use the analysis {' or '.join(others)}" if others else ""
         spelled = _SPELLINGS.get(option, f"`{option.replace('=', ' = ')}`")
         raise PlanError(f"the analysis {analysis.kind} does not support {spelled}: remove the setting{advice}")
+
+
+def _check_propensity(analysis: Analysis, model: Analysis) -> None:
+    if planned_kind(model.kind).target != "classes":
+        raise PlanError(f"weights: {model.name} gives no probabilities: name a logistic regression")
+    if model.site_effects == "random" or model.weights or model.propensity:
+        raise PlanError(f"weights: the propensity model {model.name} has weights or random intercepts: remove them")
+    if model.outcome == analysis.outcome:
+        raise PlanError(f"weights: {model.name} predicts this analysis' outcome: name a model of the treatment")
+    for condition in (condition for condition in model.subset if condition not in analysis.subset):
+        raise PlanError(f"weights: {model.name} has weights only where {condition.text}: add that to `subset`")
 
 
 def _check_outcome(analysis: Analysis, kind: AnalysisKind, variables: Variables) -> None:

@@ -42,7 +42,7 @@ class CrossProducts:
 
     def __init__(self, regression: Regression) -> None:
         self._regression = regression
-        self._has_site_effects = regression.task.has_site_effects
+        self._has_site_effects = regression.family.has_own_baseline
         self._is_centred = self._has_site_effects and regression.family.is_least_squares
         terms = [term for term in regression.terms if term.position is not None]
         factors = {term.group for term in terms if term.is_categorical}
@@ -99,7 +99,7 @@ class CrossProducts:
     def _design(self, shard: Shard, indices: list[int]) -> tuple[Vector, bool]:
         """(terms, rows), and whether the site's rows affect the estimates."""
         rows = self._regression.selection.rows(shard)
-        is_informative = self._regression._is_informative(rows)
+        is_informative = self._regression.is_informative(rows)
         return design_matrix([self._regression.terms[index] for index in indices], rows), is_informative
 
 

@@ -19,10 +19,7 @@ def small_groups(steps: AnalysisSteps, state: State, min_cell: int) -> list[str]
 
 def _counts(steps: AnalysisSteps, state: State) -> Iterator[tuple[str, float]]:
     if isinstance(steps, Regression):
-        yield "the outcome", state.number("varying_outcome")
-        for term, count, varying in zip(steps.terms, state["counts"], state["varying"], strict=True):
-            if count and term.position is not None:
-                yield term.name, min(count, varying)
+        yield from steps.disclosure.checked_counts(state)
     elif isinstance(steps, Description):
         for index in steps.released(state):
             yield steps.variables[index].name, state["varying"][index]

@@ -1,0 +1,1 @@
+"""Likelihoods, solvers and inference of regressions. Light to import."""

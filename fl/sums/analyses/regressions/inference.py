@@ -1,0 +1,158 @@
+"""Contrasts, joint tests and spline curves from a regression's estimates and covariance matrix. They cost no round.
+
+Every function takes the `Findings` of one finished regression, such as the JSON of `task result`, and raises
+`InferenceError` if the result cannot answer. Intervals have 95 % confidence, and tests are Wald tests.
+"""
+
+import math
+from collections.abc import Iterable, Mapping, Sequence
+from statistics import NormalDist
+from typing import TypedDict
+
+import numpy as np
+
+from bflnode.fl.formulas.basis import numeric_values
+from bflnode.fl.formulas.terms import Factor
+from bflnode.fl.sums.analyses.results import Findings, JointTest, TermGroup
+from bflnode.fl.sums.analysis_registry import ANALYSIS_KINDS
+from bflnode.fl.sums.ring import Vector
+
+UPPER_QUANTILE = 0.975
+"""Of a two-sided 95 % interval."""
+
+NORMAL_QUANTILE = NormalDist().inv_cdf(UPPER_QUANTILE)
+
+MAX_EXPONENT = 700
+"""The exponential function overflows a little above this."""
+
+MIN_EIGENVALUE = 1e-10
+"""Of a correlation matrix of estimates. A smaller one is rounding error, as with fewer persons than coefficients."""
+
+
+class InferenceError(ValueError):
+    """A result has no such term, or no covariance matrix."""
+
+
+class Estimate(TypedDict):
+    """A linear combination of coefficients. `ratio` is its exponential; None in a linear model or on overflow."""
+
+    coef: float
+    se: float
+    coef_low: float
+    coef_high: float
+    p: float
+    ratio: float | None
+    ratio_low: float | None
+    ratio_high: float | None
+
+
+def estimate(found: Findings, value: float, error: float) -> Estimate:
+    """The interval and the p-value: by Student's t if the result has degrees of freedom, else normal."""
+    statistic, freedom = abs(value / error) if error else 0.0, found["metrics"].get("degrees_of_freedom")
+    if freedom is None:
+        quantile, p_value = NORMAL_QUANTILE, math.erfc(statistic / math.sqrt(2))
+    else:
+        from scipy.special import stdtr, stdtrit
+
+        quantile, p_value = float(stdtrit(freedom, UPPER_QUANTILE)), 2 * float(stdtr(freedom, -statistic))
+    low, high, kind = value - quantile * error, value + quantile * error, ANALYSIS_KINDS.get(found["analysis"])
+    has_ratio = kind is not None and bool(kind.ratio) and high < MAX_EXPONENT
+    return Estimate(
+        coef=value,
+        se=error,
+        coef_low=low,
+        coef_high=high,
+        p=p_value,
+        ratio=math.exp(value) if has_ratio else None,
+        ratio_low=math.exp(low) if has_ratio else None,
+        ratio_high=math.exp(high) if has_ratio else None,
+    )
+
+
+def contrast(found: Findings, weights: Mapping[str, float]) -> Estimate:
+    """A weighted sum of named coefficients, such as {"arm_drug": 1, "arm_drug:sex_M": 1} for the effect in men."""
+    values, covariance = _moments(found, list(weights))
+    factors = np.array(list(weights.values()), np.float64)
+    if not np.isfinite(factors).all():
+        raise InferenceError("a weight of the contrast is not a finite number: correct it")
+    return estimate(found, float(factors @ values), math.sqrt(max(0.0, float(factors @ covariance @ factors))))
+
+
+def with_reference(found: Findings, column: str, level: str) -> dict[str, Estimate]:
+    """The effect of each other level of a categorical term against `level`, as a fit with that reference gives it.
+
+    If the term interacts with others, these are the effects at their reference levels, or where they are 0.
+    """
+    group, weights = _group(found, column), dict[str, dict[str, float]]()
+    weights |= {one["level"]: {} for one in found["references"] if one["column"] == column}
+    for term in found["coefficients"]:
+        if weights and term["term"] in group["coefficients"] and term["level"] is not None:
+            weights[term["level"]] = {term["term"]: 1.0}
+    if level not in weights:
+        advice = f"choose from {', '.join(weights)}" if weights else "name a categorical main effect"
+        raise InferenceError(f"{column} has no level {level!r} with rows: {advice}")
+    subtracted = dict.fromkeys(weights.pop(level), -1.0)
+    return {name: contrast(found, own | subtracted) for name, own in weights.items()}
+
+
+def spline_curve(found: Findings, column: str, values: Iterable[float], reference: float) -> list[Estimate]:
+    """The effect of each value of a column against `reference`, from the column's spline.
+
+    If the spline interacts with other terms, this is the curve at their reference levels, or where they are 0.
+    """
+    group = _group(found, f"spline({column})")
+    factor, points = Factor("spline", column, tuple(map(float, group["knots"]))), np.array([reference, *values], float)
+    basis = np.array([numeric_values(factor, index, points) for index in range(len(group["coefficients"]))])
+    return [contrast(found, dict(zip(group["coefficients"], row, strict=True))) for row in basis.T[1:] - basis.T[0]]
+
+
+def wald_test(found: Findings, *terms: str) -> JointTest:
+    """The joint test that all coefficients of these formula terms, such as "arm:sex", or single coefficients are 0."""
+    if not terms:
+        raise InferenceError("a joint test needs a term: name one or more")
+    groups = {group["term"]: group["coefficients"] for group in found["term_groups"]}
+    names = list(dict.fromkeys(name for term in terms for name in groups.get(term, [term])))
+    values, covariance = _moments(found, names, also=list(groups))
+    errors = np.sqrt(covariance.diagonal())
+    eigenvalues, vectors = np.linalg.eigh(covariance / np.outer(errors, errors))
+    if eigenvalues[0] < MIN_EIGENVALUE:
+        raise InferenceError(f"the estimates of {', '.join(terms)} are perfectly correlated: test fewer coefficients")
+    statistic = float(np.square(values / errors @ vectors) @ (1 / eigenvalues))
+    return chi_squared_test(", ".join(terms), statistic, len(names), found["metrics"].get("degrees_of_freedom"))
+
+
+def chi_squared_test(term: str, statistic: float, freedom: int, residual_freedom: float | None = None) -> JointTest:
+    """A test with its p-value. With residual degrees of freedom, `statistic / freedom` follows the F distribution."""
+    from scipy.special import chdtrc, fdtrc
+
+    is_exact = residual_freedom is not None
+    p_value = fdtrc(freedom, residual_freedom, statistic / freedom) if is_exact else chdtrc(freedom, statistic)
+    return JointTest(term=term, chi_squared=statistic, df=freedom, p=float(p_value))
+
+
+def _group(found: Findings, term: str) -> TermGroup:
+    _moments(found, [])
+    for group in found["term_groups"]:
+        if group["term"] == term:
+            return group
+    raise InferenceError(
+        f"the model has no term {term!r}: choose from {', '.join(group['term'] for group in found['term_groups'])}"
+    )
+
+
+def _moments(found: Findings, names: Sequence[str], also: Sequence[str] = ()) -> tuple[Vector, Vector]:
+    """The named coefficients and their covariance matrix; `also` are further names for the error message."""
+    if not found["covariance"]:
+        raise InferenceError(
+            "the result has no covariance matrix: use one finished regression of a chain with edition 5 or later"
+        )
+    known = [term["term"] for term in found["coefficients"]]
+    for name in names:
+        if known.count(name) > 1:
+            raise InferenceError(f"two coefficients are named {name!r}: rename a column or a level in the schema")
+        if name not in known:
+            choices = ", ".join(dict.fromkeys([*also, *known]))
+            raise InferenceError(f"the model has no coefficient {name!r}: choose from {choices}")
+    indices = np.array([known.index(name) for name in names], np.intp)
+    values = np.array([term["coef"] for term in found["coefficients"]])
+    return values[indices], np.array(found["covariance"])[np.ix_(indices, indices)]

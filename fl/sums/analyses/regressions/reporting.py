@@ -1,0 +1,123 @@
+"""Adds a finished regression's coefficients, tests and notes to its findings. Not part of consensus."""
+
+from collections.abc import Iterator
+
+import numpy as np
+
+from bflnode.fl.sums.analyses.design import reference_levels
+from bflnode.fl.sums.analyses.regression import Regression
+from bflnode.fl.sums.analyses.results import ALL_TERMS, Coefficient, Findings, ModelOptions, ReferenceLevel, TermGroup
+from bflnode.fl.sums.analyses.state import State
+from bflnode.fl.sums.linalg import symmetric
+
+from .families import Family
+from .inference import InferenceError, chi_squared_test, estimate, wald_test
+
+EVENTS_PER_TERM = 10
+"""The usual rule of thumb for logistic and Cox regression."""
+
+FEW_CLUSTERS = 50
+"""With fewer independent units, the sandwich estimator and normal quantiles give intervals that are too narrow."""
+
+
+def model_options(family: Family) -> ModelOptions:
+    """How the model treats sites, standard errors and weights."""
+    planned, sites = family.planned, "fixed" if family.has_own_baseline else "random" if family.is_random else "none"
+    return ModelOptions(
+        site_effects=sites,
+        errors=planned.errors if planned else "model",
+        weights=(planned and planned.weights) or None,
+        propensity=(planned and planned.propensity) or None,
+        offset=planned.offset.text if planned and planned.offset else None,
+        entry=(planned and planned.entry) or None,
+        strata=list(planned.strata) if planned else [],
+        hazard_cuts=list(family.cuts),
+    )
+
+
+def add_estimates(found: Findings, regression: Regression, state: State) -> None:
+    """Add everything but the survival curves."""
+    found["metrics"] |= {name: state.number(name) for name in ("concordance", "site_sd") if name in state.arrays}
+    if "persons" in state.arrays:
+        found["metrics"]["persons"] = state.number("persons")
+    _add_coefficients(found, regression, state)
+    _add_tests(found, regression, state)
+    found["notes"] += [*_data_notes(found, regression, state), *_method_notes(found, regression, state)]
+
+
+def _add_coefficients(found: Findings, regression: Regression, state: State) -> None:
+    terms, counts = regression.terms, state["counts"]
+    references, fitted = reference_levels(terms, counts), regression.design.fitted(counts)
+    for column, index in references.items():
+        level = str(terms[index].level)
+        found["references"].append(ReferenceLevel(column=column, level=level, rows=int(counts[index])))
+    order = np.argsort([terms[index].position is None for index in fitted], kind="stable")
+    for position in order:
+        term, value = terms[fitted[position]], float(state["estimates"][position])
+        value += regression.offset(state) if term.position is None else 0
+        found["coefficients"].append(
+            Coefficient(
+                term=term.name,
+                column=term.column,
+                level=term.level,
+                reference=None if term.level is None else terms[references[term.column]].level,
+                unit=term.unit,
+                rows=int(counts[fitted[position]]),
+                **estimate(found, value, float(state["errors"][position])),
+            )
+        )
+    if "covariance" in state.arrays:
+        found["covariance"] = symmetric(state["covariance"])[np.ix_(order, order)].tolist()
+
+
+def _add_tests(found: Findings, regression: Regression, state: State) -> None:
+    fitted = [regression.terms[index] for index in regression.design.fitted(state["counts"])]
+    groups = regression.groups(state)
+    for name, positions in groups.items():
+        parts = fitted[positions[0]].parts
+        knots = list(parts[0].factor.numbers) if len(parts) == 1 and parts[0].factor.kind == "spline" else []
+        found["term_groups"].append(
+            TermGroup(term=name, coefficients=[fitted[at].name for at in positions], knots=knots)
+        )
+        if len(positions) > 1 and found["covariance"]:
+            try:
+                found["joint_tests"].append(wald_test(found, name))
+            except InferenceError as error:
+                found["notes"].append(f"There is no joint test of {name}, because {error}.")
+    if "hazards_tests" in state.arrays:
+        sizes = [*((name, len(positions)) for name, positions in groups.items()), (ALL_TERMS, len(fitted))]
+        tests = zip(sizes, state["hazards_tests"].tolist(), strict=True)
+        found["hazards_tests"] = [chi_squared_test(name, statistic, size) for (name, size), statistic in tests]
+
+
+def _data_notes(found: Findings, regression: Regression, state: State) -> Iterator[str]:
+    if empty := [term.name for term, count in zip(regression.terms, state["counts"], strict=True) if not count]:
+        yield f"Levels without rows are left out: {', '.join(empty)}."
+    if idle := state.sites - int(state.number("informative_sites")):
+        reason = "they have no complete rows, or their outcome does not vary"
+        yield f"{idle} of {state.sites} sites do not affect the estimates: {reason}."
+    if (events := found["events"]) is not None:
+        rarer = regression.family.effective_events(events, found["rows_used"])
+        if rarer < EVENTS_PER_TERM * len(found["coefficients"]):
+            yield f"With fewer than {EVENTS_PER_TERM} events per term, the intervals may be unreliable."
+
+
+def _method_notes(found: Findings, regression: Regression, state: State) -> Iterator[str]:
+    family, persons = regression.family, found["metrics"].get("persons", found["rows_used"])
+    if family.planned and family.planned.errors == "clustered" and (sites := int(state.number("sites_without_unit"))):
+        yield (
+            f"At {sites} of {state.sites} sites the dataset names no person column, so each row counts as one person. "
+            "If persons have several rows there, add the dataset again with `--unit COLUMN`."
+        )
+    if persons < found["rows_used"] and not family.is_robust:
+        yield 'Persons have several rows. If they can have several events, set errors = "clustered".'
+    if family.is_robust and persons < FEW_CLUSTERS:
+        yield f"With fewer than {FEW_CLUSTERS} persons, robust standard errors tend to be too small."
+    if regression.depends_on:
+        yield "The standard errors treat the propensity weights as known, which usually makes them a little too large."
+    if family.is_random and not state.number("site_sd"):
+        yield "The sites differ no more than chance explains, so the estimates equal those with a common intercept."
+    if "events" in state.arrays and family.diagnostics_layout(1) and not found["hazards_tests"]:
+        yield "There is no test of proportional hazards: an event has time 0, or the event times hardly differ."
+    elif found["hazards_tests"] and (family.is_weighted or persons < found["rows_used"]):
+        yield "The test of proportional hazards is model-based, as in R: with weights or repeated events it is a guide."

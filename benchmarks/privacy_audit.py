@@ -22,7 +22,7 @@ confidence for the three tests together (seed 0); 4.30 is the highest that 300 t
     --fault reused-noise              300      0.50         0.00    0.00     4.30
     --fault ignored-units --unit      300      0.50         0.00    1.48     0.64
 
-tests/test_privacy_audit.py runs a small version.
+`benchmarks.privacy_audit_sums` audits tasks on sums, and tests/test_privacy_audit.py runs a small version of both.
 """
 
 import json
@@ -30,7 +30,7 @@ import random
 import secrets
 import shutil
 from collections.abc import Sequence
-from contextlib import nullcontext
+from contextlib import AbstractContextManager, nullcontext
 from dataclasses import asdict, dataclass, replace
 from enum import StrEnum
 from hashlib import sha256
@@ -134,7 +134,7 @@ class Observation:
 
 def audit(fault: Fault, *, epsilon: float, trials: int, seed: int, has_units: bool = False) -> Audit:
     """Run so many trials on each file. The seed replaces the operating system's randomness."""
-    with TemporaryDirectory() as name, patch("secrets.token_bytes", random.Random(seed).randbytes):
+    with TemporaryDirectory() as name, without_syncing(), patch("secrets.token_bytes", random.Random(seed).randbytes):
         folder = Path(name)
         settings = {"name": "audit", "founders": ["site"], "schema": SCHEMA, "epsilon": epsilon, "rounds": len(ROUNDS)}
         first = first_task(NetworkFile.model_validate(settings), folder).body
@@ -144,6 +144,11 @@ def audit(fault: Fault, *, epsilon: float, trials: int, seed: int, has_units: bo
         observed = [[trial(home, task, fault, epsilon) for _ in range(trials)] for home in homes]
     delta = delta_of(len(stored[0])) if fault is Fault.RELEASED else DELTA
     return Audit(delta, sqrt(cost_at(epsilon, delta)), attack([noiseless(data) for data in stored], observed))
+
+
+def without_syncing() -> AbstractContextManager[object]:
+    """Skip `fsync`, which takes most of a trial's time and changes no output."""
+    return patch("os.fsync", lambda _descriptor: None)
 
 
 def write_neighbours(folder: Path, *, has_units: bool) -> list[Path]:
@@ -256,6 +261,19 @@ def mu_lower_bound(true_positives: int, false_positives: int, trials: int, error
     return max(0.0, float(ndtri(betaincinv(correct, trials - correct + 1, error_rate / 2)).sum()))
 
 
+def print_audit(found: Audit, *, as_json: bool) -> None:
+    """Print the bounds, and exit with 1 if they refute the promise."""
+    if as_json:
+        click.echo(json.dumps({**asdict(found), "violations": found.violations}))
+    else:
+        epsilon = epsilon_at(found.promised_mu**2, found.delta)
+        click.echo(f"promised: mu {found.promised_mu:.2f} (epsilon {epsilon:.3g} at delta {found.delta:.2g})")
+        for name, bound in found.lower_bounds.items():
+            verdict = "VIOLATION" if name in found.violations else "within the promise"
+            click.echo(f"{name}: mu >= {bound:.2f} (epsilon {epsilon_at(bound**2, found.delta):.2f}): {verdict}")
+    raise SystemExit(1 if found.violations else 0)
+
+
 @click.command()
 @click.option("--fault", type=click.Choice([fault.value for fault in Fault]), default="none", help="Defect to plant.")
 @click.option("--unit", "has_units", is_flag=True, help="Five rows per patient, with the patient as the privacy unit.")
@@ -268,15 +286,7 @@ def main(*, fault: str, has_units: bool, epsilon: float, trials: int, seed: int,
 
     Example: python -m benchmarks.privacy_audit --fault reused-noise --trials 200
     """
-    found = audit(Fault(fault), epsilon=epsilon, trials=trials, seed=seed, has_units=has_units)
-    if as_json:
-        click.echo(json.dumps({**asdict(found), "violations": found.violations}))
-    else:
-        click.echo(f"promised: mu {found.promised_mu:.2f} (epsilon {epsilon:g} at delta {found.delta:.2g})")
-        for name, bound in found.lower_bounds.items():
-            verdict = "VIOLATION" if name in found.violations else "within the promise"
-            click.echo(f"{name}: mu >= {bound:.2f} (epsilon {epsilon_at(bound**2, found.delta):.2f}): {verdict}")
-    raise SystemExit(1 if found.violations else 0)
+    print_audit(audit(Fault(fault), epsilon=epsilon, trials=trials, seed=seed, has_units=has_units), as_json=as_json)
 
 
 if __name__ == "__main__":

@@ -1,0 +1,247 @@
+"""The empirical privacy audit of tasks on sums, from two neighbouring CSV files to the masked bytes that leave a site.
+
+    python -m benchmarks.privacy_audit_sums newton|describe|evaluate|views [--fault quartered-noise]
+
+The files, the membership tests and the bounds are those of `benchmarks.privacy_audit`. Each patient has five rows. A
+trial registers through the gate, runs the worker's job, and masks and releases each round's vector. The attacker is all
+other sites of the cohort, so it removes the masks. It also chooses the solver states and the evaluated model.
+
+`views` registers the table once under a data dictionary, and runs two Newton tasks with different targets and columns.
+The tests then use both tasks' releases together, and the promise is that of the site's one budget.
+"""
+
+import random
+import secrets
+import shutil
+from collections.abc import Iterator, Sequence
+from contextlib import ExitStack
+from dataclasses import dataclass, replace
+from enum import StrEnum
+from itertools import zip_longest
+from math import sqrt
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from typing import Any
+from unittest.mock import patch
+
+import click
+import numpy as np
+
+from benchmarks.privacy_audit import (
+    COLUMNS,
+    MAX_KEYS,
+    SCHEMA,
+    Audit,
+    Observation,
+    attack,
+    print_audit,
+    without_syncing,
+    write_neighbours,
+)
+from bflnode.consensus.chain.edition import LATEST_EDITION, rules_of
+from bflnode.consensus.chain.terms import NO_BLOB, terms_in_force
+from bflnode.consensus.chain.transaction import Slot
+from bflnode.consensus.codec.blob import manifest_of
+from bflnode.consensus.codec.types import AccountId, ChainId, Hash
+from bflnode.consensus.rounds.duties import CohortMember, MaskUpdate, ReleaseUpdate
+from bflnode.fl.data.samples import load_shard
+from bflnode.fl.data.splitting import unit_count
+from bflnode.fl.dp.accounting import DELTA, cost_at, epsilon_at
+from bflnode.fl.loaders.datasets import load
+from bflnode.fl.loaders.options import LoadOptions
+from bflnode.fl.sums.engine import Statistic
+from bflnode.fl.sums.methods import engine_for
+from bflnode.fl.sums.newton_design import linear_model
+from bflnode.fl.sums.noise import noisy_words
+from bflnode.fl.sums.ring import Total, Vector, encode, total
+from bflnode.fl.sums.site_vector import parse_statistic
+from bflnode.fl.sums.task import SumTask
+from bflnode.fl.tables.loading import TableOptions
+from bflnode.fl.tables.schemas.schema import Schema
+from bflnode.fl.tensors.weights import serialize
+from bflnode.node.config.dataset_names import FIRST
+from bflnode.node.config.home import Home, write_seed
+from bflnode.node.founding.network_file import NetworkFile, first_task
+from bflnode.node.privacy.context import Context, TaskView
+from bflnode.node.privacy.enrolment import register
+from bflnode.node.privacy.gate import Gate
+from bflnode.node.privacy.masking import MaskingClient
+from bflnode.node.privacy.masks import masked, public_key, view_of
+from bflnode.node.privacy.store import DatasetStore
+from bflnode.node.state.privacy_ledger import Approval
+from bflnode.node.tasks.analysis_version import with_analysis_version
+from bflnode.node.workers.sum_jobs import round_start, run_statistic, sum_task
+from bflnode.node.workers.worker_protocol import StatisticJob, SumRound
+
+CHAIN = ChainId(bytes(32))
+SITE, *COLLUDERS = (AccountId(bytes([number]) * 32) for number in (1, 2, 3))
+"""The colluders use their account ids as secret keys."""
+
+NUMBERS = SCHEMA["columns"]
+BINARY = {**SCHEMA, "classes": {"well": ["ill", "critical"], "healthy": ["healthy"]}}
+DICTIONARY = {"columns": {**NUMBERS, "state": {"levels": list(SCHEMA["classes"])}}}
+VIEWS = (
+    {**BINARY, "columns": {name: NUMBERS[name] for name in COLUMNS[:2]}},
+    {"target": COLUMNS[0], "numeric_target": NUMBERS[COLUMNS[0]], "columns": {n: NUMBERS[n] for n in COLUMNS[2:]}},
+)
+
+SUBJECTS: dict[str, tuple[dict[str, Any], Sequence[dict[str, Any]]]] = {
+    "newton": (BINARY, [{"schema": BINARY, "solver": "newton", "rounds": 2}]),
+    "describe": (BINARY, [{"schema": BINARY, "analysis": "describe"}]),
+    "evaluate": (BINARY, [{"schema": BINARY, "evaluate": "model.safetensors"}]),
+    "views": (DICTIONARY, [{"schema": view, "solver": "newton", "rounds": 1} for view in VIEWS]),
+}
+"""The schema with which the site reads its file, and the settings of the tasks."""
+
+
+class Fault(StrEnum):
+    """Defects that can be planted, to show that the audit finds them."""
+
+    NONE = "none"
+    QUARTERED_NOISE = "quartered-noise"
+    REUSED_NOISE = "reused-noise"
+    """A defect only if there are two releases."""
+    IGNORED_UNITS = "ignored-units"
+    """The worker's job bounds each row instead of each patient."""
+
+
+@dataclass(frozen=True, slots=True)
+class Task:
+    """A task as the gate sees it, and its rounds as the worker does."""
+
+    view: TaskView
+    rounds: tuple[SumRound, ...]
+
+
+def audit(subject: str, fault: Fault, *, epsilon: float, trials: int, seed: int) -> Audit:
+    """Run so many trials on each file. The seed replaces the operating system's randomness."""
+    with TemporaryDirectory() as name, without_syncing(), ExitStack() as patches:
+        patches.enter_context(patch("secrets.token_bytes", random.Random(seed).randbytes))
+        plant(fault, patches)
+        folder, (schema, settings) = Path(name), SUBJECTS[subject]
+        tasks = [build_task(folder, number, {**one, "epsilon": epsilon}) for number, one in enumerate(settings, 1)]
+        homes, expected = store_neighbours(folder, Schema.from_document(schema), tasks)
+        observed = [[trial(home, tasks)[0] for _ in range(trials)] for home in homes]
+    return Audit(DELTA, sqrt(len(tasks) * cost_at(epsilon, DELTA)), attack(expected, observed))
+
+
+def plant(fault: Fault, patches: ExitStack) -> None:
+    """Break the node's code until the stack is closed."""
+
+    def broken_noise(statistic: Statistic, variance: float, secret: bytes) -> Any:
+        is_quartered = fault is Fault.QUARTERED_NOISE
+        return noisy_words(statistic, variance / 16, secret) if is_quartered else noisy_words(statistic, variance, b"")
+
+    def without_units(path: Path, **options: Any) -> Any:
+        shard = load_shard(path, **options)
+        return replace(shard, train=replace(shard.train, units=None), test=replace(shard.test, units=None))
+
+    if fault is Fault.IGNORED_UNITS:
+        patches.enter_context(patch("bflnode.node.workers.sum_jobs.load_shard", without_units))
+    elif fault is not Fault.NONE:
+        patches.enter_context(patch("bflnode.node.privacy.masking.noisy_words", broken_noise))
+
+
+def build_task(folder: Path, number: int, settings: dict[str, Any]) -> Task:
+    """A masked task from the settings of a task file. Its solver states follow from sums of noise alone."""
+    model = linear_model(np.zeros(1), np.full((1, len(COLUMNS)), -0.6), 2)  # is confidently wrong about the canary
+    (folder / "model.safetensors").write_bytes(serialize(model))
+    network = NetworkFile.model_validate(
+        {"name": "audit", "founders": ["a", "b", "c"], "secure_aggregation": True, **settings}
+    )
+    rules = rules_of(LATEST_EDITION)
+    draft = with_analysis_version(first_task(network, folder, participants=3, has_sums=True), rules)
+    specification, terms = draft.body.specification, terms_in_force(draft.body.terms, rules)
+    assert terms is not None, "a task on sums has terms"
+    files = {manifest_of([content]).id: content for content in draft.files}
+    base = folder / f"base-{number}.safetensors"
+    base.write_bytes(files[specification.initial_model])
+    rounds = tuple(chosen_rounds(sum_task(specification, terms, files.__getitem__), base))
+    return Task(TaskView(Hash(bytes([number]) * 32), specification, terms), rounds)
+
+
+def chosen_rounds(task: SumTask, base: Path) -> Iterator[SumRound]:
+    """The rounds of a task in which the attacker makes each sum 0."""
+    engine, current = engine_for(task), SumRound(task, 1, str(base))
+    yield current
+    for number in range(2, task.rounds + 1):
+        state = base.with_suffix(f".{number}.state")
+        state.write_bytes(engine.advance(round_start(current), Total(np.zeros(engine.length), 3, 1.0)).state)
+        yield (current := SumRound(task, number, str(base), str(state)))
+
+
+def store_neighbours(folder: Path, schema: Schema, tasks: Sequence[Task]) -> tuple[list[Path], list[Observation]]:
+    """Two homes with one split key, under which the tasks use the canary; and their observations without noise."""
+    options = LoadOptions(table=TableOptions(schema=schema, unit="patient"))
+    shards = [load("table", path, options) for path in write_neighbours(folder, has_units=True)]
+    for attempt in range(MAX_KEYS):
+        key, homes = secrets.token_bytes(32), [folder / f"home-{attempt}-{side}" for side in (0, 1)]
+        for home, shard in zip(map(Home, homes), shards, strict=True):
+            home.data_key_file.parent.mkdir(parents=True)
+            home.shard.parent.mkdir(mode=0o700)
+            write_seed(home.data_key_file, key)
+            DatasetStore(home).add(FIRST, shard)
+        expected = [trial(home, tasks)[1] for home in homes]
+        if not np.allclose(expected[0].sums, expected[1].sums):
+            return homes, expected
+    raise AssertionError("no split key gives the canary to the tasks")
+
+
+def trial(home: Path, tasks: Sequence[Task]) -> tuple[Observation, Observation]:
+    """Take part in the tasks with a fresh copy of a home: what the attacker reads, and the same without noise.
+
+    Each entry of a vector is in standard deviations of the noise that the round's part of epsilon calls for.
+    """
+    with TemporaryDirectory() as name:
+        gate = Gate(DatasetStore(Home(Path(shutil.copytree(home, Path(name) / "home")))))
+        promised = sum(task.view.cost(0).models + task.view.cost(0).count for task in tasks)
+        context = Context(tasks=tuple(task.view for task in tasks), limit=epsilon_at(promised, DELTA) + 1e-6)
+        counts, vectors = np.zeros(2, np.int64), []
+        for task in tasks:
+            count = register(gate, context, task.view, FIRST, Approval.MANUAL).samples
+            for current in task.rounds:
+                received, exact, units = release_round(gate, context, task.view, current)
+                assert exact.sensitivity is not None, "the task is private"
+                deviations = exact.sensitivity / sqrt(task.view.cost(count).models * task.view.share([current.number]))
+                vectors.append(np.array([received, exact.values]) / np.where(deviations, deviations, np.inf))
+            counts += count, units
+    sides = ([vector[side] for vector in vectors] for side in (0, 1))
+    seen, noiseless = (np.array(list(zip_longest(*side, [], fillvalue=0.0))).T for side in sides)
+    return Observation(int(counts[0]), seen), Observation(int(counts[1]), noiseless)
+
+
+def release_round(gate: Gate, context: Context, task: TaskView, current: SumRound) -> tuple[Vector, Statistic, int]:
+    """A round at the site: the vector that the colluders unmask, the site's statistic, and its training patients."""
+    assert task.terms is not None, "a task on sums has terms"
+    client, slot = MaskingClient(gate, CHAIN, SITE), Slot(task.id, current.number, 0)
+    plan, output = gate.plan_model(context, task, current.number), gate.store.home.root / "statistic"
+    run_statistic(StatisticJob(current, str(plan.path), str(output)))
+    exact = parse_statistic(output.read_bytes())
+    client.hold(context, task, plan.entry, output)
+    keys = {SITE: client.key(slot), **{account: public_key(account) for account in COLLUDERS}}
+    cohort = tuple(CohortMember(account, key, 1) for account, key in keys.items())
+    blob = client.mask(context, task, MaskUpdate(slot, NO_BLOB, NO_BLOB, cohort, task.specification, task.terms, 0))
+    duty = ReleaseUpdate(task.id, current.number, blob, cohort, task.specification, task.terms)
+    sent, view = client.release(context, task, duty).read_bytes(), view_of(CHAIN, slot, NO_BLOB, NO_BLOB, cohort)
+    masks = (b"".join(masked([encode(0 * exact.values)], account, account, cohort, view)) for account in COLLUDERS)
+    patients = unit_count(load_shard(plan.path, exact=False).train) if task.profile.publishes_count else 0
+    return total([sent, *masks], len(exact.values)).values, exact, patients
+
+
+@click.command()
+@click.argument("subject", type=click.Choice(list(SUBJECTS)))
+@click.option("--fault", type=click.Choice([fault.value for fault in Fault]), default="none", help="Defect to plant.")
+@click.option("--epsilon", type=click.FloatRange(0.1, 20), default=2.0, show_default=True, help="Epsilon of each task.")
+@click.option("--trials", type=click.IntRange(1), default=300, show_default=True, help="Trials on each file.")
+@click.option("--seed", default=0, show_default=True, help="Random seed for the split key and the noise.")
+@click.option("--json", "as_json", is_flag=True, help="Print the result as JSON.")
+def main(*, subject: str, fault: str, epsilon: float, trials: int, seed: int, as_json: bool) -> None:
+    """Audit the privacy guarantee of a task on sums; exit with 1 if it is refuted.
+
+    Example: python -m benchmarks.privacy_audit_sums views --fault ignored-units
+    """
+    print_audit(audit(subject, Fault(fault), epsilon=epsilon, trials=trials, seed=seed), as_json=as_json)
+
+
+if __name__ == "__main__":
+    main()

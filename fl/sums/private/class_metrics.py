@@ -27,9 +27,6 @@ MIN_BINS, MAX_BINS = 4, 32
 BIN_FACTOR = 0.45
 """Bins per square root of the signal-to-noise ratio of the count. More bins add noise, and fewer add ties."""
 
-TIE_GAIN = 0.13
-"""Pairs within a bin are ordered correctly more often than not. This times 2 AUC - 1 estimates by how much."""
-
 AREA_SIGNAL = 5.0
 """Standard deviations that the rarer class's count must reach for an AUC. Below, only those near 0.5 look precise."""
 
@@ -164,6 +161,7 @@ def _area(controls: Vector, cases: Vector) -> Estimate | None:
     placements = below @ cases + (above - area) @ controls * case_count / control_count
     binned = intervals.ratio(placements, cases.sum(axis=0))
     assert binned is not None, "the count is significant"
-    ties = TIE_GAIN * (2 * area - 1) * max(0.0, float(positive @ negative))
+    # Pairs within a bin count as ties, but are ordered correctly more often than not, and more so in wider bins.
+    ties = (2 * area - 1) * max(0.0, float(positive @ negative)) ** 2
     down, up = (math.hypot(end - area, ties) for end in (binned.low, binned.high))
     return intervals.informative(Estimate(area + ties, area + ties - down, area + ties + up))

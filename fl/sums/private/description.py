@@ -17,7 +17,7 @@ from .blocks import Block, Blocks, Entries, Measured, Measurements, person_weigh
 from .figures import put, put_count, put_persons
 from .intervals import Estimate
 from .ranges import ClippingRange
-from .variables import Variables
+from .variables import DescribedColumns
 
 COUNT_WEIGHT = 0.1
 """The weight of the number of persons per variable, and at least 1. Each variable's cells count the persons again."""
@@ -33,7 +33,7 @@ class PrivateDescription:
     """A variable's cells are its levels, or: below the range, the bins, above the range. The last is for missing."""
 
     def __init__(self, task: SumTask) -> None:
-        self.variables = Variables(task)
+        self.variables = DescribedColumns(task)
         self.schema, self.columns = self.variables.schema, self.variables.columns
         numeric = ((index, one) for index, one in enumerate(self.columns) if isinstance(one, NumberColumn))
         self._ranges = {index: ClippingRange.of(column) for index, column in numeric}
@@ -67,8 +67,8 @@ class PrivateDescription:
         persons = intervals.pooled_total(partitions)
         put_persons(found, intervals.forms([persons])[0][0])
         found["variables"] = [self._variable(found, index, persons, known) for index in range(len(self.columns))]
-        if self.schema.target:
-            found["notes"].append(f"Rows without a usable value of {self.schema.target} are not counted.")
+        if target := self.variables.counted_target:
+            found["notes"].append(f"Rows without a usable value of {target} are not counted.")
         if self.schema.time is not None:
             found["notes"].append("With an epsilon there are no survival curves.")
 

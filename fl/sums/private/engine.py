@@ -15,6 +15,7 @@ import numpy as np
 
 from bflnode.fl.data.samples import DatasetError, Shard
 from bflnode.fl.sums.analyses.results import Findings
+from bflnode.fl.sums.analyses.staged.expansion import member_tasks
 from bflnode.fl.sums.analysis_registry import PRIVATE_ANALYSES
 from bflnode.fl.sums.engine import RoundResult, RoundStart, Statistic, UnsupportedTaskError
 from bflnode.fl.sums.newton_budget import budget_share
@@ -77,11 +78,11 @@ class State:
 
 
 class PrivateEngine:
-    """The `Engine` of analyses with an epsilon. The analyses of a plan get equal parts of the budget."""
+    """The `Engine` of analyses with an epsilon. Those of a plan, and the levels of `by`, divide the budget equally."""
 
     def __init__(self, task: SumTask) -> None:
-        self.task, self.members = task, (task,)
-        self.analyses = [_private_analysis(member) for member in self.members]
+        self.task, self.members = task, member_tasks(task)
+        self.analyses = [_private_analysis(member.task) for member in self.members]
         self.length = max(sum(size for _, _, size, _ in self._layout(number)) for number in range(1, task.rounds + 1))
 
     def budget_share(self, number: int) -> float:

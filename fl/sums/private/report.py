@@ -16,8 +16,9 @@ def private_findings(task: SumTask, state_bytes: bytes) -> list[Findings]:
     engine = PrivateEngine(task)
     state, results = State.from_bytes(state_bytes, engine.length), []
     for member, analysis, known in zip(engine.members, engine.analyses, engine.measurements(state), strict=True):
-        found = no_findings(member.method, site_effects=member.has_site_effects, version=task.version)
-        found["sites"], found["intervals"] = state.sites, {}
+        found = no_findings(member.task.method, site_effects=task.has_site_effects, version=task.version)
+        found["name"], found["by"], found["level"] = member.name, member.by, member.level
+        found["sites"], found["rounds"], found["intervals"] = state.sites, len(state.sums), {}
         if (schema := analysis.schema) is not None:
             found["target"], found["time"] = schema.target or None, schema.time.name if schema.time else None
             found["event"] = schema.class_names[1] if len(schema.classes) == 2 else None

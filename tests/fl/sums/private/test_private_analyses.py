@@ -10,12 +10,15 @@ import pytest
 from benchmarks.private_analyses import description_figures, evaluation_figures, exact_metrics, private_task, simulate
 from bflnode.fl.data.samples import DatasetError, Shard, concatenated
 from bflnode.fl.data.splitting import all_records
+from bflnode.fl.dp.accounting import DELTA, cost_at
 from bflnode.fl.models.task_model import task_model
 from bflnode.fl.sums.engine import RoundStart, UnsupportedTaskError
 from bflnode.fl.sums.newton_design import linear_model
+from bflnode.fl.sums.plans.building import build_plan
 from bflnode.fl.sums.private.engine import PrivateEngine, State
 from bflnode.fl.sums.ring import Total
 from bflnode.fl.tables.schemas.columns import NumberColumn
+from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tensors.weights import parse
 from bflnode.node.api.analysis_tables import result_tables, summary
 from bflnode.node.api.noisy_tables import estimate_text
@@ -132,7 +135,9 @@ def test_each_person_counts_once():
 def test_noise_intervals_cover_the_exact_values_and_are_not_needlessly_wide(kind):
     covered, trials = defaultdict(list), 100
     study, model = (clinic(), {}) if kind == "describe" else sample(kind)
-    exact = table_of(study) if kind == "describe" else exact_metrics(model, concatenated([s.test for s in study.shards]))
+    exact = (
+        table_of(study) if kind == "describe" else exact_metrics(model, concatenated([s.test for s in study.shards]))
+    )
     for seed in range(trials):
         found = run(study, "describe" if kind == "describe" else "evaluate", model, seed=seed)
         for name, value, (low, high), true, _ in (evaluation_figures if model else description_figures)(found, exact):
@@ -224,3 +229,46 @@ def test_a_site_sends_nothing_for_a_malformed_state(state):
     study, model = sample("binary", 30)
     with pytest.raises(DatasetError, match="chain verify"):
         PrivateEngine(private_task("evaluate", study.schema)).statistic(RoundStart(2, model, state), study.shards[0])
+
+
+def planned(study, *analyses, **common):
+    """The study as a registered table without a target, and a private task with this plan."""
+    schema = Schema(target="", classes=(), columns=study.schema.columns)
+    plan = build_plan([{"analysis": "describe", **common, **one} for one in analyses], schema)
+    shards = [replace(shard, schema=schema.to_bytes()) for shard in study.shards]
+    return replace(private_task("describe", schema), plan=plan.to_bytes()), shards
+
+
+def test_a_feasibility_count_spends_the_whole_budget_on_one_number():
+    study = clinic()
+    task, shards = planned(study, {"subset": "age > 80 and rhythm == af", "columns": []})
+    exact = np.count_nonzero((table_of(study)[:, 0] > 80) & (table_of(study)[:, 1] == 0))
+    counts = [simulate(task, shards, {}, 1, seed)[0] for seed in range(100)]
+    deviation = (3 / cost_at(1, DELTA)) ** 0.5
+    assert (PrivateEngine(task).length, counts[0]["variables"]) == (1, [])
+    assert np.std([found["rows_used"] - exact for found in counts]) == pytest.approx(deviation, rel=0.2)
+    assert np.mean([found["rows_used"] for found in counts]) == pytest.approx(exact, abs=2)
+    assert np.ptp(counts[0]["intervals"]["rows_used"]) == pytest.approx(2 * 1.96 * deviation, abs=2)
+
+
+def test_the_analyses_of_a_plan_and_their_levels_divide_the_budget():
+    study = clinic()
+    task, shards = planned(study, {"name": "all"}, {"name": "each", "by": "rhythm"}, columns=[])
+    statistic = PrivateEngine(task).statistic(RoundStart(1, {}), shards[0])
+    assert statistic.sensitivity == pytest.approx([2] * 4, rel=1e-5)
+    found = simulate(task, shards, {}, 1, 0, NO_NOISE)
+    levels = [("each", name, np.sum(table_of(study)[:, 1] == at)) for at, name in enumerate(["af", "paced", "sinus"])]
+    assert [(one["name"], one["level"], one["rows_used"]) for one in found] == [("all", None, 3000), *levels]
+
+
+def test_a_subset_without_rows_gives_a_result_like_any_other():
+    task, shards = planned(clinic(), {"subset": "age > 500", "columns": ["age"], "outcome": "rhythm", "event": ["af"]})
+    [found] = simulate(task, shards, {}, 1, 0)
+    assert (found["status"], found["intervals"]["rows_used"][0]) == ("finished", 0)
+    assert "The number of persons is within the noise: there may be none." in found["notes"]
+
+
+def test_a_plan_with_a_regression_takes_no_epsilon():
+    task, _ = planned(clinic(30), {}, {"analysis": "linear", "outcome": "age", "formula": "rhythm"})
+    with pytest.raises(UnsupportedTaskError, match="standard errors of linear: remove epsilon, or that analysis"):
+        PrivateEngine(task)

@@ -140,6 +140,9 @@ class Rules:
     has_poisson: bool = False
     """An analysis may be a Poisson regression. Else regressions are linear, logistic or Cox."""
 
+    has_private_analyses: bool = False
+    """`describe` and `evaluate` may have an epsilon. Else every analysis uses exact sums."""
+
 
 _SECOND = Rules(
     waits_by_heads=True,
@@ -186,6 +189,7 @@ _FIFTH = replace(
     has_poisson=True,
     has_input_versions=True,
     has_abstentions=True,
+    has_private_analyses=True,
 )
 
 _RULES: Mapping[int, Rules] = MappingProxyType({FIRST_EDITION: Rules(), 2: _SECOND, 3: _THIRD, 4: _FOURTH, 5: _FIFTH})

@@ -61,15 +61,17 @@ class MethodRules:
 
     Attributes:
         is_enabled: reads the edition flag from which a task may choose the method.
-        is_analysis: the result is a table of exact statistics instead of a model.
+        is_analysis: the result is a table of statistics instead of a model.
         needs_schema: the method works only on tables.
         has_curves: a task may choose the times at which survival is reported.
+        takes_epsilon: an analysis has a differentially private form.
     """
 
     is_enabled: Callable[[Rules], bool]
     is_analysis: bool = True
     needs_schema: bool = True
     has_curves: bool = False
+    takes_epsilon: bool = False
 
 
 def _has_sums(rules: Rules) -> bool:
@@ -80,11 +82,11 @@ METHOD_RULES: Mapping[Method, MethodRules] = MappingProxyType(
     {
         Method.MEAN: MethodRules(is_enabled=_has_sums, is_analysis=False, needs_schema=False),
         Method.NEWTON: MethodRules(is_enabled=_has_sums, is_analysis=False),
-        Method.DESCRIBE: MethodRules(is_enabled=_has_sums, has_curves=True),
+        Method.DESCRIBE: MethodRules(is_enabled=_has_sums, has_curves=True, takes_epsilon=True),
         Method.LINEAR: MethodRules(is_enabled=_has_sums),
         Method.LOGISTIC: MethodRules(is_enabled=_has_sums),
         Method.COX: MethodRules(is_enabled=_has_sums, has_curves=True),
-        Method.EVALUATE: MethodRules(is_enabled=_has_sums, needs_schema=False),
+        Method.EVALUATE: MethodRules(is_enabled=_has_sums, needs_schema=False, takes_epsilon=True),
         Method.POISSON: MethodRules(is_enabled=lambda rules: rules.has_poisson),
     }
 )
@@ -120,7 +122,7 @@ class SumTerms(Record):
 
     @property
     def is_analysis(self) -> bool:
-        """Whether the result is a table of exact statistics instead of a model."""
+        """Whether the result is a table of statistics instead of a model."""
         return METHOD_RULES[self.method].is_analysis
 
     @property

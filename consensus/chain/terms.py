@@ -227,9 +227,11 @@ def unsupported_term(terms: Terms | None, rules: Rules) -> str:
     sums = sums_of(terms)
     if sums is not None and not METHOD_RULES[sums.method].is_enabled(rules):
         return "sums.method"
+    is_versioned = sums is not None and (sums.version != FIRST_VERSION or bool(sums.report_times_milli or sums.stages))
+    if is_versioned and terms and terms.epsilon_milli and is_analysis(terms) and not rules.has_private_analyses:
+        return "sums.epsilon"
     if plan_id(terms) != NO_BLOB and not rules.has_plans:
         return "sums.plan"
-    is_versioned = sums is not None and (sums.version != FIRST_VERSION or bool(sums.report_times_milli or sums.stages))
     return "sums.version" if is_versioned and not rules.has_analysis_versions else ""
 
 
@@ -269,7 +271,7 @@ def is_masked(terms: Terms | None) -> bool:
 
 
 def is_analysis(terms: Terms | None) -> bool:
-    """Whether a task computes exact statistics instead of a model."""
+    """Whether a task computes statistics instead of a model."""
     return terms is not None and terms.sums is not None and terms.sums.is_analysis
 
 
@@ -410,10 +412,11 @@ def _sum_faults(specification: TaskSpecification, terms: Terms, sums: SumTerms) 
             yield FieldFault(field, "needs each client's model, but this task has only a sum", f"use {instead}")
     if sums.method is not Method.NEWTON and not sums.is_masked:
         yield FieldFault("terms.sums.is_masked", "is false, which only Newton's method allows", "make it true")
-    if sums.is_analysis and terms.epsilon_milli:
-        yield FieldFault("terms.epsilon_milli", "is set, but an analysis uses exact sums", "make it 0")
-    if sums.shares_noise and not (sums.is_masked and sums.method is Method.NEWTON and terms.epsilon_milli):
-        yield FieldFault("terms.sums.shares_noise", "needs masks, Newton's method and an epsilon", "make it false")
+    takes_epsilon = METHOD_RULES[sums.method].takes_epsilon and sums.version != FIRST_VERSION and not sums.stages
+    if sums.is_analysis and terms.epsilon_milli and not takes_epsilon:
+        yield FieldFault("terms.epsilon_milli", "is set, but this analysis uses exact sums", "make it 0")
+    if sums.shares_noise and not (sums.is_masked and sums.method is not Method.MEAN and terms.epsilon_milli):
+        yield FieldFault("terms.sums.shares_noise", "needs masks, sums over rows and an epsilon", "make it false")
     if METHOD_RULES[sums.method].needs_schema and terms.schema == NO_BLOB:
         yield FieldFault("terms.schema", "is missing, but the method works on tables", "specify one")
     if sums.columns != tuple(sorted(set(sums.columns))) or (sums.columns and not sums.is_analysis):

@@ -30,6 +30,8 @@ def with_analysis_version(draft: Draft, rules: Rules) -> Draft:
         return draft
     terms, sums = draft.body.terms, draft.body.terms.sums
     assert sums is not None, "statistics are sums"
+    if terms.epsilon_milli and not rules.has_private_analyses:
+        raise OrderError("an analysis with an epsilon needs edition 5: see `bflnode chain upgrade status`")
     if not rules.has_analysis_versions:
         if setting := PLAN_SETTINGS if draft.plan else "report_times" if sums.report_times_milli else "":
             raise OrderError(f"{setting} needs edition 5: leave it out, or see `bflnode chain upgrade status`")

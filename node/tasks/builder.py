@@ -150,6 +150,7 @@ def unsupported_setting(terms: Terms | None, rules: Rules) -> str:
         return method if profile.has_model else "analysis"
     keys = {name: key for key, (name, _) in TERM_FIELDS.items()}
     keys |= {"waits_for_all": "wait_for_all", "sums.method": "analysis", "optimiser": "server_optimiser"}
+    keys |= {"sums.epsilon": "an analysis with an epsilon"}
     return (keys | {"sums.plan": PLAN_SETTINGS}).get(term, term)
 
 
@@ -265,14 +266,15 @@ def build_terms(
     settings: TaskSettings, key: Hash | None = None, schema: BlobId = NO_BLOB, manifest: BlobId = NO_BLOB
 ) -> Terms:
     """The terms of a task; `key` seals its validation set, and `schema` and `manifest` are the ids of those files."""
-    # Without noise, the first masked round fixes the cohort, so a site that is late once would be out for good.
-    pins_cohort = settings.needs_all_updates and not settings.epsilon
+    # Without noise, the first masked round fixes the cohort, so a site that is late once would be out for good. An
+    # analysis with noise has too few rounds to make up for it.
+    needs_all = settings.needs_all_updates and not (settings.epsilon and settings.has_model)
     numbers: dict[str, Any] = {
         name: round((attrgetter(key)(settings) or 0) * scale) for key, (name, scale) in TERM_FIELDS.items()
     }
     terms = replace(
         BFLN_TERMS,
-        waits_for_all=settings.wait_for_all if settings.is_given("wait_for_all") else pins_cohort,
+        waits_for_all=settings.wait_for_all if settings.is_given("wait_for_all") else needs_all,
         election=Election[choice_value(settings.election)],
         compression=Compression[choice_value(settings.compression)],
         class_names=settings.classes if fit_on_chain(settings.classes) else (),

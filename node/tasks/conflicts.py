@@ -15,7 +15,7 @@ from bflnode.consensus.chain.sum_terms import MAX_COHORT
 from bflnode.fl.aggregate.registry import SERVER_OPTIMISERS, STRATEGIES, combinations_with
 from bflnode.fl.models.architectures import DENSE, NAMES
 from bflnode.fl.sums import newton
-from bflnode.fl.sums.analysis_registry import analyses_with
+from bflnode.fl.sums.analysis_registry import PRIVATE_ANALYSES, analyses_with
 from bflnode.fl.sums.plans.keys import PLAN_KEYS
 
 from .builder import (
@@ -199,11 +199,12 @@ CONFLICTS: Mapping[Scope, tuple[Conflict, ...]] = {
         *(_only_for_analyses(given(key), key) for key in ("columns", "site_effects", "evaluate")),
         _only_for_analyses(used("report_times"), "report_times"),
         Conflict(
-            (_ANALYSIS,),
+            (replace(_ANALYSIS, holds=lambda s: s.analysis not in (None, *PRIVATE_ANALYSES), title="a regression"),),
             (_EPSILON,),
-            "noise would invalidate its results",
+            "noise would invalidate its standard errors",
             "{setting} uses exact sums, since {reason}: leave out {other}",
         ),
+        Conflict(used("report_times"), (_EPSILON,), "a private analysis has no survival curves"),
         Conflict(
             (equals("analysis", "evaluate"),),
             (without(replace(_INITIAL, title="<evaluate>")),),
@@ -241,7 +242,7 @@ CONFLICTS: Mapping[Scope, tuple[Conflict, ...]] = {
             for setting, technique in (*_SINGLE_UPDATES, (_SHAPLEY, "contribution evaluation"))
         ),
         Conflict(
-            (Condition("<shared_noise>", lambda s: s.shared_noise and s.columns is not None),),
+            (Condition("<shared_noise>", lambda s: s.shared_noise and (s.columns is not None or s.analysis)),),
             (without(_EPSILON),),
             "",
             "{setting} has no noise to share without {other}: leave it out",
@@ -518,6 +519,9 @@ NEEDED_RULES: Mapping[str, tuple[Condition, ...]] = {
     "has_compression": (replace(_COMPRESSION, label="<compression>"),),
     "has_plans": (
         Condition(PLAN_SETTINGS, lambda s: s.has_plan, "<formula>, <analyses> and the other keys of a plan"),
+    ),
+    "has_private_analyses": (
+        Condition("an analysis with an epsilon", lambda s: s.analysis and s.epsilon, "<analysis> with <epsilon>"),
     ),
     "has_analysis_versions": used("report_times"),
     "has_server_optimisers": (_OPTIMISER,),

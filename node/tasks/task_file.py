@@ -237,7 +237,8 @@ def _implied_settings(values: Mapping[str, Any]) -> dict[str, Any]:
         # An analysis with propensity weights starts when their model has finished.
         phases = 1 + any(isinstance(one.get("weights"), Mapping) for one in tables)
         rounds = phases * max(ANALYSIS_KINDS[name].rounds for name in kinds)
-        implied |= {"secure_aggregation": True, "epsilon": 0, "rounds": rounds}
+        private_rounds = ANALYSIS_KINDS[kinds[0]].private_rounds if values.get("epsilon") else 0
+        implied |= {"secure_aggregation": True, "epsilon": 0, "rounds": private_rounds or rounds}
         implied |= {"analysis": kinds[0]} if tables else {}
         implied |= {} if "schema" in values else {"architecture": ""}
     return implied | ({"secure_aggregation": True} if values.get("shared_noise") else {})
@@ -439,7 +440,7 @@ class TaskSettings(Section):
     @property
     def needs_exact_consent(self) -> bool:
         """As in `TaskProfile`: data owners must consent to statistics without noise."""
-        return self.analysis is not None
+        return self.analysis is not None and not self.epsilon
 
     @property
     def trains_locally(self) -> bool:

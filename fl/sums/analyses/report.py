@@ -53,8 +53,6 @@ def findings(task: SumTask, state_bytes: bytes) -> Findings:
     try:
         if task.is_private:
             each: list[Findings] = resolve_name("bflnode.fl.sums.private.report:private_findings")(task, state_bytes)
-            for one, analysis in zip(each, task.analyses(), strict=True):
-                one["name"], one["rounds"] = analysis.name, task.rounds if one["status"] == "finished" else 0
             return combined(each, successful_rounds=each[0]["rounds"])
         if task.version == 1:
             return analysis_findings(SingleAnalysis(task), State.from_bytes(state_bytes))

@@ -52,9 +52,9 @@ class PrivateAnalysis(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class State:
-    """The noisy sums of the rounds so far, each with the noise variance for sensitivity 1."""
+    """The rounds so far: the number of sites in each, and its noisy sums with the noise variance for sensitivity 1."""
 
-    sites: int = 0
+    sites: tuple[int, ...] = ()
     sums: tuple[tuple[Vector, float], ...] = ()
 
     def to_bytes(self) -> bytes:
@@ -66,9 +66,9 @@ class State:
     def from_bytes(data: bytes, length: int) -> "State":
         """Read a state with vectors of this length; empty bytes precede the first round. Raises `ValueError`."""
         try:
-            document = json.loads(data) if data else {"rounds": [], "sites": 0}
+            document = json.loads(data) if data else {"rounds": [], "sites": []}
             sums = tuple((np.array(one["sums"], np.float64), float(one["variance"])) for one in document["rounds"])
-            state = State(int(document["sites"]), sums)
+            state = State(tuple(map(int, document["sites"])), sums)
         except (KeyError, TypeError, OverflowError, RecursionError) as error:
             raise ValueError("the solver state is malformed") from error
         for values, variance in sums:
@@ -108,8 +108,8 @@ class PrivateEngine:
 
     def advance(self, start: RoundStart, total: Total) -> RoundResult:
         """Append the sum to the state."""
-        earlier = State.from_bytes(start.state, self.length).sums
-        state = State(total.sites, (*earlier, (total.values, total.noise_variance)))
+        earlier = State.from_bytes(start.state, self.length)
+        state = State((*earlier.sites, total.sites), (*earlier.sums, (total.values, total.noise_variance)))
         return RoundResult(start.model, state.to_bytes(), is_final=start.number >= self.task.rounds)
 
     def measurements(self, state: State) -> list[dict[str, Measured]]:

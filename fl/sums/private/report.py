@@ -10,6 +10,11 @@ NOISE_NOTE = (
     "give without noise; it does not include sampling error. Each person counts once, however many rows they have."
 )
 
+COHORT_CHANGED = (
+    "a site joined or left between the rounds, so their sums do not fit together: publish the task again, with "
+    "min_participants and max_participants equal to participants"
+)
+
 
 def private_findings(task: SumTask, state_bytes: bytes) -> list[Findings]:
     """The result of each analysis of a task; raises `ValueError` if the state does not belong to the task."""
@@ -18,11 +23,13 @@ def private_findings(task: SumTask, state_bytes: bytes) -> list[Findings]:
     for member, analysis, known in zip(engine.members, engine.analyses, engine.measurements(state), strict=True):
         found = no_findings(member.task.method, site_effects=task.has_site_effects, version=task.version)
         found["name"], found["by"], found["level"] = member.name, member.by, member.level
-        found["sites"], found["rounds"], found["intervals"] = state.sites, len(state.sums), {}
+        found["sites"], found["rounds"], found["intervals"] = max(state.sites, default=0), len(state.sums), {}
         if (schema := analysis.schema) is not None:
             found["target"], found["time"] = schema.target or None, schema.time.name if schema.time else None
             found["event"] = schema.class_names[1] if len(schema.classes) == 2 else None
-        if len(state.sums) == task.rounds:
+        if len(set(state.sites)) > 1:
+            found["status"], found["failure"], found["message"] = "failed", "cohort_changed", COHORT_CHANGED
+        elif len(state.sums) == task.rounds:
             found["status"], found["notes"] = "finished", [NOISE_NOTE]
             analysis.report(found, known)
         results.append(found)

@@ -12,6 +12,7 @@ from bflnode.fl.data.samples import DatasetError, Shard, concatenated
 from bflnode.fl.data.splitting import all_records
 from bflnode.fl.dp.accounting import DELTA, cost_at
 from bflnode.fl.models.task_model import task_model
+from bflnode.fl.sums.analyses.report import findings
 from bflnode.fl.sums.engine import RoundStart, UnsupportedTaskError
 from bflnode.fl.sums.newton_design import linear_model
 from bflnode.fl.sums.plans.building import build_plan
@@ -158,11 +159,11 @@ def test_calibration_intervals_cover_the_groups_rates_without_noise():
 
     def groups(second):
         found = {"metrics": {}, "intervals": {}, "notes": [], "calibration": []}
-        engine.analyses[0].report(found, engine.measurements(State(3, (first, (second, 16.0))))[0])
+        engine.analyses[0].report(found, engine.measurements(State((3, 3), (first, (second, 16.0))))[0])
         return found["calibration"]
 
     first = (summed(1, b"")[0], 32.0)
-    values, sensitivity = summed(2, State(3, (first,)).to_bytes())
+    values, sensitivity = summed(2, State((3,), (first,)).to_bytes())
     exact = groups(values)
     for _ in range(100):
         for noisy, true in zip(groups(values + 4 * sensitivity * draw.normal(size=len(values))), exact, strict=True):
@@ -224,11 +225,17 @@ def test_settings_that_noise_rules_out_are_refused(changes, reason):
         PrivateEngine(replace(private_task("describe", clinic(30).schema), **changes))
 
 
-@pytest.mark.parametrize("state", [b"[", b"[]", b'{"rounds":[{"sums":[1],"variance":1}],"sites":3}'])
+@pytest.mark.parametrize("state", [b"[", b"[]", b'{"rounds":[{"sums":[1],"variance":1}],"sites":[3]}'])
 def test_a_site_sends_nothing_for_a_malformed_state(state):
     study, model = sample("binary", 30)
     with pytest.raises(DatasetError, match="chain verify"):
         PrivateEngine(private_task("evaluate", study.schema)).statistic(RoundStart(2, model, state), study.shards[0])
+
+
+def test_an_evaluation_whose_rounds_have_different_cohorts_has_no_result():
+    task = private_task("evaluate", sample("binary", 30)[0].schema)
+    state = State((4, 3), ((np.zeros(PrivateEngine(task).length), 1.0),) * 2)
+    assert findings(task, state.to_bytes())["failure"] == "cohort_changed"
 
 
 def planned(study, *analyses, **common):

@@ -86,7 +86,8 @@ def _parts(factor: Factor, position: int, variables: Variables) -> list[Part]:
         return [replace(first, index=at, centre=centre, scale=scale) for at, (centre, scale) in enumerate(scalings)]
     levels = column.levels if isinstance(column, CategoryColumn) else interval_labels(factor.numbers)
     parts = [replace(first, index=index, level=level) for index, level in enumerate(levels)]
-    return [part for part in parts if factor.kind != "level" or part.level == factor.level]
+    parts.sort(key=lambda part: part.level != factor.level)  # a stated level comes first, as after R's `relevel`
+    return parts[:1] if factor.kind == "level" else parts
 
 
 def _can_be_centred(term: Product, numeric: Sequence[Factor], coding: dict[FactorSet, FactorSet]) -> bool:

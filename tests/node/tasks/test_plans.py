@@ -1,0 +1,87 @@
+"""A plan gets from a task file, a network file or `--set` into the task and its files."""
+
+import pytest
+import tomli_w
+
+from bflnode.consensus.chain.edition import rules_of
+from bflnode.consensus.chain.sum_terms import Method
+from bflnode.consensus.chain.terms import plan_id, task_files, unsupported_term
+from bflnode.consensus.codec.blob import manifest_of
+from bflnode.fl.formulas.plan import Plan
+from bflnode.fl.formulas.text import plan_lines
+from bflnode.fl.tables.schemas.schema import Schema
+from bflnode.node.config.home import HomeError
+from bflnode.node.tasks.analysis_version import with_analysis_version
+from bflnode.node.tasks.publish import draft
+from bflnode.node.tasks.task_file import read_order
+from bflnode.node.testnets.folder import load_testnet
+from bflnode.node.workers.sum_jobs import sum_task
+from bflnode.storage.blob_store import BlobStore
+from tests.fl.formulas.tables import DICTIONARY, FOLDER
+from tests.node.command_line import run
+
+ONE = {"analysis": "linear", "formula": "y ~ a * x", "subset": "z > 1"}
+SEVERAL = [
+    {"analysis": "describe", "columns": ["x"]},
+    {"name": "odds", "analysis": "logistic", "formula": "a == q ~ z"},
+]
+
+
+def drafted(folder, **settings):
+    document = {"name": "paper", "reward": 1, "schema": DICTIONARY.to_document(), **settings}
+    (folder / "task.toml").write_text(tomli_w.dumps(document))
+    return draft(read_order(folder / "task.toml"), folder, has_sums=True)
+
+
+def test_a_task_file_publishes_its_plan_and_only_the_columns_that_it_uses(tmp_path):
+    order = drafted(tmp_path, analyses=SEVERAL)
+    specification, terms = order.body.specification, order.body.terms
+    files = {manifest_of([content]).id: content for content in order.files}
+    assert files[task_files(specification, terms)["plan"]] == order.plan
+    assert (terms.sums.method, specification.rounds) == (Method.DESCRIBE, 25)
+    assert [one.name for one in sum_task(specification, terms, files.get).analyses()] == ["describe", "odds"]
+    assert [column.name for column in Schema.from_bytes(files[terms.schema]).columns] == ["a", "x", "z"]
+
+
+def test_a_chain_before_edition_5_refuses_a_plan(tmp_path):
+    order = drafted(tmp_path, **ONE)
+    assert [unsupported_term(order.body.terms, rules_of(edition)) for edition in (4, 5)] == ["sums.plan", ""]
+    with pytest.raises(HomeError, match=r"an analysis plan .* needs edition 5"):
+        with_analysis_version(order, rules_of(4))
+
+
+def test_a_plan_that_was_not_read_is_never_taken_for_none(tmp_path):
+    body = drafted(tmp_path, **ONE).body
+    with pytest.raises(ValueError, match="plan is empty"):
+        sum_task(body.specification, body.terms, lambda _: b"")
+
+
+@pytest.mark.parametrize(
+    ("settings", "reason"),
+    [
+        (ONE | {"formula": "y ~ x + exp(z)"}, r"formula: position 9 \(at 'exp\(z\)'\)"),
+        ({"formula": "y ~ x"}, "formula is only for analysis"),
+        ({"analyses": SEVERAL, "subset": "z > 1"}, "move it into their tables"),
+        ({"analyses": [*SEVERAL, {"name": "third"}]}, "analysis third: analysis: choose from"),
+        ({"analyses": [{"formula": "y ~ x"}]}, "analysis: choose from"),
+        (ONE | {"weights": {"model": "odds"}}, "weights: name a column"),
+        (ONE | {"site_effects": "mixed"}, 'site_effects: write "fixed"'),
+    ],
+)
+def test_mistakes_are_refused_at_publication(tmp_path, settings, reason):
+    with pytest.raises(HomeError, match=reason):
+        drafted(tmp_path, **settings)
+
+
+def test_a_testnet_takes_a_formula_and_gives_every_founder_the_plan(tmp_path):
+    head, *rows = (line.partition(",") for line in (FOLDER / "rows.csv").read_text().splitlines())
+    (tmp_path / "sites").mkdir()
+    for site in "123":
+        lines = [head[2], *(row[2] for row in rows if row[0] == site)]
+        (tmp_path / "sites" / f"site{site}.csv").write_text("\n".join(lines))
+    flags = ("--analysis", "linear", "--target", "y", "--set", "formula=a * log(z)", "--set", "subset=x >= 40")
+    result = run("testnet", "init", "-o", tmp_path / "net", "--sites", tmp_path / "sites", *flags)
+    assert result.exit_code == 0, result.output
+    for home in load_testnet(tmp_path / "net").homes:
+        plan = Plan.from_bytes(BlobStore(home.blobs).get(plan_id(home.load_genesis().tasks[0].terms)))
+        assert plan_lines(plan) == ["linear: linear, y ~ a + log(z) + a:log(z); rows with x >= 40"]

@@ -81,13 +81,15 @@ def train_privately(
         TrainingError: the data doesn't fit.
     """
     started = perf_counter()
-    refuse_unfit_data(architecture, shard.train)
+    # A view of a table may have no rows. Failing would tell that to others, so its model is trained on noise alone.
+    local = shard.train if len(shard.train) or not (shard.is_view and privacy.count) else shard.test
+    refuse_unfit_data(architecture, local)
     with repeatable_torch(config.threads):
         classifier = architecture.load(trainable(architecture, base))
-        part, train = _trained_part(classifier, shard.train, is_padded=privacy.count > 0)
+        part, train = _trained_part(classifier, local, is_padded=privacy.count > 0)
         _, test = _trained_part(classifier, shard.test, is_padded=False)
         received = measure(own_model(part, train), test)
-        losses = learn_privately(part, train, config, privacy, on_progress)
+        losses = learn_privately(part, train if local is shard.train else train.take(np.arange(0)), config, privacy, on_progress)
         post = measure(own_model(part, train), test)
     return TrainingResult(
         model=architecture.dump(classifier),
@@ -158,4 +160,4 @@ def _step(classifier: Classifier, data: LabelledData, config: TrainingConfig, pr
         step = config.learning_rate * (gradient + own.reshape(gradient.shape)) / divisor
         moved[name] = (moved[name].astype(np.float64) - step).clip(-LARGEST_WEIGHT, LARGEST_WEIGHT).astype(np.float32)
     set_tensors(classifier, moved)
-    return loss / len(data)
+    return loss / max(1, len(data))

@@ -2,16 +2,17 @@
 
 import logging
 import shlex
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Container, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from pathlib import Path
+from typing import Any
 
 import numpy as np
 from numpy.typing import NDArray
 
 from bflnode.fl.data.samples import DatasetError, LabelledData
 from bflnode.fl.support.progress import Progress, silent
-from bflnode.fl.support.text_file import TextFileError, read_text
+from bflnode.fl.support.text_file import TextFileError, decode, parse_toml_text, read_text
 
 from .checks.checking import Checked, checked
 from .checks.guessing import FEW
@@ -30,7 +31,7 @@ from .schemas.findings import Finding
 from .schemas.mapping import MAX_BYTES, Answers, answers_beside, parse_answers
 from .schemas.persons import BLANK, hash_identifiers, repetition_warning
 from .schemas.schema import Schema
-from .schemas.schema_text import toml_key
+from .schemas.schema_text import toml_key, toml_value
 from .schemas.translation import NOTHING, Translated, translated, translated_labels, without_left_out
 from .values.table import Table
 
@@ -48,6 +49,7 @@ class TableOptions:
         unit: the column that identifies the person (the privacy unit); empty takes `unit` from the answers file.
         draft: how to draft the schema if there is none.
         schema_file: the file that has the schema, for advised commands; None if it is unknown.
+        unoffered: columns that were taken out of a data dictionary, which the column mapping may still name.
     """
 
     schema: Schema | None = None
@@ -56,6 +58,7 @@ class TableOptions:
     unit: str = ""
     draft: DraftOptions = AUTOMATIC
     schema_file: Path | None = field(default=None, compare=False)
+    unoffered: Container[str] = ()
 
 
 UNKNOWN = TableOptions()
@@ -149,6 +152,10 @@ def load_rows(path: Path, schema: Schema, answers: bytes = b"", progress: Progre
     """
     place = answers_beside(path)
     own, earlier = parse_answers(read_mapping_file(place, is_needed=False), place), parse_answers(answers, place)
+    # The mapping of a registered table also covers the columns that this model does not use.
+    used = {schema.target, *(column.name for column in (*schema.columns, *schema.outcome_columns))}
+    unused = {*earlier.column, *earlier.factor, *earlier.offset, *earlier.value} - used
+    own, earlier = _without_columns(own, unused), _without_columns(earlier, unused)
     reading = replace(own.after(earlier).reading, for_prediction=True, stored_units=schema.version == 1)
     table = read_table(path, reading, progress)
     # Columns that are called otherwise here than in the earlier table are looked for again.
@@ -230,6 +237,8 @@ def _read_whole(path: Path, options: TableOptions, progress: Progress, *, is_for
     place = options.answers or answers_beside(path)
     text = read_mapping_file(place, is_needed=options.answers is not None)
     answers = parse_answers(text, place)
+    if options.schema is not None and options.schema.is_dictionary:
+        answers = _without_columns(answers, options.unoffered)
     if options.schema is not None and options.target:
         if options.schema.is_dictionary:
             raise DatasetError("a data dictionary has no target, because each task names its own: omit --target")
@@ -247,6 +256,14 @@ def _read_whole(path: Path, options: TableOptions, progress: Progress, *, is_for
         units = hash_identifiers(column, answers.reading.missing_in(column.name) or ())
         whole = replace(whole, unit=column.name, units=units)
     return SiteTable(whole, 0, answers, text)
+
+
+def _without_columns(answers: Answers, names: Container[str]) -> Answers:
+    kept: dict[str, Any] = {
+        key: {name: value for name, value in getattr(answers, key).items() if name not in names}
+        for key in ("column", "factor", "offset", "value")
+    }
+    return replace(answers, **kept)
 
 
 def _select_rows(site: SiteTable, schema: Schema | None) -> SiteTable:
@@ -310,12 +327,24 @@ def load_table(path: Path, options: TableOptions, progress: Progress = silent) -
     log_questions(site.table, findings)
     data = encoded(site.table, schema, site.answers)
     unlabelled = site.table.rows - len(data)
+    if schema.is_dictionary:
+        if site.left_out:
+            _log.warning("%s: %d rows; left out: %d by the column mapping file", path, len(data), site.left_out)
+        return SiteData(data, schema, _without_left_out_values(site.answers_text), site.table.unit)
     if unlabelled or site.left_out:
         _log.warning(
             "%s: %d rows; left out: %d without %s, %d by the column mapping file",
             *(path, len(data), unlabelled, schema.target, site.left_out),
         )
     return SiteData(data, schema, site.answers_text, site.table.unit, unlabelled)
+
+
+def _without_left_out_values(text: bytes) -> bytes:
+    """A column mapping for a registered table. `leave_out` may list identifiers, and comments may name anybody."""
+    document = parse_toml_text(decode(text))
+    if "leave_out" in document:
+        document["leave_out"] = dict.fromkeys(document["leave_out"], ())
+    return "".join(f"{toml_key(key)} = {toml_value(value)}\n" for key, value in document.items()).encode()
 
 
 def _check_advice(path: Path, options: TableOptions) -> str:

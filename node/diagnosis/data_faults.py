@@ -61,6 +61,11 @@ def _dataset_faults(store: DatasetStore, name: str) -> Iterator[DataFault]:
         return
     if found.folder is not None and (fault := folder_fault(found.folder)):
         yield DataFault("dataset", f"dataset {name}: {fault}", f"restore the folder, or run {add_again}")
+    if found.is_table:
+        try:
+            store.for_private_use(name)
+        except DatasetError as error:
+            yield DataFault("dataset", f"dataset {name} has the keys of another home", str(error))
     has_own_classes = found.schema == NO_BLOB and found.folder is None
     if has_own_classes and (text := doubtful_classes(found.class_names, found.histogram)):
         yield DataFault("dataset", f"dataset {name} {text}", f"if so, correct the task's classes and run {add_again}")

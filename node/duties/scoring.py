@@ -133,6 +133,8 @@ class Scorer:
         if task.terms is None or task.terms.schema == NO_BLOB or self._unscored(task, last) is None:
             return
         job, has_backlog = await trio.to_thread.run_sync(self._job, task, self._remembered(task))
+        if not sum((await trio.to_thread.run_sync(summary, Path(job.shard_path))).histogram):
+            return  # an empty view, which must not show as a problem in the node's status
         first = max(self._done.get(task.id, 0) + 1, last - MAX_BACKLOG) if has_backlog else last
         for number in range(first, last + 1):
             settled = self._unscored(task, number)
@@ -155,7 +157,9 @@ class Scorer:
     def _job(self, task: Task, remembered: SettledClient | None) -> tuple[CompareJob, bool]:
         """A task's job without its model, and whether earlier rounds are evaluated too. Reads files."""
         specification, binding = task.specification, self._gate.ledger.binding(task.id.hex())
-        path = self._gate.store.path(binding.dataset) if binding and binding.dataset else self._tools.shard
+        store, path = self._gate.store, self._tools.shard
+        if binding and binding.dataset:
+            path = store.view(binding.dataset, task.terms)
         if misfit := summary(path).misfit(specification, task.terms):
             raise DatasetError(f"{path} {misfit}")
         profile = task_profile(specification, task.terms)

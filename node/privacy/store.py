@@ -104,6 +104,20 @@ class DatasetStore:
         view = Summary((1, 1, schema.features), schema.class_names, (), 0, schema_blob(schema.to_bytes()))
         return view.misfit(specification, terms)
 
+    def fitting(self, specification: TaskSpecification, terms: Terms | None) -> str:
+        """The name of the first dataset that fits a task; raises `DatasetError` with the reason of each."""
+        reasons = []
+        for name in self.names() or (FIRST,):
+            try:
+                misfit = self.misfit(name, specification, terms)
+            except DatasetError as error:
+                reasons.append(str(error))
+                continue
+            if not misfit:
+                return name
+            reasons.append(f"{f'dataset {name}' if summary(self.path(name)).is_table else self.path(name)} {misfit}")
+        raise DatasetError("; ".join(reasons))
+
     def view(self, name: str, terms: Terms | None) -> Path:
         """The file that a task computes on: the dataset itself, or the cached view of a registered table."""
         table = self.path(name)
@@ -130,7 +144,7 @@ class DatasetStore:
 
     def load(self, name: str, *, exact: bool = True) -> Shard:
         """A dataset for comparisons with others: the identifiers of a registered table are hashed as theirs are."""
-        return self._comparable(load_shard(self.path(name), exact=exact))
+        return self.comparable(load_shard(self.path(name), exact=exact))
 
     def keyed(self, path: Path) -> Shard:
         """A dataset or view with its person and row keys, unless it has neither identifiers nor exact values."""
@@ -142,7 +156,8 @@ class DatasetStore:
         self._ensure_key()
         return keys.person_keys(units, self._secret("keys"))
 
-    def _comparable(self, shard: Shard) -> Shard:
+    def comparable(self, shard: Shard) -> Shard:
+        """A dataset of this home in the form of `load`."""
         has_keys = shard.train.person_keys is not None and self.home.data_key_file.exists()
         return keys.with_unkeyed_units(shard, self._secret("keys")) if has_keys else shard
 
@@ -398,7 +413,7 @@ class DatasetStore:
             for path in sorted(self.ledger.path.parent.glob("used-*.fingerprints"))
             if (used := path.stem.removeprefix("used-")) != budget
         ]
-        own = fingerprints(self._comparable(shard), key) if known else b""
+        own = fingerprints(self.comparable(shard), key) if known else b""
         for place, other, theirs in known:
             if shared := shared_records(own, theirs):
                 remedy = f"give --budget {other}" if other else "do not declare the dataset disjoint"

@@ -1,4 +1,4 @@
-"""Keeps the manifests of tasks in the blob store, on every node.
+"""Keeps the manifests and schemas of tasks in the blob store, on every node.
 
 A data owner needs a task's manifest before taking part: it says which encoder or recipe to install. The results of
 analyses are kept too, so that a stopped home can show them, and so is the result of a task that this node published:
@@ -43,6 +43,7 @@ async def keep_manifests(chain: Chain, exchange: Exchange, account: AccountId | 
     while True:
         changed, is_complete = chain.changed, True
         limits = dict.fromkeys(_wanted(chain.tree), MAX_MANIFEST_BYTES) | dict(_own_results(chain.tree, account))
+        limits |= dict.fromkeys(_schemas(chain.tree), MAX_SCHEMA_BYTES)
         limits.pop(NO_BLOB, None)
         for blob, max_bytes in limits.items():
             try:
@@ -66,6 +67,14 @@ def _own_results(reader: StateReader, account: AccountId | None) -> Iterator[tup
         if outputs := final_outputs(reader, task):
             yield outputs[-1], task.specification.model_bytes
             yield task.terms.schema, MAX_SCHEMA_BYTES
+
+
+def _schemas(reader: StateReader) -> Iterator[BlobId]:
+    """The schemas of accepted tasks, from which a site derives the view of its registered table."""
+    if current_rules(reader).has_tables:
+        yield from (
+            task.terms.schema for task in open_tasks(reader) if task.terms and task.status is not TaskStatus.PROPOSED
+        )
 
 
 def _wanted(reader: StateReader) -> Iterator[BlobId]:

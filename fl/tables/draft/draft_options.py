@@ -92,7 +92,7 @@ class DraftOptions:
         categorical = tuple(dict.fromkeys((*categorical, *references)))
         time = self.time and table.column(self.time).name
         roles = {
-            "the target": (table.column(target).name,),
+            "the target": (table.column(target).name,) if target else (),
             "the survival time": (time,) if time else (),
             "an input": (*columns, *numeric, *categorical),
             "excluded": exclude,

@@ -100,6 +100,11 @@ _TITLE = f"""\
 """
 
 
+_DICTIONARY_TITLE = re.sub(r"(?m)^# - (Each class|`codes` and).*\n", "", _TITLE).replace(
+    "The schema shared by all sites.", "The data dictionary shared by all sites; each task names its target."
+)
+
+
 @dataclass(frozen=True, slots=True)
 class Draft:
     """A schema with what its person should know.
@@ -123,7 +128,8 @@ class Draft:
         """The file that people edit."""
         others = [f"# {printable(name)} {why}" for name, why in self.left_out.items()]
         end = ["", "# Excluded columns:", *others, ""] if others else []
-        return _TITLE + schema_text(self.schema, self.remarks) + "\n".join(end)
+        title = _DICTIONARY_TITLE if self.schema.is_dictionary else _TITLE
+        return title + schema_text(self.schema, self.remarks) + "\n".join(end)
 
 
 def drafted(
@@ -138,7 +144,7 @@ def drafted(
 
     Args:
         table: a site's own.
-        target: the column to predict.
+        target: the column to predict; empty for a data dictionary.
         cuts: numbers at which a numeric target is cut into classes.
         names: of the classes, in order; by their values when empty.
         options: the kind of target, and the input columns.
@@ -147,6 +153,10 @@ def drafted(
         DatasetError: there is no such column, or it can't be cut into classes.
     """
     table = table.in_units(stored=False)
+    if not target:
+        if cuts or names or options.time or options.event or options.regression is not None:
+            raise DatasetError("a data dictionary has no target, classes or survival time: give --target for a schema")
+        return _drafted_dictionary(table, options.resolve(table, target))
     wanted = table.column(target)
     if wanted.name == table.unit:
         raise DatasetError(f"{wanted.name} is the target: give --unit the column that identifies the person")
@@ -194,6 +204,19 @@ def drafted(
             _remark(remarks, name, warning)
     remarks = {name: text for name, text in remarks.items() if name not in left_out}
     return Draft(with_hints(schema, table), remarks, left_out)
+
+
+def _drafted_dictionary(table: Table, options: DraftOptions) -> Draft:
+    remarks, left_out = dict[str, str](), dict[str, str]()
+    columns, values = _inputs(table, None, likely_persons(table), options, remarks=remarks, left_out=left_out)
+    if not columns:
+        reasons = "".join(f"; {printable(name)} {why}" for name, why in list(left_out.items())[:3])
+        raise DatasetError(f"{table.path} has no usable column{reasons}")
+    references = options.reference_levels(table)
+    columns = [with_reference(one, references[one.name]) if one.name in references else one for one in columns]
+    schema = Schema(target="", classes=(), columns=tuple(columns), version=LATEST_VERSION)
+    remarks = {name: text for name, text in remarks.items() if name not in left_out}
+    return Draft(with_hints(schema, replace(table, parsed=values)), remarks, left_out)
 
 
 def _leakage_warnings(table: Table, schema: Schema) -> dict[str, str]:
@@ -248,7 +271,7 @@ def _event_last(
 
 def _inputs(
     table: Table,
-    target: Column,
+    target: Column | None,
     persons: NDArray[np.uint64],
     options: DraftOptions,
     *,
@@ -257,7 +280,7 @@ def _inputs(
 ) -> tuple[list[SchemaColumn], dict[str, Column]]:
     """Draft the input columns, and return their values by name; fills in `remarks` and `left_out`."""
     columns, values = list[SchemaColumn](), dict[str, Column]()
-    taken, features = {comparable(target.name), comparable(options.time)}, 0
+    taken, features = {comparable("" if target is None else target.name), comparable(options.time)}, 0
     questioned = {doubt.column for doubt in table.doubts}
     for own in map(table.column, options.columns) if options.columns else table.columns:
         if own is target or own.name == options.time or own.name in options.exclude:
@@ -289,7 +312,7 @@ def _inputs(
                     if known is not found:
                         column = replace(column, missing=("NA",))
                         _remark(remarks, name, na_remark(name))
-            if not isinstance(column, str) and features + len(column.features) > MAX_ROW:
+            if target is not None and not isinstance(column, str) and features + len(column.features) > MAX_ROW:
                 column = f"would exceed the limit of {MAX_ROW} features"
             if isinstance(column, str):
                 if is_requested:

@@ -199,8 +199,9 @@ class TargetClass:
 
     @property
     def level(self) -> str:
-        """The class as a level of a categorical column: its value if it has exactly one, and otherwise its name."""
-        return self.values[0] if len(self.values) == 1 else self.name
+        """The class as a level of a categorical column: its only value, or a text that defines it."""
+        text = " or ".join(self.values) or "from {} to below {}".format(*map(text_of, self.range))
+        return text if len(text) <= MAX_NAME else self.name
 
     def to_document(self) -> Document | list[Any]:
         """Its entry, without the name."""

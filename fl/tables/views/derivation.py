@@ -90,6 +90,12 @@ def level_places(own: CategoryColumn, wanted: CategoryColumn) -> list[int]:
     return [places.get(comparable(level), other) for level in own.levels]
 
 
+def level_labels(own: CategoryColumn, classes: tuple[TargetClass, ...]) -> list[int]:
+    """For each level of the dictionary, its label, or `NOTHING`. A stored dataset's class is a level of its table."""
+    find, whole = class_finder(classes), {one.level: label for label, one in enumerate(classes)}
+    return [whole.get(level, find(level)[0]) for level in own.levels]
+
+
 def listed(names: Sequence[str]) -> str:
     """Names in a message."""
     return ", ".join(names[:SHOWN_NAMES]) + (f" and {len(names) - SHOWN_NAMES} more" if names[SHOWN_NAMES:] else "")
@@ -147,12 +153,14 @@ def _class_effects(own: SchemaColumn, classes: tuple[TargetClass, ...]) -> Itera
         if low <= high and low < math.inf:
             yield "leaves out the rows whose value is in no class"
         return
+    labels = level_labels(own, classes)
+    classes = tuple(one for one in classes if one.level not in own.levels)
+    values = [value for one in classes for value in one.values]
     if unknown := [value for value in values if comparable(value) not in map(comparable, own.levels)]:
         raise NotDerivableError(f"has no level {listed(unknown)} in {own.name}")
     if not all(one.values for one in classes) and any(math.isnan(number_in(level)) for level in own.levels):
         raise NotDerivableError(f"has levels of {own.name} that are not numbers, but the task's classes are ranges")
-    find = class_finder(classes)
-    if dropped := [level for level in own.levels if find(level)[0] == NOTHING]:
+    if dropped := [level for level, label in zip(own.levels, labels, strict=True) if label == NOTHING]:
         yield f"leaves out the rows where it is {listed(dropped)}"
 
 

@@ -1,21 +1,44 @@
 """From a data dictionary to a task's schema by naming roles, and from a stored dataset back to a registered table."""
 
 import math
+from collections import Counter
 from collections.abc import Sequence
-from dataclasses import replace
+from dataclasses import dataclass, replace
 
 import numpy as np
 
 from bflnode.fl.data.samples import EXACT_TARGET, EXACT_TIME, DatasetError, LabelledData, Shard, printable
+from bflnode.fl.tables.draft.events import NO_EVENT, spellings, with_evident_event
 from bflnode.fl.tables.schemas.columns import (
     CategoryColumn,
+    NumberColumn,
     SchemaColumn,
     SchemaError,
+    TargetClass,
     comparable,
 )
 from bflnode.fl.tables.schemas.schema import ROWS, Schema
 
 from .derivation import listed
+
+
+@dataclass(frozen=True, slots=True)
+class Roles:
+    """The roles that a task gives to columns of a data dictionary.
+
+    Attributes:
+        outcome: the target. A categorical one has a class per level, and a numeric one is a numeric target.
+        event: the outcome's levels that form the second of two classes.
+        time: the follow-up time.
+        columns: the inputs; empty for all other columns.
+        needs_event: whether the order of two classes matters even without a time, as in a logistic regression.
+    """
+
+    outcome: str = ""
+    event: tuple[str, ...] = ()
+    time: str = ""
+    columns: tuple[str, ...] = ()
+    needs_event: bool = False
 
 
 def dictionary_of(schema: Schema) -> Schema:
@@ -28,6 +51,66 @@ def dictionary_of(schema: Schema) -> Schema:
     inputs = (replace(column, rises_with="") for column in schema.columns)
     columns = (*inputs, target, *filter(None, [schema.time]))
     return Schema(target="", classes=(), columns=columns, clip=schema.clip, version=schema.version)
+
+
+def with_roles(dictionary: Schema, roles: Roles) -> Schema:
+    """A task's schema: the named columns of a dictionary in their roles. Without an outcome it stays a dictionary.
+
+    Raises:
+        DatasetError: a column does not exist, has two roles, or does not suit its role.
+    """
+    outcome, time = (named(dictionary, name) if name else None for name in (roles.outcome, roles.time))
+    taken = [column for column in (outcome, time) if column is not None]
+    inputs = [named(dictionary, name) for name in roles.columns] or [
+        one for one in dictionary.columns if one not in taken
+    ]
+    if twice := [name for name, count in Counter(one.name for one in (*inputs, *taken)).items() if count > 1]:
+        raise SchemaError(f"{twice[0]} is named twice among outcome, time and columns: give each column one role")
+    if outcome is None:
+        if roles.event or time is not None:
+            raise SchemaError("event and time need an outcome: name the column that records the event")
+        return replace(dictionary, columns=tuple(inputs))
+    if not inputs:
+        raise SchemaError(f"the data dictionary has no column to predict {outcome.name} from: add some to it")
+    if isinstance(time, CategoryColumn):
+        raise SchemaError(f"the time {time.name} is categorical in the data dictionary: name a numeric column")
+    if isinstance(outcome, NumberColumn) and (roles.event or time is not None):
+        raise SchemaError(f"{outcome.name} is numeric in the data dictionary, but an event needs a categorical outcome")
+    return replace(
+        dictionary,
+        target=outcome.name,
+        classes=_classes(outcome, roles) if isinstance(outcome, CategoryColumn) else (),
+        numeric_target=_as_outcome(outcome) if isinstance(outcome, NumberColumn) else None,
+        time=time and _as_outcome(time),
+        columns=tuple(inputs),
+    )
+
+
+def _as_outcome(column: NumberColumn) -> NumberColumn:
+    return replace(column, transform="", has_indicator=False)
+
+
+def _classes(outcome: CategoryColumn, roles: Roles) -> tuple[TargetClass, ...]:
+    classes = tuple(TargetClass(name=level, values=(level,)) for level in outcome.levels)
+    if not roles.event:
+        if not (roles.time or roles.needs_event):
+            return classes
+        try:
+            return with_evident_event(outcome.name, classes, is_survival=bool(roles.time))
+        except DatasetError as error:
+            text = f"it is not evident which level of {outcome.name} is the event: set event to one of"
+            raise SchemaError(f"{text} {listed(outcome.levels)}") from error
+    levels = set(map(comparable, outcome.levels))
+    spelt = {value: levels.intersection(map(comparable, spellings(value))) for value in roles.event}
+    if unknown := [printable(value) for value, found in spelt.items() if not found]:
+        raise SchemaError(
+            f"{outcome.name} has no level {listed(unknown)}: choose the event from {listed(outcome.levels)}"
+        )
+    events = tuple(level for level in outcome.levels if any(comparable(level) in found for found in spelt.values()))
+    if not (others := tuple(level for level in outcome.levels if level not in events)):
+        raise SchemaError(f"every level of {outcome.name} is an event: leave one out of event")
+    sides = ((others, NO_EVENT), (events, "event"))
+    return tuple(TargetClass(name=name if values[1:] else values[0], values=values) for values, name in sides)
 
 
 def offered(dictionary: Schema, columns: Sequence[str] = (), exclude: Sequence[str] = ()) -> Schema:

@@ -18,10 +18,10 @@ from bflnode.fl.tables.checks.changes import MADE_MISSING, MERGED, REPEATED, UNL
 from bflnode.fl.tables.encoding import fill_inputs
 from bflnode.fl.tables.schemas.columns import CategoryColumn, NumberColumn, SchemaColumn, comparable
 from bflnode.fl.tables.schemas.mapping import parse_answers
-from bflnode.fl.tables.schemas.translation import NOTHING, OTHER, class_finder
+from bflnode.fl.tables.schemas.translation import NOTHING, OTHER
 from bflnode.fl.tables.values.numerals import number_in
 
-from .derivation import Derivation, Filter, level_places
+from .derivation import Derivation, Filter, level_labels, level_places
 
 BLOCK_CELLS = 2**19
 """Values that are encoded at once: 4 MiB, whatever the size of the table."""
@@ -125,8 +125,7 @@ class _Encoder:
             values = self.converted(self._schema.numeric_target, values, np.zeros(len(values), np.uint8))[0]
             return np.where(np.abs(values) <= MAX_TARGET, 0, NOTHING)
         if isinstance(own, CategoryColumn):
-            find = class_finder(classes)
-            return np.array([*(find(level)[0] for level in own.levels), NOTHING])[_level_indices(values)]
+            return np.array([*level_labels(own, classes), NOTHING])[_level_indices(values)]
         labels = np.full(len(values), NOTHING)  # later assignments take precedence, as in `class_finder`
         for label, one in enumerate(classes):
             labels[values == number_in(one.name)] = label

@@ -31,6 +31,7 @@ from .data_policy import (
     unprotected_hint,
 )
 from .data_source import class_list, parse_source, read_dataset, source_options, task_inputs
+from .data_tables import STORED, key_warnings, offer_options, pop_offer, stored_table, table_json, with_offer
 
 if TYPE_CHECKING:
     from bflnode.fl.data.samples import Shard
@@ -88,7 +89,7 @@ def _list_data(home: "Home", as_json: bool) -> None:
         try:
             rows.append({**row, **_summary_json(summary(path)), "fault": None})
         except DatasetError as error:
-            unknown = dict.fromkeys(("input_shape", "encoder", "intensity", "folder"))
+            unknown = dict.fromkeys(("input_shape", "encoder", "intensity", "folder", "table"))
             rows.append({**row, **unknown, "class_names": [], "train": 0, "test": 0, "fault": str(error)})
     emit(rows, as_json, _render_list)
 
@@ -100,6 +101,8 @@ def _budget_of(row: dict[str, Any]) -> str:
 def _content_cells(row: dict[str, Any]) -> tuple[object, ...]:
     if row["folder"]:
         return ("folder", "-", "-", "-", "-")
+    if row["table"]:
+        return ("table", "-", row["train"], row["test"], size_text(row["size_bytes"]))
     shape = "x".join(map(str, row["input_shape"] or ())) or "unreadable"
     return (shape, len(row["class_names"]), row["train"], row["test"], size_text(row["size_bytes"]))
 
@@ -108,6 +111,7 @@ def _preparation_facts(row: dict[str, Any]) -> list[tuple[str, str]]:
     encoder, intensity = row["encoder"], row["intensity"]
     texts = {
         "folder": row["folder"] and f"{row['folder']}, read only by recipes",
+        "offers": row["table"] and class_list(row["table"]["columns"]),
         "encoder": encoder and f"{encoder['name']} ({encoder['digest'][:12]})",
         "intensity": intensity and f"{intensity[0]:g} to {intensity[1]:g}",
     }
@@ -140,6 +144,9 @@ def _render_list(rows: list[dict[str, Any]]) -> None:
 @data.command(
     "add",
     epilog=examples(
+        "bflnode data add patients export.csv --schema dictionary.toml --unit patient_id --exclude postcode",
+        "bflnode data add patients next-export.csv --force",
+        "bflnode data add patients dataset:shard",
         "bflnode data add photos ~/photos --task pets",
         "bflnode data add scans ~/scans --labels labels.csv --target finding --unit patient_id",
         "bflnode data add tickets tickets.csv --task intents --text message --target intent",
@@ -173,6 +180,7 @@ def _render_list(rows: list[dict[str, Any]]) -> None:
     "published yet.",
 )
 @source_options
+@offer_options
 @policy_options
 @click.option("--force", is_flag=True, help="Replace an existing dataset of the same name.")
 @local_options
@@ -184,6 +192,9 @@ def data_add(
     The source is an .npz file with arrays x and y, a folder or archive with one image folder per class, a table, or a
     dataset kind such as digits or mnist:FOLDER. With automatic approval, a running node then registers for the tasks
     that the dataset fits. folder:PATH registers a folder in any format for recipes: it is neither read nor copied.
+
+    With a data dictionary as --schema, a table is registered once for all tasks: the node derives each task's view by
+    itself. dataset:NAME registers a table from a stored dataset, and keeps its train/test split.
 
     The dataset inherits the privacy unit and the restrictions of every dataset that holds some of the same people.
     """
@@ -203,7 +214,7 @@ def data_add(
         raise click.BadParameter(fault, param_hint="NAME")
     if classes is not None and task:
         raise click.UsageError("give --classes or --task, not both.")
-    encoder = table.pop("encoder", "")
+    encoder, offer = table.pop("encoder", ""), pop_offer(table)
     if encoder and task:
         raise click.UsageError("give --encoder or --task, not both: a task names its encoder.")
     target = _file_of(home.require(), name)
@@ -213,11 +224,18 @@ def data_add(
     policy = changed_policy(home, name, **given)
     store, context = _open_store(home)
     relatives, ask = Relatives(Gate(store), context), ask_same_people if has_terminal() and not as_json else None
+    is_stored, shard = source.startswith(STORED), None
+    if is_stored and (classes or task or encoder or any(table.values())):
+        raise click.UsageError(f"{STORED}NAME is already mapped: give only --columns, --exclude and policy options.")
     try:
-        place, replaced = kind_and_place(source), _replaced(target)
+        place, replaced = ("npz", None) if is_stored else kind_and_place(source), _replaced(target)
         if place[0] in (TABLE, IMAGES):
             table["unit"] = table.get("unit") or (replaced and replaced.unit) or policy.unit
         wanted = parse_source(place, classes, home.network_file, **table)
+        if task and any(offer):
+            raise click.UsageError("--task takes that task's columns: give --columns and --exclude with --schema.")
+        if not (is_stored or task):
+            wanted = with_offer(wanted, offer, replaced, is_chosen=bool(table.get("schema")))
         inputs, is_private = task_inputs(home, task) if task else (None, False)
         folder = None if encoder else own_folder(wanted, [inputs] if inputs else [])
         # A table's default protection would end with its schema, so the dataset that replaces it gets it explicitly.
@@ -234,10 +252,14 @@ def data_add(
             result = relatives.inherit(name, people, required, chosen_fields(given), ask)
             store.add_folder(name, folder, result.policy)
         else:
-            shard = read_dataset(home, wanted, inputs, encoder, replaced)
+            shard = (
+                stored_table(store, source, offer)
+                if is_stored
+                else read_dataset(home, wanted, inputs, encoder, replaced)
+            )
             if not shard.schema and (is_private or shard.preprocessing):
                 policy = required
-            people = replace(people, shard=shard)
+            people = replace(people, shard=store.comparable(shard))
             result = relatives.inherit(name, people, policy, chosen_fields(given), ask)
             store.add(name, shard, result.policy, is_private=result.policy.privacy == "required")
             _warn_of_lost_rules(replaced.answers if replaced and place[0] == TABLE else b"", shard.answers, target)
@@ -249,6 +271,7 @@ def data_add(
     answer["policy"] = policy_json(Gate(store), context, name)
     answer["inherited"] = inherited | {one: [*inherited.get(one, ()), *own] for one, own in result.inherited.items()}
     answer["warnings"] = [*result.warnings, *weaker, *exact_sums_warnings(Gate(store), context, name)]
+    answer["warnings"] += key_warnings(shard)
     print_warnings(answer["warnings"])
     answer["text_warnings"] = stored_text_warnings(target)
     answer["note"] = "" if folder else choice_note(name, {one: store.path(one) for one in store.names()})
@@ -296,7 +319,9 @@ def _warn_of_lost_rules(before: bytes, now: bytes, path: Path) -> None:
 
 def _render_added(answer: dict[str, Any], home: "Home") -> None:
     rows = [("dataset", answer["name"]), *_preparation_facts(answer)]
-    if not answer["folder"]:
+    if answer["table"]:
+        rows.append(("rows", f"{answer['train']} for training, {answer['test']} for testing"))
+    elif not answer["folder"]:
         rows += [
             ("shape", "x".join(map(str, answer["input_shape"]))),
             ("classes", class_list(answer["class_names"])),
@@ -359,17 +384,18 @@ def fitting_data(home: "Home", task: "learning_types.Task", name: str = "") -> P
     from bflnode.consensus.chain.terms import Terms
     from bflnode.consensus.codec.record_json import parse_record
     from bflnode.fl.data.samples import DatasetError
-    from bflnode.node.data.datasets import summary
+    from bflnode.node.privacy.store import DatasetStore
 
     specification = parse_record(TaskSpecification, json.dumps(task["specification"]), "task")
     terms = None if task["terms"] is None else parse_record(Terms, json.dumps(task["terms"]), "terms")
+    store = DatasetStore.of(home.require())
     if not name:
-        return data_sets(home).fitting(specification, terms)
+        return store.view(store.fitting(specification, terms), terms)
     path = named(data_sets(home), name)
-    misfit = summary(path).misfit(specification, terms, is_named=True)
+    misfit = store.misfit(name, specification, terms, is_named=True)
     if misfit:
         raise DatasetError(f"{path} {misfit}")
-    return path
+    return store.view(name, terms)
 
 
 def named(sets: "DataSets", name: str) -> Path:
@@ -412,11 +438,12 @@ def _name_of(home: "Home", path: Path) -> str:
 def _summary_json(found: "Summary") -> dict[str, Any]:
     encoder, intensity = found.preprocessing.encoder, found.preprocessing.intensity
     return {
-        "input_shape": None if found.folder else list(found.input_shape),
-        "class_names": list(found.class_names),
+        "input_shape": None if found.folder or found.is_table else list(found.input_shape),
+        "class_names": [] if found.is_table else list(found.class_names),
         "train": sum(found.histogram),
         "test": found.tests,
         "encoder": encoder and {"name": encoder.name, "digest": encoder.digest},
         "intensity": intensity and list(intensity),
         "folder": found.folder and str(found.folder),
+        "table": table_json(found),
     }

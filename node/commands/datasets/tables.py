@@ -48,7 +48,7 @@ unit_option = click.option(
 def table_options(function: Function) -> Function:
     """`--schema`, `--target` and `--answers`, for verbs that take any kind of data; `known_table` reads them."""
     schema = click.option(
-        "--schema", type=FILE, help="For tables: the schema file that all sites share; default: the network's schema."
+        "--schema", type=FILE, help="For tables: the shared schema or data dictionary; default: the network's."
     )
     target = click.option("--target", default="", metavar="COLUMN", help="For tables: the name of the target column.")
     return schema(target(answers_option(function)))
@@ -173,6 +173,7 @@ def table_of_task(home: "Home", schema: bytes, known: "TableOptions") -> "TableO
 @click.command(
     "schema",
     epilog=examples(
+        "bflnode data schema patients.csv --unit patient_id -o dictionary.toml",
         "bflnode data schema patients.csv --target diagnosis -o schema.toml",
         "bflnode data schema visits.csv --target diagnosis --unit patient_id",
         "bflnode data schema patients.csv --target glucose --cut 100 --cut 126 --classes normal,raised,high",
@@ -182,7 +183,12 @@ def table_of_task(home: "Home", schema: bytes, known: "TableOptions") -> "TableO
     ),
 )
 @click.argument("file", type=FILE)
-@click.option("--target", required=True, metavar="COLUMN", help="Name of the target column, which the model predicts.")
+@click.option(
+    "--target",
+    default="",
+    metavar="COLUMN",
+    help="Name of the target column, which the model predicts; omit it to draft a data dictionary.",
+)
 @click.option(
     "--cut",
     "cuts",
@@ -206,11 +212,13 @@ def table_of_task(home: "Home", schema: bytes, known: "TableOptions") -> "TableO
 def data_schema(
     file: Path, target: str, cuts: tuple[float, ...], classes: str | None, as_json: bool, **given: Any
 ) -> None:
-    """Draft a network's shared schema from your table.
+    """Draft a network's data dictionary, or one task's schema, from your table.
 
-    The schema defines the columns, their units, scaling and categorical levels, and the classes. The draft is outside
-    the differential privacy guarantee: it has rounded statistics, and values that at least five persons have, without
-    noise. Review and correct it, then give all sites that file.
+    A data dictionary defines the columns, their units, scaling and categorical levels. Each site registers its table
+    with it once, and tasks name their target. With --target, the draft is a schema for one task and has the classes.
+
+    The draft is outside the differential privacy guarantee: it has rounded statistics, and values that at least five
+    persons have, without noise. Review and correct it, then give all sites that file.
     """
     from bflnode.fl.data.samples import DatasetError
     from bflnode.fl.tables.draft.drafting import DRAFT_WARNING
@@ -260,9 +268,8 @@ def _render_draft(answer: dict[str, Any], draft: "Draft") -> None:
     if answer["path"] is None:
         click.echo(draft.to_text(), nl=False)
         return
-    click.echo(
-        f"{answer['path']}: {len(draft.schema.columns)} columns to predict {printable(draft.schema.target)} from"
-    )
+    purpose = f"to predict {printable(draft.schema.target)} from" if draft.schema.target else "in a data dictionary"
+    click.echo(f"{answer['path']}: {len(draft.schema.columns)} columns {purpose}")
     click.echo("Review the schema and give all sites the same file: `bflnode data check` validates each site's table.")
 
 
@@ -406,7 +413,9 @@ def show_findings(findings: list[dict[str, Any]], *, is_error: bool = False) -> 
 
 def _render_check(answer: dict[str, Any]) -> None:
     _render_remarks(answer)
-    counts = class_counts(answer["rows"])
+    from bflnode.fl.tables.schemas.schema import ROWS
+
+    counts = str(answer["rows"][ROWS]) if list(answer["rows"]) == [ROWS] else class_counts(answer["rows"])
     without = [f"{answer['unlabelled']} without a label"] if answer["unlabelled"] else []
     without += [f"{answer['left_out']} excluded by the column mapping file"] if answer["left_out"] else []
     click.echo(f"rows: {', '.join([counts, *without])}")

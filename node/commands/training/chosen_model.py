@@ -134,20 +134,28 @@ def memory_of(found: "learning_types.Model", *, is_wanted: bool | None) -> "Memo
 
 
 def own_data(home: "Home", found: "learning_types.Model") -> Path:
-    """The dataset bound to a model's task; without a binding, one that fits, or the first. The file may be missing."""
+    """The dataset bound to a model's task; without a binding, one that fits, or the first. The file may be missing.
+
+    Of a registered table, this is the task's view if it can be derived.
+    """
     from bflnode.fl.data.samples import DatasetError
     from bflnode.fl.models.architectures import UnknownArchitecture
     from bflnode.node.commands.datasets.data import data_sets, fitting_data
+    from bflnode.node.data.datasets import summary
     from bflnode.node.state.privacy_ledger import bound_dataset
 
-    if name := bound_dataset(home, found["task"]):
+    name = bound_dataset(home, found["task"])
+    try:
+        if name and not summary(dataset_file(home, name)).is_table:
+            return dataset_file(home, name)
+    except DatasetError:
         return dataset_file(home, name)
     with reading(home) as reader:
         task = reader.task(reference=found["task"])
     try:
-        return fitting_data(home, task)
+        return fitting_data(home, task, name)
     except (DatasetError, UnknownArchitecture):
-        return data_sets(home).files()[0]
+        return dataset_file(home, name) if name else data_sets(home).files()[0]
 
 
 def dataset_file(home: "Home", name: str) -> Path:

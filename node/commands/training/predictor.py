@@ -134,6 +134,8 @@ def require_fit(dataset: "Shard", path: Path, found: "learning_types.Model") -> 
 
     model = trained_model(found)
     known, manifest = summary_of(dataset), BlobId(bytes.fromhex(found.get("manifest", ""))) or NO_BLOB
+    if dataset.is_table or not len(dataset.train):
+        raise DatasetError(f"{path} has no rows for this model: see `bflnode task show` for what its task needs")
     if misfit := known.manifest_misfit(manifest) or known.shape_misfit(model.network):
         raise DatasetError(f"{path} {misfit}")
     if misfit := known.version_misfit(model.manifest.preprocessing.version):

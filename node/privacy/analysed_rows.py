@@ -24,7 +24,7 @@ def analysed_rows(store: DatasetStore, task: TaskView, entry: Entry) -> int:
     path, schema = store.path(entry.dataset), task.terms.schema
     with suppress(DatasetError, ValueError):
         if path.is_file() and version_of(path) == entry.version:
-            shard = load_shard(path)
+            shard = load_shard(store.view(entry.dataset, task.terms))
             analysis = sum_task(task.specification, task.terms, lambda blob: shard.schema if blob == schema else b"")
             return len(held_out(shard) if analysis.analysis.evaluates_model else Selection(analysis).rows(shard))
     return 0

@@ -46,15 +46,17 @@ class Plan:
         path: the file to compute on.
         entry: to be released with the result.
         noise: fresh noise for training; None without differential privacy.
+        source: the registered table, if `path` is a view of it.
     """
 
     path: Path
     entry: Entry
     noise: Noise | None = None
+    source: Path | None = None
 
     def require_unchanged(self) -> None:
         """Raise `PolicyError` if the dataset was replaced during the computation."""
-        if version_of(self.path) != self.entry.version:
+        if version_of(self.source or self.path) != self.entry.version:
             raise PolicyError(f"dataset {self.entry.dataset} was replaced during the round: trying again")
 
 
@@ -154,21 +156,39 @@ class Gate:
         return (self.store.recognise(task.id, task.participant.data_commitment) or ("",))[0]
 
     def published_count(self, task: TaskView, dataset: Entry) -> int:
-        """The noisy count of this dataset version, if one was published that is precise enough for a task; else 0."""
+        """The noisy count of this dataset version, if one was published that is precise enough for a task; else 0.
+
+        Each view of a registered table has its own count.
+        """
         return next(
             (
                 entry.count
                 for entry in reversed(self.ledger.entries())
                 if (entry.event, entry.version, entry.budget) == (Event.COUNT, dataset.version, dataset.budget)
+                and entry.encoding in ("", dataset.encoding)
                 and (entry.cost or 0.0) >= task.cost(0).count
             ),
             0,
         )
 
+    def task_data(self, event: Event, task: TaskView, name: str) -> Plan:
+        """The file that a task computes on, and an entry about it. For a registered table that is the task's view.
+
+        Only a task without noise is refused an empty view: others see whether this node takes part.
+        """
+        path = self.store.for_private_use(name) if task.is_private else self.store.path(name)
+        if not summary(path).is_table:
+            return Plan(path, self.store.describe(event, name, path))
+        entry, view = self.store.describe_view(event, name, task.terms), self.store.view(name, task.terms)
+        rows = sum(summary(view).histogram)
+        if not rows and not task.is_private:
+            raise PolicyError(f"dataset {name} cannot be used for this task: see `bflnode task show {task.key[:12]}`")
+        return Plan(view, replace(entry, rows=rows), source=path)
+
     def release_count(self, context: Context, task: TaskView, name: str) -> int:
         """The number of training units with noise, which is drawn and charged once per dataset version."""
-        path = self.store.for_private_use(name)
-        entry = self.store.describe(Event.COUNT, name, path)
+        plan = self.task_data(Event.COUNT, task, name)
+        path, entry = plan.path, plan.entry
         count = self.published_count(task, entry)
         if not count:
             cost = task.cost(0).count
@@ -182,8 +202,8 @@ class Gate:
         registration = last_registration(entries)
         assert registration is not None, "the caller has resolved the task's dataset"
         name, specification = registration.dataset, task.specification
-        path = self.store.for_private_use(name) if task.is_private else self.store.path(name)
-        plan = Plan(path, replace(self.store.describe(Event.MODEL, name, path), round=number, cost=None))
+        plan = self.task_data(Event.MODEL, task, name)
+        plan = replace(plan, entry=replace(plan.entry, round=number, cost=None))
         if task.is_private:
             # A lost model is trained again with new noise and charged again; the later rounds share what remains.
             # Under masks only one update of a round ever leaves, so a lost one is replaced for free.
@@ -195,15 +215,15 @@ class Gate:
                 raise PolicyError("the task's epsilon is used up, because a lost model had to be trained again")
             steps = 1 if sends_statistics(task.terms) else specification.epochs
             noise = Noise(sqrt(steps / cost), secrets.token_bytes(32), count=registration.count)
-            plan = Plan(path, replace(plan.entry, cost=cost - charged), noise)
+            plan = replace(plan, entry=replace(plan.entry, cost=cost - charged), noise=noise)
         self.check(context, task, plan.entry)
         return plan
 
     def plan_probe(self, context: Context, task: TaskView, name: str, number: int) -> Plan:
         """Prepare the choice of probe samples: raw records, which no noise can protect."""
-        entry = replace(self.store.describe(Event.PROBE, name), round=number, cost=None)
+        entry = replace(self.store.describe_view(Event.PROBE, name, task.terms), round=number, cost=None)
         self.check(context, task, entry)
-        return Plan(self.store.path(name), entry)
+        return Plan(self.store.view(name, task.terms), entry, source=self.store.path(name))
 
     def is_released(self, context: Context, task: TaskView, blob: BlobId) -> bool:
         """Whether a blob was charged to this task, so that sending it again is free. Today's policy still applies."""

@@ -33,6 +33,9 @@ _LOCAL_HEADER = struct.Struct("<26xHH")
 
 _ZIP64_FIELD_BYTES = 20
 
+_PIECE_BYTES = 2**20
+"""Written at once: a piece is still in the CPU cache after its checksum."""
+
 
 def save_mappable(file: IO[bytes], arrays: Mapping[str, NDArray[Any]]) -> None:
     """Write an uncompressed .npz with aligned members. Equal arrays give equal bytes. Never change it in place."""
@@ -42,7 +45,11 @@ def save_mappable(file: IO[bytes], arrays: Mapping[str, NDArray[Any]]) -> None:
             start = file.tell() + _LOCAL_HEADER.size + len(info.filename) + _ZIP64_FIELD_BYTES + 4
             info.extra = _PADDING + struct.pack("<H", -start % _ALIGNMENT) + bytes(-start % _ALIGNMENT)
             with archive.open(info, "w", force_zip64=True) as member:
-                np.lib.format.write_array(member, array, allow_pickle=False)
+                whole = np.asarray(array, order="C")
+                np.lib.format.write_array_header_1_0(member, np.lib.format.header_data_from_array_1_0(whole))
+                content = whole.reshape(-1).view(np.uint8)
+                for start in range(0, len(content), _PIECE_BYTES):
+                    member.write(content[start : start + _PIECE_BYTES].data)
 
 
 def scratch_array(shape: tuple[int, ...], dtype: Any, folder: Path) -> NDArray[Any]:

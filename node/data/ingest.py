@@ -26,7 +26,7 @@ from bflnode.fl.tables.loading import UNKNOWN, TableOptions
 from bflnode.node.config.home import HomeError
 from bflnode.node.task_profile import task_profile
 
-from .datasets import FOLDER, IMAGES, OTHER_SCHEMA, TABLE, summary_of
+from .datasets import FOLDER, IMAGES, NEEDS_SCHEMA, OTHER_SCHEMA, TABLE, summary_of
 from .label_mapping import in_network_classes, own_names
 
 FOR_LATER_TASKS = "; for a task that was published later, add the data to the new home with `bflnode data add`"
@@ -199,6 +199,8 @@ def read_own_data(
             raise HomeError(str(error)) from error
     else:
         return None, None, ()
+    if shard.is_table:
+        return shard, fitting_task(shard, tasks, place, hint), ()
     classes = [(task.model, task.class_names) for task in tasks if task.model is not None]
     try:
         matched = in_network_classes(shard, classes, tests, is_ordered=source.class_names is not None)
@@ -222,6 +224,10 @@ def fitting_task(shard: Shard, tasks: Sequence[Learnt], place: str, hint: str = 
     Raises:
         HomeError: there is none.
     """
+    if shard.is_table:  # its dictionary is compared with a task's schema when the view is derived
+        if served := next((task.task for task in tasks if task.schema != NO_BLOB), ""):
+            return served
+        raise HomeError(f"{place} {NEEDS_SCHEMA}: give a schema with a target{hint}")
     found, taken, reasons = summary_of(shard), [], []
     for task in tasks:
         if task.model is None:

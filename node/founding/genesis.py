@@ -130,9 +130,8 @@ def _founded(agreement: Agreement, members: tuple[SignedMember, ...], beacon: Ha
             f"{specification.rounds} rounds with a reward of {network.reward:g} tokens exceed the maximum supply: "
             "lower the reward in the network file"
         )
-    schema = b"" if network.columns is None else network.columns.to_bytes()
     probe = task.files[1] if network.probe else b""
-    return Founded(genesis, members, task.files[0], schema, probe, task.manifest, task.plan)
+    return Founded(genesis, members, task.files[0], task.schema, probe, task.manifest, task.plan)
 
 
 def _check(agreement: Agreement, members: Sequence[Member]) -> None:

@@ -26,6 +26,7 @@ from bflnode.fl.data.samples import Shard
 from bflnode.fl.images.labels import NO_LABELS, LabelOptions
 from bflnode.fl.support.progress import Progress, silent
 from bflnode.fl.tables.loading import UNKNOWN, TableOptions
+from bflnode.fl.tables.views.derivation import NotDerivableError, derivation
 from bflnode.node.config.dataset_names import FIRST
 from bflnode.node.config.home import KEY_MODE, Home, HomeError, make_home, read_account_key, read_genesis, write_seed
 from bflnode.node.data.ingest import (
@@ -159,6 +160,7 @@ def initialise(wanted: NewHome, progress: Progress = silent) -> Initialised:
     network_key = _founders_network_key(wanted, founding, key)
     _check_admission(wanted, genesis, key)
     manifests = tuple(_manifests(wanted, genesis, founding))
+    schemas = () if founding is None or founding.schema is None else (founding.schema.to_bytes(),)
     tasks, source = tasks_of(genesis, manifests), _source(wanted, founding)
     folder = own_folder(source, tasks)
     if folder is not None:
@@ -176,7 +178,7 @@ def initialise(wanted: NewHome, progress: Progress = silent) -> Initialised:
         if key is not None and _may_fork(wanted, genesis, founding, own.account):
             home.first_start_file.unlink(missing_ok=True)
             home.signer_wal.touch(mode=KEY_MODE)
-        _write(wanted, home, own, genesis, blobs, manifests)
+        _write(wanted, home, own, genesis, blobs, (*manifests, *schemas))
         if folder is not None:
             DatasetStore(home).add_folder(FIRST, folder)
         if shard is not None:
@@ -202,7 +204,7 @@ def initialise(wanted: NewHome, progress: Progress = silent) -> Initialised:
         is_member=own.account in accounts or home.load_credential() is not None,
         samples=None if shard is None else (len(shard.train), len(shard.test)),
         task=task,
-        class_names=() if shard is None else shard.train.class_names,
+        class_names=() if shard is None or shard.is_table else shard.train.class_names,
         own_names=names,
         admits="" if founding is None else founding.admitting,
     )
@@ -259,7 +261,13 @@ def _manifests(wanted: NewHome, genesis: Genesis, founding: FoundingFile | None)
 def _source(wanted: NewHome, founding: FoundingFile | None) -> Source:
     table = wanted.table
     if founding is not None and founding.schema is not None:
-        table = replace(table, schema=founding.schema)
+        if table.schema is None or not table.schema.is_dictionary:
+            table = replace(table, schema=founding.schema)
+        else:
+            try:
+                derivation(table.schema, founding.schema)
+            except NotDerivableError as error:
+                raise HomeError(f"a table with this dictionary {error}: ask the founders for their dictionary") from error
     return Source(
         shard=wanted.shard,
         data=wanted.data,

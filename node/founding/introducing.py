@@ -31,6 +31,7 @@ from bflnode.node.privacy.setup import member_rows, set_approval
 from bflnode.node.privacy.store import DatasetStore
 from bflnode.node.state.privacy_ledger import Approval
 from bflnode.node.tasks.publish import Draft
+from bflnode.storage.blob_store import BlobStore
 from bflnode.storage.durable import sync_tree, write_durably
 
 from .member import SUFFIX, Member, SignedMember, read_members
@@ -126,6 +127,8 @@ def introduce(wanted: NewFounder, now_ms: int, progress: Progress = silent) -> I
     home = make_home(wanted.root, account_seed=None if key is None else key.seed)
     own = home.load_account_key()
     if shard is not None:
+        if shard.is_table:  # the member file's count is of the first task's view
+            BlobStore(home.blobs).put(agreement.task.schema)
         shard = DatasetStore(home).add(FIRST, shard, is_private=agreement.task.body.terms.epsilon_milli > 0)
     elif folder is not None:
         DatasetStore(home).add_folder(FIRST, folder)
@@ -227,7 +230,7 @@ def _begin_again(home: Home) -> None:
 
 def _check_classes(network: Path, learnt: Learnt, shard: Shard | None) -> None:
     """Refuse data whose classes have names where the network has none: each founder would number them by itself."""
-    if shard is None or learnt.class_names or shard.train.class_names == numbered_classes(shard.classes):
+    if shard is None or shard.is_table or learnt.class_names or shard.train.class_names == numbered_classes(shard.classes):
         return
     raise HomeError(
         f"{network} names no classes, and yours are {shown(shard.train.class_names)}: founders must use the same "

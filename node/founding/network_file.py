@@ -49,6 +49,7 @@ from bflnode.node.tasks.publish import (
     warn_of_unused,
 )
 from bflnode.node.tasks.recipe_task import described_model, described_start
+from bflnode.node.tasks.schema_file import with_inline_schema
 from bflnode.node.tasks.task_file import (
     DEFAULTS,
     FOR_TABLES,
@@ -206,7 +207,7 @@ def read_agreement(path: Path) -> Agreement:
         TomlFileError: it can't be read, or something in it is unknown, missing or out of range.
         OrderError: it asks for what can't be learnt.
     """
-    content = read_bytes(path, "network")
+    content = _with_schema(read_bytes(path, "network"), path)
     network = parse_toml(NetworkFile, content, path, "network")
     task, said = provisional_task(network, path.parent), parse_table(content, path, "network")
     initial_model = task.body.specification.initial_model.hex() if network.initial else ""
@@ -222,9 +223,15 @@ def read_agreement(path: Path) -> Agreement:
     return Agreement(network, path.parent, initial_model, task, tagged_hash("network-file", _canonical(said)))
 
 
+def _with_schema(content: bytes, path: Path) -> bytes:
+    """A network file that contains the schema it names, so that founders agree on the schema and not on its path."""
+    table = parse_table(content, path, "network")
+    return tomli_w.dumps(with_inline_schema(table, path.parent)).encode() if isinstance(table.get("schema"), str) else content
+
+
 def kept_copy(path: Path, agreement: Agreement, home: Home) -> bytes:
     """The network file for a home, independent of the files and folders beside the original."""
-    content, manifest = path.read_bytes(), agreement.task.model.manifest
+    content, manifest = _with_schema(path.read_bytes(), path), agreement.task.model.manifest
     files = dict(zip(("initial", "probe"), agreement.task.files, strict=False))
     places = {}
     if agreement.network.needs_code_approval:
@@ -352,20 +359,27 @@ def draft_for_model(model: Mapping[str, Any], founders: Sequence[str] = SOME_FOU
     return template.format(learnt=f"# {comment}\n{tomli_w.dumps(model)}", **_named(founders), **values)
 
 
+_ROLES = """\
+# The roles of the data dictionary's columns in the first task. Later tasks name their own.
+outcome = ""  # the column to predict
+# columns = ["age", "sex"]  # the inputs; by default all other columns
+"""
+
+
 def draft_for_tables(path: Path, founders: Sequence[str] = SOME_FOUNDERS, analysis: str = "") -> str:
     """A network's file to begin with, for tables whose schema is in a file of its own.
 
     Raises:
         SchemaError: it isn't a schema.
     """
-    read_schema(path)
+    roles = _ROLES if read_schema(path).is_dictionary else ""
     if analysis:
         head = DRAFT.partition("{learnt}")[0] + _ANALYSIS_SETTINGS
-        return f"{head.format(analysis=analysis, **_named(founders))}\n{read_text(path, MAX_BYTES)}"
+        return f"{head.format(analysis=analysis, **_named(founders))}{roles}\n{read_text(path, MAX_BYTES)}"
     template = DRAFT.replace("\n# [training]\n", _TABLE_SETTINGS + "# [training]\n")
     template = re.sub(r"(?m)^# election = .*", '# election = "stake"  # aggregator election; or "race"', template)
     head = template.format(
-        learnt="", **_named(founders), **{**FOR_TABLES, "rounds": DEFAULT_ROUNDS}, **PRIVATE_TRAINING
+        learnt=roles, **_named(founders), **{**FOR_TABLES, "rounds": DEFAULT_ROUNDS}, **PRIVATE_TRAINING
     )
     return f"{head}\n{read_text(path, MAX_BYTES)}"
 

@@ -48,6 +48,7 @@ from bflnode.node.tasks.evaluation import with_model_description
 from bflnode.node.tasks.initial_model import initial_image_inputs
 from bflnode.node.tasks.inputs import drafted_intensity, load_options, log_drafted_classes, open_dataset
 from bflnode.node.tasks.publish import complete_architecture, fixed_input_shape, with_absolute_paths
+from bflnode.node.tasks.schema_file import with_inline_schema
 from bflnode.node.tasks.task_file import (
     DEFAULTS,
     TaskSettings,
@@ -163,6 +164,7 @@ def stated_settings(folder: Path, wish: Wish) -> dict[str, Any]:
     """The settings in the sites' network file and in the wish, before any data is read; raises `HomeError`."""
     file = folder / NETWORK_FILE
     stated = parse_table(read_bytes(file, "network"), file, "network") if file.is_file() else {}
+    stated = with_inline_schema(stated, folder)
     require_valid_values(NetworkFile, stated, file, overridden=flatten(wish.settings))
     stated = with_model_description(merge_settings(with_absolute_paths(stated, folder), wish.settings))
     return stated | ({"target": wish.target} if wish.target and stated.get("text") else {})
@@ -174,7 +176,8 @@ def model_settings(stated: Mapping[str, Any], spell: Spelling = toml_spelling) -
     task = {key: value for key, value in stated.items() if key not in network_keys}
     undecided = {} if "schema" in task else {"architecture": ""}
     settings = parse_settings({"name": DEFAULTS.name, "reward": DEFAULTS.reward, **undecided, **task})
-    check_model_settings(settings, spell)
+    has_dictionary = settings.columns is not None and settings.columns.is_dictionary
+    check_model_settings(settings.model_copy(update={"target": ""}) if has_dictionary else settings, spell)
     return settings
 
 
@@ -196,6 +199,13 @@ def agreed_by(
     has_shape = "/" in settings.architecture or settings.encoder
     needs_schema = is_open and bool(tables) and not settings.encoder
     schema = schema_beside(file) if needs_schema else None
+    stated = schema or settings.columns
+    if stated is not None and stated.is_dictionary:
+        if wish.cuts:
+            raise DatasetError("--cut needs a drafted schema: leave it out, or write a schema with classes")
+        roles = {key: value for key, value in wish.drafting.items() if key in ("event", "time")}
+        agreed |= roles | ({"outcome": wish.target} if wish.target else {})
+        wish = replace(wish, target="", drafting={key: wish.drafting[key] for key in wish.drafting.keys() - roles.keys()})
     if wish.drafting and (schema or not needs_schema):
         raise DatasetError(
             f"{_drafting_flags(wish)} is for tables without a schema: leave it out, and edit the schema if there is one"
@@ -297,11 +307,13 @@ def data_of_all(place: Path, column: str, wish: Wish, progress: Progress) -> Map
         agreed = {**agreed, **drafted_intensity(site.read for site in sites if site.read is not None)}
         network = parse_toml(NetworkFile, tomli_w.dumps(agreed).encode(), place / NETWORK_FILE, "network")
         learnt = learnt_first(provisional_task(network, place))
+        _refuse_dictionary(network.columns, place)
         read = {site.name: founders_data(network, learnt, site.source_with(wish), progress) for site in sites}
         return {name: shard for name, (shard, _) in read.items() if shard is not None}
     if not column:
         raise DatasetError(f"{place}: name the column that identifies the site, or give a folder with a file for each")
     given = Schema.from_document(wish.settings["schema"]) if "schema" in wish.settings else schema_beside(place)
+    _refuse_dictionary(given, place)
     whole = read_site(place, TableOptions(schema=given), progress)
     # Parsed columns refer to the file's columns, so each part keeps all of them once there is a schema.
     parts = parted(whole.table, column, keep_column=given is not None)
@@ -311,6 +323,14 @@ def data_of_all(place: Path, column: str, wish: Wish, progress: Progress) -> Map
     if given is not None:
         _check_sites(tables, given)
     return {name: split_off_tests(encoded(read.table, schema, read.answers)) for name, read in tables.items()}
+
+
+def _refuse_dictionary(schema: Schema | None, place: Path) -> None:
+    if schema is not None and schema.is_dictionary:
+        raise DatasetError(
+            f"{place}: experiments need a schema with a target, not a data dictionary: draft one with "
+            "`bflnode data schema FILE --target COLUMN`, or use `bflnode testnet run`"
+        )
 
 
 def _check_sites(tables: Mapping[str, SiteTable], schema: Schema) -> None:

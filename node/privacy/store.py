@@ -208,7 +208,7 @@ class DatasetStore:
         """
         from .direct_import import inherited_policy  # which compares the datasets of a store
 
-        policy, warnings = inherited_policy(self, name, self._comparable(shard), policy)
+        policy, warnings = inherited_policy(self, name, self.comparable(shard), policy)
         stored = self.put(name, shard, policy, is_private=is_private)
         for warning in filter(None, (*warnings, stored.warning)):
             _log.warning("%s", warning)

@@ -25,7 +25,8 @@ from .builder import (
 )
 from .conditions import refuse
 from .conflicts import check_model_settings, check_settings, unused_settings
-from .plans import plan_of
+from .plans import plan_of, with_used_columns
+from .roles import with_task_schema
 from .sizing import with_valuation_time
 from .sums import resolve_method, with_sum_terms
 from .task_file import STANDARD_TASK, TaskSettings
@@ -44,11 +45,12 @@ def resolve(settings: TaskSettings, venue: Venue, has_sums: bool, spell: Spellin
     Raises:
         OrderError: names the first setting that conflicts, has no effect or is missing.
     """
+    settings = with_task_schema(settings, spell)
     refuse(venue.unsupported, settings, spell)
     check_model_settings(settings, spell)
     settings = resolve_method(settings, has_sums, spell)
     check_for_venue(settings, venue, spell)
-    return settings
+    return with_used_columns(settings)
 
 
 def check_for_venue(settings: TaskSettings, venue: Venue, spell: Spelling = toml_spelling) -> None:

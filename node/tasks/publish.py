@@ -38,8 +38,8 @@ from .conflicts import unused_settings
 from .evaluation import with_evaluated_model
 from .initial_model import initial_model
 from .inputs import classifier_manifest, load_options, open_dataset, preprocessing_of
-from .plans import with_used_columns
 from .recipe_task import RECIPE_HASH, checked_recipe_start, recipe_validation
+from .schema_file import with_inline_schema
 from .task_file import TaskSettings
 from .venues import PUBLISHED, Venue
 
@@ -63,6 +63,7 @@ class Draft:
         manifest: the content of the manifest, which is also the last of the files; empty if the task has none.
         warnings: how the initial model was adapted to the task, or what could not be checked.
         plan: the content of the analysis plan, which is also among the files; empty if the task has none.
+        schema: the content of the task's schema, which is also among the files; empty if the task has none.
     """
 
     body: TaskPublish
@@ -71,6 +72,7 @@ class Draft:
     manifest: bytes = b""
     warnings: tuple[str, ...] = ()
     plan: bytes = b""
+    schema: bytes = b""
 
     @property
     def model(self) -> TaskModel:
@@ -117,7 +119,7 @@ def draft(
     Raises:
         OrderError: the settings conflict, or the samples or the initial model cannot be used.
     """
-    order = with_used_columns(resolve(with_evaluated_model(order, folder), PUBLISHED, has_sums))
+    order = resolve(with_evaluated_model(order, folder), PUBLISHED, has_sums)
     warn_of_unused(order)
     if order.needs_code_approval:
         validation = recipe_validation(order, folder)
@@ -176,8 +178,8 @@ def _draft(settings: TaskSettings, model: TaskModel, files: tuple[bytes, bytes, 
     specification, terms = assemble(settings, inputs, venue)
     assert terms is not None, "the venues of drafts keep default terms"
     contents = tuple(content for _, content in inputs.files)
-    plan = dict(inputs.files).get(inputs.plan, b"")
-    return Draft(TaskPublish(specification, terms), contents, key, manifest_bytes(model), plan=plan)
+    plan, schema = (dict(inputs.files).get(blob, b"") for blob in (inputs.plan, inputs.schema))
+    return Draft(TaskPublish(specification, terms), contents, key, manifest_bytes(model), plan=plan, schema=schema)
 
 
 def waiting_text(body: TaskPublish, rules: Rules) -> str:
@@ -194,7 +196,7 @@ def waiting_text(body: TaskPublish, rules: Rules) -> str:
 
 def with_absolute_paths(table: Mapping[str, Any], folder: Path) -> dict[str, Any]:
     """Settings whose paths no longer depend on the folder of their file."""
-    resolved = dict(table)
+    resolved = with_inline_schema(table, folder)
     encoder, code = table.get("encoder"), table.get("recipe")
     if encoder and isinstance(encoder, str) and not built_in(encoder) and (folder / expanded(encoder)).is_dir():
         resolved["encoder"] = str(folder.absolute() / expanded(encoder))

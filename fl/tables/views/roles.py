@@ -31,14 +31,12 @@ class Roles:
         event: the outcome's levels that form the second of two classes.
         time: the follow-up time.
         columns: the inputs; empty for all other columns.
-        needs_event: whether the order of two classes matters even without a time, as in a logistic regression.
     """
 
     outcome: str = ""
     event: tuple[str, ...] = ()
     time: str = ""
     columns: tuple[str, ...] = ()
-    needs_event: bool = False
 
 
 def dictionary_of(schema: Schema) -> Schema:
@@ -93,10 +91,10 @@ def _as_outcome(column: NumberColumn) -> NumberColumn:
 def _classes(outcome: CategoryColumn, roles: Roles) -> tuple[TargetClass, ...]:
     classes = tuple(TargetClass(name=level, values=(level,)) for level in outcome.levels)
     if not roles.event:
-        if not (roles.time or roles.needs_event):
+        if not roles.time:
             return classes
         try:
-            return with_evident_event(outcome.name, classes, is_survival=bool(roles.time))
+            return with_evident_event(outcome.name, classes, is_survival=True)
         except DatasetError as error:
             text = f"it is not evident which level of {outcome.name} is the event: set event to one of"
             raise SchemaError(f"{text} {listed(outcome.levels)}") from error

@@ -23,8 +23,8 @@ from bflnode.fl.tables.values.numerals import number_in
 
 from .derivation import Derivation, Filter, level_labels, level_places
 
-BLOCK_CELLS = 2**19
-"""Values that are encoded at once: 4 MiB, whatever the size of the table."""
+BLOCK_CELLS = 2**21
+"""Values that are encoded at once: 16 MiB, whatever the size of the table."""
 
 Values = NDArray[np.float64]
 Changes = NDArray[np.uint8]

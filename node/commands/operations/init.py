@@ -185,7 +185,7 @@ def _introduce(home: "Home", data: dict[str, Any], as_json: bool, given: dict[st
         "name": member.name,
         "address": member.multiaddr,
         "samples": None if done.shard is None else {"train": len(done.shard.train), "test": len(done.shard.test)},
-        "class_names": [] if done.shard is None else list(done.shard.train.class_names),
+        "class_names": [] if done.shard is None or done.shard.is_table else list(done.shard.train.class_names),
         "own_names": list(done.own_names),
         "initial_model": done.agreement.initial_model,
         "member_file": str(done.file),
@@ -199,6 +199,7 @@ def _introduce(home: "Home", data: dict[str, Any], as_json: bool, given: dict[st
 def _dataset_json(home: "Home", context: "Context") -> dict[str, Any]:
     """The encoder, folder and policy of the new home's dataset."""
     from bflnode.fl.data.text_flags import stored_text_warnings
+    from bflnode.fl.tables.views.keys import NO_IDENTIFIER_WARNING
     from bflnode.node.config.dataset_names import FIRST
     from bflnode.node.data.datasets import summary
     from bflnode.node.privacy.gate import Gate
@@ -209,6 +210,8 @@ def _dataset_json(home: "Home", context: "Context") -> dict[str, Any]:
         return {**dict.fromkeys(("encoder", "folder", "policy")), "text_warnings": []}
     found = summary(home.shard)
     encoder = found.preprocessing.encoder
+    if found.is_table and not found.unit:
+        click.echo(f"warning: {NO_IDENTIFIER_WARNING}", err=True)
     return {
         "encoder": encoder and {"name": encoder.name, "digest": encoder.digest},
         "folder": found.folder and str(found.folder),

@@ -21,6 +21,7 @@ from bflnode.node.config.home import HomeError
 from bflnode.node.config.toml_file import parse_table, read_bytes
 from bflnode.node.founding.network_file import NetworkFile
 from bflnode.node.tasks.publish import with_absolute_paths
+from bflnode.node.tasks.schema_file import with_inline_schema
 from bflnode.node.tasks.task_file import (
     ENCODER_TRAINING,
     FOR_TABLES,
@@ -309,7 +310,7 @@ def parse_options(values: Mapping[str, Any]) -> TestnetOptions:
 
 
 def _read_task(path: Path, typed: Mapping[str, Any], has_sites: bool) -> dict[str, Any]:
-    table = parse_table(read_bytes(path, "task"), path, "task")
+    table = with_inline_schema(parse_table(read_bytes(path, "task"), path, "task"), path.parent)
     require_valid_values(NetworkFile if has_sites else TaskSettings, table, path, overridden=typed)
     return flatten(with_absolute_paths(table, path.parent))
 

@@ -1,0 +1,42 @@
+"""The schema of a training task whose settings have a data dictionary and name the roles of its columns."""
+
+from bflnode.fl.data.samples import DatasetError
+from bflnode.fl.tables.schemas.columns import text_of
+from bflnode.fl.tables.views.derivation import listed
+from bflnode.fl.tables.views.roles import Roles, with_roles
+
+from .builder import OrderError, Spelling, toml_spelling
+from .task_file import TaskSettings
+
+_NO_ROLES = {"outcome": None, "event": (), "time": None, "selected_columns": ()}
+
+
+def with_task_schema(settings: TaskSettings, spell: Spelling = toml_spelling) -> TaskSettings:
+    """Settings in which a schema has replaced the dictionary and the roles. An analysis keeps them for its plan.
+
+    With a data dictionary, `target` is another name for `outcome`.
+
+    Raises:
+        OrderError: the outcome is missing, or a column does not suit its role.
+    """
+    dictionary = settings.columns
+    if dictionary is None or not dictionary.is_dictionary:
+        return settings
+    if settings.target:
+        if settings.outcome not in (None, settings.target):
+            raise OrderError(f"{spell('target')} and {spell('outcome')} name different columns: leave one out")
+        settings = settings.model_copy(update={"outcome": settings.target, "target": ""})
+    if settings.has_plan:
+        return settings
+    if not settings.outcome:
+        known = listed([column.name for column in dictionary.columns])
+        raise OrderError(f"the schema is a data dictionary, which has no target: set {spell('outcome')} to one of {known}")
+    roles = Roles(settings.outcome, tuple(map(text_of, settings.event)), settings.time or "", settings.selected_columns)
+    if roles.time and settings.has_model:
+        raise OrderError(f'a prediction model cannot use {spell("time")}: leave it out, or set analysis = "cox"')
+    try:
+        derived = settings.model_copy(update={"columns": with_roles(dictionary, roles), **_NO_ROLES})
+    except DatasetError as error:
+        raise OrderError(str(error)) from error
+    derived.model_fields_set.difference_update(_NO_ROLES)
+    return derived

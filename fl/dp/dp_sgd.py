@@ -89,7 +89,9 @@ def train_privately(
         part, train = _trained_part(classifier, local, is_padded=privacy.count > 0)
         _, test = _trained_part(classifier, shard.test, is_padded=False)
         received = measure(own_model(part, train), test)
-        losses = learn_privately(part, train if local is shard.train else train.take(np.arange(0)), config, privacy, on_progress)
+        losses = learn_privately(
+            part, train if local is shard.train else train.take(np.arange(0)), config, privacy, on_progress
+        )
         post = measure(own_model(part, train), test)
     return TrainingResult(
         model=architecture.dump(classifier),

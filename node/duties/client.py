@@ -14,12 +14,13 @@ import trio
 
 from bflnode.consensus.chain.specification import PERMILLE, TaskSpecification
 from bflnode.consensus.chain.task import SettledClient
-from bflnode.consensus.chain.terms import update_bytes
+from bflnode.consensus.chain.terms import NO_BLOB, Terms, update_bytes
 from bflnode.consensus.chain.transaction import Commit, MaskedCommit, Reveal, Slot, TaskRegister, model_commitment
 from bflnode.consensus.codec.hashing import tagged_hash
 from bflnode.consensus.codec.rejection import Rejection
 from bflnode.consensus.codec.types import BlobId, Hash
 from bflnode.consensus.rounds.duties import MaskUpdate, Register, ReleaseUpdate, RevealModel, Train
+from bflnode.fl.tables.schemas.schema import MAX_BYTES as MAX_SCHEMA_BYTES
 from bflnode.fl.train.interpolation import INTERPOLATION, share_of_training
 from bflnode.fl.train.momentum import share_of_last_round
 from bflnode.node.data.task_dependencies import training_obstacle
@@ -44,6 +45,9 @@ _log = logging.getLogger(__name__)
 
 MOMENTUM_PATIENCE_S = 20.0
 """How long peers are asked for what was received a round before, if this home has lost it; training can do without."""
+
+SCHEMA_PATIENCE_S = 20.0
+"""How long a duty waits for a task's schema; the node keeps asking for it in the background."""
 
 MEASURED = ("received_accuracy", "post_accuracy", "loss", "training_s", "received", "post", "reported")
 """Fields of a journal's entry that say how training went."""
@@ -75,9 +79,18 @@ class ClientWork(Work):
         """
         if obstacle := training_obstacle(duty.specification, duty.terms):
             raise CannotFulfilError(f"cannot join task {duty.specification.name!r}: {obstacle}")
+        await self._fetch_schema(duty.terms)
         context, task = self._task(duty.task, duty.specification, duty.terms)
         enrol = partial(register_by_node, self._gate, context, task, self._old_salt(task.id))
         return await look_at_data(duty.specification, enrol)
+
+    async def _fetch_schema(self, terms: Terms | None) -> None:
+        """A registered table needs the task's schema; if that does not arrive, the table does not fit yet."""
+        if terms is None or terms.schema == NO_BLOB or self._tools.blobs.has(terms.schema):
+            return
+        if await trio.to_thread.run_sync(self._gate.store.table_names):
+            with trio.move_on_after(SCHEMA_PATIENCE_S):
+                await self._tools.exchange.fetch(terms.schema, max_bytes=MAX_SCHEMA_BYTES)
 
     async def new_data(self) -> None:
         """Return once a data set has come or changed: a command may add one while the node runs."""
@@ -91,9 +104,11 @@ class ClientWork(Work):
         Raises:
             CannotFulfilError: it is missing, or may not be used.
         """
+        await self._fetch_schema(duty.terms)
         context, task = self._task(duty.slot.task, duty.specification, duty.terms)
         find = partial(registered_dataset, self._gate, context, task, self._old_salt(task.id))
-        return self._gate.store.path(await look_at_data(duty.specification, find))
+        name = await look_at_data(duty.specification, find)
+        return await look_at_data(duty.specification, partial(self._gate.store.view, name, duty.terms))
 
     async def train(self, duty: Train, last: SettledClient | None) -> Commit:
         """Compute the round's update, or find it again, and commit to it. Under masks, commit to a fresh key instead.

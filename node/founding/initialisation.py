@@ -267,7 +267,9 @@ def _source(wanted: NewHome, founding: FoundingFile | None) -> Source:
             try:
                 derivation(table.schema, founding.schema)
             except NotDerivableError as error:
-                raise HomeError(f"a table with this dictionary {error}: ask the founders for their dictionary") from error
+                raise HomeError(
+                    f"a table with this dictionary {error}: ask the founders for their dictionary"
+                ) from error
     return Source(
         shard=wanted.shard,
         data=wanted.data,

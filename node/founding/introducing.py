@@ -230,7 +230,12 @@ def _begin_again(home: Home) -> None:
 
 def _check_classes(network: Path, learnt: Learnt, shard: Shard | None) -> None:
     """Refuse data whose classes have names where the network has none: each founder would number them by itself."""
-    if shard is None or shard.is_table or learnt.class_names or shard.train.class_names == numbered_classes(shard.classes):
+    if (
+        shard is None
+        or shard.is_table
+        or learnt.class_names
+        or shard.train.class_names == numbered_classes(shard.classes)
+    ):
         return
     raise HomeError(
         f"{network} names no classes, and yours are {shown(shard.train.class_names)}: founders must use the same "

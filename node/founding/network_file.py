@@ -226,7 +226,11 @@ def read_agreement(path: Path) -> Agreement:
 def _with_schema(content: bytes, path: Path) -> bytes:
     """A network file that contains the schema it names, so that founders agree on the schema and not on its path."""
     table = parse_table(content, path, "network")
-    return tomli_w.dumps(with_inline_schema(table, path.parent)).encode() if isinstance(table.get("schema"), str) else content
+    return (
+        tomli_w.dumps(with_inline_schema(table, path.parent)).encode()
+        if isinstance(table.get("schema"), str)
+        else content
+    )
 
 
 def kept_copy(path: Path, agreement: Agreement, home: Home) -> bytes:

@@ -205,7 +205,9 @@ def agreed_by(
             raise DatasetError("--cut needs a drafted schema: leave it out, or write a schema with classes")
         roles = {key: value for key, value in wish.drafting.items() if key in ("event", "time")}
         agreed |= roles | ({"outcome": wish.target} if wish.target else {})
-        wish = replace(wish, target="", drafting={key: wish.drafting[key] for key in wish.drafting.keys() - roles.keys()})
+        wish = replace(
+            wish, target="", drafting={key: wish.drafting[key] for key in wish.drafting.keys() - roles.keys()}
+        )
     if wish.drafting and (schema or not needs_schema):
         raise DatasetError(
             f"{_drafting_flags(wish)} is for tables without a schema: leave it out, and edit the schema if there is one"

@@ -46,7 +46,7 @@ def candidates(
     found = {}
     for name in gate.store.names():
         with suppress(DatasetError):
-            if not summary(gate.store.path(name)).misfit(task.specification, task.terms):
+            if not gate.store.misfit(name, task.specification, task.terms):
                 try:
                     gate.check(context, task, approval_entry(gate, context, task, name, consent, named=named))
                     found[name] = ""
@@ -65,7 +65,7 @@ def usable_datasets(
         raise DatasetError(missing_dataset_text(gate.store.home, task))
     if not usable:
         try:
-            gate.store.sets.fitting(task.specification, task.terms)  # explains why nothing fits
+            gate.store.fitting(task.specification, task.terms)  # explains why nothing fits
         except DatasetError as error:
             raise DatasetError(_with_import_advice(str(error), task)) from error
         raise PolicyError("; ".join(dict.fromkeys(found.values())))
@@ -87,7 +87,7 @@ def approval_entry(
     accepted `NAMED_CONSENTS`.
     """
     _require_fit(gate, task, name)
-    entry = replace(gate.store.describe(Event.APPROVED, name), task=task.key, approval=Approval.MANUAL)
+    entry = replace(gate.store.describe_view(Event.APPROVED, name, task.terms), task=task.key, approval=Approval.MANUAL)
     if task.profile.needs_exact_consent and consent:
         entry = replace(entry, is_exact=True, consents=tuple(named))
         if consent is not Consent.DIFFERENCING:
@@ -152,9 +152,9 @@ def register(gate: Gate, context: Context, task: TaskView, name: str, approval: 
     elif not profile.defines_inputs:
         histogram = (RecipeStore(gate.store.home).samples(task.specification.architecture, name),)
     elif not profile.publishes_class_counts:
-        histogram = uniform_histogram(sum(summary(gate.store.path(name)).histogram), classes)
+        histogram = uniform_histogram(gate.task_data(Event.COUNT, task, name).entry.rows, classes)
     else:
-        histogram = summary(gate.store.path(name)).histogram
+        histogram = summary(gate.task_data(Event.COUNT, task, name).path).histogram
         histogram += (0,) * (classes - len(histogram))
     entry = _registration_entry(gate, task, name, sum(histogram), approval)
     commitment = gate.store.commitment(task.id, entry)
@@ -202,8 +202,9 @@ def _bound_name(gate: Gate, task: TaskView, old_salt: Callable[[], Hash]) -> str
     if name not in gate.store.names():
         raise PolicyError(f"its dataset {name} is missing: run `bflnode data add {name}`, or `bflnode task leave`")
     _require_fit(gate, task, name)
-    is_unchanged = binding is not None and binding.encoding == gate.store.describe(Event.MODEL, name).encoding
-    if not is_unchanged and (misfit := summary(gate.store.path(name)).misfit(task.specification, task.terms)):
+    encoding = gate.store.describe_view(Event.MODEL, name, task.terms).encoding
+    is_unchanged = binding is not None and binding.encoding == encoding
+    if not is_unchanged and (misfit := gate.store.misfit(name, task.specification, task.terms)):
         raise PolicyError(f"dataset {name} now {misfit}; to use it as it is, run {approve_again}")
     return name
 
@@ -232,7 +233,11 @@ def _resume(gate: Gate, context: Context, task: TaskView, name: str, approval: A
 
 
 def _registration_entry(gate: Gate, task: TaskView, name: str, count: int, approval: Approval) -> Entry:
-    entry = replace(gate.store.describe(Event.REGISTRATION, name), task=task.key, count=count, approval=approval)
+    if summary(gate.store.path(name)).is_table:
+        entry = gate.task_data(Event.REGISTRATION, task, name).entry
+    else:
+        entry = gate.store.describe(Event.REGISTRATION, name)
+    entry = replace(entry, task=task.key, count=count, approval=approval)
     entry = with_footprint(gate.store, task, entry)
     if not task.is_private:
         return replace(entry, cost=None)
@@ -267,8 +272,9 @@ def _within_limit(gate: Gate, context: Context, task: TaskView, entry: Entry, co
 def _require_fit(gate: Gate, task: TaskView, name: str) -> None:
     """An owner who names a dataset answers for its class names and schema; the shape must fit in any case."""
     path = gate.store.path(name)
-    if misfit := summary(path).misfit(task.specification, task.terms, is_named=True):
-        raise DatasetError(_with_import_advice(f"{path} {misfit}", task))
+    if misfit := gate.store.misfit(name, task.specification, task.terms, is_named=True):
+        place = f"dataset {name}" if summary(path).is_table else path
+        raise DatasetError(_with_import_advice(f"{place} {misfit}", task))
 
 
 def _with_import_advice(reason: str, task: TaskView) -> str:

@@ -42,10 +42,9 @@ def member_rows(home: Home, founding: TaskPublish) -> int:
         return 1  # says only that the site has data
     if task.is_private:
         return round(gate.release_count(Context(), task, FIRST) / (1 - TEST_SHARE))
-    entry = gate.store.describe(Event.COUNT, FIRST)
-    rows = max(
-        1, entry.rows + summary(home.shard).tests
-    )  # the size of a folder dataset is unknown, and 0 means no data
+    plan = gate.task_data(Event.COUNT, task, FIRST)
+    entry = plan.entry
+    rows = max(1, entry.rows + summary(plan.path).tests)  # the size of a folder dataset is unknown, and 0 means no data
     gate.release(Context(), task, replace(entry, cost=None, count=rows))
     return rows
 

@@ -76,6 +76,14 @@ class DatasetStore:
                     found[name] = folder
         return found
 
+    def table_names(self) -> list[str]:
+        """The registered tables; a damaged file is skipped."""
+        found = []
+        for name in self.names():
+            with suppress(DatasetError):
+                found += [name] if summary(self.path(name)).is_table else []
+        return found
+
     def policy(self, name: str) -> Policy:
         """The policy of a dataset."""
         return load_policies(self.home).get(name, Policy())

@@ -30,7 +30,9 @@ def with_task_schema(settings: TaskSettings, spell: Spelling = toml_spelling) ->
         return settings
     if not settings.outcome:
         known = listed([column.name for column in dictionary.columns])
-        raise OrderError(f"the schema is a data dictionary, which has no target: set {spell('outcome')} to one of {known}")
+        raise OrderError(
+            f"the schema is a data dictionary, which has no target: set {spell('outcome')} to one of {known}"
+        )
     roles = Roles(settings.outcome, tuple(map(text_of, settings.event)), settings.time or "", settings.selected_columns)
     if roles.time and settings.has_model:
         raise OrderError(f'a prediction model cannot use {spell("time")}: leave it out, or set analysis = "cox"')

@@ -318,12 +318,14 @@ def join(
 
 def _terms(joining: "Joining") -> dict[str, Any]:
     """What a founder gets into, beside who the others are."""
+    from bflnode.fl.tables.schemas.schema import Schema
     from bflnode.node.config.dataset_names import FIRST
     from bflnode.node.tasks.notes import approval_command
 
     manifest = joining.agreement.task.model.manifest
     genesis, network = joining.founded.genesis, joining.agreement.network
     task = genesis.tasks[0].specification
+    schema = Schema.from_bytes(joining.founded.schema) if joining.founded.schema else None
     return {
         "edition": genesis.edition,
         "own": joining.own.name,

@@ -49,7 +49,7 @@ from bflnode.node.tasks.publish import (
     warn_of_unused,
 )
 from bflnode.node.tasks.recipe_task import described_model, described_start
-from bflnode.node.tasks.schema_file import with_inline_schema
+from bflnode.node.tasks.schema_file import with_schema_content
 from bflnode.node.tasks.task_file import (
     DEFAULTS,
     FOR_TABLES,
@@ -207,7 +207,7 @@ def read_agreement(path: Path) -> Agreement:
         TomlFileError: it can't be read, or something in it is unknown, missing or out of range.
         OrderError: it asks for what can't be learnt.
     """
-    content = _with_schema(read_bytes(path, "network"), path)
+    content = with_schema_content(read_bytes(path, "network"), path, "network")
     network = parse_toml(NetworkFile, content, path, "network")
     task, said = provisional_task(network, path.parent), parse_table(content, path, "network")
     initial_model = task.body.specification.initial_model.hex() if network.initial else ""
@@ -223,19 +223,9 @@ def read_agreement(path: Path) -> Agreement:
     return Agreement(network, path.parent, initial_model, task, tagged_hash("network-file", _canonical(said)))
 
 
-def _with_schema(content: bytes, path: Path) -> bytes:
-    """A network file that contains the schema it names, so that founders agree on the schema and not on its path."""
-    table = parse_table(content, path, "network")
-    return (
-        tomli_w.dumps(with_inline_schema(table, path.parent)).encode()
-        if isinstance(table.get("schema"), str)
-        else content
-    )
-
-
 def kept_copy(path: Path, agreement: Agreement, home: Home) -> bytes:
     """The network file for a home, independent of the files and folders beside the original."""
-    content, manifest = _with_schema(path.read_bytes(), path), agreement.task.model.manifest
+    content, manifest = with_schema_content(path.read_bytes(), path, "network"), agreement.task.model.manifest
     files = dict(zip(("initial", "probe"), agreement.task.files, strict=False))
     places = {}
     if agreement.network.needs_code_approval:

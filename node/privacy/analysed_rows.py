@@ -10,9 +10,10 @@ from contextlib import suppress
 from bflnode.fl.data.samples import DatasetError, load_shard
 from bflnode.fl.data.splitting import held_out
 from bflnode.node.state.privacy_ledger import Entry
-from bflnode.node.workers.sum_jobs import sum_task
 
 from .context import TaskView
+from .policy import PolicyError
+from .requests import analysis_task
 from .store import DatasetStore, version_of
 
 
@@ -21,12 +22,14 @@ def analysed_rows(store: DatasetStore, task: TaskView, entry: Entry) -> int:
     from bflnode.fl.sums.analyses.rows import Selection
 
     assert task.terms is not None, "an analysis has terms"
-    path, schema = store.path(entry.dataset), task.terms.schema
-    with suppress(DatasetError, ValueError):
+    path = store.path(entry.dataset)
+    with suppress(DatasetError, PolicyError, ValueError):
         if path.is_file() and version_of(path) == entry.version:
             shard = load_shard(store.view(entry.dataset, task.terms))
-            analysis = sum_task(task.specification, task.terms, lambda blob: shard.schema if blob == schema else b"")
-            return len(held_out(shard) if analysis.analysis.evaluates_model else Selection(analysis).rows(shard))
+            whole = analysis_task(store, task)
+            if whole.analysis.evaluates_model:
+                return len(held_out(shard))
+            return max(len(Selection(analysis).rows(shard)) for analysis in whole.analyses())
     return 0
 
 

@@ -47,6 +47,8 @@ from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.node.config.toml_file import Section, TomlFileError, first_fault, parse_toml, read_bytes, shown
 from bflnode.node.workers.aggregation_jobs import choice_name
 
+from .schema_file import with_schema_content
+
 MILLI = 1000
 """Thousandths, in which the chain has epsilon."""
 
@@ -186,7 +188,7 @@ def _schema(value: object) -> Schema | None:
     if value is None:
         return None
     if not isinstance(value, Schema | Mapping):
-        raise ValueError("give a table, as `bflnode data schema` writes it")
+        raise ValueError("give a table, as `bflnode data schema` writes it, or the path of that file")
     try:
         return value if isinstance(value, Schema) else Schema.from_document(value)
     except ValueError as error:
@@ -518,7 +520,7 @@ def read_order(path: Path) -> Order:
     Raises:
         TomlFileError: it can't be read, or something in it is unknown, missing or out of range.
     """
-    return parse_toml(Order, read_bytes(path, "task"), path, "task")
+    return parse_toml(Order, with_schema_content(read_bytes(path, "task"), path, "task"), path, "task")
 
 
 def parse_settings(table: Mapping[str, Any]) -> TaskSettings:

@@ -171,7 +171,7 @@ def test_drafted_dictionary_gives_each_task_its_schema(tmp_path):
         ('outcome = "ill"', "ill", ("0", "1"), ["age", "pulse"]),
         ('target = "ill"\nevent = 0\ncolumns = ["pulse"]', "ill", ("1", "0"), ["pulse"]),
         ('outcome = "pulse"\ncolumns = ["ill", "age"]', "pulse", ("pulse",), ["ill", "age"]),
-        ('analysis = "logistic"\nformula = "ill ~ age"', "", ("rows",), ["age", "ill"]),
+        ('analysis = "logistic"\nformula = "ill ~ age"\nevent = 1', "", ("rows",), ["age", "ill"]),
     ):
         schema = task_schema(tmp_path, settings)
         assert (schema.target, schema.class_names, [one.name for one in schema.columns]) == (target, classes, columns)

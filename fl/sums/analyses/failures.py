@@ -11,7 +11,7 @@ from .cells import SUPPRESSED
 from .design import Term
 from .fitting import BASELINE, END_OF_GROUP, SITE_VARIANCE
 from .limits import MIN_CELL
-from .regressions.disclosure import MIN_RANDOM_SITES
+from .regressions.disclosure import MIN_RANDOM_SITES, ROLES
 from .results import INTERCEPT
 from .state import State, Status
 
@@ -36,6 +36,8 @@ _MESSAGES = {
     'their sums could be solved for single sites: add sites, or set site_effects = "fixed"',
     Status.SPARSE_HAZARD: "disclosure check: fewer than {cell} persons have an event in {names}: remove some of the "
     "hazard_cuts",
+    Status.RARE_ROLE: "disclosure check: within sites, fewer than {cell} persons vary in {names}, which would expose "
+    "those persons or a site: remove the setting",
     Status.UNEVEN_WEIGHTS: "disclosure check: a few persons hold most of the weight, so the sums would show their "
     "values: truncate the weights, or remove terms",
     Status.NOT_A_COUNT: "the outcome is not a count, since some values are negative or not whole: correct `outcome`, "
@@ -96,9 +98,11 @@ def _pointed_factors(term: Term) -> str:
 
 
 def _name(task: SumTask, status: Status, terms: Sequence[Term], index: int) -> str:
-    """The term, the other parameter or the interval of hazard_cuts that an index in a failure stands for."""
+    """The term, other parameter, role or the interval of hazard_cuts that an index in a failure stands for."""
     if status is Status.SPARSE_HAZARD and task.planned is not None:
         return f"the interval {interval_labels(task.planned.hazard_cuts)[index]}"
+    if status is Status.RARE_ROLE:
+        return f"`{ROLES[index]}`"
     if index in (BASELINE, SITE_VARIANCE):
         return "the baseline hazard" if index == BASELINE else "the variance between sites"
     return _pointed_factors(terms[index]) if status is Status.SPARSE_INTERVAL else _label(terms[index])

@@ -26,6 +26,7 @@ from .regressions.disclosure import Disclosure
 from .regressions.families import Family as Family
 from .regressions.generalised import linear_predictor
 from .regressions.mixed import RandomIntercepts, RestrictedLikelihood
+from .regressions.persons import person_totals
 from .regressions.sample import Sample
 from .regressions.solvers import MIN_RESIDUAL as MIN_RESIDUAL
 from .regressions.solvers import LeastSquares, Newton, Solution, Solver, within_range
@@ -61,6 +62,13 @@ class Regression:
         self.disclosure, self._solver = Disclosure(self.design, self.family), _solver(self.family, size)
         self.depends_on = (task.planned.propensity,) if task.planned and task.planned.propensity else ()
         self.survival = self._curves()
+        family = self.family
+        is_longer = family.is_random or family.needs_totals or (family.is_least_squares and family.is_robust)
+        if is_longer and task.rounds < (least := task.analysis.min_rounds + 1):
+            raise UnsupportedTaskError(
+                f"with its options, the analysis {task.name} needs at least {least} rounds: remove `rounds`, since it "
+                "ends as soon as it has a result"
+            )
 
     def layout(self, rounds: int) -> Layout:
         """What is summed after this many rounds."""
@@ -166,7 +174,7 @@ class Regression:
         model = state.inputs[self.depends_on[0]]
         assert isinstance(model.steps, Regression), "the plan was checked"
         weights: Vector = 1 / model.steps.outcome_probabilities(model.state, shard)[rows.indices]
-        totals = weights if rows.persons is None else np.bincount(np.unique(rows.persons, False, True)[1], weights)
+        totals = person_totals(weights, rows.persons)
         if not totals.max() <= MAX_WEIGHT_SHARE * state.number("rows"):
             raise ObjectionError(
                 f"one of this site's people has the propensity weight {totals.max():.3g} and would dominate the sums: "

@@ -51,6 +51,8 @@ class JointTest(TypedDict):
 class ModelOptions(TypedDict):
     """The settings of a regression, as in a task file. `propensity` names the analysis that gave the weights."""
 
+    formula: str
+    subset: str | None
     site_effects: str
     errors: str
     weights: str | None

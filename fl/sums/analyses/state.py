@@ -34,6 +34,7 @@ class Status(StrEnum):
     FEW_PERSONS = "few_persons"
     FEW_RANDOM_SITES = "few_random_sites"
     SPARSE_HAZARD = "sparse_hazard"
+    RARE_ROLE = "rare_role"
     UNEVEN_WEIGHTS = "uneven_weights"
     NOT_A_COUNT = "not_a_count"
     OVERFLOW = "overflow"

@@ -1,8 +1,8 @@
 """The row sets over which an analysis sums values, as far as its requester chooses them.
 
-These are its rows after subset and filters, and their parts by level, interval, cell of an interaction and censoring
-time. Empty cells are not a choice, and one patient's missing value would make most real plans fail. So the sets are
-taken from a copy of the data in which each empty cell has the most common value of its column.
+These are its rows after subset and filters, and their parts by level, interval, cell of an interaction, censoring
+time and hazard cut. Empty cells are not a choice, and one patient's missing value would make most real plans fail.
+So the sets are taken from a copy of the data in which each empty cell has the most common value of its column.
 """
 
 from collections.abc import Mapping, Sequence
@@ -50,7 +50,8 @@ class RowSets:
         self._terms = list(supports.values())
         self._curves = SurvivalCurves(self._selection.columns if self.time and not terms else ())
         self._censor_at = planned.censor_at if planned else None
-        self.count = len(self._curves.groups) + len(self._terms) + (self._censor_at is not None)
+        self._cuts = planned.hazard_cuts if planned else ()
+        self.count = len(self._curves.groups) + len(self._terms) + (self._censor_at is not None) + len(self._cuts)
 
     def masks(self, shard: Shard) -> Mask:
         """(sets, stored rows)."""
@@ -61,6 +62,7 @@ class RowSets:
         ]
         parts += [term.support(rows) for term in self._terms]
         parts += [] if self._censor_at is None else [rows.time >= self._censor_at]
+        parts += [rows.time > cut for cut in self._cuts]
         return np.array([rows.stored_mask(part) for part in parts])
 
     def summed(self, state: State) -> list[int]:

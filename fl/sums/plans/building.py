@@ -32,7 +32,8 @@ def build_plan(analyses: Sequence[Mapping[str, Any]], schema: Schema) -> Plan:
         raise PlanError(f"the plan has {len(analyses)} analyses: give at most {MAX_ANALYSES}")
     variables, built = Variables(schema), list[Analysis]()
     given = [{key: value for key, value in settings.items() if value is not None} for settings in analyses]
-    names = _names(given)
+    given = _with_propensity_models(given)
+    names = analysis_names(given)
     for number, (name, settings) in enumerate(zip(names, given, strict=True), 1):
         is_shown = isinstance(name, str) and ANALYSIS_NAME.fullmatch(name)
         with prefixed(f"analysis {name if is_shown else number}" if len(given) > 1 else ""):
@@ -45,7 +46,21 @@ def build_plan(analyses: Sequence[Mapping[str, Any]], schema: Schema) -> Plan:
     return Plan.from_bytes(plan.to_bytes())
 
 
-def _names(analyses: Sequence[Mapping[str, Any]]) -> list[Any]:
+def _with_propensity_models(analyses: list[dict[str, Any]]) -> list[dict[str, Any]]:
+    """Put each model that `propensity` gives as a table of settings before the analyses, and refer to it by name."""
+    models: list[dict[str, Any]] = []
+    named = [{**settings, "name": name} for settings, name in zip(analyses, analysis_names(analyses), strict=True)]
+    for settings in named:
+        weights = settings.get("weights")
+        if isinstance(weights, Mapping) and isinstance(table := weights.get("propensity"), Mapping):
+            model = {key: value for key, value in table.items() if value is not None}
+            models += [] if model in models else [model]
+            settings["weights"] = {**weights, "propensity": f"propensity-{models.index(model) + 1}"}
+    return [{**model, "name": f"propensity-{number}"} for number, model in enumerate(models, 1)] + named
+
+
+def analysis_names(analyses: Sequence[Mapping[str, Any]]) -> list[Any]:
+    """Each analysis' `name`, or else its kind, numbered if that repeats."""
     kinds = [str(settings.get("analysis", "")).strip().lower() for settings in analyses]
     return [
         settings.get("name", kind if kinds.count(kind) == 1 else f"{kind}-{kinds[: index + 1].count(kind)}")

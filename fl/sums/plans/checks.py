@@ -15,7 +15,7 @@ from bflnode.fl.tables.schemas.schema import Schema
 OFFSET_KINDS = ("column", "log", "log1p", "per", "power")
 """The factors that are one number per row."""
 
-_SPELLINGS = {"propensity": "weights from a propensity model", "propensity_task": "weights from another task"}
+_SPELLINGS = {"propensity": "weights from a propensity model"}
 
 
 @lru_cache(maxsize=8)
@@ -62,6 +62,11 @@ def prefixed(place: str) -> Iterator[None]:
 
 
 def _check_options(analysis: Analysis, kind: AnalysisKind) -> None:
+    if analysis.propensity_task:
+        raise PlanError(
+            f"weights: the plan has no analysis {analysis.propensity_task}: list the propensity model first in "
+            "`analyses`; only `bflnode task publish` also takes a finished task"
+        )
     for option in sorted(analysis.options - kind.options):
         others = [name for name, other in ANALYSIS_KINDS.items() if option in other.options]
         advice = f", or use the analysis {' or '.join(others)}" if others else ""

@@ -39,6 +39,7 @@ from bflnode.node.tasks.sizing import footprint
 from bflnode.node.tasks.task_file import TaskSettings
 
 from .models import copy_model
+from .propensity import with_propensity_models
 from .task_result import wait_for_result
 
 if TYPE_CHECKING:
@@ -64,6 +65,7 @@ def draft_for_chain(
     with reading(home) as reader:
         rules = rules_of(reader.edition()["edition"])
         sites = max([reader.publishing(architecture=settings.architecture)["validators"], *_client_counts(reader)])
+        settings = with_propensity_models(reader, settings)
     settings, has_manifests = with_default_participants(settings, sites), rules.has_manifests
     if manifest_setting(settings) and not (has_manifests or dry_run):
         raise CommandError(NO_MANIFESTS)

@@ -14,10 +14,13 @@ from bflnode.fl.sums.ring import Vector
 
 from .families import Family
 from .hazards import interval_of
-from .persons import effective_persons, varying_persons
+from .persons import WEIGHT_BINS, effective_persons, varying_persons, weight_histogram
 
 MIN_RANDOM_SITES = 10
 """Sites of a model with random intercepts. With fewer, its nonlinear sums could be solved for single sites."""
+
+ROLES = ("weights", "offset", "entry")
+"""If few persons differ in one of these, the same model without it would show those persons by subtraction."""
 
 FINGERPRINT_BITS = 16
 """Of the value of a term that is constant at a site. Each bit's count splits the sites into groups that differ."""
@@ -37,13 +40,15 @@ class Disclosure:
         self.allows_site_terms = family.is_random or bool(family.cuts)
         self._has_strata = planned is not None and bool(planned.strata)
         self._has_weights = planned is not None and bool(planned.weights)
+        self._roles = [index for index, role in enumerate(ROLES) if planned is not None and getattr(planned, role)]
         singles = ["rows", "dropped", "events", "varying_outcome", "sites_with_rows", "informative_sites"]
         optional = {
-            "invalid_outcomes": self._task.version > 1,
+            "invalid_outcomes": family.has_count_outcome,
+            "varying_roles": bool(self._roles) * len(ROLES),
             "persons": self.allows_repeats,
             "sites_without_unit": self.allows_repeats,
             "term_persons": self.allows_repeats * len(design.terms),
-            "effective_persons": self._has_weights,
+            "weight_histogram": self._has_weights * WEIGHT_BINS,
             "interval_events": family.intervals,
             "fingerprints": self.allows_site_terms * FINGERPRINT_BITS * len(design.terms),
         }
@@ -53,7 +58,6 @@ class Disclosure:
     def counts(self, rows: Rows, is_informative: bool) -> Parts:
         """A site's counts. Variation counts only among rows that will enter the cross-products."""
         family, terms, persons = self._family, self._design.terms, rows.persons
-        is_valid = family.is_valid(rows)
         parts: Parts = {
             "rows": len(rows),
             "dropped": rows.dropped,
@@ -62,15 +66,19 @@ class Disclosure:
             "sites_with_rows": len(rows) > 0,
             "informative_sites": is_informative,
             **self._design.counts(rows, is_informative),
-            **({} if is_valid else {"invalid_outcomes": 1}),
         }
+        if family.has_count_outcome:  # with robust errors the model only describes a mean, so fractions are valid
+            parts["invalid_outcomes"] = (rows.target < 0).any() or (not family.is_robust and (rows.target % 1).any())
+        if self._roles and is_informative:
+            roles = (getattr(rows, role) for role in ROLES)
+            parts["varying_roles"] = [0 if values is None else varying_persons(values, persons) for values in roles]
         if self.allows_repeats:
             parts["persons"] = rows.count(np.ones(len(rows), np.bool_))
             parts["term_persons"] = [rows.count(term.support(rows)) for term in terms]
         if is_informative and (persons is not None or self._has_strata):
             parts["varying"] = [_varying_within_strata(term, rows) for term in terms]
         if self._has_weights and is_informative and rows.weights is not None:
-            parts["effective_persons"] = effective_persons(rows.weights, persons)
+            parts["weight_histogram"] = weight_histogram(rows.weights, persons)
         if family.cuts:
             last = np.where(rows.target > 0, interval_of(rows.time, family.cuts), -1)
             parts["interval_events"] = [rows.count(last == index) for index in range(family.intervals)]
@@ -85,7 +93,7 @@ class Disclosure:
         least = max(MIN_CELL, ROWS_PER_TERM * parameters)
         if state.number("persons" if self.allows_repeats else "rows") < least:
             raise AnalysisError(Status.FEW_PERSONS if state.number("rows") >= least else Status.FEW_ROWS)
-        if "invalid_outcomes" in self.layout and state.number("invalid_outcomes"):
+        if family.has_count_outcome and state.number("invalid_outcomes"):
             raise AnalysisError(Status.NOT_A_COUNT)
         if state.number("varying_outcome") < MIN_CELL:
             raise AnalysisError(Status.RARE_OUTCOME)
@@ -96,15 +104,19 @@ class Disclosure:
         if family.cuts and (sparse := np.flatnonzero(state["interval_events"] < MIN_CELL)).size:
             raise AnalysisError(Status.SPARSE_HAZARD, sparse)
         self._design.check(state.updated({"counts": self._supports(state), "varying": self._varying(state)}))
-        if self._has_weights and state.number("effective_persons") < least:
+        for index in self._roles:  # weights that differ only between sites could single out a site
+            if (0 if ROLES[index] == "weights" else 1) <= state["varying_roles"][index] < MIN_CELL:
+                raise AnalysisError(Status.RARE_ROLE, [index])
+        if self._has_weights and effective_persons(state["weight_histogram"]) < least:
             raise AnalysisError(Status.UNEVEN_WEIGHTS)
 
     def checked_counts(self, state: State) -> Iterator[tuple[str, float]]:
         """The counts that must reach the minimum cell size, each with a name, for a site with a higher minimum."""
         yield "the outcome", state.number("varying_outcome")
         yield from (("an interval of hazard_cuts", count) for count in state.arrays.get("interval_events", ()))
+        yield from ((f"`{ROLES[index]}`", state["varying_roles"][index]) for index in self._roles)
         if self._has_weights:
-            yield "the weights", state.number("effective_persons")
+            yield "the weights", effective_persons(state["weight_histogram"])
         for term, count, varying in zip(self._design.terms, self._supports(state), self._varying(state), strict=True):
             if count and term.position is not None:
                 yield term.name, min(count, varying)

@@ -45,6 +45,9 @@ class Family(ABC):
     has_intercept: ClassVar[bool] = True
     """False if the baseline is not a term, such as a baseline hazard."""
 
+    has_count_outcome: ClassVar[bool] = False
+    """The counting round checks that the outcomes are counts."""
+
     outcome_scale = 1.0
     """The unit of a sample's outcome."""
 
@@ -98,11 +101,6 @@ class Family(ABC):
     def varying_outcomes(self, rows: Rows) -> float:
         """The number of a site's persons that the disclosure check for rare outcomes counts."""
         return varying_rows(rows.target) if rows.persons is None else varying_persons(rows.target, rows.persons)
-
-    def is_valid(self, rows: Rows) -> bool:
-        """Whether the likelihood is defined for a site's outcomes."""
-        del rows
-        return True
 
     def effective_events(self, events: int, rows: int) -> int:
         """The pooled count for the rule of thumb on events per term."""
@@ -227,11 +225,10 @@ class PoissonFamily(Family):
     """A count, or an event that counts as 1, with the log link."""
 
     distribution = Poisson()
+    has_count_outcome = True
 
     def __init__(self, task: SumTask, schema: Schema) -> None:
         super().__init__(task, schema)
-        if task.version == 1:
-            raise UnsupportedTaskError("Poisson regression has no statistics of version 1: publish the task again")
         if schema.numeric_target is None and len(schema.classes) != 2:
             raise UnsupportedTaskError(
                 f"Poisson regression needs a count or two classes, but {schema.target} has {len(schema.classes)}: "
@@ -246,10 +243,6 @@ class PoissonFamily(Family):
     def events(self, rows: Rows) -> float:
         """The rows with at least one event."""
         return float(np.count_nonzero(rows.target))
-
-    def is_valid(self, rows: Rows) -> bool:
-        """Counts are whole and not negative. With robust errors the model only describes a mean, so fractions do."""
-        return bool((rows.target >= 0).all() and (self.is_robust or not (rows.target % 1).any()))
 
     def is_informative(self, rows: Rows) -> bool:
         """The site needs an event and another row."""

@@ -3,10 +3,14 @@
 import numpy as np
 from numpy.typing import NDArray
 
+from bflnode.fl.sums.linalg import dot
 from bflnode.fl.sums.ring import Vector
 
 Persons = NDArray[np.uint64] | None
 """A key for each row; None if each row is its own person."""
+
+WEIGHT_BINS = 100
+"""Powers of two around 1. The sums cannot represent weights beyond them."""
 
 
 def varying_persons(values: Vector, persons: Persons) -> int:
@@ -20,10 +24,19 @@ def varying_persons(values: Vector, persons: Persons) -> int:
     return len(first) - int(np.unique(values[first][is_constant], return_counts=True)[1].max(initial=0))
 
 
-def effective_persons(weights: Vector, persons: Persons) -> int:
-    """Kish's effective sample size, rounded: the number of equally weighted persons that give as precise a mean."""
-    if not len(weights) or not 0 < weights.max() < np.inf:
-        return 0
-    weights = weights / weights.max()
-    totals = weights if persons is None else np.bincount(np.unique(persons, return_inverse=True)[1], weights)
-    return round(float(totals.sum() ** 2 / (totals @ totals)))
+def person_totals(values: Vector, persons: Persons) -> Vector:
+    """The sum over each person's rows."""
+    return values if persons is None else np.bincount(np.unique(persons, return_inverse=True)[1], values)
+
+
+def weight_histogram(weights: Vector, persons: Persons) -> Vector:
+    """The number of persons by the binary exponent of their total weight."""
+    exponents = np.frexp(person_totals(weights, persons))[1] + WEIGHT_BINS // 2
+    return np.bincount(np.clip(exponents, 0, WEIGHT_BINS - 1), minlength=WEIGHT_BINS).astype(np.float64)
+
+
+def effective_persons(histogram: Vector) -> float:
+    """Kish's effective sample size of a pooled `weight_histogram`, in exactly rounded operations."""
+    weights = np.ldexp(1.0, np.arange(WEIGHT_BINS))
+    total = dot(histogram, weights)
+    return total * total / dot(histogram, weights * weights) if total else 0.0

@@ -4,6 +4,8 @@ from collections.abc import Iterator
 
 import numpy as np
 
+from bflnode.fl.formulas.terms import quoted, value_text
+from bflnode.fl.formulas.text import formula_text, subset_text
 from bflnode.fl.sums.analyses.design import reference_levels
 from bflnode.fl.sums.analyses.regression import Regression
 from bflnode.fl.sums.analyses.results import ALL_TERMS, Coefficient, Findings, ModelOptions, ReferenceLevel, TermGroup
@@ -24,6 +26,8 @@ def model_options(family: Family) -> ModelOptions:
     """How the model treats sites, standard errors and weights."""
     planned, sites = family.planned, "fixed" if family.has_own_baseline else "random" if family.is_random else "none"
     return ModelOptions(
+        formula=formula_text(planned) if planned else _unplanned_formula(family),
+        subset=(planned and subset_text(planned)) or None,
         site_effects=sites,
         errors=planned.errors if planned else "model",
         weights=(planned and planned.weights) or None,
@@ -33,6 +37,15 @@ def model_options(family: Family) -> ModelOptions:
         strata=list(planned.strata) if planned else [],
         hazard_cuts=list(family.cuts),
     )
+
+
+def _unplanned_formula(family: Family) -> str:
+    schema, task = family.schema, family.task
+    response = quoted(schema.target) + (f" == {value_text(schema.class_names[1])}" if schema.classes else "")
+    if schema.time and task.analysis.has_curves:
+        response = f"Surv({quoted(schema.time.name)}, {response})"
+    columns = [schema.columns[at] for at in task.columns] or schema.columns
+    return f"{response} ~ {' + '.join(quoted(column.name) for column in columns)}"
 
 
 def add_estimates(found: Findings, regression: Regression, state: State) -> None:

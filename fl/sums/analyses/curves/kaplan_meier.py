@@ -18,14 +18,13 @@ from numpy.typing import NDArray
 from bflnode.fl.sums.analyses.cells import SUPPRESSED, suppressed
 from bflnode.fl.sums.analyses.layout import Layout, Parts, Sums, as_counts
 from bflnode.fl.sums.analyses.limits import MIN_CELL, ROWS_PER_BIN
-from bflnode.fl.sums.analyses.rows import Rows
+from bflnode.fl.sums.analyses.rows import Rows, Selection
 from bflnode.fl.sums.analyses.state import State
 from bflnode.fl.sums.analyses.survival import MAX_GROUPINGS, MAX_INTERVALS, KaplanMeier
 from bflnode.fl.sums.engine import UnsupportedTaskError
 from bflnode.fl.sums.ring import SpoiltSumError, Vector
 from bflnode.fl.sums.task import SumTask
 from bflnode.fl.tables.schemas.columns import CategoryColumn, NumberColumn, SchemaColumn
-from bflnode.fl.tables.schemas.schema import Schema
 
 from .time_grid import even_edges, follow_up_end, refined_edges, thinned
 
@@ -153,7 +152,7 @@ def check_report_times(task: SumTask) -> None:
     if not task.report_times:
         return
     has_curves = task.version > 1 and task.analysis.has_curves
-    if not (has_curves and task.schema and Schema.from_bytes(task.schema).time):
+    if not (has_curves and task.schema and Selection(task).schema.time):
         raise UnsupportedTaskError("report_times needs a follow-up time: name its column in schema.time, or omit them")
     least = task.report_times[-1] * MIN_TIME_DISTANCE
     for earlier, later in pairwise([0.0, *task.report_times]):

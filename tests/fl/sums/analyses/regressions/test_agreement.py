@@ -1,5 +1,8 @@
 """Every type of regression, with every option, equals R's result on the pooled rows."""
 
+from itertools import accumulate, product
+from operator import or_
+
 import numpy as np
 import pytest
 
@@ -15,10 +18,15 @@ OUTCOMES = {
 OFFSET, WEIGHTS = {"offset": "log(years)"}, {"weights": "weight"}
 
 
-def generated(kind, **settings):
-    study = PlannedStudy(read("generated"), has_unit=settings.get("errors") == "clustered")
-    (found,) = study.fit({"analysis": kind, "formula": "x + arm", **OUTCOMES[kind], **settings})
-    return found
+def generated(cases):
+    """The findings of one plan. `cases` has each analysis' settings, by a name that starts with its kind."""
+    kinds = [name.split()[0] for name in cases]
+    plan = [
+        {"analysis": kind, "formula": "x + arm", **OUTCOMES[kind], **settings}
+        for kind, settings in zip(kinds, cases.values(), strict=True)
+    ]
+    study = PlannedStudy(read("generated"), has_unit=plan[0].get("errors") == "clustered")
+    return dict(zip(cases, study.fit(*plan), strict=True))
 
 
 def assert_cox_diagnostics(found, name):
@@ -46,46 +54,39 @@ def test_fourteen_constant_hazards_come_close_to_the_unstratified_cox_model():
     assert np.abs((values_of(found, "coef") - expected["coef"]) / expected["se"]).max() < 0.05
 
 
-@pytest.mark.parametrize("errors", ["model", "robust", "clustered"])
-@pytest.mark.parametrize("sites", ["own", "common"])
 @pytest.mark.parametrize("kind", ["linear", "logistic", "poisson"])
-def test_offsets_and_weights_combine_with_all_intercepts_and_standard_errors(kind, sites, errors):
-    for extra, settings in {"plain": {}, "offset": OFFSET, "weights": OFFSET | WEIGHTS}.items():
-        found = generated(kind, site_effects=sites == "own", errors=errors, **settings)
-
-        assert difference(found, f"{kind} {sites} {extra} {errors}") < 1e-6
+def test_offsets_and_weights_combine_with_all_intercepts_and_standard_errors(kind):
+    extras = {"plain": {}, "offset": OFFSET, "weights": OFFSET | WEIGHTS}
+    for errors in (["model", "robust"], ["clustered"]):
+        cases = {
+            f"{kind} {sites} {extra} {error}": {"site_effects": sites == "own", "errors": error, **extras[extra]}
+            for sites, extra, error in product(["own", "common"], extras, errors)
+        }
+        for name, found in generated(cases).items():
+            assert difference(found, name) < 1e-6, name
 
 
 @pytest.mark.parametrize("errors", ["model", "robust", "clustered"])
 def test_cox_regression_combines_entry_strata_offset_and_weights(errors):
-    settings = {}
-    options = {"plain": {}, "entry": {"entry": "entry"}, "strata": {"strata": "stage"}}
-    for extra, added in {**options, "offset": OFFSET, "weights": WEIGHTS}.items():
-        settings |= added
-        found = generated("cox", errors=errors, **settings)
+    added = [{"errors": errors}, {"entry": "entry"}, {"strata": "stage"}, OFFSET, WEIGHTS]
+    names = (f"cox {extra} {errors}" for extra in ("plain", "entry", "strata", "offset", "weights"))
 
-        assert difference(found, f"cox {extra} {errors}") < 1e-6
-        assert_cox_diagnostics(found, f"cox {extra} {errors}")
+    for name, found in generated(dict(zip(names, accumulate(added, or_), strict=True))).items():
+        assert difference(found, name) < 1e-6, name
+        assert_cox_diagnostics(found, name)
 
 
 def test_piecewise_hazards_combine_with_entry_offset_weights_and_clusters():
-    options = {"entry": "entry", "errors": "clustered", **OFFSET, **WEIGHTS}
-    found = generated("cox", site_effects=False, hazard_cuts=[4, 8, 15], **options)
+    options = {"site_effects": False, "hazard_cuts": [4, 8, 15], "entry": "entry", "errors": "clustered"}
+    (found,) = generated({"cox": options | OFFSET | WEIGHTS}).values()
 
     assert difference(found, "piecewise clustered") < 1e-6
 
 
-@pytest.mark.parametrize(
-    ("name", "settings"),
-    [
-        ("linear random", OFFSET),
-        ("linear random flat", {"outcome": "flat"}),
-        ("logistic random", {}),
-        ("poisson random", OFFSET),
-    ],
-)
-def test_random_intercepts_equal_lme4(name, settings):
-    found = generated(name.split()[0], site_effects="random", **settings)
+def test_random_intercepts_equal_lme4_also_where_sites_do_not_differ():
+    cases = {"linear random": OFFSET, "linear random flat": {"outcome": "flat"}}
+    cases |= {"logistic random": {}, "poisson random": OFFSET}
 
-    assert difference(found, name) < 1e-4
-    assert found["metrics"]["site_sd"] == pytest.approx(REFERENCES[name]["site_sd"], rel=1e-4, abs=1e-8)
+    for name, found in generated({name: own | {"site_effects": "random"} for name, own in cases.items()}).items():
+        assert difference(found, name) < 1e-4, name
+        assert found["metrics"]["site_sd"] == pytest.approx(REFERENCES[name]["site_sd"], rel=1e-4, abs=1e-8)

@@ -22,7 +22,7 @@ class AnalysisKind:
         ratio: the name of an exponentiated coefficient; empty if there is none.
         events_label: the name of `Findings["events"]`.
         metrics: labels of the keys in `Findings["metrics"]` that only this analysis has.
-        target: the type of target that a drafted schema needs.
+        target: the type of target that a drafted schema needs; "counts" is numeric unless an event is named.
         rounds: the default round limit, which allows for a failed round. An analysis ends as soon as it has a result.
         implementation: `module:Class` in `fl.sums.analyses`; see `engine.AnalysisSteps`.
         family: `module:Class` of a regression's `regressions.families.Family`; empty for other analyses.
@@ -43,7 +43,7 @@ class AnalysisKind:
     ratio: str = ""
     events_label: str = "events"
     metrics: Mapping[str, str] = field(default_factory=dict)
-    target: Literal["numeric", "classes", "any"] = "any"
+    target: Literal["numeric", "classes", "counts", "any"] = "any"
     rounds: int
     implementation: str
     family: str = ""
@@ -75,6 +75,9 @@ class AnalysisKind:
             *(["report_times"] if self.has_curves else []),
         )
 
+
+ITERATIVE_ROUNDS = 25
+"""The default round limit of a fit by Newton's method, which usually takes 5 to 8."""
 
 _REGRESSION_OPTIONS = frozenset(
     {"subset", "by", "offset", "weights", "propensity", "site_effects=none", "errors=robust", "errors=clustered"}
@@ -114,7 +117,7 @@ ANALYSIS_KINDS: Mapping[str, AnalysisKind] = MappingProxyType(
             reporter="report:add_regression",
             ratio="odds ratio",
             target="classes",
-            rounds=25,
+            rounds=ITERATIVE_ROUNDS,
             implementation="regression:Regression",
             family="regressions.families:LogisticFamily",
             min_rounds=3,
@@ -127,7 +130,8 @@ ANALYSIS_KINDS: Mapping[str, AnalysisKind] = MappingProxyType(
             reporter="report:add_regression",
             ratio="rate ratio",
             events_label="rows with events",
-            rounds=25,
+            target="counts",
+            rounds=ITERATIVE_ROUNDS,
             implementation="regression:Regression",
             family="regressions.families:PoissonFamily",
             min_rounds=3,
@@ -139,7 +143,7 @@ ANALYSIS_KINDS: Mapping[str, AnalysisKind] = MappingProxyType(
             title="Cox regression{subject}, stratified by site, with Efron's method for ties",
             reporter="report:add_regression",
             ratio="hazard ratio",
-            rounds=25,
+            rounds=ITERATIVE_ROUNDS,
             implementation="regression:Regression",
             family="regressions.families:CoxFamily",
             min_rounds=3,

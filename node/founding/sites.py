@@ -251,8 +251,9 @@ def _draft_options(wish: Wish, settings: TaskSettings) -> DraftOptions:
     if (kind is None or not kind.has_curves) and "time" in wish.drafting:
         analyses = " or ".join(sorted(analyses_with("report_times")))
         raise DatasetError(f"--time is for survival analysis: give --analysis {analyses}, or leave it out")
+    is_numeric = {"numeric": True, "classes": False, "counts": "event" not in wish.drafting}
     options = DraftOptions(
-        regression=None if kind is None or kind.target == "any" else kind.target == "numeric",
+        regression=None if kind is None else is_numeric.get(kind.target),
         columns=settings.selected_columns,
         for_analysis=kind is not None,
         is_descriptive=kind is not None and kind.reports_levels,

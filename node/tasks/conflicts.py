@@ -520,6 +520,7 @@ NEEDED_RULES: Mapping[str, tuple[Condition, ...]] = {
     "has_plans": (
         Condition(PLAN_SETTINGS, lambda s: s.has_plan, "<formula>, <analyses> and the other keys of a plan"),
     ),
+    "has_poisson": (equals("analysis", "poisson"),),
     "has_private_analyses": (
         Condition("an analysis with an epsilon", lambda s: s.analysis and s.epsilon, "<analysis> with <epsilon>"),
     ),

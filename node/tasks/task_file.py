@@ -41,7 +41,7 @@ from bflnode.fl.aggregate.registry import COMBINATIONS, SERVER_OPTIMISERS, STRAT
 from bflnode.fl.data.manifest import MAX_NAME, Preprocessing
 from bflnode.fl.formulas.plan import MAX_ANALYSES, MAX_IMPUTATIONS
 from bflnode.fl.models.architectures import MAX_CLASSES
-from bflnode.fl.sums.analysis_registry import ANALYSIS_KINDS, AnalysisKind
+from bflnode.fl.sums.analysis_registry import ANALYSIS_KINDS, ITERATIVE_ROUNDS, AnalysisKind
 from bflnode.fl.sums.plans.keys import PLAN_KEYS
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.node.config.toml_file import Section, TomlFileError, first_fault, parse_toml, read_bytes, shown
@@ -226,6 +226,12 @@ def _training_defaults(values: Mapping[str, Any]) -> Mapping[str, object]:
     return PRIVATE_TRAINING if "schema" in values else PRIVATE_TEXT if values.get("text") else PRIVATE_IMAGES
 
 
+def _needs_iteration(analysis: Mapping[str, Any]) -> bool:
+    """Whether the options make even a linear regression take further rounds."""
+    is_random = str(analysis.get("site_effects")).strip().lower() == "random"
+    return is_random or "weights" in analysis or str(analysis.get("errors", "model")).strip().lower() != "model"
+
+
 def _implied_settings(values: Mapping[str, Any]) -> dict[str, Any]:
     """The defaults that follow from `evaluate`, `analysis`, `analyses` and `shared_noise`."""
     model = values.get("evaluate")
@@ -237,8 +243,9 @@ def _implied_settings(values: Mapping[str, Any]) -> dict[str, Any]:
     kinds = [name for name in names if name in ANALYSIS_KINDS] or (["describe"] if tables else [])
     if kinds:
         # An analysis with propensity weights starts when their model has finished.
-        phases = 1 + any(isinstance(one.get("weights"), Mapping) for one in tables)
-        rounds = phases * max(ANALYSIS_KINDS[name].rounds for name in kinds)
+        phases = 1 + any(isinstance(one.get("weights"), Mapping) for one in (values, *tables))
+        is_iterative = any(map(_needs_iteration, (values, *tables)))
+        rounds = phases * max(ITERATIVE_ROUNDS * is_iterative, *(ANALYSIS_KINDS[name].rounds for name in kinds))
         private_rounds = ANALYSIS_KINDS[kinds[0]].private_rounds if values.get("epsilon") else 0
         implied |= {"secure_aggregation": True, "epsilon": 0, "rounds": private_rounds or rounds}
         implied |= {"analysis": kinds[0]} if tables else {}

@@ -12,6 +12,7 @@ from .commands.datasets.approval import task_approve, task_pending, task_reject
 from .commands.datasets.data import data
 from .commands.datasets.data_policy import data_policy
 from .commands.datasets.data_report import data_report
+from .commands.datasets.data_withdraw import data_withdraw
 from .commands.datasets.encoder import encoder
 from .commands.datasets.recipe import recipe
 from .commands.datasets.tables import data_check, data_schema
@@ -83,7 +84,7 @@ for _command in (keys_new, keys_protect, keys_switch, keys_unprotect):
     keys.add_command(_command)
 for _command in (model_pin, model_predict, model_unpin):
     model.add_command(_command)
-for _command in (data_schema, data_check, data_policy, data_report):
+for _command in (data_schema, data_check, data_policy, data_report, data_withdraw):
     data.add_command(_command)
 for _command in (task_pending, task_approve, task_reject):
     task.add_command(_command)

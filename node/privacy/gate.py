@@ -33,6 +33,7 @@ from .guarantee import is_of_table
 from .policy import PolicyError
 from .recovery import recover
 from .store import DatasetStore, budget_name, version_of
+from .withdrawal_checks import check_withdrawals
 
 MIN_ROUND_SHARE = 0.01
 """With less than this share of a round's privacy budget a model would be mere noise, and none is trained."""
@@ -87,6 +88,7 @@ class Gate:
     def check(self, context: Context, task: TaskView, entry: Entry) -> None:
         """Refuse what `release` would refuse, without recording anything."""
         entry = replace(entry, task=task.key)
+        check_withdrawals(self.store, entry)
         self._check_policy(context, task, entry)
         if task.is_masked:
             check_masked(self.store, task, entry)

@@ -28,6 +28,7 @@ from .findings import findings
 from .gate import Gate
 from .guarantee import MECHANISM, epsilon_asked, task_delta
 from .overview import budget_json, shared_noise_json
+from .withdrawal_list import load_withdrawals
 
 KIND = "report"
 
@@ -47,6 +48,10 @@ def signed_report(gate: Gate, context: Context, key: AccountKey, chain_id: Chain
             for name in names
         ],
         "uses": uses,
+        "withdrawals": [
+            asdict(change) | {"unreached": list(change.unreached)}
+            for change in load_withdrawals(gate.store.home).history
+        ],
         "findings": [asdict(finding) for finding in findings(gate, context)],
         # The unsalted digest of one column can be inverted by trying all values, as for a rare outcome.
         "ledger": [asdict(entry) | {"footprint": ()} for entry in entries],

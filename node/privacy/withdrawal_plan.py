@@ -19,7 +19,7 @@ from bflnode.fl.tables.values.table import Column, Kind, name_key
 from bflnode.node.data.datasets import summary
 from bflnode.node.state.privacy_ledger import RELEASES
 
-from .context import Context
+from .context import NO_TASK, Context
 from .policy import PolicyError
 from .store import DatasetStore, version_of
 from .withdrawal_checks import identified_keys, key_check, withdrawals
@@ -191,7 +191,10 @@ def plan_withdrawal(
         unreached=tuple(one for one in unreached if one.is_blocked or new or found),
         tasks=tasks,
         clears_cache=has_embeddings and bool(new or found),
-        warnings=tuple(_warnings(store, list(columns.values()) if is_mixed else [], bool(new) and not has_embeddings)),
+        warnings=(
+            *_warnings(store, list(columns.values()) if is_mixed else [], bool(new) and not has_embeddings),
+            *_unknown_tasks(store, context, removals),
+        ),
     )
 
 
@@ -324,3 +327,13 @@ def _warnings(store: DatasetStore, columns: Sequence[str], may_have_cached: bool
         )
     if may_have_cached and store.former_names() and cache_size_bytes():
         yield "if a former dataset had embeddings of these people, delete them with `bflnode encoder clear-cache`"
+
+
+def _unknown_tasks(store: DatasetStore, context: Context, removals: Sequence[Removal]) -> Iterator[str]:
+    names, known = {one.name for one in removals}, {NO_TASK.hex(), *(task.key for task in context.tasks)}
+    used = {one.task for one in store.ledger.entries() if one.event in RELEASES and one.dataset in names}
+    if unknown := sorted(key[:12] for key in used - known):
+        yield (
+            f"the chain cannot be read or is behind, so the effect on these tasks is not shown: {', '.join(unknown)}. "
+            "Those on sums without noise stop at this site"
+        )

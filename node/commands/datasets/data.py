@@ -222,7 +222,7 @@ def data_add(
         raise CommandError(f"dataset {name} already exists: choose another name, or give --force")
     given = {option: table.pop(option) for option in POLICY_OPTIONS if option in table}
     policy = changed_policy(home, name, **given)
-    store, context = _open_store(home)
+    store, context = open_store(home)
     relatives, ask = Relatives(Gate(store), context), ask_same_people if has_terminal() and not as_json else None
     is_stored, shard = source.startswith(STORED), None
     if is_stored and (classes or task or encoder or any(table.values())):
@@ -247,6 +247,7 @@ def data_add(
         )
         people = source_people(relatives, name, wanted)
         wanted, inherited = with_inherited_unit(relatives, name, wanted, people)
+        withdrawn_rows = 0
         if folder is not None:
             store.check_folder(folder)
             result = relatives.inherit(name, people, required, chosen_fields(given), ask)
@@ -261,13 +262,17 @@ def data_add(
                 policy = required
             people = replace(people, shard=store.comparable(shard))
             result = relatives.inherit(name, people, policy, chosen_fields(given), ask)
-            store.add(name, shard, result.policy, is_private=result.policy.privacy == "required")
+            is_required = result.policy.privacy == "required"
+            stored = store.put(name, shard, result.policy, is_private=is_required, source=people.table)
+            withdrawn_rows = stored.rows
+            result.warnings += filter(None, [stored.warning])
             _warn_of_lost_rules(replaced.answers if replaced and place[0] == TABLE else b"", shard.answers, target)
         found = _summary_json(summary(target))
         weaker = Relatives(Gate(store), context).weaker_datasets(name, people)
     except (DatasetError, UnknownArchitecture) as error:
         raise CommandError(str(error)) from error
     answer = {"name": name, "path": str(target), **found, "is_enabled": load_configuration(home).training.enabled}
+    answer["withdrawn_rows"] = withdrawn_rows
     answer["policy"] = policy_json(Gate(store), context, name)
     answer["inherited"] = inherited | {one: [*inherited.get(one, ()), *own] for one, own in result.inherited.items()}
     answer["warnings"] = [*result.warnings, *weaker, *exact_sums_warnings(Gate(store), context, name)]
@@ -278,7 +283,7 @@ def data_add(
     emit(answer, as_json, lambda _: _render_added(answer, home))
 
 
-def _open_store(home: "Home") -> "tuple[DatasetStore, Context]":
+def open_store(home: "Home", *, is_writing: bool = True) -> "tuple[DatasetStore, Context]":
     """The datasets to change. A person can be withdrawn even while the node does not answer or its chain is damaged."""
     from bflnode.node.api.errors import UnreachableError
     from bflnode.node.privacy.setup import genesis_context
@@ -288,7 +293,7 @@ def _open_store(home: "Home") -> "tuple[DatasetStore, Context]":
     if home.chain.exists():
         try:
             with reading(home) as reader:
-                gate, context = open_gate(home, reader)
+                gate, context = open_gate(home, reader, is_writing=is_writing)
             return gate.store, context
         except (UnreachableError, StorageError, CommandError) as error:
             click.echo(f"warning: {error}", err=True)
@@ -352,7 +357,7 @@ def data_remove(name: str, home: "Home", as_json: bool) -> None:
     """
     named(data_sets(home), name)
     path = _file_of(home, name)
-    _open_store(home)[0].remove(name)
+    open_store(home)[0].remove(name)
     emit({"name": name, "path": str(path)}, as_json, lambda shown: click.echo(f"removed {shown['path']}"))
 
 

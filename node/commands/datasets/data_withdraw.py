@@ -1,0 +1,214 @@
+"""The command `data withdraw`: removes people from all datasets, and keeps them out of later imports."""
+
+import sys
+from collections.abc import Sequence
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from bflnode.node.commands.console.advice import with_home
+from bflnode.node.commands.console.options import CommandError, examples, local_options, require_terminal
+from bflnode.node.commands.console.output import emit, printable
+from bflnode.node.formatting import moment, short
+
+from .data import open_store
+
+if TYPE_CHECKING:
+    from bflnode.node.config.home import Home
+    from bflnode.node.privacy.withdrawal_plan import WithdrawalPlan
+
+MAX_FILE_BYTES = 16 * 1024 * 1024
+"""Enough for the identifiers of several hundred thousand people."""
+
+MAX_SHOWN = 5
+"""Unknown identifiers that a message repeats."""
+
+
+@click.command(
+    "withdraw",
+    epilog=examples(
+        "bflnode data withdraw",
+        "bflnode data withdraw P1001 P1002 --dry-run",
+        "bflnode data withdraw --file withdrawn.txt --yes --json",
+        "bflnode data withdraw --confirm-list",
+    ),
+)
+@click.argument("identifiers", metavar="[IDENTIFIER]...", nargs=-1)
+@click.option(
+    "--file", "source", metavar="FILE", help="A text file with one identifier per line; - reads standard input."
+)
+@click.option(
+    "--unit",
+    default="",
+    metavar="COLUMN",
+    help="Match the identifiers only in this column, if your datasets number their people differently.",
+)
+@click.option(
+    "--allow-unknown", is_flag=True, help="Also list identifiers that no dataset has, to keep them out of imports."
+)
+@click.option("--undo", is_flag=True, help="Take the identifiers off the list. Their rows return with the next import.")
+@click.option("--resume", is_flag=True, help="Apply the existing list to all datasets; needs no identifier.")
+@click.option("--confirm-list", is_flag=True, help="After a restore: apply the list, and confirm that it is complete.")
+@click.option("--dry-run", is_flag=True, help="Show the consequences, and change nothing.")
+@click.option("--yes", "-y", is_flag=True, help="Do not ask for confirmation.")
+@local_options
+def data_withdraw(
+    identifiers: tuple[str, ...], source: str | None, unit: str, home: "Home", as_json: bool, **flags: bool
+) -> None:
+    """Remove people from all datasets, and keep them out of later imports.
+
+    An identifier is a value of the column that was given as --unit. Without arguments the command asks for the
+    identifiers, which keeps them out of your shell history. It first shows the rows to be deleted, the consequences
+    for tasks, and the data that it cannot reach. The node may be running.
+    """
+    from bflnode.fl.data.samples import DatasetError
+
+    is_about_list = flags["resume"] or flags["confirm_list"]
+    if flags["undo"] and (is_about_list or flags["allow_unknown"]):
+        raise click.UsageError("--undo cannot be combined with --resume, --confirm-list or --allow-unknown.")
+    home.require()
+    given = [*identifiers, *(() if source is None else _read_identifiers(source))]
+    if not given and not is_about_list:
+        given = _ask_identifiers()
+    try:
+        (_undo if flags["undo"] else _withdraw)(home, given, unit, as_json, flags)
+    except DatasetError as error:
+        raise CommandError(str(error)) from error
+
+
+def _withdraw(home: "Home", given: Sequence[str], unit: str, as_json: bool, flags: dict[str, bool]) -> None:
+    from bflnode.node.privacy.withdrawal_checks import finish_withdrawal
+    from bflnode.node.privacy.withdrawal_plan import plan_withdrawal
+    from bflnode.node.privacy.withdrawing import plan_json, withdraw
+
+    store, context = open_store(home, is_writing=not flags["dry_run"])
+    if not flags["dry_run"]:
+        with store.ledger.locked():
+            finish_withdrawal(store)
+    plan = plan_withdrawal(store, context, given, unit)
+    if plan.unknown and not flags["allow_unknown"]:
+        raise CommandError(_unknown_text(plan, given, unit))
+    answer = {**plan_json(plan), "dry_run": flags["dry_run"]}
+    lines = _consequences(answer)
+    if flags["confirm_list"]:
+        lines.append(_list_text(plan))
+    for line in lines:
+        click.echo(with_home(printable(line)), err=as_json)
+    has_work = bool(plan.after != plan.before or plan.removals or flags["confirm_list"])
+    if has_work and not flags["dry_run"]:
+        _confirm("Is the list complete?" if flags["confirm_list"] else "Delete these rows?", flags)
+        withdraw(store, plan, is_node_running=_is_running(home), confirms=flags["confirm_list"])
+    answer["is_confirmed"] = home.has_confirmed_withdrawals()
+    emit(answer, as_json, lambda _: click.echo(with_home(_outcome(home, answer, has_work))))
+
+
+def _undo(home: "Home", given: Sequence[str], unit: str, as_json: bool, flags: dict[str, bool]) -> None:
+    from bflnode.node.privacy.store import DatasetStore
+    from bflnode.node.privacy.withdrawing import reinstate
+
+    store = DatasetStore.of(home)
+    count = reinstate(store, given, unit, is_dry_run=True)
+    text = f"Dry run: {_people(count)} would be taken off the withdrawal list."
+    if not flags["dry_run"]:
+        _confirm(f"Take {_people(count)} off the withdrawal list, so that later imports include them?", flags)
+        reinstate(store, given, unit)
+        text = f"Took {_people(count)} off the withdrawal list. For their rows, repeat `data add` with `--force`."
+    emit({"reinstated": count, "dry_run": flags["dry_run"]}, as_json, lambda _: click.echo(text))
+
+
+def _read_identifiers(source: str) -> list[str]:
+    from bflnode.fl.support.text_file import TextFileError, read_text
+
+    try:
+        text = sys.stdin.read(MAX_FILE_BYTES + 1) if source == "-" else read_text(Path(source), MAX_FILE_BYTES)
+    except OSError as error:
+        raise CommandError(f"cannot read {source}: {error.strerror}") from error
+    except (TextFileError, UnicodeError) as error:
+        raise CommandError(f"{source} {error}") from error
+    lines = [line.strip() for line in text.removeprefix("\ufeff").splitlines()]
+    if len(text) > MAX_FILE_BYTES or not any(lines):
+        raise CommandError(f"{source} is empty or too long: give up to 16 MiB, with one identifier per line")
+    # A spreadsheet or R quotes the cells of a single column too.
+    return [line[1:-1] if line[1:] and line[0] == line[-1] == '"' else line for line in lines if line]
+
+
+def _ask_identifiers() -> list[str]:
+    require_terminal("give the identifiers as arguments, or with --file")
+    given = [click.prompt("Identifier", err=True)]
+    while further := click.prompt("Another (Enter to go on)", default="", show_default=False, err=True).strip():
+        given.append(further)
+    return given
+
+
+def _confirm(question: str, flags: dict[str, bool]) -> None:
+    if not flags["yes"]:
+        require_terminal("nothing was changed; give --yes")
+        click.confirm(question, abort=True, err=True)
+
+
+def _is_running(home: "Home") -> bool:
+    from bflnode.node.api.errors import UnreachableError
+    from bflnode.node.queries.reader import find_running
+
+    try:
+        return find_running(home, patience_s=1.0, to_ask=False) is not None
+    except UnreachableError:
+        return True
+
+
+def _unknown_text(plan: "WithdrawalPlan", given: Sequence[str], unit: str) -> str:
+    shown = ", ".join(repr(given[position]) for position in plan.unknown[:MAX_SHOWN])
+    more = f" and {len(plan.unknown) - MAX_SHOWN} more" if plan.unknown[MAX_SHOWN:] else ""
+    text = f"no dataset has the identifier {shown}{more}{f' in the column {unit}' if unit else ''}"
+    text += ", so nobody was withdrawn: check the spelling, or give --allow-unknown to keep it out of later imports"
+    return ". ".join([text, *(f"Dataset {one.dataset} was not searched: {one.reason}" for one in plan.unreached)])
+
+
+def _consequences(answer: dict[str, Any]) -> list[str]:
+    lines = [f"Withdrawing {_people(answer['people'])}."] if answer["people"] else []
+    if answer["already_withdrawn"]:
+        lines.append(f"Already on the withdrawal list: {_people(answer['already_withdrawn'])}.")
+    if answer["unknown"]:
+        lines.append(f"In no dataset, and kept out of later imports: {_people(answer['unknown'])}.")
+    for one in answer["datasets"]:
+        evidence = one["unit"] if one["found_by"] == "identifier" else "equal records"
+        lines.append(f"Dataset {one['name']} loses {_rows(one['rows'])}, found by {evidence}.")
+    if answer["datasets"]:
+        lines.append("Their cached views, unsent updates, local-only baselines and own masked models are deleted.")
+    if answer["clears_embedding_cache"]:
+        lines.append("The embedding cache is deleted, so the next import encodes all records again.")
+    lines += [f"Task {one['name']!r} ({short(one['task'])}) {one['text']}." for one in answer["tasks"]]
+    for one in answer["unreached"]:
+        state = "still holds them, and no task can use it" if one["is_blocked"] else "may still hold them"
+        lines.append(f"NOT REACHED: dataset {one['dataset']} {state}; {one['reason']}.")
+    if answer["people"]:
+        lines += [f"Out of reach: {text}." for text in answer["out_of_reach"]]
+    return [*lines, *(f"Warning: {text}." for text in answer["warnings"])]
+
+
+def _list_text(plan: "WithdrawalPlan") -> str:
+    times = [change.time_ms for change in plan.before.history if change.action == "withdrawn"]
+    last = f"; its last withdrawal was on {moment(times[-1])}" if times else ""
+    return (
+        f"The withdrawal list has {_people(len(plan.after.people))}{last}. Withdrawals after the backup are lost: "
+        "compare the list with your own records, and withdraw any missing people first."
+    )
+
+
+def _outcome(home: "Home", answer: dict[str, Any], has_work: bool) -> str:
+    if answer["dry_run"]:
+        return "Dry run: nothing was changed."
+    text = f"The withdrawal list has {_people(answer['listed'])}."
+    text = f"Done. {text} Back up {home.withdrawal_file}." if has_work else f"Nothing to delete. {text}"
+    if not answer["is_confirmed"]:
+        text += " It was restored from a copy: once it is complete, run `bflnode data withdraw --confirm-list`."
+    return text
+
+
+def _people(count: int) -> str:
+    return "1 person" if count == 1 else f"{count} people"
+
+
+def _rows(count: int) -> str:
+    return "1 row" if count == 1 else f"{count} rows"

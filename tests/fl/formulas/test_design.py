@@ -29,11 +29,15 @@ def least_squares(formula, table):
     return inverse @ rows.target, errors, [design.terms[index] for index in fitted], np.linalg.cond(matrix)
 
 
-def run(table, *analyses):
-    """The findings of each analysis at four sites."""
+def study_of(table):
     study = object.__new__(Study)
     study.shards = [shard_of(table, table["site"] == site) for site in (1, 2, 3, 4)]
-    found = study.run_task(planned_task(*analyses))
+    return study
+
+
+def run(table, *analyses):
+    """The findings of each analysis at four sites."""
+    found = study_of(table).run_task(planned_task(*analyses))
     return found["analyses"] or [found]
 
 
@@ -101,6 +105,26 @@ def test_an_analysis_with_undefined_values_or_sparse_intervals_fails_alone(setti
     failed, other = run(table, {**LINEAR, **settings}, {**LINEAR, "formula": "x + log(z)", "subset": "z > 0"})
     assert (failed["failure"], other["status"], other["rows_used"]) == (failure, "finished", 399)
     assert text in failed["message"]
+
+
+def test_the_cells_of_a_rare_level_are_never_summed():
+    table = read_table()
+    table["b"] = np.where(np.arange(400) == 7, 2, np.minimum(table["b"], 1))
+    totals = []
+    for level in (0, 1):  # the patient swaps a level with another patient
+        table["a"][[7, 8]] = level, 1 - level
+        study = study_of(table)
+        found = study.run_task(planned_task({**LINEAR, "formula": "a * b"}))
+        assert (found["failure"], "b = III" in found["message"]) == ("rare_level", True)
+        totals.append([total.values.tolist() for total in study.totals])
+    assert totals[0] == totals[1]
+
+
+def test_a_small_cell_of_common_levels_fails_before_any_outcome_is_summed():
+    table = read_table()
+    table["a"][np.flatnonzero((table["a"] == 1) & (table["c"] == 1))[3:]] = 0
+    (found,) = run(table, {**LINEAR, "formula": "a * c"})
+    assert (found["failure"], "a_q:c_v" in found["message"]) == ("rare_level", True)
 
 
 def test_the_first_level_with_rows_is_the_reference():

@@ -18,6 +18,7 @@ from bflnode.fl.tensors.weights import Tensors
 
 from .cross_products import PRODUCTS, CrossProducts
 from .expansion import MemberTask
+from .margins import Margins
 from .objections import ObjectionError
 from .site_rules import SiteRules
 from .thresholds import small_groups
@@ -27,7 +28,10 @@ CELLS_BEFORE_COUNTS = 2
 
 
 class Stage(IntEnum):
-    """What a round sums. `COUNTS` is an analysis' first round and `OUTCOME` its later ones; the others are extra."""
+    """What a round sums. `COUNTS` is an analysis' first round and `OUTCOME` its later ones; the others are extra.
+
+    With interactions, `COUNTS` sums only their `Margins`, and the first round takes place in `TASK_CHECK`.
+    """
 
     ROWS = 0
     COUNTS = 1
@@ -51,8 +55,11 @@ class Member:
         self.steps = self.single.analysis
         self._has_subset = self.task.planned is not None and bool(self.task.planned.subset)
         self._products = products = CrossProducts(self.steps) if isinstance(self.steps, Regression) else None
+        margins = Margins(self.steps) if isinstance(self.steps, Regression) else None
+        self._margins = margins if margins and margins.layout else None
+        self._counting = Stage.TASK_CHECK if self._margins else Stage.COUNTS
         is_skipped = {
-            Stage.TASK_CHECK: not has_task_check,
+            Stage.TASK_CHECK: not (has_task_check or self._margins),
             Stage.CATEGORICAL: not (products and products.has_categorical_stage),
             Stage.NUMERIC: not (products and products.has_numeric_stage),
         }
@@ -73,8 +80,10 @@ class Member:
         if stage is Stage.ROWS:
             sizes = (name for name in ("rows", "dropped", "persons") if name in self.single.layout(0))
             return dict.fromkeys((*sizes, "sites_with_rows", *(["excluded"] if self._has_subset else [])), 1)
-        if stage in (Stage.COUNTS, Stage.OUTCOME):
-            return self.single.layout(0 if stage is Stage.COUNTS else rounds)
+        if stage is Stage.COUNTS and self._margins:
+            return self._margins.layout
+        if stage in (self._counting, Stage.OUTCOME):
+            return self.single.layout(0 if stage is self._counting else rounds)
         return {PRODUCTS: self._products.size} if self._products and stage is not Stage.TASK_CHECK else {}
 
     def site_parts(self, stage: Stage, state: State, model: Tensors, shard: Shard, rules: SiteRules) -> Parts:
@@ -91,7 +100,9 @@ class Member:
                 sizes["excluded"] = np.count_nonzero(~Selection(self.task).subset_mask(shard))
             return sizes | {"sites_with_rows": np.any(counts["rows"])}
         self._check_as_site(stage, state, shard, rules)
-        if stage is Stage.COUNTS:
+        if stage is Stage.COUNTS and self._margins:
+            return self._margins.counts(shard)
+        if stage is self._counting:
             return self.single.counts(shard)
         if stage is Stage.TASK_CHECK:
             return {}
@@ -102,13 +113,15 @@ class Member:
 
     def advance(self, stage: Stage, state: State, sums: Sums, *, is_last: bool) -> State:
         """The state after a round in which no site objected."""
-        if stage is Stage.ROWS:
+        if stage < self._counting:
             state = state.updated({name: as_counts(values) for name, values in sums.items()})
             try:
                 self._check_rows(state)
+                if stage is Stage.COUNTS and self._margins:
+                    self._margins.check(state)
             except AnalysisError as error:
-                return self.failed(stage, state, error.status)
-        elif stage in (Stage.COUNTS, Stage.OUTCOME):
+                return self.failed(stage, state.updated({"terms": error.terms}), error.status)
+        elif stage in (self._counting, Stage.OUTCOME):
             return self._after_own_round(stage, state, sums, is_last=is_last)
         elif self._products is not None and stage is not Stage.TASK_CHECK:
             pooled = self._products.pooled(state, sums[PRODUCTS], with_numeric=stage is Stage.NUMERIC)
@@ -153,8 +166,13 @@ class Member:
             raise ObjectionError(f"it has {_people(state):.0f} rows in all, and this site's min_cell requires {least}")
         if stage is Stage.COUNTS:
             return
-        self.steps.check(state)
-        if names := small_groups(self.steps, state, rules.min_cell):
+        if stage is Stage.TASK_CHECK and self._margins:
+            self._margins.check(state)
+            names = self._margins.small_groups(state, rules.min_cell)
+        else:
+            self.steps.check(state)
+            names = small_groups(self.steps, state, rules.min_cell)
+        if names:
             raise ObjectionError(
                 f"fewer than {rules.min_cell} rows, this site's min_cell, are behind {', '.join(names)}"
             )

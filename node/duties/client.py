@@ -20,10 +20,12 @@ from bflnode.consensus.codec.hashing import tagged_hash
 from bflnode.consensus.codec.rejection import Rejection
 from bflnode.consensus.codec.types import BlobId, Hash
 from bflnode.consensus.rounds.duties import MaskUpdate, Register, ReleaseUpdate, RevealModel, Train
+from bflnode.fl.sums.analyses.staged.site_rules import SiteRules
 from bflnode.fl.tables.schemas.schema import MAX_BYTES as MAX_SCHEMA_BYTES
 from bflnode.fl.train.interpolation import INTERPOLATION, share_of_training
 from bflnode.fl.train.momentum import share_of_last_round
 from bflnode.node.data.task_dependencies import training_obstacle
+from bflnode.node.privacy.differencing import with_overlaps
 from bflnode.node.privacy.enrolment import register_by_node, registered_dataset
 from bflnode.node.privacy.gate import Plan
 from bflnode.node.privacy.guarantee import epsilon_asked
@@ -34,7 +36,7 @@ from bflnode.node.state.privacy_ledger import Event
 from bflnode.node.task_profile import UpdateFormat, task_profile
 from bflnode.node.workers.aggregation_jobs import has_prior, stored_memory
 from bflnode.node.workers.worker_protocol import LookAhead, Memory, StatisticJob, TrainJob
-from bflnode.storage.errors import MissingError, QuotaError
+from bflnode.storage.errors import MissingError, QuotaError, disk_errors
 
 from .context import Tools, Work, look_at_data
 from .errors import CannotFulfilError
@@ -232,9 +234,7 @@ class ClientWork(Work):
             plan = await self._plan(duty)
             store, rules = self._gate.store, None
             if current.task.version > 1 and not current.task.is_private:
-                rules = await look_at_data(
-                    duty.specification, partial(site_rules, store, plan.entry.dataset, slot.task)
-                )
+                rules = await self._site_rules(duty, plan, current.state_path)
             result = await tools.trainer.run(StatisticJob(current, str(plan.path), str(path), rules))
             await trio.to_thread.run_sync(record_objections, store.home, slot.task, result.objections)
             measured = {"training_s": result.seconds}
@@ -242,6 +242,18 @@ class ClientWork(Work):
         await look_at_data(duty.specification, plan.require_unchanged)
         tools.journal.update(slot, base=duty.base.hex(), **measured)
         return Output(duty, plan, path)
+
+    async def _site_rules(self, duty: Train, plan: Plan, state_path: str) -> SiteRules:
+        """The owner's thresholds for a round of an exact analysis, and the site's step of the leverage rule."""
+        store, (context, task) = self._gate.store, self._task(duty.slot.task, duty.specification, duty.terms)
+
+        def prepare() -> SiteRules:
+            with disk_errors(Path(state_path), "reading the solver state"):
+                state = Path(state_path).read_bytes() if state_path else b""
+            rules = site_rules(store, plan.entry.dataset, task.id)
+            return with_overlaps(rules, store, context, task, entry=plan.entry, state=state)
+
+        return await look_at_data(duty.specification, prepare)
 
     async def _plan(self, duty: Train) -> Plan:
         """The gate's plan for a round: its dataset, its noise and its ledger entry."""

@@ -15,6 +15,7 @@ from bflnode.fl.tables.schemas.columns import TargetClass, text_of
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.node.api.query_types import Query, QueryPart
 
+from . import differencing
 from .cohort_rules import newcomer_warning
 from .cohorts import member_names
 from .consent import NAMED_CONSENTS, needed_consents
@@ -107,6 +108,7 @@ def _add_verdict(query: Query, gate: Gate, context: Context, task: TaskView) -> 
         others = list(other_analyses(store, context, task, entry.budget))
         query["warnings"] += filter(None, [newcomer_warning(store, context, task)])
         query["warnings"] += site_intercept_warnings(store, task, others)
+        query["warnings"] += differencing.warnings(store, context, task, entry)
     if gate.ledger.binding(task.key) is None:  # otherwise the node reports its obstacle, given the owner's overrides
         gate.check(context, task, entry)
 

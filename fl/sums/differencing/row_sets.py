@@ -20,7 +20,7 @@ from bflnode.fl.sums.analyses.state import State, Status
 from bflnode.fl.sums.ring import Vector
 from bflnode.fl.sums.task import SumTask
 from bflnode.fl.tables.checks.changes import MADE_MISSING
-from bflnode.fl.tables.schemas.columns import CategoryColumn
+from bflnode.fl.tables.schemas.columns import CategoryColumn, NumberColumn
 from bflnode.fl.tables.schemas.schema import Schema
 
 from .leverage import Mask
@@ -84,8 +84,9 @@ def without_empty_cells(shard: Shard, names: Sequence[str], filtered: Mapping[st
     Args:
         shard: a table's rows.
         names: columns of its schema.
-        filtered: by column name, the rows whose value the task's schema discards; they stay missing. By default these
-            are all values that the import made missing, since a stored dataset has no dictionary to compare with.
+        filtered: by column name, the rows whose value the task's schema discards; they stay missing. A stored dataset
+            has no dictionary to compare with, so there these are the values that a column with bounds has lost. An
+            unlisted level counts as empty, because drafted schemas leave out rare levels.
     """
     schema, parts = Schema.from_bytes(shard.schema), (shard.train, held_out(shard))
     tables = [part.exact for part in parts if part.exact is not None]
@@ -96,9 +97,9 @@ def without_empty_cells(shard: Shard, names: Sequence[str], filtered: Mapping[st
     for position, column in ((at, one) for at, one in places if one is not None and one.name in names):
         values = np.concatenate([table[:, position] for table in tables])
         is_empty = is_missing = np.isnan(values)
-        if filtered is None:
+        if filtered is None and isinstance(column, NumberColumn) and np.isfinite(column.limits).any():
             is_empty = is_missing & ~np.concatenate([_made_missing(part, position) for part in parts])
-        elif column.name in filtered:
+        elif filtered is not None and column.name in filtered:
             is_empty = is_missing & ~filtered[column.name]
         if is_empty.any() and not is_missing.all():
             filled = filled or [table.copy() for table in tables]

@@ -217,12 +217,12 @@ class DatasetStore:
         from .direct_import import inherited_policy  # which compares the datasets of a store
 
         policy, warnings = inherited_policy(self, name, self.comparable(shard), policy)
-        stored = self.put(name, shard, policy, is_private=is_private)
+        stored = self.save(name, shard, policy, is_private=is_private)
         for warning in filter(None, (*warnings, stored.warning)):
             _log.warning("%s", warning)
         return stored.shard
 
-    def put(
+    def save(
         self, name: str, shard: Shard, policy: Policy, *, is_private: bool = False, source: Table | None = None
     ) -> Filtered:
         """`add` with a policy that has inherited already; `source` is the dataset's file with all its columns.

@@ -263,7 +263,7 @@ def data_add(
             people = replace(people, shard=store.comparable(shard))
             result = relatives.inherit(name, people, policy, chosen_fields(given), ask)
             is_required = result.policy.privacy == "required"
-            stored = store.put(name, shard, result.policy, is_private=is_required, source=people.table)
+            stored = store.save(name, shard, result.policy, is_private=is_required, source=people.table)
             withdrawn_rows = stored.rows
             result.warnings += filter(None, [stored.warning])
             _warn_of_lost_rules(replaced.answers if replaced and place[0] == TABLE else b"", shard.answers, target)

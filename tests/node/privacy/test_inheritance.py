@@ -318,7 +318,7 @@ def test_report_and_doctor_find_a_weaker_dataset_of_an_earlier_version_and_their
     owner.add("first", path, schema("age", "pulse"), "--unit", "code", *owner.strict)
     owner.add("other", owner.file(people("east"), name="east.csv"), schema("age", "pulse", "weight"))
     options = LoadOptions(table=TableOptions(schema=schema("age", "pulse", "weight")))
-    owner.store.add("second", load("table", path, options))  # as `data add` of 0.3.0 did
+    owner.store.save("second", load("table", path, options), Policy())  # as `data add` of 0.3.0 did
 
     [finding], [fault] = owner.command("data", "report")["report"]["findings"], data_faults(owner.home)
     assert (finding["kind"], finding["dataset"], fault.text) == ("weaker-policy", "second", finding["text"])

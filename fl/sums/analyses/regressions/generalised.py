@@ -2,6 +2,7 @@
 
 import math
 from abc import ABC, abstractmethod
+from functools import cache
 
 import numpy as np
 from numpy.polynomial.hermite_e import hermegauss
@@ -11,8 +12,12 @@ from bflnode.fl.sums.ring import Vector
 
 from .sample import Evaluation, Request, Sample, cross_products, squared_scores
 
-QUADRATURE_POINTS = 25
-"""The most that lme4 allows. Derivatives and values must agree closely, or step halving would reject good steps."""
+QUADRATURE_POINTS, SKEWED_POINTS = 25, 121
+"""The second is for a site with few events, whose intercept has a skewed posterior distribution. With 25 points, the
+most that lme4 allows, such sites can move a standard error by 0.2 %."""
+
+MIN_SYMMETRIC_CURVATURE = 10
+"""A site's information about its intercept, roughly its number of events, from which `QUADRATURE_POINTS` suffice."""
 
 MAX_INTERCEPT_STEP = 2.0
 """On the scale of the link. It keeps the search for a site's intercept from overshooting into a flat tail."""
@@ -121,14 +126,14 @@ def random_intercept(distribution: Distribution, sample: Sample, parameters: Vec
     mode = _mode(distribution, sample, predictor, 0.0, deviation * deviation) / deviation if deviation else 0.0
     curvature = float(distribution.evaluate(predictor + deviation * mode, outcome)[2].sum())
     precision = 1 + deviation * deviation * curvature
-    nodes, node_weights = hermegauss(QUADRATURE_POINTS)
+    nodes, node_weights = _quadrature(SKEWED_POINTS if curvature < MIN_SYMMETRIC_CURVATURE else QUADRATURE_POINTS)
     points = mode + nodes / np.sqrt(precision)
     logs = np.log(node_weights / np.sqrt(2 * np.pi * precision)) + (nodes * nodes - points * points) / 2
     logs += [distribution.evaluate(predictor + deviation * point, outcome)[0].sum() for point in points]
     value = float(np.logaddexp.reduce(logs))
     posterior = np.exp(logs - value)
     scores, moments = np.zeros((len(points), len(parameters))), np.zeros((3, len(outcome)))
-    for index in np.flatnonzero(posterior):
+    for index in np.flatnonzero(posterior > 1e-18):
         point = points[index]
         _, means, variances = distribution.evaluate(predictor + deviation * point, outcome)
         scores[index] = np.append(design @ (outcome - means), point * (outcome - means).sum())
@@ -138,6 +143,11 @@ def random_intercept(distribution: Distribution, sample: Sample, parameters: Vec
     information -= cross_products((scores - gradient).T, posterior)
     likelihood = Likelihood(value + distribution.constant(sample), gradient, information)
     return Evaluation(likelihood, diagnostics={"variance_information": np.square(curvature / precision) / 2})
+
+
+@cache
+def _quadrature(points: int) -> tuple[Vector, Vector]:
+    return hermegauss(points)
 
 
 def _mode(

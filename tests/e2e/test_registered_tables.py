@@ -3,6 +3,7 @@
 import csv
 import json
 
+from bflnode.node.config.settings import change_settings
 from tests.e2e.network import eventually, make_network, run_cli
 from tests.node.privacy.sites import patients
 
@@ -32,18 +33,18 @@ def test_tasks_with_other_targets_need_no_second_import(tmp_path):
         file = tmp_path / f"{name}.toml"
         file.write_text(f'name = "{name}"\nreward = 0.1\nparticipants = 3\n{settings}')
         cli("task", "publish", file, "--yes")
-        eventually(f"{name} is done", lambda: cli("task", "show", name)["status"] in ("done", "paid"))
+        eventually(f"{name} is done", lambda: cli("task", "show", name)["status"].lower() == "done")
 
     for home in network.testnet.homes:
-        run_cli("config", "set", "training.epsilon", "8", "--home", str(home.root))
+        change_settings(home, {"training": {"epsilon": 8}})
     tables = {home: home.shard.read_bytes() for home in network.testnet.homes}
     network.up()
     try:
         network.wait_until_done(rounds=2)
         finished("pulse", 'schema = "dictionary.toml"\noutcome = "pulse"\ncolumns = ["ill"]\nrounds = 2')
         finished("nobody", f'solver = "gradient"\nrounds = 1\n{NOBODY}')  # its view is empty at every site
-        finished("check", 'evaluate = "1"\nepsilon = 1')
-        assert cli("model", "evaluate", "--task", "pulse")["samples"] == cli("data", "list")[0]["test"]
+        finished("check", 'evaluate = "clinics"\nepsilon = 1')
+        assert cli("model", "eval", "--task", "pulse")["samples"] == cli("data", "list")[0]["test"]
         cli("model", "predict", exports[1], "--task", "pulse", "-o", tmp_path / "predicted.csv")
         with (tmp_path / "predicted.csv").open() as file:
             assert len(list(csv.DictReader(file))) == 200

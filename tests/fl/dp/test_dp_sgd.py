@@ -144,3 +144,10 @@ def test_a_fitted_prior_expects_classes_as_often_as_they_occur(ill: int) -> None
         expected = fitted(torch.from_numpy(here.inputs)).softmax(1)[:, 1].sum()
 
     assert float(expected) == pytest.approx(SAMPLES * (ill + 0.5) / (SAMPLES + 1), rel=1e-3)
+
+
+def test_an_empty_view_gives_a_step_of_noise_alone() -> None:
+    chosen, stand_in = architecture("linear/1x1x3/2"), table(1)
+    view, start = Shard(stand_in.take(np.arange(0)), stand_in, is_view=True), chosen.initial_weights(1)
+    quiet, noisy = (train_privately(chosen, start, view, STEP, Privacy(noise, b"", 10)).model for noise in (0, 1))
+    assert quiet == start != noisy

@@ -24,18 +24,18 @@ def with_task_schema(settings: TaskSettings, spell: Spelling = toml_spelling) ->
         return settings
     if settings.target:
         if settings.outcome not in (None, settings.target):
-            raise OrderError(f"{spell('target')} and {spell('outcome')} name different columns: leave one out")
+            raise OrderError(f"{spell('target', '')} and {spell('outcome', '')} name different columns: leave one out")
         settings = settings.model_copy(update={"outcome": settings.target, "target": ""})
     if settings.has_plan:
         return settings
     if not settings.outcome:
         known = listed([column.name for column in dictionary.columns])
         raise OrderError(
-            f"the schema is a data dictionary, which has no target: set {spell('outcome')} to one of {known}"
+            f"the schema is a data dictionary, which has no target: set {spell('outcome', '')} to one of {known}"
         )
     roles = Roles(settings.outcome, tuple(map(text_of, settings.event)), settings.time or "", settings.selected_columns)
     if roles.time and settings.has_model:
-        raise OrderError(f'a prediction model cannot use {spell("time")}: leave it out, or set analysis = "cox"')
+        raise OrderError(f'a prediction model cannot use {spell("time", "")}: leave it out, or set analysis = "cox"')
     try:
         derived = settings.model_copy(update={"columns": with_roles(dictionary, roles), **_NO_ROLES})
     except DatasetError as error:

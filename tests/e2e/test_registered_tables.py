@@ -48,9 +48,6 @@ def test_tasks_with_other_targets_need_no_second_import(tmp_path):
         cli("model", "predict", exports[1], "--task", "pulse", "-o", tmp_path / "predicted.csv")
         with (tmp_path / "predicted.csv").open() as file:
             assert len(list(csv.DictReader(file))) == 200
-        print(run_cli("data", "report", "--home", str(network.directory / "north")))
-        print(run_cli("task", "show", "nobody", "--home", str(network.directory / "north")))
-        print(run_cli("data", "list", "--home", str(network.directory / "north")))
     finally:
         network.down()
     assert all(home.shard.read_bytes() == content for home, content in tables.items())

@@ -10,11 +10,11 @@ other model sends plain products. No model sends both, because their difference 
 from dataclasses import dataclass
 
 import numpy as np
+from numpy.typing import NDArray
 
 from bflnode.fl.data.samples import Shard
-from bflnode.fl.sums.analyses.design import design_matrix, fitted_terms
 from bflnode.fl.sums.analyses.regression import Regression
-from bflnode.fl.sums.analyses.rows import BLOCK_ROWS
+from bflnode.fl.sums.analyses.rows import BLOCK_ROWS, Rows
 from bflnode.fl.sums.analyses.state import State
 from bflnode.fl.sums.linalg import symmetric, upper, upper_length
 from bflnode.fl.sums.ring import Vector
@@ -50,11 +50,11 @@ class CrossProducts:
         # The one-way counts are the plain cross-products of a single factor.
         is_only_stage = regression.family.is_least_squares and not self.has_numeric_stage
         self.has_categorical_stage = len(factors) > (0 if is_only_stage else 1)
-        self.size = upper_length(1 + len(fitted_terms(terms, np.ones(len(terms)))))
+        self.size = upper_length(1 + regression.design.size)
 
     def site_products(self, state: State, shard: Shard, *, with_numeric: bool) -> Vector:
         """The site's part of the matrix of the categorical terms, or of all terms."""
-        design, _ = self._design(shard, self._terms(state, with_numeric=with_numeric))
+        design = self._design(self._regression.selection.rows(shard), self._terms(state, with_numeric=with_numeric))
         if self._is_centred and design.shape[1]:
             design -= design.mean(axis=1, keepdims=True)
         products = np.zeros((len(design) + 1, len(design) + 1))
@@ -67,10 +67,14 @@ class CrossProducts:
         """The used part of a stage's sums."""
         return sums[: upper_length(1 + len(self._terms(state, with_numeric=with_numeric)))]
 
-    def leverage(self, state: State, shard: Shard, *, with_numeric: bool) -> Leverage:
-        """The largest hat value of the site's rows, in a design that also has the site's own intercept, if any."""
+    def leverage(self, state: State, shard: Shard, *, with_numeric: bool, limit: float = 1.0) -> Leverage:
+        """The largest hat value of the site's rows, in a design that also has the site's own intercept, if any.
+
+        A person with several rows has the largest eigenvalue of their block of the hat matrix, if it may reach `limit`.
+        """
         indices, products = self._terms(state, with_numeric=with_numeric), symmetric(state[PRODUCTS])
-        design, is_informative = self._design(shard, indices)
+        selected = self._regression.selection.rows(shard)
+        is_informative, design = self._regression.is_informative(selected), self._design(selected, indices)
         rows = design.shape[1]
         if not indices or not rows or (self._is_centred and not is_informative):
             return Leverage()
@@ -87,20 +91,32 @@ class CrossProducts:
         blocks = (whitening @ design[:, start : start + BLOCK_ROWS] for start in range(0, rows, BLOCK_ROWS))
         values = np.concatenate([np.square(block).sum(axis=0) for block in blocks])
         row = int(values.argmax())
-        shares = np.abs(whitening.T @ whitening @ design[:, row]) * np.sqrt(np.abs(scatter.diagonal()))
+        value, direction = float(values[row]) + 1 / group, whitening @ design[:, row]
+        for own in _suspect_persons(selected, values + 1 / group, limit):
+            # An intercept that belongs to one person is never sent.
+            constant = np.full(len(own), group**-0.5 if len(own) < group else 0.0)
+            vectors, sizes, _ = np.linalg.svd(np.vstack([whitening @ design[:, own], constant]), full_matrices=False)
+            if sizes[0] ** 2 > value:
+                value, direction = float(sizes[0]) ** 2, vectors[:-1, 0]
+        shares = np.abs(whitening.T @ direction) * np.sqrt(np.abs(scatter.diagonal()))
         names = (self._regression.terms[indices[at]].name for at in np.flatnonzero(5 * shares >= shares.max()))
-        return Leverage(float(values[row]) + 1 / group, tuple(names))
+        return Leverage(value, tuple(names))
 
     def _terms(self, state: State, *, with_numeric: bool) -> list[int]:
         terms = self._regression.terms
-        fitted = (index for index in fitted_terms(terms, state["counts"]) if terms[index].position is not None)
+        fitted = (index for index in self._regression.design.fitted(state["counts"]) if terms[index].position is not None)
         return [index for index in fitted if with_numeric or terms[index].is_categorical]
 
-    def _design(self, shard: Shard, indices: list[int]) -> tuple[Vector, bool]:
-        """(terms, rows), and whether the site's rows affect the estimates."""
-        rows = self._regression.selection.rows(shard)
-        is_informative = self._regression.is_informative(rows)
-        return design_matrix([self._regression.terms[index] for index in indices], rows), is_informative
+    def _design(self, rows: Rows, indices: list[int]) -> Vector:
+        return self._regression.design.matrix(indices, rows)
+
+
+def _suspect_persons(rows: Rows, hat_values: Vector, limit: float) -> list[NDArray[np.intp]]:
+    """The rows of each person whose hat values add up to `limit`. That sum bounds the person's leverage."""
+    if rows.persons is None:
+        return []
+    codes = np.unique(rows.persons, return_inverse=True)[1]
+    return [np.flatnonzero(codes == code) for code in np.flatnonzero(np.bincount(codes, hat_values) >= limit)]
 
 
 def _whitening(scatter: Vector, squares: Vector) -> Vector:

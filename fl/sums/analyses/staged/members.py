@@ -178,12 +178,13 @@ class Member:
             )
         previous = self.schedule[self.schedule.index(stage) - 1]
         if self._products is not None and previous >= Stage.CATEGORICAL and state.rounds == 1:
-            leverage = self._products.leverage(state, shard, with_numeric=previous is Stage.NUMERIC)
-            if not leverage.value < (limit := min(rules.max_leverage, MAX_LEVERAGE)):
+            limit = min(rules.max_leverage, MAX_LEVERAGE)
+            leverage = self._products.leverage(state, shard, with_numeric=previous is Stage.NUMERIC, limit=limit)
+            if not leverage.value < limit:
                 exposed = "outcome" if stage is Stage.OUTCOME else "numeric values"
                 raise ObjectionError(
-                    f"one of this site's rows stands alone in {', '.join(leverage.terms)} (leverage "
-                    f"{leverage.value:.2f}, limit {limit:g}), so the sums would show its {exposed}: check these "
+                    f"one of this site's people stands alone in {', '.join(leverage.terms)} (leverage "
+                    f"{leverage.value:.2f}, limit {limit:g}), so the sums would show their {exposed}: check these "
                     "columns for an extreme or wrong value, or ask the requester to transform or remove one"
                 )
 

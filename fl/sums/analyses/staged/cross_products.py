@@ -104,7 +104,9 @@ class CrossProducts:
 
     def _terms(self, state: State, *, with_numeric: bool) -> list[int]:
         terms = self._regression.terms
-        fitted = (index for index in self._regression.design.fitted(state["counts"]) if terms[index].position is not None)
+        fitted = (
+            index for index in self._regression.design.fitted(state["counts"]) if terms[index].position is not None
+        )
         return [index for index in fitted if with_numeric or terms[index].is_categorical]
 
     def _design(self, rows: Rows, indices: list[int]) -> Vector:

@@ -1,0 +1,171 @@
+"""What an owner's consent covers, and the filters that no consent allows."""
+
+from dataclasses import replace
+
+import numpy as np
+import pytest
+
+from bflnode.consensus.chain.sum_terms import Method
+from bflnode.fl.data.splitting import all_records
+from bflnode.fl.formulas.terms import Condition, Factor
+from bflnode.node.privacy import consent as rules
+from bflnode.node.privacy.enrolment import Consent, approve, reject
+from bflnode.node.privacy.objections import site_rules
+from bflnode.node.privacy.overview import pending_tasks
+from bflnode.node.privacy.policy import PolicyError
+from bflnode.node.privacy.report import signed_report
+from tests.node.command_line import complaint, run
+from tests.simulation.masking_world import ROWS, World, table
+
+from .sites import Site
+from .test_cohort_rules import analysis, consent, publish_plan, query
+from .test_sum_tasks import change_policy
+
+PLAIN = analysis("logistic", "age", outcome="ill", event=("ill",))
+AGES = np.sort(all_records(table(0)).exact[:, 0])
+
+
+def older(*, keeping):
+    return replace(PLAIN, subset=(Condition("age", ">=", (float(AGES[-keeping]),)),))
+
+
+async def registers(site):
+    return [await site.do(duty) is not None for duty in site.duties()] == [True]
+
+
+async def test_ask_allows_consent_per_task_where_privacy_is_required(tmp_path):
+    world = World(tmp_path, 1, privacy="required")
+    [site] = world.sites
+    world.publish(Method.DESCRIBE)
+    with pytest.raises(PolicyError, match="data policy shard --ask-exact"):
+        consent(site)
+    change_policy(site, exact="ask")
+    assert not await registers(site)
+    consent(site)
+    assert await registers(site)
+    world.publish(Method.DESCRIBE)
+    assert not await registers(site)
+
+
+@pytest.mark.parametrize(
+    ("planned", "reason"),
+    [
+        (PLAIN, ""),
+        (replace(PLAIN, site_effects="none"), ""),
+        (older(keeping=30), "the filter age >= "),
+        (replace(PLAIN, terms=((Factor("log", "age"),),)), "the term log(age)"),
+        (
+            replace(
+                PLAIN,
+                terms=(
+                    *PLAIN.terms,
+                    (Factor("column", "pulse"),),
+                    (Factor("column", "age"), Factor("column", "pulse")),
+                ),
+            ),
+            "age:pulse",
+        ),
+    ],
+)
+async def test_blanket_consent_covers_only_plain_analyses(tmp_path, planned, reason):
+    world = World(tmp_path, 1, exact=True, privacy="required")
+    [site] = world.sites
+    publish_plan(world, analysis("describe", "pulse"), planned)
+    assert (await registers(site), reason in site.refusal) == (not reason, True)
+    assert len(pending_tasks(site.gate, site.context())) == bool(reason)
+    consent(site)
+    assert await registers(site)
+
+
+@pytest.mark.parametrize(
+    ("keeping", "min_cell", "verb"),
+    [
+        (1, 5, "keeps"),
+        (4, 5, "keeps"),
+        (5, 5, ""),
+        (5, 6, "keeps"),
+        (ROWS - 5, 5, ""),
+        (ROWS - 4, 5, "excludes"),
+        (ROWS, 5, ""),
+    ],
+)
+async def test_a_filter_that_singles_out_few_people_is_refused_with_a_local_reason(tmp_path, keeping, min_cell, verb):
+    world = World(tmp_path, 1, exact=True, min_cell=min_cell)
+    [site] = world.sites
+    publish_plan(world, older(keeping=keeping))
+    assert not await registers(site)
+    assert "needs your consent to this task" in site.refusal, "the node's own reason does not depend on the rows"
+    found = query(site)
+    assert [(one["kept"], one["excluded"]) for one in found["filters"]] == [(keeping, ROWS - keeping)]
+    assert found["parts"][0]["rows"] == {
+        "kept": keeping,
+        "dropped": ROWS - keeping,
+        "outside_subset": ROWS - keeping,
+        "are_test_rows": False,
+    }
+    assert (any("singles out" in one for one in found["warnings"]), bool(found["refusal"])) == (bool(verb),) * 2
+    if verb:
+        with pytest.raises(PolicyError, match=f"{verb} fewer than {min_cell} "):
+            consent(site, Consent.DIFFERENCING)
+    else:
+        consent(site)
+    assert await registers(site) == (not verb)
+
+
+async def test_conditions_that_single_out_people_only_together_are_refused(tmp_path):
+    world = World(tmp_path, 1, exact=True)
+    band = (Condition("age", ">=", (float(AGES[30]),)), Condition("age", "<", (float(AGES[32]),)))
+    publish_plan(world, replace(PLAIN, subset=band))
+    with pytest.raises(PolicyError, match=r"and age < \S+ keeps fewer than 5"):
+        consent(world.sites[0])
+
+
+@pytest.mark.parametrize(("empty", "is_refused"), [(2, False), (ROWS - 2, True)])
+async def test_empty_cells_warn_but_a_schema_may_not_leave_few_rows(tmp_path, empty, is_refused):
+    world = World(tmp_path, 1, exact=True)
+    [site] = world.sites
+    shard, values = table(0), all_records(table(0)).exact.copy()
+    values[:empty, 0], cut = np.nan, len(shard.train)
+    train, test = replace(shard.train, exact=values[:cut]), replace(shard.test, exact=values[cut:])
+    site.gate.store.add("shard", replace(shard, train=train, test=test))
+    world.publish(Method.LOGISTIC, shape={"rounds": 25})
+    [warning] = query(site)["warnings"]
+    assert ("uses only 2 people" if is_refused else "drops 2 people for missing values") in warning
+    assert await registers(site) == (not is_refused)
+
+
+async def test_a_named_consent_is_given_for_one_task_and_ends_with_a_rejection(tmp_path, monkeypatch):
+    monkeypatch.setattr(rules, "NAMED_CONSENTS", {"trees": rules.NamedConsent("rows can be read", lambda *_: True)})
+    world = World(tmp_path, 1, exact=True)
+    [site] = world.sites
+    world.publish(Method.DESCRIBE)
+    for _ in range(2):
+        assert not await registers(site)
+        with pytest.raises(PolicyError, match=r"rows can be read.*--exact --allow trees`"):
+            consent(site)
+        approve(site.gate, site.context(), site.task, "shard", Consent.EXACT, named=["trees"])
+        assert await registers(site)
+        reject(site.gate, site.task, "")
+    report = signed_report(site.gate, site.context(), world.chain.keys[0], bytes(32))["report"]
+    assert report["uses"][0]["consents"] == ["trees"]
+
+
+def test_the_owner_can_only_raise_thresholds_and_json_keeps_its_boolean(tmp_path):
+    site = Site(tmp_path)
+    found = site.command("data", "policy", "--ask-exact", "--min-cell", 11, "--max-leverage", 0.5)
+    assert (found["exact"], found["asks_exact"], found["min_cell"], found["max_leverage"]) == (False, True, 11, 0.5)
+    assert 'exact = "ask"' in site.home.policy_file.read_text()
+    limits = site_rules(site.gate.store, "shard", bytes(32))
+    assert (limits.min_cell, limits.max_leverage) == (11, 0.5)
+    for words in (("--min-cell", 4), ("--max-leverage", 0.95), ("--max-leverage", "nan"), ("--ask-exact", "--exact")):
+        assert run("data", "policy", *words, "--home", site.home.root).exit_code == 2
+    again = site.command("data", "add", "shard", tmp_path / "north.csv", "--force")["policy"]
+    second = site.command("data", "add", "second", tmp_path / "north.csv")["policy"]
+    assert (again["asks_exact"], second["asks_exact"], second["min_cell"], second["max_leverage"]) == (
+        True,
+        False,
+        11,
+        0.5,
+    )
+    site.home.policy_file.write_text("[datasets.shard]\nmin_cell = 1\n")
+    assert "min_cell" in complaint(run("data", "policy", "--home", site.home.root), 1)

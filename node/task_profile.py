@@ -10,7 +10,7 @@ from enum import StrEnum
 from typing import Protocol
 
 from bflnode.consensus.chain.specification import Similarity, TaskSpecification
-from bflnode.consensus.chain.sum_terms import Method
+from bflnode.consensus.chain.sum_terms import NO_PLAN, Method
 from bflnode.consensus.chain.terms import RECIPE_PREFIX, Pay, Terms, compresses, is_valued_by_recipe, sums_of
 from bflnode.fl.aggregate.registry import STRATEGIES
 from bflnode.fl.sums.analysis_registry import ANALYSIS_KINDS
@@ -169,7 +169,8 @@ def method_label(terms: Terms | None) -> str:
     sums = sums_of(terms)
     if sums is None:
         return "local gradient steps" + (", with 8-bit compressed updates" if compresses(terms) else "")
-    return _METHOD_LABELS[sums.method] + (", with secure aggregation" if sums.is_masked else "")
+    label = _METHOD_LABELS[sums.method] if sums.plan == NO_PLAN else "an analysis plan"
+    return label + (", with secure aggregation" if sums.is_masked else "")
 
 
 def choose_personalisation(*, is_newton: bool, is_private: bool, has_prior: bool) -> Personalisation:

@@ -123,7 +123,7 @@ class _Parser:
         is_survival = tokens.peek().is_one_of("Surv") and tokens.peek(1).is_one_of("(")
         if is_survival:
             start, _ = tokens.take(), tokens.take()
-            times = []
+            times: list[str] = []
             while tokens.peek(1).is_one_of(",") and len(times) < 2:
                 times.append(self._column().name)
                 tokens.take()

@@ -101,7 +101,8 @@ class Analysis:
     imputations: int = 0
 
     def __post_init__(self) -> None:
-        if not isinstance(self.name, str) or not ANALYSIS_NAME.fullmatch(self.name):
+        check_text(self.name, "name")
+        if not ANALYSIS_NAME.fullmatch(self.name):
             raise PlanError("name: use 1 to 64 ASCII letters, digits, - and _, beginning with a letter or digit")
         check_text(self.kind, "analysis")
         _check_terms(self.terms)
@@ -229,7 +230,7 @@ def _read_factor(document: Mapping[str, Any]) -> Factor:
     return Factor(**{**document, "numbers": tuple(document.get("numbers", ()))})
 
 
-_READERS: Mapping[str, Callable[[Any], object]] = {
+_READERS: Mapping[str, Callable[[Any], Any]] = {
     "terms": lambda terms: tuple(tuple(map(_read_factor, product)) for product in terms),
     "subset": lambda subset: tuple(Condition(**{**one, "values": tuple(one["values"])}) for one in subset),
     "offset": _read_factor,

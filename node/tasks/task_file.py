@@ -41,12 +41,13 @@ from bflnode.fl.aggregate.registry import COMBINATIONS, SERVER_OPTIMISERS, STRAT
 from bflnode.fl.data.manifest import MAX_NAME, Preprocessing
 from bflnode.fl.formulas.plan import MAX_ANALYSES, MAX_IMPUTATIONS
 from bflnode.fl.models.architectures import MAX_CLASSES
-from bflnode.fl.sums.analysis_registry import ANALYSIS_KINDS, ITERATIVE_ROUNDS, AnalysisKind
+from bflnode.fl.sums.analysis_registry import ANALYSIS_KINDS, AnalysisKind
 from bflnode.fl.sums.plans.keys import PLAN_KEYS
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.node.config.toml_file import Section, TomlFileError, first_fault, parse_toml, read_bytes, shown
 from bflnode.node.workers.aggregation_jobs import choice_name
 
+from .analysis_settings import as_tuple, implied_settings, read_site_effects, read_weights
 from .schema_file import with_schema_content
 
 MILLI = 1000
@@ -120,24 +121,6 @@ def _intensity(value: object) -> tuple[float, float] | None:
         with suppress(ValueError, OverflowError):
             return Preprocessing(intensity=(value[0], value[1])).intensity
     raise ValueError("give the values that become black and white, the lower one first, such as [-1000, 400]")
-
-
-def _site_effects(value: object) -> object:
-    choice = {"fixed": True, "none": False, "random": "random"}.get(str(value).strip().lower(), value)
-    if not isinstance(choice, bool) and choice != "random":
-        raise ValueError('write "fixed" or true, "none" or false, or "random"')
-    return choice
-
-
-def _as_tuple(value: object) -> tuple[object, ...]:
-    return tuple(value) if isinstance(value, list | tuple) else (value,)
-
-
-def _weights(value: object) -> object:
-    is_model = isinstance(value, Mapping) and list(value) == ["propensity"] and isinstance(value["propensity"], str)
-    if not (is_model or isinstance(value, str | None)):
-        raise ValueError('name a column, or write { propensity = "NAME" }')
-    return value
 
 
 class Training(Section):
@@ -226,35 +209,8 @@ def _training_defaults(values: Mapping[str, Any]) -> Mapping[str, object]:
     return PRIVATE_TRAINING if "schema" in values else PRIVATE_TEXT if values.get("text") else PRIVATE_IMAGES
 
 
-def _needs_iteration(analysis: Mapping[str, Any]) -> bool:
-    """Whether the options make even a linear regression take further rounds."""
-    is_random = str(analysis.get("site_effects")).strip().lower() == "random"
-    return is_random or "weights" in analysis or str(analysis.get("errors", "model")).strip().lower() != "model"
-
-
-def _implied_settings(values: Mapping[str, Any]) -> dict[str, Any]:
-    """The defaults that follow from `evaluate`, `analysis`, `analyses` and `shared_noise`."""
-    model = values.get("evaluate")
-    implied: dict[str, Any] = {"analysis": "evaluate", "initial": model} if model and isinstance(model, str) else {}
-    default, listed = values.get("analysis", implied.get("analysis")), values.get("analyses")
-    tables = [one for one in listed if isinstance(one, Mapping)] if isinstance(listed, list | tuple) else []
-    names = [str(one.get("analysis", default)).strip().lower() for one in tables or [{}]]
-    # A table without a valid kind still makes the task an analysis; compiling the plan then names the table.
-    kinds = [name for name in names if name in ANALYSIS_KINDS] or (["describe"] if tables else [])
-    if kinds:
-        # An analysis with propensity weights starts when their model has finished.
-        phases = 1 + any(isinstance(one.get("weights"), Mapping) for one in (values, *tables))
-        is_iterative = any(map(_needs_iteration, (values, *tables)))
-        rounds = phases * max(ITERATIVE_ROUNDS * is_iterative, *(ANALYSIS_KINDS[name].rounds for name in kinds))
-        private_rounds = ANALYSIS_KINDS[kinds[0]].private_rounds if values.get("epsilon") else 0
-        implied |= {"secure_aggregation": True, "epsilon": 0, "rounds": private_rounds or rounds}
-        implied |= {"analysis": kinds[0]} if tables else {}
-        implied |= {} if "schema" in values else {"architecture": ""}
-    return implied | ({"secure_aggregation": True} if values.get("shared_noise") else {})
-
-
 def _with_defaults(values: Mapping[str, Any]) -> dict[str, Any]:
-    said = {**(FOR_TABLES if "schema" in values else {}), **_implied_settings(values), **values}
+    said = {**(FOR_TABLES if "schema" in values else {}), **implied_settings(values), **values}
     if said.get("server_optimiser"):
         said = {**FOR_OPTIMISERS, **said}
     if said.get("recipe"):
@@ -318,7 +274,7 @@ class TaskSettings(Section):
         tuple[str, ...], Field(alias="columns", strict=False, max_length=MAX_SELECTED_COLUMNS)
     ] = ()
     """The schema's columns that an analysis uses; empty for all."""
-    site_effects: Annotated[bool | Literal["random"], BeforeValidator(_site_effects)] = True
+    site_effects: Annotated[bool | Literal["random"], BeforeValidator(read_site_effects)] = True
     """Whether a regression has an intercept, or a baseline hazard, for each site."""
     report_times: Annotated[
         tuple[Annotated[float, Field(ge=1 / MILLI, le=MAX_REPORT_TIME_MILLI // MILLI)], ...],
@@ -328,17 +284,17 @@ class TaskSettings(Section):
     formula: str | None = None
     """The terms of a regression, optionally after `outcome ~`. This and the following make a plan; see `plans`."""
     outcome: str | None = None
-    event: Annotated[tuple[str | bool | int | float, ...], BeforeValidator(_as_tuple)] = ()
+    event: Annotated[tuple[str | bool | int | float, ...], BeforeValidator(as_tuple)] = ()
     """The values of `outcome` that count as the event."""
     time: str | None = None
     entry: str | None = None
     censor_at: Annotated[float, Field(gt=0)] | None = None
     subset: str | None = None
-    strata: Annotated[tuple[str, ...], BeforeValidator(_as_tuple)] = ()
+    strata: Annotated[tuple[str, ...], BeforeValidator(as_tuple)] = ()
     offset: str | None = None
-    weights: Annotated[str | dict[str, str] | None, BeforeValidator(_weights)] = None
+    weights: Annotated[str | dict[str, str] | None, BeforeValidator(read_weights)] = None
     by: str | None = None
-    hazard_cuts: Annotated[tuple[float, ...], BeforeValidator(_as_tuple)] = ()
+    hazard_cuts: Annotated[tuple[float, ...], BeforeValidator(as_tuple)] = ()
     errors: Annotated[Literal["model", "robust", "clustered"] | None, _ANY_CASE] = None
     per_site: bool | None = None
     imputations: Annotated[int, Field(ge=0, le=MAX_IMPUTATIONS)] | None = None

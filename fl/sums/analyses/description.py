@@ -9,7 +9,7 @@ from bflnode.fl.data.samples import Shard
 from bflnode.fl.sums.engine import UnsupportedTaskError
 from bflnode.fl.sums.ring import Vector
 from bflnode.fl.sums.task import SumTask
-from bflnode.fl.tables.schemas.columns import CategoryColumn, NumberColumn
+from bflnode.fl.tables.schemas.columns import CategoryColumn, NumberColumn, SchemaColumn
 from bflnode.fl.tensors.weights import Tensors
 
 from .cells import SUPPRESSED, mean_and_deviation, merged_ends, power_sums, round_step, run_totals, suppressed
@@ -33,7 +33,8 @@ class Description:
         self.task, self.selection = task, Selection(task)
         self.schema = schema = self.selection.schema
         target = CategoryColumn(name=schema.target, levels=schema.class_names) if schema.classes else None
-        self.variables = (*self.selection.columns, *filter(None, (schema.numeric_target or target, schema.time)))
+        roles: tuple[SchemaColumn | None, ...] = (schema.numeric_target or target, schema.time)
+        self.variables = (*self.selection.columns, *(column for column in roles if column is not None))
         if not self.variables:
             raise UnsupportedTaskError("there is nothing to describe: name at least one column in `columns`")
         self.survival = None if schema.time is None else survival_curves(task, schema.time, self.selection.columns)

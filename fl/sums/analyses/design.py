@@ -71,7 +71,8 @@ class Term:
     def support(self, rows: Rows) -> Mask:
         """The rows that have all its levels."""
         if self.parts:
-            return _product([part.values(rows.values) for part in self.parts if part.level is not None], rows) != 0
+            indicators = [part.values(rows.values) for part in self.parts if part.level is not None]
+            return _product(indicators, rows).astype(np.bool_)
         return np.ones(len(rows), np.bool_) if self.level is None else self.values(rows) != 0
 
     def uncentred(self, rows: Rows) -> Vector:

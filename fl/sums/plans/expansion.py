@@ -69,7 +69,8 @@ def expand(analysis: Analysis, variables: Variables) -> Iterator[tuple[Part, ...
     if count > MAX_CANDIDATES:
         raise PlanError(f"the formula has {count} columns, the maximum is {MAX_CANDIDATES}: remove terms or levels")
     contrasts = contrast_factors(analysis.terms, variables.is_categorical)
-    coding = {frozenset(): frozenset[Factor]()} | dict(zip(map(frozenset, analysis.terms), contrasts, strict=True))
+    coding = {frozenset(term): contrasted for term, contrasted in zip(analysis.terms, contrasts, strict=True)}
+    coding[frozenset()] = frozenset()
     for term, contrasted in zip(analysis.terms, contrasts, strict=True):
         is_centred = _can_be_centred(term, [factor for factor in term if parts[factor][0].level is None], coding)
         for reverse in combinations(*(parts[factor] for factor in reversed(term))):

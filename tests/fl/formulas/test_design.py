@@ -136,6 +136,7 @@ def test_a_dictionary_is_described_without_an_outcome():
     table = read_table()
     (found,) = run(table, {"analysis": "describe", "columns": ["x", "a"], "subset": "year >= 2000"})
     assert [one["name"] for one in found["variables"]] == ["x", "a"]
+    assert found["notes"][-1] == "Analysed as: describe, x + a; rows with year >= 2000."
     assert found["variables"][0]["mean"] == pytest.approx(table["x"][table["year"] >= 2000].mean())
 
 

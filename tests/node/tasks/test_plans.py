@@ -60,7 +60,7 @@ def test_a_plan_that_was_not_read_is_never_taken_for_none(tmp_path):
     ("settings", "reason"),
     [
         (ONE | {"formula": "y ~ x + exp(z)"}, r"formula: position 9 \(at 'exp\(z\)'\)"),
-        ({"formula": "y ~ x"}, "formula is only for analysis"),
+        ({"formula": "x", "outcome": "y"}, "formula is only for analysis"),
         ({"analyses": SEVERAL, "subset": "z > 1"}, "move it into their tables"),
         ({"analyses": [*SEVERAL, {"name": "third"}]}, "analysis third: analysis: choose from"),
         ({"analyses": [{"formula": "y ~ x"}]}, "analysis: choose from"),

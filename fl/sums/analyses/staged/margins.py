@@ -54,5 +54,5 @@ class Margins:
 
     def small_groups(self, state: State, min_cell: int) -> list[str]:
         """Names of the columns with a count below an owner's raised minimum."""
-        is_small = ((state[MARGINS] > 0) & (state[MARGINS] < min_cell)).reshape(-1, 2).any(axis=1)
-        return [name for name, small in zip(self._first_terms, is_small, strict=True) if small]
+        is_small = ((state[MARGINS] > 0) & (state[MARGINS] < min_cell)).reshape(-1, 2)
+        return [name for name, small in zip(self._first_terms, is_small, strict=True) if small.any()]

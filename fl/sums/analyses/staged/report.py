@@ -1,5 +1,6 @@
 """The reported result of a task with staged analyses. Not part of consensus."""
 
+from bflnode.fl.formulas.text import analysis_text
 from bflnode.fl.sums.analyses.cells import SUPPRESSED
 from bflnode.fl.sums.analyses.report import analysis_findings
 from bflnode.fl.sums.analyses.results import Findings, combined
@@ -34,6 +35,8 @@ def _member_findings(member: Member, own: State, state: TaskState) -> Findings:
     stage = Stage(int(own.number("stage"))) if has_failed else member.stage(max(0, state.shared.rounds - 1))
     found = analysis_findings(member.single, own, withheld=_WITHHELD[stage])
     found["name"], found["by"], found["level"] = member.source.name, member.source.by, member.source.level
+    if member.task.planned is not None:
+        found["notes"].append(f"Analysed as: {analysis_text(member.task.planned)}.")
     if "excluded" in own.arrays:
         excluded = int(own.number("excluded"))
         found["rows_excluded"] = None if excluded == SUPPRESSED else excluded

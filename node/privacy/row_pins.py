@@ -196,7 +196,7 @@ def _row_keys(shard: Shard) -> Keys:
     return np.concatenate([part.row_keys for part in (shard.train, held_out(shard)) if part.row_keys is not None])
 
 
-@lru_cache(maxsize=2)
+@lru_cache(maxsize=4)
 def _latest_uses(_key: Hashable) -> list[Any]:
     return []
 

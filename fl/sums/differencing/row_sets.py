@@ -10,7 +10,7 @@ from dataclasses import replace
 
 import numpy as np
 
-from bflnode.fl.data.samples import EXACT_TARGET, EXACT_TIME, LabelledData, Shard
+from bflnode.fl.data.samples import EXACT_TIME, LabelledData, Shard
 from bflnode.fl.data.splitting import held_out
 from bflnode.fl.sums.analyses.cells import SUPPRESSED, suppressed
 from bflnode.fl.sums.analyses.curves.kaplan_meier import SurvivalCurves
@@ -20,7 +20,7 @@ from bflnode.fl.sums.analyses.state import State, Status
 from bflnode.fl.sums.ring import Vector
 from bflnode.fl.sums.task import SumTask
 from bflnode.fl.tables.checks.changes import MADE_MISSING
-from bflnode.fl.tables.schemas.columns import CategoryColumn, NumberColumn
+from bflnode.fl.tables.schemas.columns import CategoryColumn, NumberColumn, SchemaColumn
 from bflnode.fl.tables.schemas.schema import Schema
 
 from .leverage import Mask
@@ -84,9 +84,8 @@ def without_empty_cells(shard: Shard, names: Sequence[str], filtered: Mapping[st
     Args:
         shard: a table's rows.
         names: columns of its schema.
-        filtered: by column name, the rows whose value the task's schema discards; they stay missing. A stored dataset
-            has no dictionary to compare with, so there these are the values that a column with bounds has lost. An
-            unlisted level counts as empty, because drafted schemas leave out rare levels.
+        filtered: by column name, the rows whose value the task's schema discards; they stay missing. None for a
+            stored dataset, which has no dictionary to compare with.
     """
     schema, parts = Schema.from_bytes(shard.schema), (shard.train, held_out(shard))
     tables = [part.exact for part in parts if part.exact is not None]
@@ -96,11 +95,9 @@ def without_empty_cells(shard: Shard, names: Sequence[str], filtered: Mapping[st
     filled: list[Vector] = []
     for position, column in ((at, one) for at, one in places if one is not None and one.name in names):
         values = np.concatenate([table[:, position] for table in tables])
-        is_empty = is_missing = np.isnan(values)
-        if filtered is None and isinstance(column, NumberColumn) and np.isfinite(column.limits).any():
-            is_empty = is_missing & ~np.concatenate([_made_missing(part, position) for part in parts])
-        elif filtered is not None and column.name in filtered:
-            is_empty = is_missing & ~filtered[column.name]
+        is_missing = np.isnan(values)
+        is_discarded = _discarded(parts, position, column) if filtered is None else filtered.get(column.name, np.False_)
+        is_empty = is_missing & ~is_discarded
         if is_empty.any() and not is_missing.all():
             filled = filled or [table.copy() for table in tables]
             levels = column.levels if isinstance(column, CategoryColumn) else ()
@@ -113,10 +110,19 @@ def without_empty_cells(shard: Shard, names: Sequence[str], filtered: Mapping[st
     return replace(shard, train=replace(shard.train, exact=filled[0]), test=test)
 
 
-def _made_missing(data: LabelledData, position: int) -> Mask:
-    if data.changes is None:
-        return np.zeros(len(data), np.bool_)
-    return np.asarray(data.changes[:, position - (position in (EXACT_TARGET, EXACT_TIME))] == MADE_MISSING)
+def _discarded(parts: Sequence[LabelledData], position: int, column: SchemaColumn) -> Mask | np.bool_:
+    """The missing values of a stored dataset that its schema may have caused.
+
+    Numbers in a `missing` list leave no record, so then all count. An unlisted level does not count, because drafted
+    schemas leave out rare levels.
+    """
+    if not isinstance(column, NumberColumn) or not (column.missing or np.isfinite(column.limits).any()):
+        return np.False_
+    records = [part.changes for part in parts if part.changes is not None]
+    if column.missing or len(records) < len(parts):
+        return np.True_
+    at = position - (position == EXACT_TIME)  # `changes` has one more column at its end
+    return np.concatenate([codes[:, at] == MADE_MISSING for codes in records])
 
 
 def _most_common(values: Vector, levels: Sequence[str]) -> float:

@@ -10,6 +10,7 @@ from .inheritance import Relatives
 from .policy import Policy
 from .setup import genesis_context
 from .store import DatasetStore
+from .withdrawal import require_identifiers
 
 
 def inherited_policy(store: DatasetStore, name: str, shard: Shard, policy: Policy | None) -> tuple[Policy, list[str]]:
@@ -17,11 +18,12 @@ def inherited_policy(store: DatasetStore, name: str, shard: Shard, policy: Polic
 
     The fields that a given `policy` sets are the caller's choice. Without one, the name's stored policy is the start.
     """
-    own, home = policy or store.policy(name), store.home
+    own, home, people = policy or store.policy(name), store.home, People(shard)
+    require_identifiers(store, people)
     if not {*store.names(), *store.former_names()} - {name} and (name in store.names() or not store.former(name)):
         return own, []
     has_genesis = home.genesis_file.is_file()
     context = genesis_context(home, home.load_genesis()) if has_genesis else Context(limit=Training().epsilon)
     chosen = () if policy is None else policy.model_fields_set
-    result = Relatives(Gate(store), context).inherit(name, People(shard), own, chosen)
+    result = Relatives(Gate(store), context).inherit(name, people, own, chosen)
     return result.policy, result.warnings

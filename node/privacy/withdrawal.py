@@ -1,4 +1,4 @@
-"""Names the other datasets that still hold people whom a replacement removes, since tasks can go on using those."""
+"""Withdrawals in the light of record linkage: imports that would undo one, and replacements that miss a dataset."""
 
 from collections.abc import Sequence
 from contextlib import suppress
@@ -7,8 +7,24 @@ from bflnode.fl.data.samples import DatasetError
 from bflnode.fl.dp.people import People
 from bflnode.fl.dp.replacement import Replacement
 
-from .people import Holder, datasets_text
+from .people import Holder, Match, datasets_text
+from .policy import PolicyError
 from .store import DatasetStore
+from .withdrawal_list import load_withdrawals
+
+
+def require_identifiers(store: DatasetStore, new: People) -> None:
+    """Raise `PolicyError` if data without identifiers may be an old export, which would bring withdrawn people back."""
+    listed = load_withdrawals(store.home)
+    if not listed.people or len(new.units):
+        return
+    for name in dict.fromkeys(name for change in listed.history for name in change.rows):
+        holder = Holder(store, name)
+        if holder.unit and holder.match(new) in (Match.SAME, Match.FORMER):
+            raise PolicyError(
+                f"some of these records are of dataset {name}, from which people have withdrawn, and without "
+                f"identifiers they cannot be left out: give --unit {holder.unit}, with data that has this identifier"
+            )
 
 
 def withdrawal_warnings(store: DatasetStore, replaced: Holder, new: People, others: Sequence[Holder]) -> list[str]:

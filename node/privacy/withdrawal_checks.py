@@ -6,29 +6,25 @@
 import logging
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import Protocol
 
 import numpy as np
 from numpy.typing import NDArray
 
 from bflnode.fl.data.samples import DatasetError, Shard, load_shard
 from bflnode.fl.data.splitting import held_out
-from bflnode.fl.dp.people import People
 from bflnode.fl.dp.row_matching import NOBODY, without_rows
 from bflnode.fl.encoders.cache import clear_cache
 from bflnode.fl.tables.schemas.persons import hash_identifiers
 from bflnode.fl.tables.values.table import Table
-from bflnode.node.config.home import HomeError
+from bflnode.node.config.home import Home, HomeError
 from bflnode.node.data.datasets import MAX_REMEMBERED, summary
-from bflnode.node.state.privacy_ledger import Entry, Event
+from bflnode.node.state.privacy_ledger import Entry, Event, Ledger
 from bflnode.storage.durable import sync_folder
 from bflnode.storage.errors import disk_errors
 
 from .policy import PolicyError
 from .withdrawal_list import WithdrawalList, load_withdrawals, save_withdrawals
-
-if TYPE_CHECKING:
-    from .store import DatasetStore
 
 STAGED_SUFFIX = ".staged"
 """Added to the name of a dataset's file for its next content, until the withdrawal is committed."""
@@ -37,6 +33,28 @@ _cleared: set[object] = set()
 """Dataset versions that hold nobody of a given list: each status asks the gate again, and must not load them."""
 
 _log = logging.getLogger(__name__)
+
+
+class Datasets(Protocol):
+    """The part of `DatasetStore` that this module uses; the store imports it."""
+
+    home: Home
+    ledger: Ledger
+
+    def path(self, name: str) -> Path:
+        """The file of a dataset."""
+
+    def version(self, name: str) -> str:
+        """The hash of that file."""
+
+    def describe(self, event: Event, name: str) -> Entry:
+        """A ledger entry about a dataset."""
+
+    def person_keys(self, units: NDArray[np.uint64]) -> NDArray[np.uint64]:
+        """The keyed hashes of identifiers."""
+
+    def drop_copies(self, name: str) -> None:
+        """Delete the cached views and the copies of a dataset."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,12 +71,12 @@ class Filtered:
     warning: str = ""
 
 
-def key_check(store: "DatasetStore") -> int:
+def key_check(store: Datasets) -> int:
     """The value of `WithdrawalList.key_check` under the home's present data key."""
     return int(store.person_keys(np.ones(1, np.uint64))[0])
 
 
-def withdrawals(store: "DatasetStore") -> WithdrawalList:
+def withdrawals(store: Datasets) -> WithdrawalList:
     """The list; raises `HomeError` if its hashes have another key, since they would then match nobody."""
     listed, home = load_withdrawals(store.home), store.home
     if listed.people and listed.key_check != key_check(store):
@@ -69,7 +87,7 @@ def withdrawals(store: "DatasetStore") -> WithdrawalList:
     return listed
 
 
-def identified_keys(store: "DatasetStore", shard: Shard) -> NDArray[np.uint64] | None:
+def identified_keys(store: Datasets, shard: Shard) -> NDArray[np.uint64] | None:
     """The person key of each row of `all_records`; None for a dataset without identifiers."""
     keys = []
     for part in (shard.train, held_out(shard)):
@@ -79,7 +97,7 @@ def identified_keys(store: "DatasetStore", shard: Shard) -> NDArray[np.uint64] |
     return np.concatenate(keys)
 
 
-def without_withdrawn(store: "DatasetStore", name: str, shard: Shard, source: Table | None = None) -> Filtered:
+def without_withdrawn(store: Datasets, name: str, shard: Shard, source: Table | None = None) -> Filtered:
     """Leave the listed people out of a dataset that is about to be stored.
 
     Args:
@@ -89,14 +107,13 @@ def without_withdrawn(store: "DatasetStore", name: str, shard: Shard, source: Ta
         source: its file with all columns, in which an undeclared column may have a listed identifier.
 
     Raises:
-        PolicyError: it lacks the identifiers of a dataset that it has records of, or no training row would remain.
+        PolicyError: no training row would remain.
     """
     listed = withdrawals(store)
     if not listed.people:
         return Filtered(shard)
     keys = identified_keys(store, shard)
     if keys is None:
-        _require_unrelated(store, listed, People(shard, source))
         text = f"dataset {name} has no identifiers, so people who have withdrawn cannot be left out of it"
         return Filtered(shard, warning=f"{text}: if it may hold some, add it again with --force --unit COLUMN")
     is_listed = listed.owners(keys, shard.unit) != NOBODY
@@ -118,20 +135,7 @@ def without_withdrawn(store: "DatasetStore", name: str, shard: Shard, source: Ta
     return Filtered(kept, rows, f"{text}: delete them from its source too")
 
 
-def _require_unrelated(store: "DatasetStore", listed: WithdrawalList, new: People) -> None:
-    """Without identifiers, an old export of a dataset would bring its withdrawn people back."""
-    from .people import Holder, Match
-
-    for name in dict.fromkeys(name for change in listed.history for name in change.rows):
-        holder = Holder(store, name)
-        if holder.unit and holder.match(new) in (Match.SAME, Match.FORMER):
-            raise PolicyError(
-                f"some of these records are of dataset {name}, from which people have withdrawn, and without "
-                f"identifiers they cannot be left out: give --unit {holder.unit}, with data that has this identifier"
-            )
-
-
-def check_withdrawals(store: "DatasetStore", entry: Entry) -> None:
+def check_withdrawals(store: Datasets, entry: Entry) -> None:
     """Raise `PolicyError` if an output may contain a person who has withdrawn."""
     listed, name, path = withdrawals(store), entry.dataset, store.path(entry.dataset)
     if not entry.version or not path.is_file():
@@ -150,7 +154,7 @@ def check_withdrawals(store: "DatasetStore", entry: Entry) -> None:
         raise PolicyError(f"people were withdrawn from dataset {name} during the round: trying again")
 
 
-def _holds_listed(store: "DatasetStore", listed: WithdrawalList, path: Path, version: str) -> bool:
+def _holds_listed(store: Datasets, listed: WithdrawalList, path: Path, version: str) -> bool:
     """A file can be put in place without an import: from a backup, or by the setting `training.shard`."""
     found = summary(path)
     state = (version, listed.key_check, listed.history[-1:] and listed.history[-1].time_ms, len(listed.people))
@@ -169,7 +173,7 @@ def staged_path(path: Path) -> Path:
     return path.with_name(path.name + STAGED_SUFFIX)
 
 
-def finish_withdrawal(store: "DatasetStore") -> None:
+def finish_withdrawal(store: Datasets) -> None:
     """Do the pending work of a committed withdrawal, if there is any; the caller holds the ledger's lock."""
     listed = load_withdrawals(store.home)
     if listed.pending is None:
@@ -198,7 +202,7 @@ def finish_withdrawal(store: "DatasetStore") -> None:
     save_withdrawals(store.home, replace(listed, pending=None))
 
 
-def discard_unfinished_files(store: "DatasetStore") -> None:
+def discard_unfinished_files(store: Datasets) -> None:
     """Delete staged datasets, and those that a crash left half written; the caller holds the ledger's lock."""
     home = store.home
     with disk_errors(home.root, "deleting unfinished datasets"):

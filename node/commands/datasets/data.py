@@ -208,6 +208,7 @@ def data_add(
     from bflnode.node.privacy.gate import Gate
     from bflnode.node.privacy.inheritance import Relatives
     from bflnode.node.privacy.report import policy_json
+    from bflnode.node.privacy.withdrawal import require_identifiers
 
     if not re.fullmatch(NAME_PATTERN, name):
         fault = f"{name!r} is not a valid dataset name: use letters, digits, dots and dashes"
@@ -261,6 +262,7 @@ def data_add(
             if not shard.schema and (is_private or shard.preprocessing):
                 policy = required
             people = replace(people, shard=store.comparable(shard))
+            require_identifiers(store, people)
             result = relatives.inherit(name, people, policy, chosen_fields(given), ask)
             is_required = result.policy.privacy == "required"
             stored = store.save(name, shard, result.policy, is_private=is_required, source=people.table)

@@ -13,7 +13,9 @@ from typing import Any
 
 from bflnode.fl.data.samples import DatasetError
 from bflnode.fl.dp.people import People
+from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tables.values.table import name_key
+from bflnode.fl.tables.views.derivation import listed
 from bflnode.node.state.privacy_ledger import RELEASES
 
 from .context import Context
@@ -153,6 +155,12 @@ class Relatives:
         result.warnings += self._undecided(name, new, result.policy, undecided, chosen)
         for other in related:
             result.warnings += self._differences(name, new, result.policy, other) if other != name else ()
+        if result.policy.exact is True and "exact" not in chosen and (added := self._new_columns(name, new)):
+            result.policy = result.policy.model_copy(update={"exact": "ask"})
+            result.warnings.append(
+                f"your consent to all exact analyses of dataset {name} did not cover {listed(added)}, so each analysis "
+                f"now needs its own. To renew it for all columns, run `bflnode data policy {name} --exact`"
+            )
         if name in (stored := self._store.names()):
             others = [self.holders[other] for other in stored if other != name]
             result.warnings += withdrawal_warnings(self._store, self.holders[name], new, others)
@@ -229,6 +237,21 @@ class Relatives:
                 f"cannot tell whether dataset {name} holds people of {datasets_text(names, 'or')}, which {verb} "
                 f"{_describe(strictest, fields)}. If it does, {_advice(name, strictest, fields, policy, new)}"
             )
+
+    def _new_columns(self, name: str, new: People) -> list[str]:
+        """The columns that a registered table offers beyond the dataset that it replaces, if that one is known."""
+        holder = self.holders.get(name)
+        if holder is None or new.shard is None or not new.shard.is_table:
+            return []
+        if (old := holder.people.shard) is not None and old.schema:
+            schema = Schema.from_bytes(old.schema)
+            known = {schema.target, *(column.name for column in (*schema.columns, *schema.outcome_columns))}
+        elif old is None and not holder.former:
+            return []  # a restored home, whose owner adds the same table again
+        else:
+            known = {one for former in holder.former for names in former.columns for one in names}
+        keys = set(map(name_key, known))
+        return [one.name for one in Schema.from_bytes(new.shard.schema).columns if name_key(one.name) not in keys]
 
     def _matters(self, own: Policy, other: str) -> bool:
         theirs = self.restrictions(other)

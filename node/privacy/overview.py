@@ -90,9 +90,9 @@ def pending_tasks(gate: Gate, context: Context) -> list[chain_types.PendingTask]
     pending = []
     for task in context.tasks:
         decision, has_manifest = gate.ledger.decision(task.key), manifest_id(task.terms) != NO_BLOB
-        needs_decision, profile = decision is None and not context.is_automatic, task.profile
+        profile = task.profile
+        needs_decision = decision is None and (not context.is_automatic or _has_filters(gate, task))
         needs_consent = profile.needs_code_approval or profile.needs_exact_consent
-        needs_consent = needs_consent or (decision is None and _has_filters(gate, task))
         has_prerequisite = has_manifest or needs_consent or not profile.has_model
         may_wait = needs_decision or (has_prerequisite and decision is not Event.REJECTED)
         if task.refusal or not (may_wait and task.is_open and task.participant is None):
@@ -110,7 +110,7 @@ def pending_tasks(gate: Gate, context: Context) -> list[chain_types.PendingTask]
 
 def _has_filters(gate: Gate, task: TaskView) -> bool:
     """Whether a task that trains without noise would filter one of the registered tables."""
-    if not task.is_open or task.is_private or not task.profile.has_model:
+    if not task.is_open or task.is_founding or task.is_private or not task.profile.has_model:
         return False
     for name in gate.store.names():
         with suppress(DatasetError):

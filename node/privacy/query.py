@@ -20,6 +20,7 @@ from .cohort_rules import newcomer_warning
 from .cohorts import member_names
 from .consent import NAMED_CONSENTS, needed_consents
 from .context import Context, TaskView
+from .differencing import warnings as row_set_warnings
 from .enrolment import Consent, approval_entry, candidates
 from .exact import other_analyses
 from .filters import filter_effects
@@ -108,6 +109,8 @@ def _add_verdict(query: Query, gate: Gate, context: Context, task: TaskView) -> 
         others = list(other_analyses(store, context, task, entry.budget))
         query["warnings"] += filter(None, [newcomer_warning(store, context, task)])
         query["warnings"] += site_intercept_warnings(store, task, others)
+        with suppress(PolicyError):  # the check below gives the reason
+            query["warnings"] += row_set_warnings(store, context, task, entry)
         query["warnings"] += differencing.warnings(store, context, task, entry)
     if gate.ledger.binding(task.key) is None:  # otherwise the node reports its obstacle, given the owner's overrides
         gate.check(context, task, entry)

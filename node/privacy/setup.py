@@ -19,8 +19,9 @@ from bflnode.node.data.datasets import summary
 from bflnode.node.state.privacy_ledger import Approval, Entry, Event
 from bflnode.storage.errors import disk_errors
 
+from .consent import needed_consents
 from .context import NO_TASK, Context, ContextReader, TaskView
-from .enrolment import approval_entry, approve, candidates
+from .enrolment import Consent, approval_entry, approve, candidates
 from .gate import Gate
 from .guarantee import limit_agreed
 from .store import DatasetStore
@@ -64,6 +65,15 @@ def consent_to_sums(
         "min_colluders": max(policy.min_colluders, min_colluders or 0),
     }
     store.set_policy(FIRST, policy.model_copy(update=changes))
+
+
+def give_named_consents(home: Home, genesis: Genesis) -> None:
+    """Accept every named risk of the founding tasks in a testnet's home, whose owner has written these tasks."""
+    gate, context = Gate(DatasetStore.of(home)), genesis_context(home, genesis)
+    for task in (one for one in context.tasks if one.profile.needs_exact_consent):
+        if FIRST in gate.store.names() and (named := needed_consents(gate.store, task)):
+            with gate.ledger.locked():  # the registration still has to pass the gate
+                gate.ledger.append(approval_entry(gate, context, task, FIRST, Consent.EXACT, named=named))
 
 
 def set_approval(home: Home, approval: Approval) -> None:

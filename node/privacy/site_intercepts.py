@@ -7,6 +7,7 @@ rows and the mean of each of two remaining sites. Cox models sum within risk set
 
 from collections.abc import Iterator, Sequence
 
+from bflnode.consensus.chain.terms import NO_BLOB
 from bflnode.fl.tables.schemas.columns import comparable
 from bflnode.node.state.privacy_ledger import Entry, Event
 
@@ -88,4 +89,4 @@ def _is_pooled(analysis: RequestedAnalysis) -> bool:
 
 def _may_be_centred(task: TaskView) -> bool:
     assert task.sums is not None, "an analysis sums vectors"
-    return task.profile.method == "linear" and task.sums.has_site_effects
+    return task.sums.plan != NO_BLOB or (task.profile.method == "linear" and task.sums.has_site_effects)

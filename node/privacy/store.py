@@ -389,7 +389,9 @@ class DatasetStore:
             save_policy(self.home, name, policy)
             note = f"privacy {policy.privacy}; requesters: {', '.join(policy.requesters) or 'any'}"
             if policy.exact:
-                note += "; exact analyses allowed"
+                note += "; exact analyses allowed" + (" with consent per task" if policy.exact == "ask" else "")
+            if (policy.min_cell, policy.max_leverage) != (Policy().min_cell, Policy().max_leverage):
+                note += f"; min_cell {policy.min_cell}; max_leverage {policy.max_leverage:g}"
             if policy.peers or policy.min_colluders != Policy().min_colluders:
                 note += f"; peers: {', '.join(policy.peers) or 'none'}; min_colluders {policy.min_colluders}"
             self.ledger.append(Entry(event=Event.POLICY, dataset=name, budget=policy.budget, note=note))

@@ -1,6 +1,5 @@
 """The commands by which the owner decides on tasks: `task pending`, `task approve` and `task reject`."""
 
-import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any
@@ -19,6 +18,7 @@ from bflnode.node.commands.console.options import (
 from bflnode.node.commands.console.output import emit, facts, printable
 from bflnode.node.formatting import short
 
+from .data_inheritance import has_terminal
 from .query_report import queries_of, query_facts
 
 if TYPE_CHECKING:
@@ -140,7 +140,7 @@ def task_approve(
             answer["query"] = query
             query["refusal"] = ""  # `approve` decides, with the owner's overrides
             query["warnings"] += _absence_warnings(gate, context, task, usable[0]) if allow_differencing else ()
-            if query["warnings"] and sys.stdin.isatty() and sys.stdout.isatty() and not (yes or as_json):
+            if query["warnings"] and has_terminal() and not (yes or as_json):
                 gate.check(context, task, approval_entry(gate, context, task, usable[0], consent, named=allow))
                 facts(query_facts(query))
                 click.confirm("Approve the task despite these warnings?", abort=True)

@@ -7,11 +7,16 @@ from bflnode.fl.sums.analysis_registry import ANALYSIS_KINDS, ITERATIVE_ROUNDS
 
 
 def read_site_effects(value: object) -> object:
-    """True for fixed site effects, False for none, or "random"; raises `ValueError`."""
-    choice = {"fixed": True, "none": False, "random": "random"}.get(str(value).strip().lower(), value)
-    if not isinstance(choice, bool) and choice != "random":
+    """Whether there are site effects, fixed or random; raises `ValueError`."""
+    choice = {"fixed": True, "none": False, "random": True}.get(str(value).strip().lower(), value)
+    if not isinstance(choice, bool):
         raise ValueError('write "fixed" or true, "none" or false, or "random"')
     return choice
+
+
+def is_random(site_effects: object) -> bool:
+    """Whether a raw value of `site_effects` asks for random intercepts."""
+    return str(site_effects).strip().lower() == "random"
 
 
 def as_tuple(value: object) -> tuple[object, ...]:
@@ -29,8 +34,8 @@ def read_weights(value: object) -> object:
 
 def _needs_iteration(analysis: Mapping[str, Any]) -> bool:
     """Whether the options make even a linear regression take further rounds."""
-    is_random = str(analysis.get("site_effects")).strip().lower() == "random"
-    return is_random or "weights" in analysis or str(analysis.get("errors", "model")).strip().lower() != "model"
+    has_sandwich = str(analysis.get("errors", "model")).strip().lower() != "model"
+    return is_random(analysis.get("site_effects")) or "weights" in analysis or has_sandwich
 
 
 def implied_settings(values: Mapping[str, Any]) -> dict[str, Any]:

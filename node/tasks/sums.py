@@ -96,7 +96,7 @@ def with_sum_terms(
         return with_sized_sums(specification, terms, sums, read)
     sums = replace(
         sums,
-        has_site_effects=bool(settings.site_effects),
+        has_site_effects=settings.site_effects,
         columns=_column_positions(settings),
         version=LATEST_VERSION if settings.report_times or (settings.analysis and settings.epsilon) else FIRST_VERSION,
         report_times_milli=tuple(sorted({round(time * MILLI) for time in settings.report_times})),

@@ -47,7 +47,7 @@ from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.node.config.toml_file import Section, TomlFileError, first_fault, parse_toml, read_bytes, shown
 from bflnode.node.workers.aggregation_jobs import choice_name
 
-from .analysis_settings import as_tuple, implied_settings, read_site_effects, read_weights
+from .analysis_settings import as_tuple, implied_settings, is_random, read_site_effects, read_weights
 from .schema_file import with_schema_content
 
 MILLI = 1000
@@ -274,7 +274,7 @@ class TaskSettings(Section):
         tuple[str, ...], Field(alias="columns", strict=False, max_length=MAX_SELECTED_COLUMNS)
     ] = ()
     """The schema's columns that an analysis uses; empty for all."""
-    site_effects: Annotated[bool | Literal["random"], BeforeValidator(read_site_effects)] = True
+    site_effects: Annotated[bool, BeforeValidator(read_site_effects)] = True
     """Whether a regression has an intercept, or a baseline hazard, for each site."""
     report_times: Annotated[
         tuple[Annotated[float, Field(ge=1 / MILLI, le=MAX_REPORT_TIME_MILLI // MILLI)], ...],
@@ -358,6 +358,13 @@ class TaskSettings(Section):
     _defaulted: frozenset[str] = PrivateAttr(frozenset())
     """The dotted keys that `_with_defaults` filled in, which pydantic counts as set."""
 
+    _has_random_intercepts: bool = PrivateAttr(False)
+
+    @property
+    def has_random_intercepts(self) -> bool:
+        """Whether `site_effects` was given as "random". That field keeps its released type, and is then true."""
+        return self._has_random_intercepts
+
     def is_given(self, key: str) -> bool:
         """Whether the user chose the setting with this dotted key, even if the value equals its default."""
         section, _, name = key.rpartition(".")
@@ -395,7 +402,7 @@ class TaskSettings(Section):
             return False
         has_dictionary = self.columns is not None and self.columns.is_dictionary
         has_keys = any(getattr(self, key) not in (None, ()) for key in PLAN_KEYS)
-        return bool(self.analyses) or has_keys or has_dictionary or self.site_effects == "random"
+        return bool(self.analyses) or has_keys or has_dictionary or self.has_random_intercepts
 
     @property
     def has_model(self) -> bool:
@@ -451,6 +458,7 @@ class TaskSettings(Section):
         completed = _with_defaults(values)
         settings = validate(completed)
         settings._defaulted = frozenset(flatten(completed).keys() - flatten(values).keys())
+        settings._has_random_intercepts = is_random(values.get("site_effects"))
         return settings
 
     @model_validator(mode="after")

@@ -43,6 +43,13 @@ def test_a_task_file_publishes_its_plan_and_only_the_columns_that_it_uses(tmp_pa
     assert [column.name for column in Schema.from_bytes(files[terms.schema]).columns] == ["a", "x", "z"]
 
 
+@pytest.mark.parametrize(
+    ("given", "planned"), [("random", "random"), ("none", "none"), (False, "none"), (True, "fixed")]
+)
+def test_site_effects_reach_the_plan(tmp_path, given, planned):
+    assert Plan.from_bytes(drafted(tmp_path, **ONE, site_effects=given).plan).analyses[0].site_effects == planned
+
+
 def test_a_chain_before_edition_5_refuses_a_plan(tmp_path):
     order = drafted(tmp_path, **ONE)
     assert [unsupported_term(order.body.terms, rules_of(edition)) for edition in (4, 5)] == ["sums.plan", ""]

@@ -270,16 +270,17 @@ class _Check:
         """Keep the pins that were computed again, since their datasets may be replaced later."""
         for other in self.others:
             if not pin_id(self._store, other) and (pin := self._pin(other)) is not None:
+                binding = self._store.ledger.binding(other.key)
+                name = "" if binding is None else binding.dataset
                 footprint = ((PIN, save_pin(self._store.home, pin)),)
-                self._store.ledger.append(replace(self._blank(), task=other.key, footprint=footprint))
+                self._store.ledger.append(
+                    Entry(event=Event.ROW_SETS, task=other.key, dataset=name, footprint=footprint)
+                )
 
     def _record(self, name: str, step: _Step) -> None:
-        self._store.ledger.append(
-            replace(self._blank(), note=name, footprint=((name, _STEP.dump_json(step).decode()),))
-        )
-
-    def _blank(self) -> Entry:
-        return Entry(event=Event.ROW_SETS, task=self._task.key, dataset=self._entry.dataset, budget=self._entry.budget)
+        footprint = ((name, _STEP.dump_json(step).decode()),)
+        entry = Entry(event=Event.ROW_SETS, task=self._task.key, dataset=self._entry.dataset, footprint=footprint)
+        self._store.ledger.append(replace(entry, note=name))
 
 
 def _step(store: DatasetStore, task: TaskView, name: str) -> _Step | None:

@@ -43,17 +43,13 @@ def check_analysis(store: DatasetStore, context: Context, task: TaskView, entry:
     check_consent(store, task, entry)
     check_cohort_policy(store, task, entry)
     footprint_of(store, task, entry.dataset)
-    if has_row_sets(task):
-        from .row_pins import require_usable
-
-        require_usable(store, task, entry.dataset)
     others = [
         other
         for other in other_analyses(store, context, task, entry.budget)
         if not is_overridden(store, task, other, entry)
     ]
-    for other in others:
-        if found := _differences(store, task, other, entry):
+    for other, found in _differences(store, task, others, entry):
+        if found:
             raise PolicyError(
                 f"compared with the analysis {other.specification.name!r} ({other.key[:12]}), {'; '.join(found)}. "
                 "Subtracting their exact sums can expose single records (a differencing "
@@ -143,21 +139,25 @@ def _footprint(path: Path, _version: str, specification: TaskSpecification, term
         return str(error)
 
 
-def _differences(store: DatasetStore, task: TaskView, other: TaskView, entry: Entry) -> Sequence[str]:
-    """Why a pair of analyses counts as differencing, as clauses for a message."""
+def _differences(
+    store: DatasetStore, task: TaskView, others: Sequence[TaskView], entry: Entry
+) -> Iterator[tuple[TaskView, Sequence[str]]]:
+    """For other analyses, why the pair counts as differencing, as clauses for a message."""
     if not _is_staged(task):
-        return _footprint_differences(store, task, other, entry)
-    if is_evaluation(task) != is_evaluation(other):
-        return ()
-    if is_evaluation(task):
-        has_scored = other.is_open or other.status is None or other.round > COUNTING_ROUNDS + _is_staged(other)
-        return _footprint_differences(store, task, other, entry) or (_SECOND_EVALUATION,) * has_scored
-    from .row_pins import pin_differences
+        yield from ((other, _footprint_differences(store, task, other, entry)) for other in others)
+    elif is_evaluation(task):
+        for other in filter(is_evaluation, others):
+            has_scored = other.is_open or other.status is None or other.round > COUNTING_ROUNDS + _is_staged(other)
+            yield other, _footprint_differences(store, task, other, entry) or (_SECOND_EVALUATION,) * has_scored
+    else:
+        from .row_pins import pin_conflicts
 
-    found = pin_differences(store, task, entry.dataset, other)
-    if found is None and _footprint_differences(store, task, other, entry):
-        return (f"{_UNKNOWN} (its dataset has been changed or removed)",)
-    return found or ()
+        conflicts = pin_conflicts(store, task, entry.dataset, (one for one in others if not is_evaluation(one)))
+        for other in (one for one in others if one.key in conflicts):
+            if found := conflicts[other.key]:
+                yield other, found
+            elif _footprint_differences(store, task, other, entry):
+                yield other, (f"{_UNKNOWN} (its dataset has been changed or removed)",)
 
 
 def _footprint_differences(store: DatasetStore, task: TaskView, other: TaskView, entry: Entry) -> Sequence[str]:

@@ -99,7 +99,7 @@ def _payload(report: Json) -> bytes:
 def _uses(gate: Gate, context: Context, entries: Sequence[Entry]) -> list[Json]:
     """One summary per task and dataset, also for registrations that only the chain knows."""
     groups: dict[tuple[str, str], list[Entry]] = {}
-    for entry in entries:
+    for entry in (one for one in entries if one.event is not Event.ROW_SETS):
         # A task that is still unattributed is listed below, with its whole cost.
         if entry.task and (entry.event is not Event.RECOVERED or last_registration(gate.ledger.entries(entry.task))):
             groups.setdefault((entry.task, entry.dataset), []).append(entry)
@@ -147,7 +147,9 @@ def _use(gate: Gate, task: TaskView | None, entries: Sequence[Entry]) -> Json:
         "delta": None if without_noise or not cost else delta,
         "is_exact": task is not None and task.profile.needs_exact_consent,
         "cohort": [] if task is None else sorted(released_cohort(gate.store, task)),
-        "differencing_accepted": sorted({key for entry in entries for key in entry.overrides}),
+        "differencing_accepted": sorted(
+            {key for entry in entries for key in entry.overrides or (entry.task,) * entry.allows_differencing}
+        ),
         "consents": sorted({name for entry in entries for name in entry.consents}),
         "shared_noise": None if task is None else shared_noise_json(gate, [task], cost, delta),
         "first_ms": min(times, default=None),

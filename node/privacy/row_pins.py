@@ -1,6 +1,6 @@
 """The pins of a home's exact analyses: computed from a dataset, found again for earlier tasks, and compared."""
 
-from collections.abc import Callable, Hashable
+from collections.abc import Callable, Hashable, Iterable
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import cached_property, lru_cache
@@ -18,7 +18,7 @@ from bflnode.fl.sums.differencing.overlaps import Overlaps, persons_of
 from bflnode.fl.sums.differencing.pins import Comparison, Pin, compare
 from bflnode.fl.sums.differencing.row_sets import without_empty_cells
 from bflnode.fl.sums.task import SumTask
-from bflnode.node.data.datasets import summary
+from bflnode.node.data.datasets import MAX_REMEMBERED, summary
 from bflnode.node.state.privacy_ledger import PIN, Event
 
 from .budget import last_registration
@@ -28,9 +28,6 @@ from .pin_files import load_pin, pin_files
 from .policy import PolicyError
 from .requests import analysis_task
 from .store import DatasetStore, version_of
-
-MAX_COMPARISONS = 16_384
-"""Results that are remembered: the gate compares a task with all earlier ones at every step and for every status."""
 
 _Value = TypeVar("_Value")
 
@@ -82,11 +79,6 @@ def use_of(store: DatasetStore, task: TaskView, name: str) -> Use:
     return _remembered(_latest_uses, _use_key(store, task, name), lambda: _read_use(store, task, name))
 
 
-def require_usable(store: DatasetStore, task: TaskView, name: str) -> None:
-    """Raise as `use_of`, without reading a dataset twice."""
-    _remembered(_results, _use_key(store, task, name), lambda: bool(use_of(store, task, name)))
-
-
 def pin_id(store: DatasetStore, task: TaskView) -> str:
     """The id of a task's pin in the ledger; empty if it has none."""
     found = (
@@ -131,19 +123,30 @@ def comparison(store: DatasetStore, other: TaskView, pin: Pin, use: Use) -> Comp
     return compare(pin, use.pin, use.columns, earlier)
 
 
-def pin_differences(store: DatasetStore, task: TaskView, name: str, other: TaskView) -> tuple[str, ...] | None:
-    """Why a task's rows and values count as differencing with another's; None if the other's pin is unknown."""
+def pin_conflicts(
+    store: DatasetStore, task: TaskView, name: str, others: Iterable[TaskView]
+) -> dict[str, tuple[str, ...] | None]:
+    """The other tasks whose rows or values differ from a task's, by key, with the reasons; None for an unknown pin.
 
-    def differences() -> tuple[str, ...] | None:
-        pin = earlier_pin(store, other)
-        return None if pin is None else comparison(store, other, pin, use_of(store, task, name)).differences
+    Raises:
+        PolicyError: the task cannot use the dataset.
+    """
 
-    slot = _results((*_use_key(store, task, name), pin_id(store, other) or other.key))
-    if not slot or slot[0] not in (None, _datasets_state(store)):
-        found = differences()
-        slot[:] = [None if found == () else _datasets_state(store), found]  # adding a dataset again can cure a refusal
-    result: tuple[str, ...] | None = slot[1]
-    return result
+    def start() -> dict[str, tuple[str, ...] | None]:
+        use_of(store, task, name)
+        return {}
+
+    # Adding an earlier task's dataset again can cure a conflict.
+    known = _remembered(_results, (*_use_key(store, task, name), _datasets_state(store)), start)
+    conflicts = {}
+    for other in others:
+        identifier = pin_id(store, other) or other.key
+        if identifier not in known:
+            pin = earlier_pin(store, other)
+            known[identifier] = pin and comparison(store, other, pin, use_of(store, task, name)).differences
+        if known[identifier] != ():
+            conflicts[other.key] = known[identifier]
+    return conflicts
 
 
 def _datasets_state(store: DatasetStore) -> tuple[object, ...]:
@@ -201,8 +204,9 @@ def _latest_uses(_key: Hashable) -> list[Any]:
     return []
 
 
-@lru_cache(maxsize=MAX_COMPARISONS)
+@lru_cache(maxsize=MAX_REMEMBERED)
 def _results(_key: Hashable) -> list[Any]:
+    """The gate compares a task with all earlier ones at every step, and for every status."""
     return []
 
 

@@ -5,10 +5,12 @@ as much of it as there is room for, and deletes it with the last reference, also
 `save_mappable` are mapped where they are.
 """
 
+import io
 import os
 import shutil
 import struct
 import zlib
+from collections import deque
 from collections.abc import Mapping
 from math import prod
 from pathlib import Path
@@ -33,6 +35,9 @@ _LOCAL_HEADER = struct.Struct("<26xHH")
 
 _ZIP64_FIELD_BYTES = 20
 
+_verified = deque[tuple[int, ...]](maxlen=256)
+"""The members whose checksum this process has verified: a gigabyte takes half a second."""
+
 _PIECE_BYTES = 2**20
 """Written at once: a piece is still in the CPU cache after its checksum."""
 
@@ -52,14 +57,26 @@ def save_mappable(file: IO[bytes], arrays: Mapping[str, NDArray[Any]]) -> None:
                     member.write(content[start : start + _PIECE_BYTES].data)
 
 
-def scratch_array(shape: tuple[int, ...], dtype: Any, folder: Path) -> NDArray[Any]:
-    """An array of zeros; a large one is in a temporary file without a name, instead of the process's own memory."""
-    size_bytes = prod(shape) * np.dtype(dtype).itemsize
-    if size_bytes < MIN_MAPPED_BYTES:
-        return np.zeros(shape, dtype)
-    with TemporaryFile(dir=folder) as file:
-        os.posix_fallocate(file.fileno(), 0, size_bytes)  # a full disk would otherwise end the process with SIGBUS
-        return np.asarray(np.memmap(file, dtype, mode="r+", shape=shape))
+class Spool:
+    """An array that is written in blocks of rows. A large one is in a temporary file without a name, not in memory."""
+
+    def __init__(self, shape: tuple[int, ...], dtype: Any, folder: Path | None = None) -> None:
+        """Without a folder, the array is in memory whatever its size."""
+        self._shape, self._dtype = shape, dtype
+        self._is_large = folder is not None and prod(shape) * np.dtype(dtype).itemsize >= MIN_MAPPED_BYTES
+        self._file: IO[bytes] = TemporaryFile(dir=folder) if self._is_large else io.BytesIO()  # noqa: SIM115 - `array` closes it
+
+    def append(self, rows: NDArray[Any]) -> None:
+        """Write the next rows."""
+        self._file.write(np.ascontiguousarray(rows, self._dtype).reshape(-1).data)
+
+    def array(self) -> NDArray[Any]:
+        """All rows, once they are written."""
+        with self._file as file:
+            file.seek(0)
+            if self._is_large:
+                return np.asarray(np.memmap(file, self._dtype, mode="c", shape=self._shape))
+            return np.frombuffer(bytearray(file.read()), self._dtype).reshape(self._shape)
 
 
 def _mapped_in_place(archive: ZipFile, info: ZipInfo) -> NDArray[Any] | None:
@@ -73,8 +90,11 @@ def _mapped_in_place(archive: ZipFile, info: ZipInfo) -> NDArray[Any] | None:
     archive.fp.seek(info.header_offset)
     start = info.header_offset + _LOCAL_HEADER.size + sum(_LOCAL_HEADER.unpack(archive.fp.read(_LOCAL_HEADER.size)))
     content = np.asarray(np.memmap(archive.fp, np.uint8, mode="c", offset=start, shape=(info.file_size,)))
-    if zlib.crc32(content.data) != info.CRC:
-        raise BadZipFile(f"Bad CRC-32 for file {info.filename!r}")
+    status = os.fstat(archive.fp.fileno())
+    if (identity := (status.st_dev, status.st_ino, status.st_ctime_ns, start, info.CRC)) not in _verified:
+        if zlib.crc32(content.data) != info.CRC:
+            raise BadZipFile(f"Bad CRC-32 for file {info.filename!r}")
+        _verified.append(identity)
     return content[header_bytes:].view(dtype).reshape(shape)
 
 

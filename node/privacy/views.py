@@ -10,13 +10,12 @@ import os
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
-from functools import lru_cache, partial
+from functools import lru_cache
 from pathlib import Path
 
 from bflnode.consensus.chain.terms import NO_BLOB, Terms
 from bflnode.consensus.codec.types import BlobId
 from bflnode.fl.data.samples import Shard, load_shard
-from bflnode.fl.support.mapped_arrays import scratch_array
 from bflnode.fl.tables.schemas.columns import SchemaError
 from bflnode.fl.tables.schemas.schema import MAX_BYTES, Schema
 from bflnode.fl.tables.views.derivation import Derivation, NotDerivableError, derivation
@@ -102,7 +101,7 @@ class ViewCache:
         """Derive a view into `path` with `write`, and evict others to stay within the limits; needs `locked`."""
         with disk_errors(path, "deriving a view of a table"):
             make_private_folder(path.parent)
-            write(path, view_of(load_shard(table), derived, partial(scratch_array, folder=path.parent)))
+            write(path, view_of(load_shard(table), derived, path.parent))
             self.use(path)
             version, size_bytes = path.name.partition("-")[0], 0
             newest = sorted(self.files(path.parent.name), key=lambda one: (one != path, -one.stat().st_atime_ns))

@@ -208,6 +208,10 @@ def drafted(
 
 def _drafted_dictionary(table: Table, options: DraftOptions) -> Draft:
     remarks, left_out = dict[str, str](), dict[str, str]()
+    if options.for_analysis:  # any binary column may become a task's outcome, which needs levels
+        chosen = (own for own in table.columns if own.name in (options.columns or [own.name]))
+        binary = [own.name for own in chosen if own.name not in (*options.numeric, table.unit) and _is_binary(own)]
+        options = replace(options, categorical=(*options.categorical, *binary))
     columns, values = _inputs(table, None, likely_persons(table), options, remarks=remarks, left_out=left_out)
     if not columns:
         reasons = "".join(f"; {printable(name)} {why}" for name, why in list(left_out.items())[:3])
@@ -217,6 +221,13 @@ def _drafted_dictionary(table: Table, options: DraftOptions) -> Draft:
     schema = Schema(target="", classes=(), columns=tuple(columns), version=LATEST_VERSION)
     remarks = {name: text for name, text in remarks.items() if name not in left_out}
     return Draft(with_hints(schema, replace(table, parsed=values)), remarks, left_out)
+
+
+def _is_binary(own: Column) -> bool:
+    if own.numbers is None or own.is_date:
+        return False
+    values = np.unique(own.numbers[~np.isnan(own.numbers)])
+    return len(values) == 2 and not np.any(values % 1)
 
 
 def _leakage_warnings(table: Table, schema: Schema) -> dict[str, str]:

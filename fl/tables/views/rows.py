@@ -4,8 +4,8 @@ Each row of a view is a function of one row of the table and of the public schem
 The result is the same as importing the table's file with that schema, except that the table's split holds.
 """
 
-from collections.abc import Callable
 from dataclasses import replace
+from functools import lru_cache
 from pathlib import Path
 from typing import Any
 
@@ -14,6 +14,7 @@ from numpy.typing import NDArray
 
 from bflnode.fl.data.samples import EXACT_TARGET, EXACT_TIME, MAX_TARGET, LabelledData, Shard
 from bflnode.fl.data.splitting import held_out, split_mark
+from bflnode.fl.support.mapped_arrays import Spool
 from bflnode.fl.tables.checks.changes import MADE_MISSING, MERGED, REPEATED, UNLISTED
 from bflnode.fl.tables.encoding import fill_inputs
 from bflnode.fl.tables.schemas.columns import CategoryColumn, NumberColumn, SchemaColumn, comparable
@@ -23,19 +24,20 @@ from bflnode.fl.tables.values.numerals import number_in
 
 from .derivation import Derivation, Filter, level_labels, level_places
 
-BLOCK_CELLS = 2**21
-"""Values that are encoded at once: 16 MiB, whatever the size of the table."""
+BLOCK_CELLS = 2**19
+"""Values that are encoded at once: 4 MiB, whatever the size of the table."""
 
 Values = NDArray[np.float64]
 Changes = NDArray[np.uint8]
-Allocate = Callable[[tuple[int, ...], Any], NDArray[Any]]
-"""Returns zeros of a shape and dtype."""
 
 
-def view_of(table: Shard, derived: Derivation, allocate: Allocate = np.zeros) -> Shard:
-    """Derive a view. It may have no training rows, and `held_out` may find no test rows."""
+def view_of(table: Shard, derived: Derivation, folder: Path | None = None) -> Shard:
+    """Derive a view, with large arrays in temporary files in `folder`.
+
+    It may have no training rows, and `held_out` may find no test rows.
+    """
     encoder, parts = _Encoder(table, derived), (table.train, held_out(table))
-    train, test = (encoder.encode(part, allocate) for part in parts)
+    train, test = (encoder.encode(part, folder) for part in parts)
     dropped = table.dropped + sum(map(len, parts)) - len(train) - len(test)
     split = split_mark(table.split, has_test_rows=bool(len(test)))
     if not len(test):
@@ -66,7 +68,7 @@ class _Encoder:
         self._answers = parse_answers(table.answers, Path("the stored column mapping"))
         self.places = {name: place for place, name in enumerate(self._own)}
 
-    def encode(self, part: LabelledData, allocate: Allocate) -> LabelledData:
+    def encode(self, part: LabelledData, folder: Path | None) -> LabelledData:
         """The rows of one side of the split that have a usable target."""
         schema, source, codes = self._schema, part.exact, part.changes
         assert source is not None, "a table has exact values"
@@ -74,34 +76,39 @@ class _Encoder:
         labels = part.labels if schema.is_dictionary else self.labels(source[:, self.places[schema.target]].copy())
         kept = np.flatnonzero(labels != NOTHING)
         labels, width = labels[kept], len(schema.columns) + 2
-        inputs = allocate((len(kept), 1, 1, 0 if schema.is_dictionary else schema.features), np.float32)
-        exact, changes = allocate((len(kept), width), np.float64), allocate((len(kept), width + 1), np.uint8)
-        step, parts = max(1, BLOCK_CELLS // max(source.shape[1], inputs.shape[3])), schema.parts
-        for start in range(0, len(kept), step):
-            rows, block = kept[start : start + step], slice(start, start + step)
-            values, changed = self._block(np.ascontiguousarray(source[rows].T), np.ascontiguousarray(codes[rows].T))
-            if schema.classes:
-                values[EXACT_TARGET] = labels[block]
-            if not schema.is_dictionary:
-                encoded = np.zeros((inputs.shape[3], len(rows)), np.float32).T
-                for column, features, own in zip(schema.columns, parts, values, strict=False):
-                    fill_inputs(encoded[:, features], column, own, schema.clip)
-                inputs[block, 0, 0] = encoded
-            exact[block], changes[block] = values.T, changed.T
         units, persons, keys = (
             None if one is None else one[kept] for one in (part.units, part.person_keys, part.row_keys)
         )
+        repeated = codes[kept, -1]
         if units is not None:
             _, places, counts = np.unique(units, return_inverse=True, return_counts=True)
-            changes[:, -1] = REPEATED * (counts[places] > 1)
+            repeated = REPEATED * (counts[places] > 1)
+        features, parts = 0 if schema.is_dictionary else schema.features, schema.parts
+        inputs = Spool((len(kept), 1, 1, features), np.float32, folder)
+        exact, changes = Spool((len(kept), width), np.float64, folder), Spool((len(kept), width + 1), np.uint8, folder)
+        step = max(1, BLOCK_CELLS // max(source.shape[1], features))
+        for start in range(0, len(kept), step):
+            rows, block = kept[start : start + step], slice(start, start + step)
+            values, changed = self._block(source[rows].T, codes[rows].T)
+            changed[-1] = repeated[block]
+            if schema.classes:
+                values[EXACT_TARGET] = labels[block]
+            if features:
+                encoded = np.zeros((features, len(rows)), np.float32).T
+                for column, own, numbers in zip(schema.columns, parts, values, strict=False):
+                    fill_inputs(encoded[:, own], column, numbers, schema.clip)
+                inputs.append(encoded)
+            exact.append(values.T)
+            changes.append(changed.T)
+        unclipped = exact.array()
         return LabelledData(
-            inputs,
+            inputs.array(),
             labels,
             schema.class_names,
             units=units,
-            targets=None if schema.numeric_target is None else exact[:, EXACT_TARGET].astype(np.float32),
-            exact=exact,
-            changes=changes,
+            targets=None if schema.numeric_target is None else unclipped[:, EXACT_TARGET].astype(np.float32),
+            exact=unclipped,
+            changes=changes.array(),
             person_keys=persons,
             row_keys=keys,
         )
@@ -115,7 +122,6 @@ class _Encoder:
             if column is not None:
                 place = self.places[column.name]
                 values[index], changes[index] = self.converted(column, source[place], codes[place])
-        changes[-1] = codes[-1]
         return values, changes
 
     def labels(self, values: Values) -> NDArray[np.int64]:
@@ -156,13 +162,21 @@ class _Encoder:
 def _converted_levels(
     own: CategoryColumn, column: CategoryColumn, values: Values, changes: Changes
 ) -> tuple[Values, Changes]:
+    places, codes = _level_lookup(own, column)
+    indices = np.where(changes == UNLISTED, len(own.levels), _level_indices(values))
+    changed = codes[indices]
+    return places[indices], np.where(changed > 0, changed, changes)
+
+
+@lru_cache(maxsize=1024)
+def _level_lookup(own: CategoryColumn, column: CategoryColumn) -> tuple[Values, Changes]:
+    """The task's level index and the change for each level of the dictionary, an unlisted value, and a missing one."""
     names = [comparable(level) for level in column.levels]
     named, other = {*names, *map(comparable, column.missing)}, names.index(OTHER) if OTHER in names else NOTHING
-    unlisted = MADE_MISSING if other == NOTHING else MERGED
-    indices = np.where(changes == UNLISTED, len(own.levels), _level_indices(values))
     places = np.array([*level_places(own, column), other, NOTHING])
     is_unlisted = np.array([*(comparable(level) not in named for level in own.levels), True, False])
-    return np.where(places == NOTHING, np.nan, places)[indices], np.where(is_unlisted[indices], unlisted, changes)
+    codes = is_unlisted * (MADE_MISSING if other == NOTHING else MERGED)
+    return np.where(places == NOTHING, np.nan, places), codes.astype(np.uint8)
 
 
 def _level_indices(values: Values) -> NDArray[np.intp]:

@@ -163,7 +163,7 @@ def task_schema(folder, settings):
 
 
 def test_drafted_dictionary_gives_each_task_its_schema(tmp_path):
-    answer = read("data", "schema", patients(tmp_path, "north"), "-o", tmp_path / "dictionary.toml")
+    answer = read("data", "schema", patients(tmp_path, "north"), "--for-analysis", "-o", tmp_path / "dictionary.toml")
     assert tomllib.loads((tmp_path / "dictionary.toml").read_text())["schema"].keys() == {"version", "clip", "columns"}
     assert answer["left_out"].keys() == {"patient"}
     assert read("data", "check", patients(tmp_path, "south"), "--schema", tmp_path / "dictionary.toml")["fits"]

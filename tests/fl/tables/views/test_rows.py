@@ -205,6 +205,8 @@ def test_empty_view_and_mapped_table_survive_the_disk(tmp_path, monkeypatch):
     loaded = load_shard(tmp_path / "table.npz", exact=False)
     assert loaded.train.exact.flags.aligned
     assert np.array_equal(loaded.train.exact, table.train.exact, equal_nan=True)
+    derived = derivation(DICTIONARY, generated_schema(0))
+    assert np.array_equal(*(matrix(rows.view_of(loaded, derived, folder).train) for folder in (tmp_path, None)))
     nobody = (TargetClass(name="x", at_least=50, below=60), TargetClass(name="y", at_least=60))
     save_shard(tmp_path / "view.npz", view(loaded, task(AGE, target="score", classes=nobody)))
     empty = load_shard(tmp_path / "view.npz")

@@ -107,11 +107,17 @@ class Fault(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class Audit:
-    """The promise, and the lower confidence bound on mu from each membership test."""
+    """The promise, and the lower confidence bound on mu from each membership test.
+
+    An audit of sums also measures, in standard deviations of the promised noise, the distance between the two files'
+    sums (`canary_mu`) and the noise that they got (`noise_size`).
+    """
 
     delta: float
     promised_mu: float
     lower_bounds: dict[str, float]
+    canary_mu: float | None = None
+    noise_size: float | None = None
 
     @property
     def violations(self) -> list[str]:
@@ -268,6 +274,8 @@ def print_audit(found: Audit, *, as_json: bool) -> None:
     else:
         epsilon = epsilon_at(found.promised_mu**2, found.delta)
         click.echo(f"promised: mu {found.promised_mu:.2f} (epsilon {epsilon:.3g} at delta {found.delta:.2g})")
+        if found.canary_mu is not None:
+            click.echo(f"in promised deviations: the canary moves {found.canary_mu:.2f}, noise {found.noise_size:.2f}")
         for name, bound in found.lower_bounds.items():
             verdict = "VIOLATION" if name in found.violations else "within the promise"
             click.echo(f"{name}: mu >= {bound:.2f} (epsilon {epsilon_at(bound**2, found.delta):.2f}): {verdict}")

@@ -72,6 +72,7 @@ from bflnode.node.state.privacy_ledger import Approval
 from bflnode.node.tasks.analysis_version import with_analysis_version
 from bflnode.node.workers.sum_jobs import round_start, run_statistic, sum_task
 from bflnode.node.workers.worker_protocol import StatisticJob, SumRound
+from bflnode.storage.blob_store import BlobStore
 
 CHAIN = ChainId(bytes(32))
 SITE, *COLLUDERS = (AccountId(bytes([number]) * 32) for number in (1, 2, 3))
@@ -122,7 +123,10 @@ def audit(subject: str, fault: Fault, *, epsilon: float, trials: int, seed: int)
         tasks = [build_task(folder, number, {**one, "epsilon": epsilon}) for number, one in enumerate(settings, 1)]
         homes, expected = store_neighbours(folder, Schema.from_document(schema), tasks)
         observed = [[trial(home, tasks)[0] for _ in range(trials)] for home in homes]
-    return Audit(DELTA, sqrt(len(tasks) * cost_at(epsilon, DELTA)), attack(expected, observed))
+    distance = float(np.linalg.norm(expected[1].sums - expected[0].sums))
+    noise = np.array([[one.sums - exact.sums for one in side] for exact, side in zip(expected, observed, strict=True)])
+    promised, size = sqrt(len(tasks) * cost_at(epsilon, DELTA)), sqrt(np.square(noise[noise != 0]).mean())
+    return Audit(DELTA, promised, attack(expected, observed), distance, size)
 
 
 def plant(fault: Fault, patches: ExitStack) -> None:
@@ -143,7 +147,7 @@ def plant(fault: Fault, patches: ExitStack) -> None:
 
 
 def build_task(folder: Path, number: int, settings: dict[str, Any]) -> Task:
-    """A masked task from the settings of a task file. Its solver states follow from sums of noise alone."""
+    """A masked task from the settings of a task file. The attacker has chosen its model and its solver states."""
     model = linear_model(np.zeros(1), np.full((1, len(COLUMNS)), -0.6), 2)  # is confidently wrong about the canary
     (folder / "model.safetensors").write_bytes(serialize(model))
     network = NetworkFile.model_validate(
@@ -181,6 +185,8 @@ def store_neighbours(folder: Path, schema: Schema, tasks: Sequence[Task]) -> tup
             home.shard.parent.mkdir(mode=0o700)
             write_seed(home.data_key_file, key)
             DatasetStore(home).add(FIRST, shard)
+            for task in tasks:
+                BlobStore(home.blobs).put(task.rounds[0].task.schema)
         expected = [trial(home, tasks)[1] for home in homes]
         if not np.allclose(expected[0].sums, expected[1].sums):
             return homes, expected

@@ -4,10 +4,14 @@ from statistics import NormalDist
 
 import pytest
 
+from benchmarks import privacy_audit_sums as sums
 from benchmarks.privacy_audit import Fault, audit, mu_lower_bound
 
 EPSILON = 6
 """Large, so that few trials separate the faults from the promise."""
+
+SUM_TRIALS = 20
+"""A perfect test then shows a mu of 1.59, and the promise is 1.31."""
 
 
 @pytest.mark.parametrize("has_units", [False, True])
@@ -36,3 +40,25 @@ def test_a_planted_fault_is_caught(fault: Fault, tests: set[str]) -> None:
 def test_the_bound_has_its_closed_form_for_a_perfect_test_and_is_zero_for_guessing() -> None:
     assert mu_lower_bound(50, 0, 50, 0.05) == pytest.approx(2 * NormalDist().inv_cdf(0.025 ** (1 / 50)))
     assert mu_lower_bound(25, 25, 50, 0.05) == mu_lower_bound(0, 0, 50, 0.05) == 0
+
+
+@pytest.mark.parametrize("subject", sums.SUBJECTS)
+def test_a_task_on_sums_has_the_promised_noise_and_the_canary_stays_within_its_bound(subject: str) -> None:
+    found = sums.audit(subject, sums.Fault.NONE, epsilon=EPSILON, trials=4, seed=0)
+
+    assert found.noise_size == pytest.approx(1, abs=0.15)
+    assert 0.6 * found.promised_mu < found.canary_mu <= found.promised_mu
+
+
+@pytest.mark.parametrize(
+    ("subject", "fault", "test"),
+    [
+        ("newton", sums.Fault.REUSED_NOISE, "difference"),
+        ("describe", sums.Fault.IGNORED_UNITS, "models"),
+        ("evaluate", sums.Fault.QUARTERED_NOISE, "models"),
+        ("views", sums.Fault.IGNORED_UNITS, "models"),
+    ],
+)
+def test_a_planted_fault_in_a_task_on_sums_is_caught(subject: str, fault: sums.Fault, test: str) -> None:
+    epsilon = 4 if subject == "views" else EPSILON  # two tasks have about the same mu together
+    assert test in sums.audit(subject, fault, epsilon=epsilon, trials=SUM_TRIALS, seed=0).violations

@@ -44,7 +44,7 @@ from bflnode.consensus.chain.transaction import Slot
 from bflnode.consensus.codec.blob import manifest_of
 from bflnode.consensus.codec.types import AccountId, ChainId, Hash
 from bflnode.consensus.rounds.duties import CohortMember, MaskUpdate, ReleaseUpdate
-from bflnode.fl.data.samples import load_shard
+from bflnode.fl.data.samples import Shard, load_shard
 from bflnode.fl.data.splitting import unit_count
 from bflnode.fl.dp.accounting import DELTA, cost_at, epsilon_at
 from bflnode.fl.loaders.datasets import load
@@ -174,19 +174,30 @@ def chosen_rounds(task: SumTask, base: Path) -> Iterator[SumRound]:
         yield (current := SumRound(task, number, str(base), str(state)))
 
 
+def read_neighbours(folder: Path, schema: Schema) -> list[Shard]:
+    """Write and read the file without the canary, and the file with it."""
+    options = LoadOptions(table=TableOptions(schema=schema, unit="patient"))
+    return [load("table", path, options) for path in write_neighbours(folder, has_units=True)]
+
+
+def stored(root: Path, shard: Shard, key: bytes, tasks: Sequence[Task]) -> Path:
+    """A new home with this data and split key, which has received the tasks' schemas."""
+    home = Home(root)
+    home.data_key_file.parent.mkdir(parents=True)
+    home.shard.parent.mkdir(mode=0o700)
+    write_seed(home.data_key_file, key)
+    DatasetStore(home).add(FIRST, shard)
+    for task in tasks:
+        BlobStore(home.blobs).put(task.rounds[0].task.schema)
+    return root
+
+
 def store_neighbours(folder: Path, schema: Schema, tasks: Sequence[Task]) -> tuple[list[Path], list[Observation]]:
     """Two homes with one split key, under which the tasks use the canary; and their observations without noise."""
-    options = LoadOptions(table=TableOptions(schema=schema, unit="patient"))
-    shards = [load("table", path, options) for path in write_neighbours(folder, has_units=True)]
+    shards = read_neighbours(folder, schema)
     for attempt in range(MAX_KEYS):
-        key, homes = secrets.token_bytes(32), [folder / f"home-{attempt}-{side}" for side in (0, 1)]
-        for home, shard in zip(map(Home, homes), shards, strict=True):
-            home.data_key_file.parent.mkdir(parents=True)
-            home.shard.parent.mkdir(mode=0o700)
-            write_seed(home.data_key_file, key)
-            DatasetStore(home).add(FIRST, shard)
-            for task in tasks:
-                BlobStore(home.blobs).put(task.rounds[0].task.schema)
+        key = secrets.token_bytes(32)
+        homes = [stored(folder / f"home-{attempt}-{side}", shard, key, tasks) for side, shard in enumerate(shards)]
         expected = [trial(home, tasks)[1] for home in homes]
         if not np.allclose(expected[0].sums, expected[1].sums):
             return homes, expected

@@ -1,11 +1,13 @@
 """A small seeded run of the empirical privacy audit."""
 
+from pathlib import Path
 from statistics import NormalDist
 
 import pytest
 
 from benchmarks import privacy_audit_sums as sums
 from benchmarks.privacy_audit import Fault, audit, mu_lower_bound
+from bflnode.fl.tables.schemas.schema import Schema
 
 EPSILON = 6
 """Large, so that few trials separate the faults from the promise."""
@@ -62,3 +64,16 @@ def test_a_task_on_sums_has_the_promised_noise_and_the_canary_stays_within_its_b
 def test_a_planted_fault_in_a_task_on_sums_is_caught(subject: str, fault: sums.Fault, test: str) -> None:
     epsilon = 4 if subject == "views" else EPSILON  # two tasks have about the same mu together
     assert test in sums.audit(subject, fault, epsilon=epsilon, trials=SUM_TRIALS, seed=0).violations
+
+
+@pytest.mark.parametrize("settings", [{"analysis": "describe"}, {"evaluate": "model.safetensors"}, {"rounds": 2}])
+def test_a_site_whose_view_has_no_rows_takes_part_like_any_other(tmp_path: Path, settings: dict[str, object]) -> None:
+    levels = {"levels": [*sums.SCHEMA["classes"], "away", "dead"]}
+    dictionary = Schema.from_document({"columns": {**sums.NUMBERS, "state": levels}})
+    view = {**sums.BINARY, "classes": {"away": ["away"], "dead": ["dead"]}}
+    task = sums.build_task(tmp_path, 1, {"schema": view, "epsilon": 2, **settings})
+    [shard, _] = sums.read_neighbours(tmp_path, dictionary)
+
+    sent, noiseless = sums.trial(sums.stored(tmp_path / "home", shard, bytes(32), [task]), [task])
+
+    assert (sent.sums.any(), noiseless.sums.any()) == (True, False)

@@ -29,7 +29,10 @@ def analysed_rows(store: DatasetStore, task: TaskView, entry: Entry) -> int:
             whole = analysis_task(store, task)
             if whole.analysis.evaluates_model:
                 return len(held_out(shard))
-            return max(len(Selection(analysis).rows(shard)) for analysis in whole.analyses())
+            selections = [Selection(analysis) for analysis in whole.analyses()]
+            if task.is_private:
+                return max(int(selection.subset_mask(shard).sum()) for selection in selections)
+            return max(len(selection.rows(shard)) for selection in selections)
     return 0
 
 

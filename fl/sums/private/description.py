@@ -82,7 +82,7 @@ class PrivateDescription:
         if isinstance(column, CategoryColumn):
             for name, cell in zip(column.levels, cells[:-1], strict=True):
                 level = LevelCount(level=name, rows=0, share=None)
-                put_count(level, "rows", cell, variable["rows"])
+                put_count(level, "rows", cell, variable["rows"] or 0)
                 put(level, "share", intervals.proportion(cell, present))
                 variable["levels"].append(level)
             return variable
@@ -92,7 +92,7 @@ class PrivateDescription:
         if intervals.is_significant(present):
             for (low, high), cell in zip(pairwise([None, *span.edges, None]), bins, strict=True):
                 variable["histogram"].append(Bin(low=low, high=high, rows=0))
-                put_count(variable["histogram"][-1], "rows", cell, variable["rows"])
+                put_count(variable["histogram"][-1], "rows", cell, variable["rows"] or 0)
         variable["clipped_to"], clipped = [span.low, span.high], cells[0] + cells[-2]
         if intervals.is_significant(clipped):
             is_useless = bool(clipped[0] > MAX_CLIPPED * present[0])

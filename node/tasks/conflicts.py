@@ -242,7 +242,7 @@ CONFLICTS: Mapping[Scope, tuple[Conflict, ...]] = {
             for setting, technique in (*_SINGLE_UPDATES, (_SHAPLEY, "contribution evaluation"))
         ),
         Conflict(
-            (Condition("<shared_noise>", lambda s: s.shared_noise and (s.columns is not None or s.analysis)),),
+            (Condition("<shared_noise>", lambda s: s.shared_noise and (s.columns is not None or not s.has_model)),),
             (without(_EPSILON),),
             "",
             "{setting} has no noise to share without {other}: leave it out",
@@ -522,7 +522,7 @@ NEEDED_RULES: Mapping[str, tuple[Condition, ...]] = {
     ),
     "has_poisson": (equals("analysis", "poisson"),),
     "has_private_analyses": (
-        Condition("an analysis with an epsilon", lambda s: s.analysis and s.epsilon, "<analysis> with <epsilon>"),
+        Condition("an analysis with an epsilon", lambda s: s.epsilon and not s.has_model, "<analysis> with <epsilon>"),
     ),
     "has_analysis_versions": used("report_times"),
     "has_server_optimisers": (_OPTIMISER,),

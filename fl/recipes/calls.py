@@ -34,12 +34,13 @@ _lock = threading.Lock()
 
 @dataclass(frozen=True, slots=True)
 class Request:
-    """One call. `action` is `describe`, `count`, `train` or `evaluate`."""
+    """One call. `action` is `describe`, `declare`, `count`, `train` or `evaluate`; only the last can be optional."""
 
     action: str
     data: Path | None
     config: RecipeConfig
     tensors: Arrays = field(default_factory=dict)
+    is_optional: bool = False
 
 
 def call(installation: Installation, request: Request, parse: Callable[[dict[str, Any], Arrays], Result]) -> Result:
@@ -84,6 +85,7 @@ def _exchange(
     config = request.config
     header = {
         "action": request.action,
+        "is_optional": request.is_optional,
         "data": None if request.data is None else str(request.data.absolute()),
         "config": asdict(config),
         "state": str(Path(installation.state).absolute()),

@@ -2,7 +2,7 @@
 
 import time
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 
 import numpy as np
@@ -10,9 +10,9 @@ import numpy as np
 from bflnode.fl.scoring.metrics import Metrics
 from bflnode.fl.tensors.weights import expected_size
 
+from .declaration import Declaration, declare, logged_warnings
 from .installation import Installation, RecipeConfig
 from .learner import count_samples, describe, recipe_learner
-from .runner.channel import WARNING_PREFIX
 
 LOSS_TOLERANCE = 1e-5
 """Validators accept this difference between two evaluations of one model."""
@@ -33,6 +33,7 @@ class CheckReport:
     after: Metrics
     training_s: float
     warnings: tuple[str, ...]
+    declaration: Declaration = field(default_factory=Declaration)
 
 
 def check_recipe(
@@ -41,27 +42,38 @@ def check_recipe(
     """Build the model, train it for one round and evaluate it; raises `RecipeError`."""
     progress("building the model")
     spec, initial = describe(installation, config, data)
+    declaration = declare(installation, config, data)
     learner = recipe_learner(installation, spec)
     progress("evaluating the initial model")
-    before = learner.evaluate(initial, data, config)
+    before = learner.measure(initial, data, config)
     progress("training one round")
     started = time.monotonic()
     trained, training = learner.train(initial, data, config)
     training_s = time.monotonic() - started
     progress("evaluating the trained model")
-    after, again = learner.evaluate(trained, data, config), learner.evaluate(initial, data, config)
+    after, again = learner.measure(trained, data, config), learner.measure(initial, data, config)
     progress("counting the training samples")
     samples = count_samples(installation, data, config)
-    lines = Path(installation.log).read_text(errors="replace").splitlines()
-    warnings = list(dict.fromkeys(line.partition(WARNING_PREFIX)[2] for line in lines if WARNING_PREFIX in line))
+    warnings = list(logged_warnings(installation))
+    if declaration.refusal:
+        warnings.append(
+            f"the aggregation of {declaration.strategy} is not supported, because {declaration.refusal}: a task must "
+            'choose its own, such as combination = "mean"'
+        )
+    has_loss = all("loss" in metrics for metrics in (before, after, again))
+    if not has_loss:
+        lacking = "reports no metric named loss" if before else "does not evaluate"
+        warnings.append(f"the recipe {lacking}: it can train, but not with Shapley pay")
     if all(np.array_equal(trained[name], initial[name]) for name in initial):
         warnings.append("training changed no exchanged tensor: train the given model in place")
-    elif after["loss"] >= before["loss"]:
+    elif has_loss and after["loss"] >= before["loss"]:
         warnings.append("the test loss did not fall: try another learning rate")
-    if abs(again["loss"] - before["loss"]) > LOSS_TOLERANCE:
+    if has_loss and abs(again["loss"] - before["loss"]) > LOSS_TOLERANCE:
         warnings.append(
             "the same weights gave two different losses, which rules out Shapley pay: "
             "look for unseeded randomness, or trained tensors that are not exchanged"
         )
     sizes = (len(spec.tensors), spec.table.elements, expected_size(spec.table))
-    return CheckReport(spec.name, spec.digest, *sizes, samples, before, training, after, training_s, tuple(warnings))
+    return CheckReport(
+        spec.name, spec.digest, *sizes, samples, before, training, after, training_s, tuple(warnings), declaration
+    )

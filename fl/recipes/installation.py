@@ -55,6 +55,8 @@ class RecipeConfig:
         threads: for numeric libraries.
         timeout_s: the process is killed after this time, which includes its start.
         entropy: a secret from which these generators are seeded for training and evaluation; empty for none.
+        rounds: the task's number of rounds; 0 without a task.
+        is_published: other members can read the trained model, because the task has no secure aggregation.
     """
 
     round: int = 1
@@ -66,3 +68,5 @@ class RecipeConfig:
     threads: int = 1
     timeout_s: float = 3600.0
     entropy: str = field(default="", repr=False)
+    rounds: int = 0
+    is_published: bool = False

@@ -63,6 +63,11 @@ class RecipeLearner:
         request = Request("evaluate", data, config, tensors)
         return call(self.installation, request, lambda response, _: _metrics(response, needs_loss=True))
 
+    def measure(self, tensors: Tensors, data: Path, config: RecipeConfig, *, is_optional: bool = True) -> Metrics:
+        """Like `evaluate`, with any metrics. If it is optional, there are none where the recipe does not evaluate."""
+        request = Request("evaluate", data, config, tensors, is_optional)
+        return call(self.installation, request, lambda response, _: _metrics(response, needs_loss=False))
+
     def loss(self, tensors: Tensors, data: Path, config: RecipeConfig) -> float:
         """The test loss of other clients' weights; infinity if they make it overflow, which is not a failure."""
 

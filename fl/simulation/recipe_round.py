@@ -82,7 +82,7 @@ class RecipePlayer:
         data, own_model, is_local = cohort.datasets[client], folder / "model", isinstance(job.method, LocalOnly)
         model = own_model.read_bytes() if own_model.exists() else job.received
         start = read_tensors(model)
-        received = learner.evaluate(start, data, config)
+        received = learner.measure(start, data, config)
         if momentum := getattr(job.method, "momentum", 0.0):
             for earlier in list(folder.glob("received-*")):
                 if earlier.name == f"received-{job.round - 1}":
@@ -93,7 +93,7 @@ class RecipePlayer:
         started = perf_counter()
         trained, training = learner.train(start, data, config)
         seconds = perf_counter() - started
-        post = learner.evaluate(trained, data, config)
+        post = learner.measure(trained, data, config)
         if is_local:
             own_model.write_bytes(write_tensors(trained))
         kept = _pack(folder)
@@ -121,7 +121,7 @@ class RecipePlayer:
             if len(self._global_metrics) >= MODELS_REMEMBERED:
                 self._global_metrics.clear()
             neutral = replace(self._cohort.installations[0], state=f"{learner.installation.state}-global")
-            self._global_metrics[key] = replace(learner, installation=neutral).evaluate(
+            self._global_metrics[key] = replace(learner, installation=neutral).measure(
                 read_tensors(model), self._cohort.global_test, replace(config, seed=0)
             )
         return self._global_metrics[key]

@@ -87,7 +87,8 @@ class JournalEntry(Measured):
     post: Evaluation | None
     control: Evaluation | None
     metrics: dict[str, dict[str, float]]
-    """Test metrics by name, under `received`, `post` and `control`; empty where nothing was measured."""
+    """Test metrics by name, under `received`, `post` and `control`; empty where nothing was measured. A recipe's
+    entries also have `training`."""
     comparison: Comparison | None
     """For a tabular task, the evaluation of the model that this round produced."""
     settled_height: NotRequired[int | None]

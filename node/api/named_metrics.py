@@ -11,6 +11,9 @@ from bflnode.node.formatting import percent
 STAGES = ("received", "post", "control")
 """The models that a client evaluates: before local training, after it, and the local-only baseline."""
 
+TRAINING = "training"
+"""A further stage that only recipes have: the metrics of local training itself."""
+
 Entry = Mapping[str, Any]
 """A journal entry, or a learning round of a testnet report."""
 
@@ -25,7 +28,9 @@ def stage_metrics(entry: Entry, stage: str) -> dict[str, float]:
 
 
 def has_custom_metrics(entry: Entry) -> bool:
-    """Whether a journal entry is a recipe's: it has a test loss, but no built-in classifier's evaluation."""
+    """Whether a journal entry is a recipe's: it has no built-in classifier's evaluation, but a loss or training."""
+    if TRAINING in (entry.get("metrics") or {}):
+        return True
     return not any(entry.get(stage) for stage in STAGES) and "loss" in metric_names([entry])
 
 

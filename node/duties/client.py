@@ -281,6 +281,7 @@ class ClientWork(Work):
         before, after = dict(result.received_metrics), dict(result.post_metrics)
         changes = "".join(f", {name} {before[name]:.3f} -> {after[name]:.3f}" for name in after if name in before)
         _log.info("learning round %d: trained in %.1f s%s", slot.number, result.seconds, changes)
+        reported = {"received": before, "training": dict(result.training_metrics), "post": after}
         return training.plan, {
             "received_accuracy": result.received_accuracy,
             "post_accuracy": result.post_accuracy,
@@ -288,7 +289,7 @@ class ClientWork(Work):
             "training_s": result.seconds,
             "received": result.received,
             "post": result.post,
-            "reported": {"received": before, "post": after} if training.reports_metrics else None,
+            "reported": reported if training.reports_metrics else None,
         }
 
     async def _ahead(self, duty: Train, last: SettledClient | None) -> LookAhead | None:

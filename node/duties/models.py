@@ -24,6 +24,7 @@ from bflnode.node.data.datasets import recipe_input
 from bflnode.node.data.recipes import RecipeStore
 from bflnode.node.data.task_models import model_of
 from bflnode.node.privacy.gate import Plan
+from bflnode.node.task_profile import task_profile
 from bflnode.node.workers.aggregation_jobs import choice_name, strategy_of
 from bflnode.node.workers.round_schemes import UpdateCheck, round_scheme
 from bflnode.node.workers.sum_jobs import max_state_bytes, sum_files, sum_task
@@ -186,5 +187,14 @@ async def complete_training(tools: Tools, duty: Train, job: TrainJob, plan: Plan
     data = await look_at_data(duty.specification, partial(recipe_input, Path(job.shard_path)))
     # Training may span all attempts at a round, each extended once; it is cancelled when the round ends.
     timeout_s = 2 * MAX_ATTEMPTS * duty.specification.deadlines.commit_ms / 1000
-    job = replace(job, shard_path=str(data), recipe=replace(recipe, round=duty.slot.number, timeout_s=timeout_s))
+    profile = task_profile(duty.specification, duty.terms)
+    recipe = replace(
+        recipe,
+        round=duty.slot.number,
+        timeout_s=timeout_s,
+        rounds=duty.specification.rounds,
+        is_published=profile.colluders is None,
+        needs_loss=profile.valuation_needs_approval,
+    )
+    job = replace(job, shard_path=str(data), recipe=recipe)
     return Training(job, replace(plan, entry=replace(plan.entry, note=SECRET_SEEDS)), reports_metrics=True)

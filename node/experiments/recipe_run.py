@@ -1,5 +1,6 @@
 """Runs with a recipe: the clients' dataset files, and aggregation from tensors alone. Imports torch."""
 
+import logging
 import tempfile
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
@@ -14,6 +15,7 @@ from bflnode.fl.methods.controls import LocalOnly
 from bflnode.fl.methods.method import Given, Method, Sent, by_cluster
 from bflnode.fl.methods.paa import Paa
 from bflnode.fl.models.task_model import RecipeModel
+from bflnode.fl.recipes.declaration import Declaration, declare
 from bflnode.fl.recipes.installation import Installation, RecipeConfig
 from bflnode.fl.recipes.learner import count_samples, describe, stop_processes
 from bflnode.fl.simulation.population import Population, PopulationOptions, require_one_client_per_site
@@ -27,6 +29,8 @@ from .pool import Pool
 from .round import Aggregate, Simulation, cluster_exactly
 from .store import ExperimentFolder
 from .task_aggregation import contributions
+
+_log = logging.getLogger(__name__)
 
 RECIPE_LOG = "recipe.log"
 
@@ -63,9 +67,15 @@ def recipe_cohort(
                 datasets, global_test = _site_datasets(folder, Path(scratch)), None
                 samples = tuple(count_samples(installations[client], datasets[client], config) for client in clients)
             spec, tensors = describe(installations[0], config, datasets[0])
+            _note_strategy(declare(installations[0], config, datasets[0]))
             yield RecipeCohort(options, installations, spec, serialize(tensors), datasets, samples, global_test)
         finally:
             stop_processes(log)
+
+
+def _note_strategy(declaration: Declaration) -> None:
+    if declaration.refusal or declaration.settings.keys() - {"rounds"}:
+        _log.warning("the experiment's methods replace the aggregation of %s", declaration.strategy)
 
 
 def _saved(path: Path, shard: Shard) -> Path:

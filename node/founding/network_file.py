@@ -348,7 +348,8 @@ def draft_for_model(model: Mapping[str, Any], founders: Sequence[str] = SOME_FOU
     comment, template = "The pretrained encoder, and the classes of all sites together in label order.", DRAFT
     if settings.needs_code_approval:
         comment = "The recipe's hash and initial model. Every founder needs that file and the recipe's folder."
-        template = re.sub(r"(?m)^# (epsilon|initial) = .*\n", "", template)
+        template = re.sub(rf"(?m)^# ({'|'.join(['epsilon', 'initial', *model])}) = .*\n", "", template)
+        model = {key: value for key, value in model.items() if key != "rounds"}  # the template has that line
         template = re.sub(r"(?m)^# training = .*", f"# training = {RECIPE_PHASE_MS // MILLI}", template)
     return template.format(learnt=f"# {comment}\n{tomli_w.dumps(model)}", **_named(founders), **values)
 

@@ -66,7 +66,9 @@ def worth(journal: Sequence[JournalEntry]) -> str:
 
 def _recipe_summary(journal: Sequence[JournalEntry]) -> str:
     """The course of the main metric. There is no verdict: a recipe has no local-only baseline."""
-    first, last, name = journal[0], journal[-1], metric_names(journal)[0]
+    if not (names := metric_names(journal)):
+        return ""
+    first, last, name = journal[0], journal[-1], names[0]
     before, after = stage_values(first, name)[0], stage_values(last, name)[1]
     return f"Test {name}: {after} after round {last['number']}, from {before} before round {first['number']}."
 

@@ -27,7 +27,7 @@ from bflnode.consensus.store.tables import TASKS, current_round, running_rounds
 from bflnode.consensus.store.tree import StateReader
 from bflnode.node.api import learning_types
 from bflnode.node.api.chain_types import RoundProgress, RunningRoundLine
-from bflnode.node.api.named_metrics import STAGES
+from bflnode.node.api.named_metrics import STAGES, TRAINING
 from bflnode.node.api.task_kinds import analysis_key
 from bflnode.node.state.journal import RoundEntry
 from bflnode.node.task_profile import profile_of
@@ -206,6 +206,7 @@ def entry_json(entry: RoundEntry) -> learning_types.JournalEntry:
     """What a node measured in an attempt."""
     fields = {name: value for name, value in asdict(entry).items() if name != "reported"}
     metrics = {stage: entry.metrics.get(stage, {}) for stage in STAGES}
+    metrics |= {stage: named for stage, named in (entry.reported or {}).items() if stage == TRAINING}
     return cast(learning_types.JournalEntry, {**fields, "metrics": metrics})
 
 

@@ -35,10 +35,11 @@ from bflnode.node.keys.sealing import seal
 from .assembly import assemble, resolve, task_inputs
 from .builder import OrderError, Spelling, fit_on_chain, needs_probe_set, toml_spelling
 from .conflicts import unused_settings
+from .declared import declared_settings, explaining
 from .evaluation import with_evaluated_model
 from .initial_model import initial_model
 from .inputs import classifier_manifest, load_options, open_dataset, preprocessing_of
-from .recipe_task import RECIPE_HASH, checked_recipe_start, recipe_validation
+from .recipe_task import RECIPE_HASH, RecipeSite, recipe_validation, start_recipe
 from .schema_file import with_inline_schema
 from .task_file import TaskSettings
 from .venues import PUBLISHED, Venue
@@ -103,6 +104,7 @@ def draft(
     recipe_data: Path | None = None,
     has_sums: bool = False,
     input_version: int = ANY_VERSION,
+    node_config: Mapping[str, object] | None = None,
 ) -> Draft:
     """Build a task and its files without publishing anything. This runs the task's recipe, if it has one.
 
@@ -115,6 +117,7 @@ def draft(
         recipe_data: a dataset, for a recipe that needs one to build its model.
         has_sums: whether the chain can sum vectors, which makes Newton's method the default for tables.
         input_version: the version of the image readers that the chain will give the task.
+        node_config: the recipe's settings while it builds its model.
 
     Raises:
         OrderError: the settings conflict, or the samples or the initial model cannot be used.
@@ -123,8 +126,12 @@ def draft(
     warn_of_unused(order)
     if order.needs_code_approval:
         validation = recipe_validation(order, folder)
-        spec, weights, warnings = checked_recipe_start(order, folder, python, recipe_data)
-        return replace(draft_recipe(order, spec, weights, validation), warnings=warnings)
+        start = start_recipe(order, folder, RecipeSite(python, recipe_data, node_config or {}))
+        declared = declared_settings(start.declaration, order)
+        with explaining(declared):
+            order = resolve(order.model_copy(update=declared.settings), PUBLISHED, has_sums)
+            task = draft_recipe(order, start.spec, start.weights, validation)
+        return replace(task, warnings=(*start.warnings, *declared.notes))
     samples = read_samples(order, folder, progress, input_version)
     return draft_with_samples(order, folder, samples, has_manifests=has_manifests, input_version=input_version)
 

@@ -6,21 +6,25 @@ founders can agree on a task, with identical initial weights, without running an
 
 import logging
 import re
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
+from dataclasses import dataclass, field
 from pathlib import Path
 
 from bflnode.consensus.codec.blob import manifest_of
 from bflnode.fl.data.manifest import ManifestError, RecipeSpec, TaskManifest
 from bflnode.fl.models.model_file import ModelDescription, ModelFileError, described_header, header_size, read_model
-from bflnode.fl.recipes import RecipeError, describe_recipe
-from bflnode.fl.recipes.folder import recipe_digest
+from bflnode.fl.recipes import RecipeConfig, RecipeError
+from bflnode.fl.recipes.declaration import Declaration, declare
+from bflnode.fl.recipes.folder import is_flower, recipe_digest
+from bflnode.fl.recipes.learner import describe, trial
 from bflnode.fl.recipes.validation import pack_validation
-from bflnode.fl.tensors.weights import MAX_FILE_SIZE, InvalidWeights, parse
+from bflnode.fl.tensors.weights import MAX_FILE_SIZE, InvalidWeights, parse, serialize
 from bflnode.node.config.home import expanded
 from bflnode.node.data.datasets import MAX_SAMPLE_FILES_BYTES
 
 from .builder import OrderError
+from .declared import AGGREGATION_KEYS
 from .task_file import TaskSettings
 
 _log = logging.getLogger(__name__)
@@ -29,6 +33,11 @@ RECIPE_HASH = re.compile(r"[0-9a-f]{64}")
 
 SEAL_BYTES = 1024
 """More than sealing adds to a validation set."""
+
+_NOT_RUN = (
+    "the recipe did not run, because initial describes it, so the task uses FedAvg. If the recipe is an app with "
+    "another strategy, copy the settings that `bflnode recipe check` shows into the task"
+)
 
 
 @contextmanager
@@ -58,40 +67,51 @@ def described_start(settings: TaskSettings, folder: Path) -> tuple[RecipeSpec, b
     return None if spec is None or spec.digest != digest else (spec, _checked(weights, spec, path))
 
 
-def recipe_start(
-    settings: TaskSettings, folder: Path, python: str | Path | None = None, data: Path | None = None
-) -> tuple[RecipeSpec, bytes]:
-    """The recipe's description and initial weights. Runs the recipe, unless `initial` describes it.
+@dataclass(frozen=True, slots=True)
+class RecipeSite:
+    """Where a recipe runs to describe itself.
 
-    Args:
-        settings: the task's.
-        folder: the base of their relative paths.
-        python: the recipe's interpreter; by default the one that runs bflnode.
-        data: a dataset, for a Flower client that reads one before it returns its parameters.
+    Attributes:
+        python: its interpreter; by default the one that runs bflnode.
+        data: a dataset, for a client that reads one before it returns its parameters.
+        node_config: the site's own settings, such as a script's command line.
+    """
+
+    python: str | Path | None = None
+    data: Path | None = None
+    node_config: Mapping[str, object] = field(default_factory=dict)
+
+
+@dataclass(frozen=True, slots=True)
+class RecipeStart:
+    """A recipe's description, initial weights and own settings, with the warnings about `initial`."""
+
+    spec: RecipeSpec
+    weights: bytes
+    declaration: Declaration = field(default_factory=Declaration)
+    warnings: tuple[str, ...] = ()
+
+
+def start_recipe(settings: TaskSettings, folder: Path, site: RecipeSite) -> RecipeStart:
+    """Run a task's recipe, unless `initial` describes it; `folder` is the base of the settings' relative paths.
 
     Raises:
         OrderError: the recipe fails, or `initial` does not have its tensors.
     """
-    spec, weights, warnings = checked_recipe_start(settings, folder, python, data)
-    for warning in warnings:
-        _log.warning("%s", warning)
-    return spec, weights
-
-
-def checked_recipe_start(
-    settings: TaskSettings, folder: Path, python: str | Path | None = None, data: Path | None = None
-) -> tuple[RecipeSpec, bytes, tuple[str, ...]]:
-    """Like `recipe_start`, but it returns the warnings about `initial` instead of logging them."""
+    code, is_hash = folder / expanded(settings.recipe), RECIPE_HASH.fullmatch(settings.recipe)
     if described := described_start(settings, folder):
-        return *described, ()
-    if RECIPE_HASH.fullmatch(settings.recipe):
+        is_unknown = (is_hash or is_flower(code)) and not any(map(settings.is_given, AGGREGATION_KEYS))
+        return RecipeStart(*described, Declaration(notes=(_NOT_RUN,) if is_unknown else ()))
+    if is_hash:
         raise OrderError("recipe is a hash, and initial is not a model of that recipe: name the recipe's folder")
-    code = folder / expanded(settings.recipe)
     with recipe_errors():
         _log.warning("running the recipe %s (%s) to build its model", code, recipe_digest(code)[:12])
-        spec, weights = describe_recipe(code, python or None, settings.seed, data)
+        with trial(code, site.python or None, site.node_config) as installation:
+            config = RecipeConfig(seed=settings.seed, device="cpu")
+            spec, tensors = describe(installation, config, site.data)
+            declaration = declare(installation, config, site.data)
     if not settings.initial:
-        return spec, weights, ()
+        return RecipeStart(spec, serialize(tensors), declaration)
     path = folder / expanded(settings.initial)
     weights, other = _read_initial(path)
     origin = "names no recipe" if other is None else f"comes from another recipe ({other.name}, {other.digest[:12]})"
@@ -99,7 +119,7 @@ def checked_recipe_start(
         f"Warning: the model in {path.name} {origin}, so only its tensors' names and shapes are checked: make sure "
         "that its classes and inputs are this recipe's."
     )
-    return spec, _checked(weights, spec, path), (warning,)
+    return RecipeStart(spec, _checked(weights, spec, path), declaration, (warning,))
 
 
 def described_model(spec: RecipeSpec, weights: bytes) -> bytes:

@@ -80,6 +80,7 @@ class TestnetOptions:
         encoder: the task's encoder, which is downloaded if necessary, unlike one in `agreed`.
         recipe: the folder of the task's recipe, which every home approves.
         python: the recipe's interpreter; empty for the one that runs bflnode.
+        node_config: the recipe's settings at every node.
         drafting: options for drafting the sites' schema: fields of `DraftOptions`, such as `time` and `event`.
     """
 
@@ -122,6 +123,7 @@ class TestnetOptions:
     recipe: str = ""
     python: str = ""
     drafting: Mapping[str, Any] = field(default_factory=dict)
+    node_config: Mapping[str, Any] = field(default_factory=dict)
 
     @property
     def clients_min(self) -> int:
@@ -272,7 +274,8 @@ def _reserve(port: int) -> bool:
 
 def save_testnet(testnet: Testnet) -> None:
     """Write down what was asked for, and which nodes there are."""
-    optional = ("encoder", "recipe", "python", "drafting")  # omitted if unused: earlier versions refuse unknown keys
+    # These are omitted if unused, because earlier versions refuse unknown keys.
+    optional = ("encoder", "recipe", "python", "drafting", "node_config")
     options = {key: value for key, value in asdict(testnet.options).items() if value or key not in optional}
     content = {"options": options, "nodes": list(testnet.nodes)}
     path = testnet.directory / "testnet.json"

@@ -15,8 +15,9 @@ Starting and stopping processes is `processes`'s business.
 import secrets
 import shutil
 import time
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
+from functools import partial
 from pathlib import Path
 from typing import Any
 from unicodedata import normalize
@@ -61,6 +62,7 @@ from bflnode.node.privacy.setup import consent_to_sums
 from bflnode.node.task_profile import profile_of
 from bflnode.node.tasks.assembly import assemble, check_for_venue, task_inputs
 from bflnode.node.tasks.builder import MOST_PARTICIPANTS, manifest_setting, needs_probe_set
+from bflnode.node.tasks.declared import explaining
 from bflnode.node.tasks.initial_model import ImageInputs, initial_image_inputs
 from bflnode.node.tasks.inputs import (
     classifier_manifest,
@@ -93,14 +95,14 @@ from .folder import (
 )
 from .models import (
     approve_recipe,
-    describe_for_dataset,
     fetch_if_missing,
     log_notes,
     require_approval,
+    start_with_dataset,
     with_model_settings,
 )
 from .sites import make_of_sites
-from .task import effective_options, flag_spelling, task_settings
+from .task import checked_settings, effective_options, flag_spelling, has_chosen, task_settings
 
 STAKE = 5 * TOKEN
 """Initial stake of a client (Li et al., table 1): bonded for validators, free for newcomers."""
@@ -142,8 +144,8 @@ def make_testnet(directory: Path, options: TestnetOptions, progress: Progress = 
     require_approval(options, options.agreed)
     settings = task_settings(options)
     fetch_if_missing(options)
-    options = effective_options(options, settings)
-    data = _load_data(options, settings, progress)
+    data = _load_data(effective_options(options, settings), settings, progress, partial(has_chosen, options))
+    options = effective_options(options, data.settings if settings.needs_code_approval else settings)
     try:
         with nothing_half_made(directory):
             return _write(directory, options, data)
@@ -237,7 +239,9 @@ class _Data:
     validation: bytes
 
 
-def _load_data(options: TestnetOptions, settings: TaskSettings, progress: Progress) -> _Data:
+def _load_data(
+    options: TestnetOptions, settings: TaskSettings, progress: Progress, is_given: Callable[[str], bool]
+) -> _Data:
     start = initial_image_inputs(settings, Path()) if options.dataset == "imagefolder" else None
     if start is not None:
         settings = settings.model_copy(update={"architecture": settings.architecture or start.network.name})
@@ -261,8 +265,10 @@ def _load_data(options: TestnetOptions, settings: TaskSettings, progress: Progre
         validation = recipe_validation(settings, Path())
         if needed["validation"] and not validation:
             validation = pack_arrays({"x": held.validation.inputs, "y": held.validation.labels})
-        recipe, initial = describe_for_dataset(settings, options.python, shards[0])
-        return _Data(shards, test, settings, RecipeModel(recipe, recipe.table), initial, b"", validation)
+        app, declared = start_with_dataset(settings, options, shards[0], is_given)
+        with explaining(declared, flag_spelling):
+            settings = checked_settings(settings.model_copy(update=declared.settings), options.edition)
+        return _Data(shards, test, settings, RecipeModel(app.spec, app.spec.table), app.weights, b"", validation)
     own = samples_for(settings, Path(), network, names)
     probe = own.probe if own.probe and needs_probe_set(settings) else held.probe
     return _Data(

@@ -5,12 +5,12 @@ Only the options `encoder` and `recipe` allow a download or run code. A task fil
 
 import logging
 import tempfile
-from collections.abc import Mapping
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
-from bflnode.fl.data.manifest import RecipeSpec
 from bflnode.fl.data.samples import Shard, save_shard
 from bflnode.fl.encoders import EncoderError, fetch_encoder, resolve_encoder
 from bflnode.fl.encoders.catalogue import built_in
@@ -22,13 +22,15 @@ from bflnode.node.config.home import Home, expanded
 from bflnode.node.data.recipes import RecipeStore
 from bflnode.node.data.task_models import model_of
 from bflnode.node.tasks.builder import OrderError
+from bflnode.node.tasks.declared import Declared, declared_settings
 from bflnode.node.tasks.notes import task_notes
 from bflnode.node.tasks.publish import with_absolute_paths
-from bflnode.node.tasks.recipe_task import recipe_errors, recipe_start
+from bflnode.node.tasks.recipe_task import RecipeSite, RecipeStart, recipe_errors, start_recipe
 from bflnode.node.tasks.task_file import TaskSettings
 from bflnode.storage.blob_store import BlobStore
 
 from .folder import TestnetOptions
+from .task import flag_spelling
 
 _log = logging.getLogger(__name__)
 
@@ -37,6 +39,8 @@ def with_model_settings(options: TestnetOptions) -> TestnetOptions:
     """The options with their encoder and recipe among the task settings."""
     if options.python and not options.recipe:
         raise OrderError("--python is the interpreter of a recipe: give --recipe, or leave it out")
+    if options.node_config and not options.recipe:
+        raise OrderError("--node-config is a setting of a recipe: give --recipe, or leave it out")
     named = {key: value for key in ("encoder", "recipe") if (value := getattr(options, key))}
     with recipe_errors():
         python = options.python and interpreter(options.python)  # `testnet add` may run in another directory
@@ -68,14 +72,28 @@ def fetch_if_missing(options: TestnetOptions) -> None:
         fetch_encoder(name)
 
 
-def describe_for_dataset(settings: TaskSettings, python: str, data: Shard | Path) -> tuple[RecipeSpec, bytes]:
-    """`recipe_start` with one node's dataset, which some Flower clients read before they build their model."""
+@contextmanager
+def dataset_path(data: Shard | Path) -> Iterator[Path]:
+    """A dataset as a recipe reads it, in a temporary file if it is in memory."""
     if isinstance(data, Path):
-        return recipe_start(settings, Path(), python, data)
+        yield data
+        return
     with tempfile.TemporaryDirectory() as scratch:
         file = Path(scratch, "shard.npz")
         save_shard(file, data)
-        return recipe_start(settings, Path(), python, file)
+        yield file
+
+
+def start_with_dataset(
+    settings: TaskSettings, options: TestnetOptions, data: Shard | Path, is_given: Callable[[str], bool] | None = None
+) -> tuple[RecipeStart, Declared]:
+    """Run the recipe with one node's dataset, which some clients read before they build their model; logs the notes."""
+    with dataset_path(data) as path:
+        start = start_recipe(settings, Path(), RecipeSite(options.python, path, options.node_config))
+    declared = declared_settings(start.declaration, settings, flag_spelling, is_given)
+    for text in (*start.warnings, *declared.notes):
+        _log.warning("%s", text)
+    return start, declared
 
 
 def founding_model(home: Home) -> TaskModel:
@@ -100,7 +118,7 @@ def approve_recipe(home: Home, options: TestnetOptions, partition: int, partitio
             [FIRST],
             python=options.python,
             validates=True,
-            node_config={"partition-id": partition, "num-partitions": partitions},
+            node_config={"partition-id": partition, "num-partitions": partitions, **options.node_config},
             expected=recipe.digest,
         )
 

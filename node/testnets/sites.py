@@ -40,6 +40,7 @@ from bflnode.node.founding.sites import (
 from bflnode.node.keys.private_files import make_private_folder
 from bflnode.node.tasks.assembly import resolve
 from bflnode.node.tasks.builder import OrderError, with_default_participants
+from bflnode.node.tasks.declared import explaining
 from bflnode.node.tasks.inputs import drafted_intensity, preprocessing_of
 from bflnode.node.tasks.recipe_task import described_model
 from bflnode.node.tasks.sums import resolve_method
@@ -55,7 +56,7 @@ from .folder import (
     save_testnet,
     settings_to_look_at,
 )
-from .models import approve_recipe, describe_for_dataset, fetch_if_missing, log_notes, require_approval
+from .models import approve_recipe, fetch_if_missing, log_notes, require_approval, start_with_dataset
 from .task import flag_spelling, option_values
 
 _log = logging.getLogger(__name__)
@@ -98,7 +99,7 @@ def make_of_sites(directory: Path, options: TestnetOptions, progress: Progress) 
             agreed = {**agreed, **drafted_intensity(site.read for site in sites if site.read is not None)}
             if settings.needs_code_approval:
                 sites = recipe_sites(folder, directory / SITE_FILES)
-                agreed = {**agreed, **_describe_recipe(directory, settings, options.python, sites[0])}
+                agreed = _with_recipe(agreed, directory, settings, options, sites)
             _check_founding(agreed, sites)
             if "schema" in agreed and "schema" not in stated and schema_beside(folder / NETWORK_FILE) is None:
                 _log.warning("%s: %s", network, DRAFT_WARNING)
@@ -144,11 +145,17 @@ def _check_columns(options: TestnetOptions, settings: TaskSettings, sites: Seque
         raise HomeError(f"--unit names a column, but not all sites in {options.sites} are tables: leave it out")
 
 
-def _describe_recipe(directory: Path, settings: TaskSettings, python: str, site: Site) -> dict[str, str]:
-    """Write the initial model as the recipe's author would; returns the settings that refer to it."""
-    spec, weights = describe_for_dataset(settings, python, site.read or site.path)
-    (directory / INITIAL_FILE).write_bytes(described_model(spec, weights))
-    return {"recipe": spec.digest, "initial": INITIAL_FILE}
+def _with_recipe(
+    agreed: Mapping[str, Any], directory: Path, settings: TaskSettings, options: TestnetOptions, sites: Sequence[Site]
+) -> dict[str, Any]:
+    """Write the initial model as the recipe's author would; returns the settings with it and with the app's own."""
+    settings = with_default_participants(settings, len(sites))
+    start, declared = start_with_dataset(settings, options, sites[0].read or sites[0].path)
+    (directory / INITIAL_FILE).write_bytes(described_model(start.spec, start.weights))
+    complete = {**agreed, **declared.settings, "recipe": start.spec.digest, "initial": INITIAL_FILE}
+    with explaining(declared, flag_spelling):
+        _check_founding(complete, sites)
+    return complete
 
 
 def _found(directory: Path, sites: Sequence[Site], wish: Wish, ports: Sequence[int], progress: Progress) -> Path:

@@ -89,9 +89,19 @@ def task_settings(options: TestnetOptions) -> TaskSettings:
             f"a round needs {needed} clients but there are {options.validators} nodes: "
             "lower --min-clients or participants, or raise -v"
         )
-    settings = resolve(settings, TESTNET, rules_of(options.edition).has_sums, flag_spelling)
-    check_edition(settings, options.edition)
+    return checked_settings(settings, options.edition)
+
+
+def checked_settings(settings: TaskSettings, edition: int) -> TaskSettings:
+    """The resolved settings; raises `OrderError` if a testnet of this edition cannot run them."""
+    settings = resolve(settings, TESTNET, rules_of(edition).has_sums, flag_spelling)
+    check_edition(settings, edition)
     return settings
+
+
+def has_chosen(options: TestnetOptions, key: str) -> bool:
+    """Whether the options state a setting, as opposed to leaving it at the testnet's default."""
+    return key in flatten(options.agreed) or option_values(options).get(key) != option_values(TestnetOptions()).get(key)
 
 
 def effective_options(options: TestnetOptions, settings: TaskSettings) -> TestnetOptions:

@@ -226,14 +226,17 @@ class ExternalLearner:
             threads=threads,
             timeout_s=self.run.timeout_s,
             entropy=secrets.token_hex(32),
+            rounds=self.run.rounds,
+            is_published=self.run.is_published,
         )
         base = self.starting_point(job.base_path, None)
-        received = learner.evaluate(base, data, config)
+        evaluate = learner.evaluate if self.run.needs_loss else learner.measure
+        received = evaluate(base, data, config)
         report(0.1, f"training with {self.model.label}")
         start = base if job.ahead is None else in_memory(self.starting_point(job.base_path, job.ahead), self.model)
         tensors, training = self._train_secretly(start, data, config)
         report(0.9, "evaluating")
-        post = learner.evaluate(tensors, data, config)
+        post = evaluate(tensors, data, config)
         write_models(
             [Path(job.output_path)],
             self.model.table,
@@ -247,6 +250,7 @@ class ExternalLearner:
             seconds=monotonic() - started_s,
             received_metrics=tuple(received.items()),
             post_metrics=tuple(post.items()),
+            training_metrics=tuple(training.items()),
         )
 
     def _train_secretly(self, start: Tensors, data: Path, config: RecipeConfig) -> tuple[Tensors, Metrics]:
@@ -266,8 +270,9 @@ class ExternalLearner:
     def evaluate(self, job: EvaluateJob) -> EvaluateResult:
         """Evaluate on the data that the job names."""
         tensors = self.starting_point(job.model_path, None)
-        found = self._learner.evaluate(tensors, Path(job.data_path), self._reproducible)
-        return EvaluateResult(found.get("accuracy", math.nan), found["loss"], 0, metrics=tuple(found.items()))
+        found = self._learner.measure(tensors, Path(job.data_path), self._reproducible)
+        accuracy, loss = (found.get(name, math.nan) for name in ("accuracy", "loss"))
+        return EvaluateResult(accuracy, loss, 0, metrics=tuple(found.items()))
 
     def starting_point(self, base_path: str, ahead: LookAhead | None) -> Tensors:
         """The base model with momentum."""

@@ -80,11 +80,15 @@ class Noise:
 
 @dataclass(frozen=True, slots=True)
 class RecipeRun:
-    """The approved recipe that does a job, the learning round that it is told, and its time limit."""
+    """The approved recipe that does a job, its time limit, and what it is told about the task; see `RecipeConfig`."""
 
     installation: Installation
     round: int = 1
     timeout_s: float = 3600.0
+    rounds: int = 0
+    is_published: bool = False
+    needs_loss: bool = False
+    """The task pays by contribution, so a recipe without a loss must fail before anybody has trained."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -146,6 +150,7 @@ class TrainResult:
     post: Evaluation | None = None
     received_metrics: MetricPairs = ()
     post_metrics: MetricPairs = ()
+    training_metrics: MetricPairs = ()
 
 
 @dataclass(frozen=True, slots=True)

@@ -305,6 +305,12 @@ RETIRED = {
         "ClassName": "_compat.names.tasks_task_file",
         "Learning": "node.tasks.task_file:TaskSettings",
     },
+    "node.tasks.recipe_task": {
+        "recipe_start": "_compat.names.tasks_recipe_task",
+    },
+    "node.testnets.models": {
+        "describe_for_dataset": "_compat.names.tasks_recipe_task",
+    },
     "node.testnets.homes": {
         "FIRST_PORT": "node.testnets.folder",
         "LAST_PORT": "node.testnets.folder",

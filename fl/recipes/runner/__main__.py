@@ -8,12 +8,13 @@ import signal
 import socket
 import sys
 import traceback
+from contextlib import suppress
 from functools import cache
 from pathlib import Path
 from typing import Any
 
 from .adapter import Adapter, Config, seed_all
-from .channel import Arrays, Channel, Failure, Fault, OwnedArrays
+from .channel import Arrays, Channel, Failure, Fault, NoEvaluation, OwnedArrays
 from .native import NativeRecipe
 
 
@@ -51,6 +52,8 @@ def _answer(request: dict[str, Any], tensors: OwnedArrays) -> tuple[dict[str, An
     adapter, settings = _adapter(), request["config"]
     config = Config(
         **{name: settings[name] for name in ("round", "epochs", "batch_size", "learning_rate", "seed")},
+        rounds=settings["rounds"],
+        is_published=settings["is_published"],
         device=_device(settings["device"]),
         state=Path(request["state"]),
         node_config=request["node_config"],
@@ -60,12 +63,19 @@ def _answer(request: dict[str, Any], tensors: OwnedArrays) -> tuple[dict[str, An
     if request["action"] == "describe":
         initial, statistics = adapter.describe(data, config)
         return {"statistics": statistics}, initial
+    if request["action"] == "declare":
+        return adapter.declare(data, config), {}
     if request["action"] == "count":
         return {"samples": adapter.count(data, config)}, {}
     if request["action"] == "train":
         trained, metrics = adapter.train(tensors, data, config)
         return {"metrics": metrics}, trained
-    return {"metrics": adapter.evaluate(tensors, data, config)}, {}
+    if not request["is_optional"]:
+        return {"metrics": adapter.evaluate(tensors, data, config)}, {}
+    with suppress(NoEvaluation):
+        if adapter.evaluates(data, config):
+            return {"metrics": adapter.evaluate(tensors, data, config)}, {}
+    return {"metrics": {}}, {}
 
 
 @cache

@@ -1,4 +1,4 @@
-"""The interface of both kinds of recipe, and the conversion of their values to those that bflnode exchanges."""
+"""The interface of all kinds of recipe, and the conversion of their values to those that bflnode exchanges."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
@@ -24,6 +24,8 @@ class Config:
     state: Path
     node_config: dict[str, Any]
     entropy: str = field(default="", repr=False)
+    rounds: int = 0
+    is_published: bool = False
 
 
 class Adapter(Protocol):
@@ -31,6 +33,12 @@ class Adapter(Protocol):
 
     def describe(self, data: Path | None, config: Config) -> tuple[Arrays, list[str]]:
         """The initial tensors, and the names of those that are not learned."""
+
+    def declare(self, data: Path | None, config: Config) -> dict[str, Any]:
+        """The fields of `fl.recipes.declaration.Declaration`, except the notes, which go to `warn`."""
+
+    def evaluates(self, data: Path, config: Config) -> bool:
+        """Whether the recipe evaluates in this round."""
 
     def count(self, data: Path, config: Config) -> int:
         """The number of training samples."""

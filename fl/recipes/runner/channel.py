@@ -50,6 +50,7 @@ class Fault(Enum):
     NOT_FINITE = "returned a NaN or an infinity"
     METRICS = "returned invalid metrics"
     SAMPLES = "found no training samples"
+    UNMASKED = "needs secure aggregation, which the task lacks,"
 
 
 class Failure(Exception):
@@ -58,6 +59,10 @@ class Failure(Exception):
     def __init__(self, fault: Fault, detail: str = "") -> None:
         super().__init__(detail)
         self.fault = fault
+
+
+class NoEvaluation(Failure):
+    """The recipe turns out not to evaluate, which is no failure if the evaluation was optional."""
 
 
 def warn(text: str) -> None:

@@ -12,20 +12,24 @@ from typing import Any
 
 import numpy as np
 from flwr.app import Array, ArrayRecord, ConfigRecord, Context, Message, RecordDict
+from flwr.common import Code
 from flwr.common.serde import recorddict_from_proto, recorddict_to_proto
 from flwr.proto.recorddict_pb2 import RecordDict as StoredRecords
 from flwr.supercore.task_identity import TaskIdentity
 from numpy.typing import NDArray
 
 from .adapter import Config, exchanged, placeholders, seed_all, seed_call
-from .channel import Arrays, Failure, Fault, OwnedArrays, require_like
+from .channel import Arrays, Failure, Fault, NoEvaluation, OwnedArrays, require_like, warn
 from .flower_app import app_settings, component, script_app
-from .flower_privacy import check_unused_servers, forbid_private_strategies
-from .flower_server import NODES, Instruction, Plan, server_plan
+from .flower_privacy import SecureAggregationMod, check_unused_servers, forbid_private_strategies
+from .flower_server import NODES, Instruction, Plan, server_plan, weight_key
+from .flower_strategy import declaration
 from .generators import warn_of_reseeding
 
 _STATISTICS = ("running_mean", "running_var", "num_batches_tracked")
+_NOT_IMPLEMENTED = Code.EVALUATE_NOT_IMPLEMENTED.value
 _COUNT = re.compile(r"num[-_](examples|samples)")
+_ROUNDS = re.compile(r"(num[-_])?(server[-_])?rounds")
 _STANDARD_METRIC = re.compile(r"(?:(?:train|eval|val|test)[-_])?(loss|acc|accuracy)")
 
 
@@ -35,7 +39,8 @@ class FlowerRecipe:
     def __init__(self) -> None:
         TaskIdentity.task_id = TaskIdentity.run_id = TaskIdentity.node_id = 1
         forbid_private_strategies()
-        references, self._run_config = app_settings()
+        self._masking = SecureAggregationMod()
+        references, self._app_config = app_settings()
         self._client, self._server = (
             component(references[role]) if role in references else None for role in ("clientapp", "serverapp")
         )
@@ -44,6 +49,7 @@ class FlowerRecipe:
         self._plan = Plan()
         self._dtypes: dict[str, Any] = {}
         self._expected: Arrays = {}
+        self._rounds = 0
 
     def describe(self, data: Path | None, config: Config) -> tuple[Arrays, list[str]]:
         """The ServerApp's initial weights, or else the client's."""
@@ -51,17 +57,48 @@ class FlowerRecipe:
         initial = exchanged(dict(_arrays(self._plan.initial)))
         return initial, [name for name in initial if name.endswith(_STATISTICS)]
 
+    def declare(self, data: Path | None, config: Config) -> dict[str, Any]:
+        """The ServerApp's rounds and aggregation."""
+        server = self._server
+        if server is None:
+            return {}
+
+        def start() -> Plan:
+            self._start(data, config)
+            return self._plan
+
+        try:
+            return declaration(start, lambda grid: server(grid, self._server_context(config)))
+        finally:
+            self._expected = {}  # the probes have changed the strategy
+
+    def evaluates(self, data: Path, config: Config) -> bool:
+        """Whether the strategy sends an evaluation message in this round, and the client has a handler for it."""
+        self._require_plan(data, config)
+        number, app = max(config.round, 1), self._app(data, config)
+        if self._plan.instructions("evaluate", number) == {}:
+            return False
+        if app._call is not None:  # only its reply tells whether a NumPyClient evaluates
+            return True
+        instruction = self._plan.instruction("evaluate", number, _node(data, config))
+        kind = "evaluate" if instruction is None else instruction.message_type
+        return not {kind, f"{kind}.default"}.isdisjoint(app._registered_funcs)
+
     def count(self, data: Path, config: Config) -> int:
-        """The number of examples that the client reports after training once."""
+        """The weight that the client reports after training once: by default its number of examples."""
         reply = self._instruct("train", dict(self.describe(data, config)[0]), data, config)
-        for name, value in _numbers(reply).items():
-            if _COUNT.fullmatch(name):
-                return int(value)
-        raise Failure(Fault.SAMPLES, "The client reports no num-examples: give `bflnode recipe add --samples`.")
+        weight, key = self._weight(reply), weight_key(self._plan)
+        if weight is None or (key and not weight.is_integer()):
+            raise Failure(
+                Fault.SAMPLES,
+                f"The client reports no whole number as {key or 'num-examples'}: give `bflnode recipe add --samples`.",
+            )
+        return int(weight)
 
     def train(self, tensors: OwnedArrays, data: Path, config: Config) -> tuple[Arrays, dict[str, float]]:
         """Send the round's training message."""
         reply = self._instruct("train", tensors, data, config)
+        _note_weight(config.state / "flower-weight", self._weight(reply))
         return exchanged(dict(_arrays(_model(reply)))), _metrics(reply)
 
     def evaluate(self, tensors: OwnedArrays, data: Path, config: Config) -> dict[str, float]:
@@ -71,10 +108,9 @@ class FlowerRecipe:
     def _start(self, data: Path | None, config: Config) -> None:
         """Run the ServerApp up to its strategy, and note the order, types and shapes of the model's arrays."""
         seed_all(config.seed)
-        context = Context(1, 1, {}, RecordDict(), dict(self._run_config))
-        self._plan = Plan()  # frees an earlier initial model
+        self._plan, self._rounds = Plan(), config.rounds  # frees an earlier initial model
         if self._server:
-            self._plan = server_plan(self._server, context)
+            self._plan = server_plan(self._server, self._server_context(config))
         if not self._plan.initial:
             if self._app(data, config, config.seed)._call is None:
                 raise Failure(Fault.INTERFACE, "No initial weights: name the serverapp in pyproject.toml.")
@@ -82,6 +118,22 @@ class FlowerRecipe:
             self._plan.initial = _model(self._send("get_parameters", request, data, config))
         kinds = {name: np.broadcast_to(np.zeros((), one.dtype), one.shape) for name, one in _arrays(self._plan.initial)}
         self._dtypes, self._expected = {name: kind.dtype for name, kind in kinds.items()}, placeholders(kinds)
+
+    def _require_plan(self, data: Path, config: Config) -> None:
+        if not self._expected or config.rounds != self._rounds:
+            self._start(data, replace(config, seed=0, entropy=""))  # the same in every round, and after a restart
+
+    def _run_config(self, config: Config) -> dict[str, Any]:
+        """The app's run config, with the task's number of rounds."""
+        rounds = {key: config.rounds for key in self._app_config if config.rounds and _ROUNDS.fullmatch(key)}
+        return self._app_config | rounds
+
+    def _server_context(self, config: Config) -> Any:
+        return Context(1, 1, {}, RecordDict(), self._run_config(config))
+
+    def _weight(self, reply: Any) -> float | None:
+        numbers, key = _numbers(reply), weight_key(self._plan)
+        return numbers.get(key) if key else next((numbers[name] for name in numbers if _COUNT.fullmatch(name)), None)
 
     def _app(self, data: Path | None, config: Config, seed: int = 0) -> Any:
         if self._client is not None:
@@ -94,24 +146,24 @@ class FlowerRecipe:
         return self._scripts[key]
 
     def _instruct(self, action: str, tensors: OwnedArrays, data: Path, config: Config) -> Any:
-        if not self._expected:
-            self._start(data, replace(config, seed=0, entropy=""))  # the same in every round, and after a restart
+        self._require_plan(data, config)
         require_like(self._expected, tensors, Fault.MODEL)
         # The app's own order and types: a NumPyClient takes its arrays by position.
         arrays = ArrayRecord(
             {name: Array(tensors.pop(name).astype(dtype, copy=False)) for name, dtype in self._dtypes.items()}
         )
-        instruction = self._plan.instruction(action, max(config.round, 1))
+        instruction = self._plan.instruction(action, max(config.round, 1), _node(data, config))
         if instruction is None:
             instruction = _default_instruction(action, config, is_legacy=self._app(data, config)._call is not None)
         return self._send(instruction.message_type, instruction.content(arrays), data, config)
 
     def _send(self, message_type: str, content: Any, data: Path | None, config: Config) -> Any:
         app, node_config = self._app(data, config), _node_config(data, config)
-        file, node = config.state / "flower-state", NODES[0] + int(node_config["partition-id"])
+        file, node = config.state / "flower-state", _node(data, config)
         stored = file.read_bytes() if file.exists() else b""
         state = recorddict_from_proto(StoredRecords.FromString(stored))
-        context = Context(1, node, node_config, state, dict(self._run_config))
+        context = Context(1, node, node_config, state, self._run_config(config))
+        self._masking.is_published = config.is_published
         seed_call(config)
         with warn_of_reseeding() if message_type.startswith("train") else nullcontext():
             reply = app(Message(content, node, message_type, group_id=str(config.round)), context)
@@ -119,10 +171,23 @@ class FlowerRecipe:
             raise Failure(Fault.EXCEPTION, f"The ClientApp replied with an error: {reply.error.reason}")
         for key, record in reply.content.config_records.items():
             if key.endswith("res.status") and record["code"]:
-                raise Failure(Fault.INTERFACE, str(record["message"]))
+                is_missing = message_type == "evaluate" and record["code"] == _NOT_IMPLEMENTED
+                raise (NoEvaluation if is_missing else Failure)(Fault.INTERFACE, str(record["message"]))
         if (changed := recorddict_to_proto(context.state).SerializeToString()) != stored:
             _replace(file, changed)
         return reply.content
+
+
+def _node(data: Path | None, config: Config) -> int:
+    return NODES[0] + int(_node_config(data, config)["partition-id"])
+
+
+def _note_weight(file: Path, weight: float | None) -> None:
+    """Warn if a client's weight changes during a task."""
+    if not file.exists():
+        _replace(file, str(weight).encode())
+    elif (first := file.read_text()) != str(weight):
+        warn(f"the client reported the weight {first}, and now {weight}: the task keeps the registered one")
 
 
 def _node_config(data: Path | None, config: Config) -> dict[str, Any]:
@@ -167,12 +232,12 @@ def _numbers(reply: Any) -> dict[str, float]:
 
 
 def _metrics(reply: Any) -> dict[str, float]:
-    """The metrics, with names such as `eval_loss` and `eval_acc` changed to `loss` and `accuracy`."""
+    """The metrics, by their own names. Those such as `eval_loss` and `eval_acc` are also `loss` and `accuracy`."""
     metrics = {name: value for name, value in _numbers(reply).items() if not _COUNT.fullmatch(name)}
     for name in sorted(metrics, key=lambda name: name.startswith("train")):
         match = _STANDARD_METRIC.fullmatch(name)
         if match and (standard := "loss" if match[1] == "loss" else "accuracy") not in metrics:
-            metrics[standard] = metrics.pop(name)
+            metrics[standard] = metrics[name]
     if metrics.get("accuracy", 0) > 1:
         metrics["accuracy_percent"] = metrics.pop("accuracy")
     return metrics

@@ -1,4 +1,7 @@
-"""Refuses Flower's strategies with central differential privacy: no server runs here, so nobody adds their noise."""
+"""Flower's privacy features. Central differential privacy is refused: no server runs here to add its noise.
+
+Secure aggregation is replaced by the task's own.
+"""
 
 import ast
 import sys
@@ -6,6 +9,7 @@ from collections.abc import Iterable
 from pathlib import Path
 from typing import Any, NoReturn
 
+import flwr.client.mod
 import flwr.server.strategy
 import flwr.serverapp.strategy
 
@@ -39,6 +43,27 @@ def forbid_private_strategies() -> None:
 
     for _, kind in _STRATEGIES:
         kind.__init__ = refuse
+
+
+class SecureAggregationMod:
+    """Replaces Flower's mods for SecAgg and SecAgg+; create it before the app is imported.
+
+    The owner has approved an app that hides its updates, so it does not train for a task that would publish them.
+
+    Attributes:
+        is_published: whether other members can read the model of the present call.
+    """
+
+    def __init__(self) -> None:
+        self.is_published = False
+        for module in (flwr.client.mod, sys.modules["flwr.client.mod.secure_aggregation"]):
+            vars(module).update(secagg_mod=self, secaggplus_mod=self)
+
+    def __call__(self, message: Any, context: Any, call_next: Any) -> Any:
+        """Pass a message on unchanged."""
+        if self.is_published and message.metadata.message_type.startswith("train"):
+            raise Failure(Fault.UNMASKED, "The client uses SecAgg: ask for a task with secure_aggregation = true.")
+        return call_next(message, context)
 
 
 def check_unused_servers(has_server_app: bool) -> None:

@@ -1,12 +1,13 @@
 """Reads from a Flower ServerApp what its clients depend on: the initial weights and each round's configuration.
 
-The ServerApp runs until it starts its strategy or sends its first message. It never aggregates or evaluates.
+The ServerApp runs until its strategy configures the first round, or until it sends its first message.
+`flower_strategy` reads how it aggregates.
 """
 
 import copy
 import inspect
 import traceback
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field
 from types import SimpleNamespace
 from typing import Any, NoReturn
@@ -25,6 +26,8 @@ from .flower_privacy import PRIVATE_STRATEGIES, refusal
 NODES = range(2, 1002)
 """Pretended clients, so that no strategy waits for its minimum number."""
 
+_CENTRAL_EVALUATION = "evaluate_fn does not run, because there is no server: the sites evaluate on their own test data"
+
 
 @dataclass(frozen=True)
 class Instruction:
@@ -39,105 +42,167 @@ class Instruction:
         return RecordDict({**copy.deepcopy(self.records), self.arrays_key: arrays})
 
 
+Instructions = Mapping[int, Instruction]
+"""A round's messages by node id. Nodes that get the same message share one object."""
+
+
 @dataclass
 class Plan:
     """The part of a ServerApp that carries over.
 
     Attributes:
         initial: an ArrayRecord; None if a client has to supply it.
-        configure: the instruction for an action, a round and the model; None if the server sends none.
+        configure: the instructions for an action, a round and the model; None if the server has no say.
+        strategy: of the Message API or the legacy one; None without a strategy.
+        rounds: how many the server would run; None if unknown.
+        workflow: a legacy workflow for training, such as SecAgg+.
+        has_own_loop: the server sends messages without a strategy.
     """
 
     initial: Any = None
-    configure: Callable[[str, int, Any], Instruction | None] = lambda *_: None
-    _rounds: list[dict[str, Instruction | None]] = field(default_factory=list)
+    configure: Callable[[str, int, Any], Instructions | None] = lambda *_: None
+    strategy: Any = None
+    rounds: Any = None
+    workflow: Any = None
+    has_own_loop: bool = False
+    _rounds: list[dict[str, Instructions | None]] = field(default_factory=list)
 
-    def instruction(self, action: str, number: int) -> Instruction | None:
-        """A round's instruction. Each round is configured once and in order: a strategy may decay its settings."""
+    def instructions(self, action: str, number: int) -> Instructions | None:
+        """A round's instructions. Each round is configured once and in order: a strategy may decay its settings."""
         while len(self._rounds) < number:
             following = len(self._rounds) + 1
             self._rounds.append({one: self.configure(one, following, self.initial) for one in ("train", "evaluate")})
         return self._rounds[number - 1][action]
 
+    def instruction(self, action: str, number: int, node: int = NODES[0]) -> Instruction | None:
+        """A node's own instruction; that of another node if the strategy has not sampled it."""
+        found = self.instructions(action, number) or {}
+        return found.get(node) or next(iter(found.values()), None)
 
-class _Grid:
+
+class Grid:
+    """Stands in for Flower's grid, and stops the ServerApp at its first message."""
+
     run = SimpleNamespace(run_id=1)
 
-    def get_node_ids(self) -> list[int]:
-        return list(NODES)
+    def __init__(self, nodes: Iterable[int] = NODES) -> None:
+        self._nodes = list(nodes)
 
-    def send_and_receive(self, messages: Iterable[Any], **_: Any) -> NoReturn:
+    def get_node_ids(self) -> list[int]:
+        """The pretended clients."""
+        return list(self._nodes)
+
+    def send_and_receive(self, messages: Iterable[Any], **_: Any) -> Any:
+        """Raise `Intercepted` with a plan that repeats the first message."""
         callers = (frame.f_locals.get("self") for frame, _ in traceback.walk_stack(None))
-        if strategies := [caller for caller in callers if isinstance(caller, Strategy)]:  # with its own `start`
-            _checked(strategies[-1])
-        else:
-            warn("the ServerApp's own loop does not run: the task's settings decide how models are aggregated")
-        raise Intercepted(_fixed_plan(next(iter(messages))))
+        for caller in callers:
+            if isinstance(caller, Strategy):
+                _checked(caller)
+        raise Intercepted(_fixed_plan(list(messages)))
 
     push_messages = send_and_receive
 
 
 def server_plan(app: Any, context: Any) -> Plan:
     """Run a ServerApp as far as needed; raises `Failure`."""
-    signature = inspect.signature(Strategy.start)
 
-    def start(*arguments: Any, **options: Any) -> NoReturn:
-        raise Intercepted(_strategy_plan(signature.bind(*arguments, **options).arguments))
+    def attribute(strategy: Any, name: str) -> Any:  # finds `start` in every subclass, even one defined later
+        found = object.__getattribute__(strategy, name)
+        return _watched_start(strategy, found) if name == "start" else found
 
-    def start_grid(*, server: Any, strategy: Any, **_: Any) -> NoReturn:
-        raise Intercepted(_legacy_plan(server.strategy if server else strategy))
+    def start_grid(*, server: Any, strategy: Any, config: Any = None, **_: Any) -> NoReturn:
+        raise Intercepted(_legacy_plan(server.strategy if server else strategy, config))
 
-    def run_workflow(_workflow: Any, _grid: Any, context: Any) -> NoReturn:
-        raise Intercepted(_legacy_plan(context.strategy))
+    def run_workflow(workflow: Any, _grid: Any, context: Any) -> NoReturn:
+        raise Intercepted(_legacy_plan(context.strategy, context.config, workflow.fit_workflow))
 
     try:
         with (
-            patch.object(Strategy, "start", start),
+            patch.object(Strategy, "__getattribute__", attribute),
             patch("flwr.serverapp.server_app.start_grid", start_grid),
             patch("flwr.server.workflow.DefaultWorkflow.__call__", run_workflow),
         ):
-            app(_Grid(), context)
+            app(Grid(), context)
     except Intercepted as found:
         plan: Plan = found.args[0]
         return plan
     raise Failure(Fault.INTERFACE, "The ServerApp ended without starting a strategy or sending a model.")
 
 
-def _strategy_plan(arguments: dict[str, Any]) -> Plan:
-    strategy = _checked(arguments["self"])
-    configs = {action: arguments.get(f"{action}_config") or ConfigRecord() for action in ("train", "evaluate")}
+def _watched_start(strategy: Any, start: Callable[..., Any]) -> Callable[..., Any]:
+    """`start` without central evaluation, up to its first call of `configure_train`."""
 
-    def configure(action: str, number: int, arrays: Any) -> Instruction | None:
-        for message in getattr(strategy, f"configure_{action}")(number, arrays, configs[action], _Grid()):
-            return _instruction(message.metadata.message_type, message.content)
-        return None
+    def watched(*arguments: Any, **options: Any) -> Any:
+        signature = inspect.signature(start)
+        given = signature.bind(*arguments, **options)
+        given.apply_defaults()
+        if given.arguments.get("evaluate_fn") and signature.parameters["evaluate_fn"].default is None:
+            warn(_CENTRAL_EVALUATION)
+            given.arguments["evaluate_fn"] = None
+        if getattr(start, "__func__", None) is not Strategy.start:
+            name = type(strategy).__name__
+            warn(f"{name}.start stops before the first round: each round runs only the strategy's configure methods")
 
-    return Plan(arguments["initial_arrays"], configure)
+        def configure_train(server_round: int, arrays: Any, config: Any, grid: Any) -> NoReturn:
+            del server_round, grid
+            raise Intercepted(_strategy_plan(strategy, arrays, config, given.arguments))
+
+        with patch.object(_checked(strategy), "configure_train", configure_train):
+            return start(*given.args, **given.kwargs)
+
+    return watched
 
 
-def _legacy_plan(strategy: Any) -> Plan:
+def _strategy_plan(strategy: Any, initial: Any, train_config: Any, arguments: Mapping[str, Any]) -> Plan:
+    configs = {"train": train_config, "evaluate": arguments.get("evaluate_config") or ConfigRecord()}
+
+    def configure(action: str, number: int, arrays: Any) -> Instructions:
+        return _instructions(getattr(strategy, f"configure_{action}")(number, arrays, configs[action], Grid()))
+
+    return Plan(initial, configure, strategy, arguments.get("num_rounds"))
+
+
+def _legacy_plan(strategy: Any, config: Any, workflow: Any = None) -> Plan:
+    rounds = getattr(config, "num_rounds", None)
     if strategy is None:
-        return Plan()
-    clients = SimpleClientManager()
-    for node in NODES:
-        clients.register(GridClientProxy(node, _Grid(), 1))
+        return Plan(rounds=rounds)
+    if getattr(strategy, "evaluate_fn", None):
+        warn(_CENTRAL_EVALUATION)
+    clients = legacy_clients()
 
-    def configure(action: str, number: int, arrays: Any) -> Instruction | None:
+    def configure(action: str, number: int, arrays: Any) -> Instructions:
         method = strategy.configure_fit if action == "train" else strategy.configure_evaluate
         convert = compat.fitins_to_recorddict if action == "train" else compat.evaluateins_to_recorddict
-        for _, instruction in method(number, compat.arrayrecord_to_parameters(arrays, True), clients):
-            return _instruction(action, convert(instruction, True))
-        return None
+        pairs = method(number, compat.arrayrecord_to_parameters(arrays, True), clients)
+        distinct = {id(sent): sent for _, sent in pairs}
+        made = {key: _instruction(action, convert(sent, True)) for key, sent in distinct.items()}
+        return {client.node_id: made[id(sent)] for client, sent in pairs}
 
     initial = _checked(strategy).initialize_parameters(clients)
-    return Plan(initial and compat.parameters_to_arrayrecord(initial, True), configure)
+    return Plan(initial and compat.parameters_to_arrayrecord(initial, True), configure, strategy, rounds, workflow)
 
 
-def _fixed_plan(message: Any) -> Plan:
-    """For a ServerApp with its own loop: its first message serves for every round."""
-    train = _instruction(message.metadata.message_type, message.content)
-    instructions = {"train": train, "evaluate": Instruction("evaluate", train.arrays_key, train.records)}
-    return Plan(message.content[train.arrays_key], lambda action, *_: instructions[action])
+def legacy_clients() -> Any:
+    """The pretended clients for a legacy strategy."""
+    clients = SimpleClientManager()
+    for node in NODES:
+        clients.register(GridClientProxy(node, Grid(()), 1))
+    return clients
+
+
+def _fixed_plan(messages: list[Any]) -> Plan:
+    """For a ServerApp with its own loop: its first messages serve for every round."""
+    train = _instructions(messages)
+    first = train[messages[0].metadata.dst_node_id]
+    instructions = {"train": train, "evaluate": {NODES[0]: Instruction("evaluate", first.arrays_key, first.records)}}
+    return Plan(messages[0].content[first.arrays_key], lambda action, *_: instructions[action], has_own_loop=True)
+
+
+def _instructions(messages: Iterable[Any]) -> Instructions:
+    sent = list(messages)
+    distinct = {id(message.content): message for message in sent}
+    made = {key: _instruction(one.metadata.message_type, one.content) for key, one in distinct.items()}
+    return {message.metadata.dst_node_id: made[id(message.content)] for message in sent}
 
 
 def _instruction(message_type: str, content: Any) -> Instruction:
@@ -148,9 +213,12 @@ def _instruction(message_type: str, content: Any) -> Instruction:
 
 
 def _checked(strategy: Any) -> Any:
-    name = type(strategy).__name__
     if any(kind.__name__.startswith(PRIVATE_STRATEGIES) for kind in type(strategy).__mro__):
-        raise refusal(name)
-    if name != "FedAvg":
-        warn(f"{name} only configures the clients: the task's settings decide how models are aggregated")
+        raise refusal(type(strategy).__name__)
     return strategy
+
+
+def weight_key(plan: Plan) -> str:
+    """The metric by which the strategy weights its clients, if it is not the number of examples; otherwise empty."""
+    key = getattr(plan.strategy, "weighted_by_key", "")
+    return "" if key == "num-examples" else str(key)

@@ -12,7 +12,7 @@ from .adapter import Config, exchanged, placeholders, seed_all, seed_call
 from .channel import Arrays, Failure, Fault, OwnedArrays, require_like
 from .generators import warn_of_reseeding
 
-_FUNCTIONS = ("build_model", "load_data", "train", "evaluate")
+_FUNCTIONS = ("build_model", "load_data", "train")
 
 
 class NativeRecipe:
@@ -32,6 +32,14 @@ class NativeRecipe:
         buffers = [name for name, _ in self._model.named_buffers()] if self._is_module else []
         tensors, self._model = exchanged(self._weights()), None
         return tensors, buffers
+
+    def declare(self, data: Path | None, config: Config) -> dict[str, Any]:  # noqa: ARG002 - see Adapter
+        """Nothing: the task's settings decide."""
+        return {}
+
+    def evaluates(self, data: Path, config: Config) -> bool:  # noqa: ARG002 - see Adapter
+        """Whether it defines `evaluate`."""
+        return callable(getattr(self._code, "evaluate", None))
 
     def count(self, data: Path, config: Config) -> int:
         """The length of the training split, or of a DataLoader's dataset."""
@@ -57,6 +65,8 @@ class NativeRecipe:
 
     def evaluate(self, tensors: OwnedArrays, data: Path, config: Config) -> dict[str, float]:
         """Call the recipe's `evaluate`, without gradients."""
+        if not self.evaluates(data, config):
+            raise Failure(Fault.INTERFACE, "recipe.py must define evaluate: see `bflnode recipe new`.")
         self._load(tensors, config, is_training=False)
         with sys.modules["torch"].no_grad() if self._is_module else nullcontext():
             return _numbers(self._code.evaluate(self._model, self._samples(data, "test", config), config))

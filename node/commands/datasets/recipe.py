@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from bflnode.fl.support.text_file import parse_toml_text
+from bflnode.node.commands.console.node_config import node_config_option
 from bflnode.node.commands.console.options import (
     CommandError,
     FiniteRange,
@@ -28,6 +28,7 @@ from .approval import open_gate
 from .data_policy import changed_policy
 
 if TYPE_CHECKING:
+    from bflnode.fl.recipes.declaration import Declaration
     from bflnode.node.config.home import Home
     from bflnode.node.data.recipes import Approval, NodeConfig, RecipeStore
 
@@ -43,38 +44,13 @@ def recipe() -> None:
     """
 
 
-def _node_config(_context: click.Context, _parameter: click.Parameter, pairs: tuple[str, ...]) -> "NodeConfig":
-    settings: dict[str, bool | int | float | str] = {}
-    for pair in pairs:
-        key, equals, text = pair.partition("=")
-        if not key or not equals:
-            raise click.BadParameter(f"{pair!r} is not KEY=VALUE")
-        if key == "data-path":
-            raise click.BadParameter("data-path is always the dataset's path: choose the dataset with --data")
-        settings[key] = text
-        with suppress(ValueError, RecursionError):
-            value = parse_toml_text(f"value = {text}")["value"]
-            if isinstance(value, (int, str)) or (isinstance(value, float) and abs(value) < float("inf")):
-                settings[key] = value
-        if key in ("partition-id", "num-partitions") and not text.isdecimal():
-            raise click.BadParameter(f"{key} needs a whole number: give one KEY=VALUE per option")
-    return settings
-
-
 def _site_options(function: Function) -> Function:
     python = click.option(
         "--python",
         type=OwnPath(),
         help="The interpreter or virtual environment that has the recipe's packages; default: bflnode's own.",
     )
-    node_config = click.option(
-        "--node-config",
-        multiple=True,
-        metavar="KEY=VALUE",
-        callback=_node_config,
-        help="A setting of this site for the recipe, such as Flower's partition-id. Repeatable.",
-    )
-    return python(node_config(function))
+    return python(node_config_option(function))
 
 
 @recipe.command("new", epilog=examples("bflnode recipe new my-recipe"))
@@ -148,6 +124,7 @@ def recipe_check(
         ("model", f"{report.parameters:,} values in {report.tensors} tensors"),
         ("upload", f"{size_text(report.size_bytes)} per round"),
         ("training", f"{report.samples:,} samples, {report.training_s:.1f} s per round"),
+        *_strategy_facts(report.declaration),
         ("before", _metrics_text(report.before)),
         ("after", _metrics_text(report.after)),
         *(("warning", warning) for warning in report.warnings),
@@ -340,4 +317,12 @@ def _uses(home: "Home", approval: "Approval") -> tuple[str, str, bool]:
 
 
 def _metrics_text(metrics: Mapping[str, float]) -> str:
-    return ", ".join(f"{name} {value:.4g}" for name, value in metrics.items())
+    return ", ".join(f"{name} {value:.4g}" for name, value in metrics.items()) or "not evaluated"
+
+
+def _strategy_facts(declaration: "Declaration") -> list[tuple[str, str]]:
+    from bflnode.node.tasks.declared import settings_text
+
+    if declaration.refusal or not (declaration.strategy or declaration.settings):
+        return []
+    return [("strategy", ": ".join(filter(None, (declaration.strategy, settings_text(declaration.settings)))))]

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from bflnode.fl.sums.analysis_registry import analyses_with
+from bflnode.node.commands.console.node_config import node_config_option
 from bflnode.node.commands.console.options import (
     CommandError,
     OwnPath,
@@ -79,6 +80,7 @@ INITIAL_FILE = "initial.safetensors"
     help=f"Recipe for --draft. Runs its code, and writes its model to {INITIAL_FILE}, which all founders need.",
 )
 @click.option("--python", metavar="PATH", help="Interpreter that runs --recipe; default: bflnode's.")
+@node_config_option
 @continue_options
 @json_option
 def found(network: Path | None, members: tuple[Path, ...], output: Path, as_json: bool, **given: Any) -> None:
@@ -92,8 +94,9 @@ def found(network: Path | None, members: tuple[Path, ...], output: Path, as_json
         found_continued([network, *members] if network else [], output, as_json, given)
         return
     model = {key: str(given[key]) for key in ("encoder", "text", "target", "recipe") if given.get(key)}
-    if given.get("python") and "recipe" not in model:
-        raise click.UsageError("--python is for --recipe.")
+    for option in ("python", "node_config"):
+        if given.get(option) and "recipe" not in model:
+            raise click.UsageError(f"--{option.replace('_', '-')} is for --recipe.")
     if given.get("analysis") and (model or not (given["draft"] or "").endswith(".toml")):
         raise click.UsageError("--analysis is for --draft with a table schema, such as --draft=schema.toml.")
     if given["draft"] is not None:
@@ -147,7 +150,7 @@ def _draft(data: str, model: dict[str, str], given: dict[str, Any]) -> str:
         if labels.target:
             model = {key: value for key, value in model.items() if key != "target"}
         if model:
-            return draft_for_model(_model_settings(data, model, given, labels), names)
+            return draft_for_model(_model_settings(data, model, given, labels, len(names)), names)
         if data.endswith(".toml"):
             return draft_for_tables(Path(data), names, given.get("analysis") or "")
         kind, path = kind_and_place(data)
@@ -176,14 +179,18 @@ def _label_options(data: str, model: dict[str, str], given: dict[str, Any]) -> "
     return labels
 
 
-def _model_settings(data: str, model: dict[str, str], given: dict[str, Any], labels: "LabelOptions") -> dict[str, Any]:
+def _model_settings(
+    data: str, model: dict[str, str], given: dict[str, Any], labels: "LabelOptions", sites: int
+) -> dict[str, Any]:
     """The draft's settings for an encoder, with the dataset's classes, or for a recipe, with its initial model."""
     from dataclasses import replace
 
     from bflnode.node.data.datasets import kind_and_place
     from bflnode.node.founding.sites import model_settings
+    from bflnode.node.tasks.builder import OrderError
+    from bflnode.node.tasks.declared import declared_settings
     from bflnode.node.tasks.inputs import drafted_intensity, load_options, open_dataset
-    from bflnode.node.tasks.recipe_task import described_model, recipe_start
+    from bflnode.node.tasks.recipe_task import RecipeSite, described_model, start_recipe
     from bflnode.node.testnets.task import flag_spelling
     from bflnode.storage.durable import write_durably
 
@@ -194,13 +201,22 @@ def _model_settings(data: str, model: dict[str, str], given: dict[str, Any], lab
             records, _ = open_dataset(kind, path, options)
         return {**model, "classes": records.train.class_names, **drafted_intensity([records])}
     require_free(Path(INITIAL_FILE), given["force"])
-    spec, weights = recipe_start(settings, Path(), given.get("python"), path)
+    start = start_recipe(settings, Path(), RecipeSite(given.get("python"), path, given.get("node_config") or {}))
+    settings = settings.model_copy(update={"participants": sites})
     try:
-        write_durably(Path(INITIAL_FILE), described_model(spec, weights))
+        declared = declared_settings(start.declaration, settings)
+    except OrderError as error:  # a draft is for editing, so it states the replacement instead of failing
+        click.echo(f"Warning: {error}. The draft does that.", err=True)
+        declared = declared_settings(start.declaration, settings.model_copy(update={"combination": "mean"}))
+        declared = replace(declared, settings={**declared.settings, "combination": "mean"})
+    for note in declared.notes:
+        click.echo(note, err=True)
+    try:
+        write_durably(Path(INITIAL_FILE), described_model(start.spec, start.weights))
     except OSError as error:
         raise CommandError(f"cannot write {INITIAL_FILE}: {error.strerror}: run this in another folder") from error
     click.echo(f"wrote {INITIAL_FILE}: send it to all founders, with the network file and {settings.recipe}", err=True)
-    return {"recipe": spec.digest, "initial": INITIAL_FILE}
+    return {"recipe": start.spec.digest, "initial": INITIAL_FILE, **declared.settings}
 
 
 def _described(founded: "Founded", code: str) -> dict[str, Any]:

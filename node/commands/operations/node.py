@@ -13,7 +13,14 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from bflnode.node.api.named_metrics import has_custom_metrics, metric_names, stage_values
+from bflnode.node.api.named_metrics import (
+    TRAINING,
+    format_metric,
+    has_custom_metrics,
+    metric_names,
+    stage_metrics,
+    stage_values,
+)
 from bflnode.node.commands.console.comparison import comparison_facts, print_comparison, print_rounds
 from bflnode.node.commands.console.event_files import event_files, tensorboard_option
 from bflnode.node.commands.console.measures import beside_accuracy, metric_facts
@@ -489,7 +496,15 @@ def _render_metrics(entries: "list[learning_types.JournalEntry]") -> None:
             for name in metric_names(entries)
             for entry in entries
         ],
+        empty="the recipe does not evaluate",
     )
+    rows = [
+        (name, entry["number"], entry["attempt"], format_metric(name, value))
+        for entry in entries
+        for name, value in stage_metrics(entry, TRAINING).items()
+    ]
+    if rows:
+        table(["training metric", "round", "attempt", "value"], sorted(rows))
 
 
 def _training_time(entry: "learning_types.JournalEntry") -> str:

@@ -14,6 +14,7 @@ from bflnode.fl.aggregate.registry import STRATEGIES, STRATEGY_HELP
 from bflnode.fl.encoders import BUILT_IN
 from bflnode.fl.sums.analysis_registry import analyses_with
 from bflnode.fl.support.text_file import parse_toml_text
+from bflnode.node.commands.console.node_config import parse_node_config
 from bflnode.node.commands.console.option_groups import OptionGroups
 from bflnode.node.commands.console.options import FiniteRange, OwnPath
 from bflnode.node.commands.datasets.tables import EVENT_HELP, REFERENCE_HELP
@@ -161,6 +162,15 @@ def _model_options() -> list[click.Option]:
         _option("--encoder", "encoder", str, encoder, metavar="NAME"),
         _option("--recipe", "recipe", OwnPath(exists=True, file_okay=False), recipe, metavar="FOLDER"),
         _option("--python", "python", str, "Interpreter that runs the recipe. Default: bflnode's.", metavar="PATH"),
+        _option(
+            "--node-config",
+            "node_config",
+            str,
+            "A setting of every node for the recipe, such as a script's args. Repeatable.",
+            multiple=True,
+            metavar="KEY=VALUE",
+            callback=parse_node_config,
+        ),
     ]
 
 

@@ -48,6 +48,7 @@ def evaluate_recipe(home: Home, found: Model) -> tuple[str, Metrics]:
         learning_rate=settings["learning_rate_micro"] / 1e6,
         device=training.device,
         threads=training.threads,
+        rounds=settings["rounds"],
     )
     state, log = Path(installation.state), str(Path(installation.log).with_suffix(".eval.log"))
     state.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
@@ -57,7 +58,7 @@ def evaluate_recipe(home: Home, found: Model) -> tuple[str, Metrics]:
             shutil.copytree(state, copy, symlinks=True, dirs_exist_ok=True)
         try:
             learner = recipe_learner(replace(installation, state=copy, log=log), recipe)
-            return name, learner.evaluate(tensors, recipe_input(dataset_file(home, name)), config)
+            return name, learner.measure(tensors, recipe_input(dataset_file(home, name)), config, is_optional=False)
         except RecipeError as error:
             for line in error.output.splitlines():
                 click.echo(printable(line), err=True)

@@ -61,7 +61,7 @@ def draft_for_chain(
 ) -> Draft:
     """The task, with the defaults that depend on the chain's edition and members."""
     if any(for_recipe.values()) and not settings.needs_code_approval:
-        raise click.UsageError("--python and --recipe-data are for a task file that names a recipe.")
+        raise click.UsageError("--node-config, --python and --recipe-data are for a task file that names a recipe.")
     with reading(home) as reader:
         rules = rules_of(reader.edition()["edition"])
         sites = max([reader.publishing(architecture=settings.architecture)["validators"], *_client_counts(reader)])

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Any
 import click
 
 from bflnode.node.api.learning_types import ENDED
+from bflnode.node.commands.console.node_config import node_config_option
 from bflnode.node.commands.console.options import (
     CommandError,
     OwnPath,
@@ -150,6 +151,7 @@ def task_show(reference: str, home: "Home", as_json: bool) -> None:
     type=OwnPath(exists=True),
     help="Local .npz or folder, for a Flower client that reads its data before it builds its model. Not published.",
 )
+@node_config_option
 @sending_options
 def task_publish(
     file: Path, dry_run: bool, yes: bool, wait: bool, home: "Home", as_json: bool, **for_recipe: Any

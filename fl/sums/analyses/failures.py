@@ -32,6 +32,8 @@ _MESSAGES = {
     "`subset`",
     Status.INVALID_WEIGHT: "some weights are 0 or negative: leave those rows out with `subset`",
     Status.FEW_PERSONS: "disclosure check: the {rows} usable rows belong to too few persons, since {needed}",
+    Status.UNNAMED_PERSONS: "a person identifier repeats at a site that has not named it, so its rows cannot be "
+    "grouped by person: add the dataset there again with `--unit COLUMN`",
     Status.FEW_RANDOM_SITES: f"disclosure check: random intercepts need {MIN_RANDOM_SITES} sites with usable rows, or "
     'their sums could be solved for single sites: add sites, or set site_effects = "fixed"',
     Status.SPARSE_HAZARD: "disclosure check: fewer than {cell} persons have an event in {names}: remove some of the "

@@ -81,8 +81,7 @@ class Regression:
         """One-way counts."""
         rows = self.selection.rows(shard)
         counts = self.disclosure.counts(rows, self.is_informative(rows))
-        if "sites_without_unit" in self.disclosure.layout:
-            counts["sites_without_unit"] = shard.train.units is None
+        counts |= self.disclosure.unit_counts(shard, rows)
         return {**counts, **(self.survival.counts(rows) if self.survival else {})}
 
     def check(self, state: State) -> None:

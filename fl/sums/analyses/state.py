@@ -32,6 +32,7 @@ class Status(StrEnum):
     INVALID_OFFSET = "invalid_offset"
     INVALID_WEIGHT = "invalid_weight"
     FEW_PERSONS = "few_persons"
+    UNNAMED_PERSONS = "unnamed_persons"
     FEW_RANDOM_SITES = "few_random_sites"
     SPARSE_HAZARD = "sparse_hazard"
     RARE_ROLE = "rare_role"

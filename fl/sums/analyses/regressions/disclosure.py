@@ -5,12 +5,15 @@ from hashlib import blake2b
 
 import numpy as np
 
+from bflnode.fl.data.samples import Shard
+from bflnode.fl.data.splitting import held_out
 from bflnode.fl.sums.analyses.design import Design, Term
 from bflnode.fl.sums.analyses.layout import Layout, Parts
 from bflnode.fl.sums.analyses.limits import MIN_CELL, ROWS_PER_TERM
 from bflnode.fl.sums.analyses.rows import Rows
 from bflnode.fl.sums.analyses.state import AnalysisError, State, Status
 from bflnode.fl.sums.ring import Vector
+from bflnode.fl.tables.checks.changes import REPEATED
 
 from .families import Family
 from .hazards import interval_of
@@ -47,6 +50,7 @@ class Disclosure:
             "varying_roles": bool(self._roles) * len(ROLES),
             "persons": self.allows_repeats,
             "sites_without_unit": self.allows_repeats,
+            "unnamed_repeats": self.allows_repeats,
             "term_persons": self.allows_repeats * len(design.terms),
             "weight_histogram": self._has_weights * WEIGHT_BINS,
             "interval_events": family.intervals,
@@ -86,10 +90,20 @@ class Disclosure:
             parts["fingerprints"] = np.array([_fingerprint(term.uncentred(rows)) for term in terms])
         return parts
 
+    def unit_counts(self, shard: Shard, rows: Rows) -> Parts:
+        """Whether the site names no person column, and whether its import then found a repeated identifier."""
+        if not self.allows_repeats or shard.train.units is not None:
+            return {}
+        records = [part.changes for part in (shard.train, held_out(shard)) if part.changes is not None]
+        has_repeats = any((changes[:, -1] == REPEATED).any() for changes in records)
+        return {"sites_without_unit": 1, "unnamed_repeats": has_repeats and len(rows) > 0}
+
     def check(self, state: State) -> None:
         """Apply the checks to the pooled counts; raises `AnalysisError`."""
         family = self._family
         parameters = len(self._design.fitted(state["counts"])) + family.site_parameters(state) + family.intervals
+        if self.allows_repeats and state.number("unnamed_repeats"):
+            raise AnalysisError(Status.UNNAMED_PERSONS)
         least = max(MIN_CELL, ROWS_PER_TERM * parameters)
         if state.number("persons" if self.allows_repeats else "rows") < least:
             raise AnalysisError(Status.FEW_PERSONS if state.number("rows") >= least else Status.FEW_ROWS)

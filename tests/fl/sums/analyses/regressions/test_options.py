@@ -10,6 +10,7 @@ from bflnode.fl.sums.analyses import analysis_engine
 from bflnode.fl.sums.analyses.fitting import Fit, iterate
 from bflnode.fl.sums.analyses.likelihoods import Likelihood
 from bflnode.fl.sums.analyses.state import State
+from bflnode.fl.tables.checks.changes import REPEATED
 from bflnode.node.commands.console.options import CommandError
 from bflnode.node.commands.training.propensity import with_propensity_models
 from bflnode.node.tasks.plans import plan_of
@@ -96,6 +97,13 @@ def test_thresholds_count_persons_instead_of_rows(formula, extra, persons, failu
 def test_repeated_persons_need_clustered_errors():
     with pytest.raises(DatasetError, match='needs errors = "clustered"'):
         PlannedStudy(THREE_SITES, has_unit=True).fit(POISSON | {"errors": "robust"})
+
+
+def test_clustered_errors_fail_if_a_site_has_not_named_its_repeated_identifier():
+    study = PlannedStudy(THREE_SITES)
+    study.shards[0].test.changes[:2, -1] = REPEATED
+
+    assert study.fit(POISSON | {"errors": "clustered"})[0]["failure"] == "unnamed_persons"
 
 
 @pytest.mark.parametrize(("exposed_sites", "failure"), [(2, "no_variation"), (3, None), (10, "no_variation")])

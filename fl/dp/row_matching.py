@@ -1,12 +1,14 @@
 """Finds a person's rows in a dataset that lacks their identifier, and removes rows from a dataset."""
 
+from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
 import numpy as np
-from numpy.typing import NDArray
 
 from bflnode.fl.data.samples import DatasetError, Shard, input_digests
 from bflnode.fl.data.splitting import all_records, held_out, split_mark
+from bflnode.fl.tables.schemas.persons import hash_identifiers
+from bflnode.fl.tables.values.table import Column, Kind
 
 from .linkage import Tokens, linked_values
 from .people import People
@@ -14,7 +16,7 @@ from .people import People
 NOBODY = -1
 """The owner of a row that belongs to none of the people who are searched for."""
 
-Owners = NDArray[np.int64]
+Owners = list[int]
 """For each row of `all_records`, the index of its person among those searched for, or `NOBODY`."""
 
 
@@ -33,6 +35,11 @@ class RowMatch:
     unmatched: int
 
 
+def identifier_hashes(identifiers: Sequence[str]) -> Tokens:
+    """The hashes of typed identifiers, as in `LabelledData.units`."""
+    return hash_identifiers(Column("", Kind.CATEGORY, texts=np.array(identifiers, dtype=object)))
+
+
 def match_rows(known: People, owners: Owners, searched: People) -> RowMatch | None:
     """Transfer the owners of records to equal records of another dataset; None if the two cannot be linked."""
     values = _comparable_values(known, searched)
@@ -47,19 +54,19 @@ def match_rows(known: People, owners: Owners, searched: People) -> RowMatch | No
     # Equal records are one person's only if nobody else has them, and the other dataset has no more of them.
     is_certain = ((lowest == highest) & (their_counts <= own_counts))[theirs]
     return RowMatch(
-        np.where(is_certain, highest[theirs], NOBODY),
+        np.where(is_certain, highest[theirs], NOBODY).tolist(),
         ambiguous=int(np.count_nonzero(~is_certain & (highest[theirs] != NOBODY))),
         unmatched=int(np.maximum(their_counts - own_counts, 0).sum()),
     )
 
 
-def without_rows(shard: Shard, is_removed: NDArray[np.bool_]) -> Shard:
+def without_rows(shard: Shard, is_removed: Sequence[bool]) -> Shard:
     """A dataset without these rows of `all_records`; the others keep their order and their side of the split.
 
     Raises:
         DatasetError: no training row would remain.
     """
-    train, test = map(np.flatnonzero, np.split(~is_removed, [len(shard.train)]))
+    train, test = map(np.flatnonzero, np.split(~np.array(is_removed, dtype=bool), [len(shard.train)]))
     if not len(train):
         raise DatasetError("no training row would remain")
     return replace(

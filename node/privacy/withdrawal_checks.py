@@ -5,18 +5,17 @@
 
 import logging
 from dataclasses import dataclass, replace
+from itertools import compress
 from pathlib import Path
 from typing import Protocol
 
-import numpy as np
-from numpy.typing import NDArray
-
 from bflnode.fl.data.samples import DatasetError, Shard, load_shard
 from bflnode.fl.data.splitting import held_out
-from bflnode.fl.dp.row_matching import NOBODY, without_rows
+from bflnode.fl.dp.row_matching import identifier_hashes, without_rows
 from bflnode.fl.encoders.cache import clear_cache
 from bflnode.fl.tables.schemas.persons import hash_identifiers
 from bflnode.fl.tables.values.table import Table
+from bflnode.fl.tables.views.keys import Keys
 from bflnode.node.config.home import Home, HomeError
 from bflnode.node.data.datasets import MAX_REMEMBERED, summary
 from bflnode.node.state.privacy_ledger import Entry, Event, Ledger
@@ -50,7 +49,7 @@ class Datasets(Protocol):
     def describe(self, event: Event, name: str) -> Entry:
         """A ledger entry about a dataset."""
 
-    def person_keys(self, units: NDArray[np.uint64]) -> NDArray[np.uint64]:
+    def person_keys(self, units: Keys) -> Keys:
         """The keyed hashes of identifiers."""
 
     def drop_copies(self, name: str) -> None:
@@ -73,7 +72,7 @@ class Filtered:
 
 def key_check(store: Datasets) -> int:
     """The value of `WithdrawalList.key_check` under the home's present data key."""
-    return int(store.person_keys(np.ones(1, np.uint64))[0])
+    return int(store.person_keys(identifier_hashes(["1"]))[0])
 
 
 def withdrawals(store: Datasets) -> WithdrawalList:
@@ -87,14 +86,14 @@ def withdrawals(store: Datasets) -> WithdrawalList:
     return listed
 
 
-def identified_keys(store: Datasets, shard: Shard) -> NDArray[np.uint64] | None:
+def identified_keys(store: Datasets, shard: Shard) -> list[int] | None:
     """The person key of each row of `all_records`; None for a dataset without identifiers."""
-    keys = []
+    keys: list[int] = []
     for part in (shard.train, held_out(shard)):
         if part.units is None:
             return None
-        keys.append(store.person_keys(part.units) if part.person_keys is None else part.person_keys)
-    return np.concatenate(keys)
+        keys += (store.person_keys(part.units) if part.person_keys is None else part.person_keys).tolist()
+    return keys
 
 
 def without_withdrawn(store: Datasets, name: str, shard: Shard, source: Table | None = None) -> Filtered:
@@ -116,14 +115,15 @@ def without_withdrawn(store: Datasets, name: str, shard: Shard, source: Table | 
     if keys is None:
         text = f"dataset {name} has no identifiers, so people who have withdrawn cannot be left out of it"
         return Filtered(shard, warning=f"{text}: if it may hold some, add it again with --force --unit COLUMN")
-    is_listed = listed.owners(keys, shard.unit) != NOBODY
+    found = set(compress(keys, listed.contains(keys, shard.unit)))
     for column in listed.columns:
         if source is not None and source.has(column) and source.has(shard.unit):
             own, other = (store.person_keys(hash_identifiers(source.column(one))) for one in (shard.unit, column))
-            is_listed |= np.isin(keys, own[listed.owners(other, column) != NOBODY])
-    if not is_listed.any():
+            found.update(compress(own.tolist(), listed.contains(other.tolist(), column)))
+    is_listed = [key in found for key in keys]
+    if not any(is_listed):
         return Filtered(shard)
-    rows, people = int(is_listed.sum()), len(np.unique(keys[is_listed]))
+    rows, people = sum(is_listed), len(found.intersection(keys))
     try:
         kept = without_rows(shard, is_listed)
     except DatasetError as error:
@@ -160,7 +160,7 @@ def _holds_listed(store: Datasets, listed: WithdrawalList, path: Path, version: 
     state = (version, listed.key_check, listed.history[-1:] and listed.history[-1].time_ms, len(listed.people))
     if found.unit and state not in _cleared:
         keys = identified_keys(store, load_shard(path, exact=False))
-        if keys is not None and (listed.owners(keys, found.unit) != NOBODY).any():
+        if keys is not None and any(listed.contains(keys, found.unit)):
             return True
         if len(_cleared) >= MAX_REMEMBERED:
             _cleared.clear()

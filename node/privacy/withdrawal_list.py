@@ -4,14 +4,12 @@ Writing the list is the commit point of a withdrawal. From then on the gate refu
 these people, and the list's `pending` work replaces those versions, also after a crash.
 """
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import lru_cache
 from pathlib import Path
 from typing import Literal
 
-import numpy as np
-from numpy.typing import NDArray
 from pydantic import TypeAdapter, ValidationError
 
 from bflnode.fl.dp.row_matching import NOBODY, Owners
@@ -92,7 +90,7 @@ class WithdrawalList:
     key_check: int = 0
     pending: Pending | None = None
 
-    def owners(self, keys: NDArray[np.uint64], column: str) -> Owners:
+    def owners(self, keys: Sequence[int], column: str) -> Owners:
         """For each person key of an identifier column, the index in `people`, or `NOBODY`."""
         columns = ("", name_key(column))
         places = {
@@ -101,7 +99,11 @@ class WithdrawalList:
             for one in person.identifiers
             if one.column in columns
         }
-        return np.array([places.get(key, NOBODY) for key in keys.tolist()], dtype=np.int64)
+        return [places.get(key, NOBODY) for key in keys]
+
+    def contains(self, keys: Sequence[int], column: str) -> list[bool]:
+        """For each person key of an identifier column, whether it is on the list."""
+        return [owner != NOBODY for owner in self.owners(keys, column)]
 
     def forbids(self, version: str) -> bool:
         """Whether a dataset version held one of the people."""

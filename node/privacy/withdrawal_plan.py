@@ -6,16 +6,13 @@ from dataclasses import dataclass, field, replace
 from itertools import permutations
 from typing import Literal
 
-import numpy as np
-from numpy.typing import NDArray
-
 from bflnode.fl.data.samples import DatasetError
 from bflnode.fl.data.splitting import held_out
 from bflnode.fl.dp.people import People
-from bflnode.fl.dp.row_matching import NOBODY, Owners, RowMatch, match_rows
+from bflnode.fl.dp.row_matching import NOBODY, Owners, RowMatch, identifier_hashes, match_rows
 from bflnode.fl.encoders.cache import cache_size_bytes
-from bflnode.fl.tables.schemas.persons import BLANK, hash_identifiers
-from bflnode.fl.tables.values.table import Column, Kind, name_key
+from bflnode.fl.tables.schemas.persons import BLANK
+from bflnode.fl.tables.values.table import name_key
 from bflnode.node.data.datasets import summary
 from bflnode.node.state.privacy_ledger import RELEASES
 
@@ -49,7 +46,7 @@ class Removal:
     @property
     def rows(self) -> int:
         """The number of rows."""
-        return int(np.count_nonzero(self.owners != NOBODY))
+        return len(self.owners) - self.owners.count(NOBODY)
 
 
 @dataclass(frozen=True, slots=True)
@@ -113,14 +110,14 @@ class _Dataset:
     name: str
     people: People
     unit: str
-    keys: NDArray[np.uint64] | None
+    keys: list[int] | None
     owners: Owners
     is_linked: bool = False
     matches: dict[str, RowMatch | None] = field(default_factory=dict)
 
     @property
     def has_people(self) -> bool:
-        return bool((self.owners != NOBODY).any())
+        return self.owners.count(NOBODY) < len(self.owners)
 
 
 def identifier_keys(store: DatasetStore, identifiers: Sequence[str]) -> list[int]:
@@ -131,9 +128,9 @@ def identifier_keys(store: DatasetStore, identifiers: Sequence[str]) -> list[int
     """
     if not identifiers:
         return []
-    hashes = hash_identifiers(Column("", Kind.CATEGORY, texts=np.array(identifiers, dtype=object)))
-    if len(blank := np.flatnonzero(hashes == BLANK)):
-        raise PolicyError(f"{identifiers[blank[0]]!r} stands for a missing value, and identifies nobody: leave it out")
+    hashes = identifier_hashes(identifiers)
+    if blank := [one for one, hashed in zip(identifiers, hashes, strict=True) if hashed == BLANK]:
+        raise PolicyError(f"{blank[0]!r} stands for a missing value, and identifies nobody: leave it out")
     return [int(key) for key in store.person_keys(hashes)]
 
 
@@ -150,7 +147,7 @@ def plan_withdrawal(
     """
     before, versions = withdrawals(store), dataset_versions(store)
     keys = identifier_keys(store, identifiers)
-    is_known = before.owners(np.array(keys, dtype=np.uint64), unit) != NOBODY
+    is_known = before.contains(keys, unit)
     new = dict.fromkeys(key for key, known in zip(keys, is_known, strict=True) if not known)
     listed = replace(before, people=(*before.people, *(Person((Identifier(key, name_key(unit)),)) for key in new)))
     datasets, unreached = _load(store, listed)
@@ -161,7 +158,7 @@ def plan_withdrawal(
     removals, people, found = [], list(listed.people), set[int]()
     for one in (one for one in datasets if one.has_people):
         held = [versions[one.name], *map(version_of, store.copies(one.name))]
-        for index in np.unique(one.owners[one.owners != NOBODY]).tolist():
+        for index in sorted(set(one.owners) - {NOBODY}):
             both = (*people[index].versions, *(version[:VERSION_DIGITS] for version in held))
             people[index] = replace(people[index], versions=tuple(dict.fromkeys(both)))
             found.add(index)
@@ -185,7 +182,7 @@ def plan_withdrawal(
         before,
         after,
         versions,
-        known=tuple(np.flatnonzero(is_known).tolist()),
+        known=tuple(position for position, known in enumerate(is_known) if known),
         unknown=tuple(position for position, key in enumerate(keys) if key in missing),
         removals=tuple(removals),
         unreached=tuple(one for one in unreached if one.is_blocked or new or found),
@@ -215,8 +212,8 @@ def _load(store: DatasetStore, listed: WithdrawalList) -> tuple[list[_Dataset], 
         except DatasetError as error:
             unreached.append(Unreached(name, f"it cannot be read ({error}): {_replace_advice(name)}"))
             continue
-        owners = np.full(len(shard.train) + len(held_out(shard)), NOBODY)
-        owners = owners if keys is None else listed.owners(keys, shard.unit)
+        rows = len(shard.train) + len(held_out(shard))
+        owners = [NOBODY] * rows if keys is None else listed.owners(keys, shard.unit)
         datasets.append(_Dataset(name, people, shard.unit, keys, owners))
     return datasets, unreached
 
@@ -234,14 +231,15 @@ def _link(datasets: Sequence[_Dataset], listed: WithdrawalList) -> WithdrawalLis
             if source.keys is None or is_same or not source.has_people:
                 continue
             match = target.matches[source.name] = match_rows(source.people, source.owners, target.people)
-            if match is None or not (is_new := (match.owners != NOBODY) & (target.owners == NOBODY)).any():
+            rows = enumerate(() if match is None else match.owners)
+            if not (new := {row: owner for row, owner in rows if owner != NOBODY and target.owners[row] == NOBODY}):
                 continue
             target.is_linked = True
             if target.keys is None:
-                target.owners = np.where(is_new, match.owners, target.owners)
+                target.owners = [new.get(row, owner) for row, owner in enumerate(target.owners)]
                 continue
             people, is_growing = list(listed.people), True
-            for index, key in sorted({*zip(match.owners[is_new].tolist(), target.keys[is_new].tolist(), strict=True)}):
+            for index, key in sorted({(owner, target.keys[row]) for row, owner in new.items()}):
                 further = Identifier(key, name_key(target.unit))
                 people[index] = replace(people[index], identifiers=(*people[index].identifiers, further))
             listed = replace(listed, people=tuple(people))
@@ -255,7 +253,7 @@ def _obstacle(store: DatasetStore, dataset: _Dataset) -> str:
     assert dataset.people.shard is not None, "it has rows"
     if not store.owns(dataset.name):
         return f"the node never changes {store.path(dataset.name).resolve()}: replace that file by one without them"
-    if (dataset.owners[: len(dataset.people.shard.train)] != NOBODY).all():
+    if NOBODY not in dataset.owners[: len(dataset.people.shard.train)]:
         return f"no training row would remain: run `bflnode data remove {dataset.name}`"
     return ""
 

@@ -11,8 +11,6 @@ Functions raise as `DatasetStore` does.
 from collections.abc import Iterator, Sequence
 from dataclasses import asdict, replace
 
-import numpy as np
-
 from bflnode.fl.data.samples import load_shard
 from bflnode.fl.dp.row_matching import NOBODY, without_rows
 from bflnode.node.api.learning_types import Json
@@ -44,7 +42,7 @@ def withdraw(store: DatasetStore, plan: WithdrawalPlan, *, is_node_running: bool
         discard_unfinished_files(store)
         try:
             for removal in plan.removals:
-                smaller = without_rows(load_shard(store.path(removal.name)), removal.owners != NOBODY)
+                smaller = without_rows(load_shard(store.path(removal.name)), [one != NOBODY for one in removal.owners])
                 store.stage(removal.name, smaller)
             save_withdrawals(store.home, _committed(store, plan, is_node_running, confirms), confirms=confirms)
         finally:
@@ -58,16 +56,16 @@ def reinstate(store: DatasetStore, identifiers: Sequence[str], unit: str = "", *
     Raises:
         PolicyError: one of them is not on the list; nothing was changed.
     """
-    keys = np.array(identifier_keys(store, identifiers), dtype=np.uint64)
+    keys = identifier_keys(store, identifiers)
     with store.ledger.locked():
         listed = withdrawals(store)
         places = listed.owners(keys, unit)
-        if len(missing := np.flatnonzero(places == NOBODY)):
+        if NOBODY in places:
             raise PolicyError(
-                f"{identifiers[missing[0]]!r} is not on the withdrawal list: check it, and repeat any --unit with "
-                "which it was withdrawn"
+                f"{identifiers[places.index(NOBODY)]!r} is not on the withdrawal list: check it, and repeat any "
+                "--unit with which it was withdrawn"
             )
-        taken = set(places.tolist())
+        taken = set(places)
         if not is_dry_run:
             people = tuple(person for index, person in enumerate(listed.people) if index not in taken)
             history = (*listed.history, Change("reinstated", now_ms(), len(taken)))

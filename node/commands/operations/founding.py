@@ -248,6 +248,7 @@ def _described(founded: "Founded", code: str) -> dict[str, Any]:
         "method": method_text(first.terms),
         "visibility": visibility_text(first.terms),
         **analysis_key(first.terms),
+        "needs_exact_consent": profile_of(first).needs_exact_consent and not profile_of(first).has_model,
         "notes": list(task_notes(first.specification, first.terms, model.manifest)),
     }
 
@@ -257,7 +258,7 @@ def _show_founded(answer: dict[str, Any]) -> None:
     facts([("chain", answer["chain_id"]), ("compare", answer["code"]), *_privacy(answer)])
     click.echo(
         f"Send {answer['file']} to all founders, yourself included: each runs\n"
-        f"  bflnode join {Path(answer['file']).name} --home ITS-HOME{' --exact' if answer['is_analysis'] else ''}\n"
+        f"  bflnode join {Path(answer['file']).name} --home ITS-HOME{' --exact' if answer['needs_exact_consent'] else ''}\n"
         "and sees the code above. A different code means a different network: compare it by phone."
     )
 
@@ -284,7 +285,7 @@ def _show_founders(founders: Sequence[dict[str, Any]]) -> None:
     "--exact",
     is_flag=True,
     help="Consent to exact analyses of your dataset, now and in later tasks. They have no differential privacy. "
-    "Required if the network's first task is an analysis.",
+    "Required if the network's first task is an analysis without an epsilon.",
 )
 @approval_option
 @home_option
@@ -311,7 +312,7 @@ def join(
     if not as_json:
         _show_network(answer)
     approval = approval or chosen_approval(home)
-    if answer["is_analysis"] and joining.own.rows and not exact:
+    if answer["needs_exact_consent"] and joining.own.rows and not exact:
         raise CommandError(
             "the network's first task is an analysis, which has no differential privacy: consent with --exact"
         )

@@ -197,7 +197,8 @@ def _notes(reader: Reader, order: Draft) -> Iterator[str]:
         yield "A site adds its full noise unless `bflnode data policy NAME --peers` lists all other participants."
     if not profile.has_model:
         sites = specification.clients_start
-        yield f"The analysis starts once {sites} sites have consented with `bflnode task approve TASK --exact`."
+        step = "consented with `bflnode task approve TASK --exact`" if profile.needs_exact_consent else "registered"
+        yield f"The analysis starts once {sites} sites have {step}."
         if (members := _member_count(reader)) > sites:
             yield f"Warning: the network has {members} members. If more than {sites} have data, raise participants."
 

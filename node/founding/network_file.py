@@ -121,6 +121,7 @@ analysis = "{{analysis}}"  # exact sums without differential privacy: each found
 reward = {DEFAULTS.reward:g}  # tokens per round, for all participants together
 
 # Common settings with their defaults; docs/reference/task-file.md lists all of them.
+# epsilon = 0    # above 0: describe is differentially private, and needs no consent to exact sums
 # columns = []   # the schema's columns to use; empty for all
 # colluders = 1  # number of colluding sites that secure aggregation withstands
 """

@@ -256,9 +256,10 @@ def _described(founded: "Founded", code: str) -> dict[str, Any]:
 def _show_founded(answer: dict[str, Any]) -> None:
     _show_founders(answer["founders"])
     facts([("chain", answer["chain_id"]), ("compare", answer["code"]), *_privacy(answer)])
+    consent = " --exact" if answer["needs_exact_consent"] else ""
     click.echo(
         f"Send {answer['file']} to all founders, yourself included: each runs\n"
-        f"  bflnode join {Path(answer['file']).name} --home ITS-HOME{' --exact' if answer['needs_exact_consent'] else ''}\n"
+        f"  bflnode join {Path(answer['file']).name} --home ITS-HOME{consent}\n"
         "and sees the code above. A different code means a different network: compare it by phone."
     )
 

@@ -223,8 +223,8 @@ def _masking_options() -> list[click.Option]:
 
 def _analysis_options() -> list[click.Option]:
     analysis = (
-        "Compute exact statistics under secure aggregation instead of training a model. This gives every site's "
-        "consent to results without differential privacy."
+        "Compute statistics under secure aggregation instead of training a model. Without --epsilon they are exact, "
+        "and this gives every site's consent to results without differential privacy."
     )
     curves = " and ".join(sorted(analyses_with("report_times")))
     time = f"Column with the follow-up time, for {curves}; --target is then the event."

@@ -21,7 +21,7 @@ from .design import Design
 from .fitting import Fit, in_original_units
 from .layout import Layout, Parts, Sums
 from .limits import MAX_TERMS, ROWS_PER_TERM
-from .regressions.diagnostics import cox_diagnostics
+from .regressions.diagnostics import cox_diagnostics, term_groups
 from .regressions.disclosure import Disclosure
 from .regressions.families import Family as Family
 from .regressions.generalised import linear_predictor
@@ -31,8 +31,7 @@ from .regressions.sample import Sample
 from .regressions.solvers import MIN_RESIDUAL as MIN_RESIDUAL
 from .regressions.solvers import LeastSquares, Newton, Solution, Solver, within_range
 from .rows import Rows, Selection
-from .staged.objections import ObjectionError
-from .state import AnalysisError, State, Status
+from .state import AnalysisError, ObjectionError, State, Status
 from .survival import KaplanMeier, curves_in
 
 MAX_WEIGHT_SHARE = 1 / 5
@@ -60,7 +59,8 @@ class Regression:
         if not 0 < size <= MAX_TERMS:
             raise UnsupportedTaskError(f"the regression has {size} terms: select 1 to {MAX_TERMS} with `columns`")
         self.disclosure, self._solver = Disclosure(self.design, self.family), _solver(self.family, size)
-        self.depends_on = (task.planned.propensity,) if task.planned and task.planned.propensity else ()
+        propensity = task.planned.propensity if task.planned else ""
+        self.depends_on: tuple[str, ...] = (propensity,) if propensity else ()
         self.survival = self._curves()
         family = self.family
         is_longer = family.is_random or family.needs_totals or (family.is_least_squares and family.is_robust)
@@ -120,14 +120,6 @@ class Regression:
         """Whether the site's likelihood depends on the coefficients."""
         return self.family.is_informative(rows) if self.family.has_own_baseline else len(rows) > 0
 
-    def groups(self, state: State) -> dict[str, list[int]]:
-        """For each term of the formula, the positions of its coefficients among the fitted ones."""
-        groups: dict[str, list[int]] = {}
-        for position, index in enumerate(self.design.fitted(state["counts"])):
-            if self.terms[index].position is not None:
-                groups.setdefault(self.terms[index].group, []).append(position)
-        return groups
-
     def outcome_probabilities(self, final: State, shard: Shard) -> Vector:
         """For each stored row, the probability of its own outcome in a finished logistic regression; NaN if unused."""
         rows = self.selection.rows(shard)
@@ -136,9 +128,8 @@ class Regression:
             family, sample = self.family, self._sample(final, rows, None)
             conversion = self.design.original_units(self.design.fitted(final["counts"]))
             start = None if family.has_own_baseline else family.offset(final)
-            logits = linear_predictor(
-                family.distribution, sample, np.linalg.solve(conversion, final["estimates"]), start
-            )
+            coefficients = np.linalg.solve(conversion, final["estimates"]).astype(np.float64)
+            logits = linear_predictor(family.distribution, sample, coefficients, start)
             probabilities[rows.indices] = np.exp(family.distribution.evaluate(logits, sample.outcome)[0])
         return probabilities
 
@@ -195,7 +186,8 @@ class Regression:
         result |= {"estimates": product(conversion, solution.fit.coefficients), "covariance": upper(covariance)}
         result |= {"errors": np.sqrt(covariance.diagonal())}
         if "pairs" in sums and solution.inverse_information is not None:
-            result |= cox_diagnostics(sums, solution.inverse_information, conversion, self.groups(state).values())
+            groups = term_groups([self.terms[index] for index in fitted]).values()
+            result |= cox_diagnostics(sums, solution.inverse_information, conversion, groups)
         return result
 
     def _first_version_estimates(self, fitted: list[int], fit: Fit) -> Parts:

@@ -91,7 +91,7 @@ def analysis_findings(engine: SingleAnalysis, state: State, withheld: str = "") 
 
 def add_regression(found: Findings, regression: Regression, state: State) -> None:
     """Add the coefficients, curves and notes of a finished regression."""
-    add_estimates(found, regression, state)
+    add_estimates(found, regression.design, regression.family, state)
     _add_curves_and_cautions(found, regression, state)
 
 

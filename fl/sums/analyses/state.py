@@ -57,6 +57,10 @@ class AnalysisError(Exception):
         self.status, self.terms = status, [int(term) for term in terms]
 
 
+class ObjectionError(Exception):
+    """The site does not release an analysis' next sums. The message is for the site's owner only."""
+
+
 @dataclass(frozen=True, slots=True)
 class Finished:
     """An analysis on whose result another depends: its task, its `engine.AnalysisSteps` and its final state."""

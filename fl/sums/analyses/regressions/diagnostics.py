@@ -1,14 +1,24 @@
 """The validators' half of the proportional-hazards test and the concordance, in exactly rounded operations."""
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 
 import numpy as np
 
+from bflnode.fl.sums.analyses.design import Term
 from bflnode.fl.sums.analyses.layout import Parts, Sums
 from bflnode.fl.sums.linalg import RELATIVE_PIVOT, SingularError, cholesky, dot, product, solve
 from bflnode.fl.sums.ring import Vector
 
 from .solvers import pooled_matrix
+
+
+def term_groups(fitted: Sequence[Term]) -> dict[str, list[int]]:
+    """For each term of the formula, the positions of its coefficients."""
+    groups: dict[str, list[int]] = {}
+    for position, term in enumerate(fitted):
+        if term.position is not None:
+            groups.setdefault(term.group, []).append(position)
+    return groups
 
 
 def cox_diagnostics(sums: Sums, covariance: Vector, to_original: Vector, groups: Iterable[list[int]]) -> Parts:

@@ -149,7 +149,7 @@ class _Stratum:
         if self.sample.entry is not None:
             exposed -= cumulative[self._missed]
         exposed[self.events] -= self._over_ties(self._fractions * hazards)
-        return self._risks * exposed
+        return np.asarray(self._risks * exposed, np.float64)
 
 
 def _prefix_sums(values: Vector) -> Vector:

@@ -26,7 +26,9 @@ def varying_persons(values: Vector, persons: Persons) -> int:
 
 def person_totals(values: Vector, persons: Persons) -> Vector:
     """The sum over each person's rows."""
-    return values if persons is None else np.bincount(np.unique(persons, return_inverse=True)[1], values)
+    if persons is None:
+        return values
+    return np.bincount(np.unique(persons, return_inverse=True)[1], values).astype(np.float64)
 
 
 def weight_histogram(weights: Vector, persons: Persons) -> Vector:

@@ -6,12 +6,12 @@ import numpy as np
 
 from bflnode.fl.formulas.terms import quoted, value_text
 from bflnode.fl.formulas.text import formula_text, subset_text
-from bflnode.fl.sums.analyses.design import reference_levels
-from bflnode.fl.sums.analyses.regression import Regression
+from bflnode.fl.sums.analyses.design import Design, reference_levels
 from bflnode.fl.sums.analyses.results import ALL_TERMS, Coefficient, Findings, ModelOptions, ReferenceLevel, TermGroup
 from bflnode.fl.sums.analyses.state import State
 from bflnode.fl.sums.linalg import symmetric
 
+from .diagnostics import term_groups
 from .families import Family
 from .inference import InferenceError, chi_squared_test, estimate, wald_test
 
@@ -48,26 +48,26 @@ def _unplanned_formula(family: Family) -> str:
     return f"{response} ~ {' + '.join(quoted(column.name) for column in columns)}"
 
 
-def add_estimates(found: Findings, regression: Regression, state: State) -> None:
+def add_estimates(found: Findings, design: Design, family: Family, state: State) -> None:
     """Add everything but the survival curves."""
     found["metrics"] |= {name: state.number(name) for name in ("concordance", "site_sd") if name in state.arrays}
     if "persons" in state.arrays:
         found["metrics"]["persons"] = state.number("persons")
-    _add_coefficients(found, regression, state)
-    _add_tests(found, regression, state)
-    found["notes"] += [*_data_notes(found, regression, state), *_method_notes(found, regression, state)]
+    _add_coefficients(found, design, family, state)
+    _add_tests(found, design, state)
+    found["notes"] += [*_data_notes(found, design, family, state), *_method_notes(found, family, state)]
 
 
-def _add_coefficients(found: Findings, regression: Regression, state: State) -> None:
-    terms, counts = regression.terms, state["counts"]
-    references, fitted = reference_levels(terms, counts), regression.design.fitted(counts)
+def _add_coefficients(found: Findings, design: Design, family: Family, state: State) -> None:
+    terms, counts = design.terms, state["counts"]
+    references, fitted = reference_levels(terms, counts), design.fitted(counts)
     for column, index in references.items():
         level = str(terms[index].level)
         found["references"].append(ReferenceLevel(column=column, level=level, rows=int(counts[index])))
     order = np.argsort([terms[index].position is None for index in fitted], kind="stable")
     for position in order:
         term, value = terms[fitted[position]], float(state["estimates"][position])
-        value += regression.offset(state) if term.position is None else 0
+        value += family.offset(state) if term.position is None else 0
         found["coefficients"].append(
             Coefficient(
                 term=term.name,
@@ -83,9 +83,9 @@ def _add_coefficients(found: Findings, regression: Regression, state: State) -> 
         found["covariance"] = symmetric(state["covariance"])[np.ix_(order, order)].tolist()
 
 
-def _add_tests(found: Findings, regression: Regression, state: State) -> None:
-    fitted = [regression.terms[index] for index in regression.design.fitted(state["counts"])]
-    groups = regression.groups(state)
+def _add_tests(found: Findings, design: Design, state: State) -> None:
+    fitted = [design.terms[index] for index in design.fitted(state["counts"])]
+    groups = term_groups(fitted)
     for name, positions in groups.items():
         parts = fitted[positions[0]].parts
         knots = list(parts[0].factor.numbers) if len(parts) == 1 and parts[0].factor.kind == "spline" else []
@@ -103,20 +103,20 @@ def _add_tests(found: Findings, regression: Regression, state: State) -> None:
         found["hazards_tests"] = [chi_squared_test(name, statistic, size) for (name, size), statistic in tests]
 
 
-def _data_notes(found: Findings, regression: Regression, state: State) -> Iterator[str]:
-    if empty := [term.name for term, count in zip(regression.terms, state["counts"], strict=True) if not count]:
+def _data_notes(found: Findings, design: Design, family: Family, state: State) -> Iterator[str]:
+    if empty := [term.name for term, count in zip(design.terms, state["counts"], strict=True) if not count]:
         yield f"Levels without rows are left out: {', '.join(empty)}."
     if idle := state.sites - int(state.number("informative_sites")):
         reason = "they have no complete rows, or their outcome does not vary"
         yield f"{idle} of {state.sites} sites do not affect the estimates: {reason}."
     if (events := found["events"]) is not None:
-        rarer = regression.family.effective_events(events, found["rows_used"])
+        rarer = family.effective_events(events, found["rows_used"])
         if rarer < EVENTS_PER_TERM * len(found["coefficients"]):
             yield f"With fewer than {EVENTS_PER_TERM} events per term, the intervals may be unreliable."
 
 
-def _method_notes(found: Findings, regression: Regression, state: State) -> Iterator[str]:
-    family, persons = regression.family, found["metrics"].get("persons", found["rows_used"])
+def _method_notes(found: Findings, family: Family, state: State) -> Iterator[str]:
+    persons = found["metrics"].get("persons", found["rows_used"])
     if family.planned and family.planned.errors == "clustered" and (sites := int(state.number("sites_without_unit"))):
         yield (
             f"At {sites} of {state.sites} sites the dataset names no person column, so each row counts as one person. "
@@ -126,7 +126,7 @@ def _method_notes(found: Findings, regression: Regression, state: State) -> Iter
         yield 'Persons have several rows. If they can have several events, set errors = "clustered".'
     if family.is_robust and persons < FEW_CLUSTERS:
         yield f"With fewer than {FEW_CLUSTERS} persons, robust standard errors tend to be too small."
-    if regression.depends_on:
+    if family.planned and family.planned.propensity:
         yield "The standard errors treat the propensity weights as known, which usually makes them a little too large."
     if family.is_random and not state.number("site_sd"):
         yield "The sites differ no more than chance explains, so the estimates equal those with a common intercept."

@@ -13,14 +13,14 @@ import numpy as np
 
 from bflnode.fl.data.samples import DatasetError, Shard
 from bflnode.fl.sums.analyses.layout import pack, packed_length, unpack
-from bflnode.fl.sums.analyses.state import AnalysisError, Finished, State, Status
+from bflnode.fl.sums.analyses.state import AnalysisError, Finished, ObjectionError, State, Status
 from bflnode.fl.sums.engine import RoundResult, RoundStart, Statistic, UnsupportedTaskError
 from bflnode.fl.sums.ring import LIMIT, SpoiltSumError, Total, Vector
 from bflnode.fl.sums.task import SumTask
 
 from .expansion import member_tasks
 from .members import Member, Stage
-from .objections import ObjectionError, random_slot
+from .objections import random_slot
 from .site_rules import SiteRules
 from .state import TaskState
 from .task_check import task_check

@@ -12,14 +12,13 @@ from bflnode.fl.sums.analyses.layout import Layout, Parts, Sums, as_counts, pack
 from bflnode.fl.sums.analyses.limits import MAX_LEVERAGE, MIN_CELL
 from bflnode.fl.sums.analyses.regression import Regression
 from bflnode.fl.sums.analyses.rows import Selection
-from bflnode.fl.sums.analyses.state import AnalysisError, State, Status
+from bflnode.fl.sums.analyses.state import AnalysisError, ObjectionError, State, Status
 from bflnode.fl.sums.task import SumTask
 from bflnode.fl.tensors.weights import Tensors
 
 from .cross_products import PRODUCTS, CrossProducts
 from .expansion import MemberTask
 from .margins import Margins
-from .objections import ObjectionError
 from .site_rules import SiteRules
 from .thresholds import small_groups
 

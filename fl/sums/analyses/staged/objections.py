@@ -17,10 +17,6 @@ FRACTION_STEP = 8
 """Fractions fill 48 bits of their words, so the random words span the ring's range instead of its lowest three bits."""
 
 
-class ObjectionError(Exception):
-    """The site does not release an analysis' next sums. The message is for the site's owner only."""
-
-
 def random_slot(secret: bytes, context: bytes, length: int) -> Vector:
     """Random values for a packed vector of `length` words, followed by a check word that is not 0.
 

@@ -30,6 +30,9 @@ PLACES = ("consensus", "storage", "node.p2p.messages")
 TAGGED = ("tagged_hash", "salts_hash", "derive_salt", "sign", "verify", "signed_message")
 """Functions whose first text is the tag of what is hashed, or the kind of what is signed."""
 
+METHODS = "consensus.economy.sum_terms.Method"
+"""May grow, because each member has an edition flag; `test_a_released_edition_gains_no_choice` checks those."""
+
 KINDS = "consensus.transaction.Kind"
 """The one enum of what is signed that grows: a chain's edition says which kinds may enter."""
 
@@ -84,7 +87,7 @@ def format_changes(released: Description, present: Description) -> dict[str, str
     tables = [text.split()[-1] for text in released["constants"].values() if text.startswith(("Table ", "Cell "))]
     held = _reached({*tables, "consensus.genesis.Genesis"}, records)
     closed = _reached(records.keys() - held, records)
-    closed_enums = {field["kind"] for path in closed for field in records[path]} - {KINDS}
+    closed_enums = {field["kind"] for path in closed for field in records[path]} - {KINDS, METHODS}
     bodies = {transaction["body"] for transaction in released["transactions"].values()}
     in_rounds = {one["body"] for one in released["transactions"].values() if one["is_of_round"]}
     closed -= held - _reached((records.keys() - held - bodies) | in_rounds, records) - bodies

@@ -34,7 +34,7 @@ METHODS = "consensus.economy.sum_terms.Method"
 """May grow, because each member has an edition flag; `test_a_released_edition_gains_no_choice` checks those."""
 
 KINDS = "consensus.transaction.Kind"
-"""The one enum of what is signed that grows: a chain's edition says which kinds may enter."""
+"""An enum of what is signed that grows: a chain's edition says which kinds may enter."""
 
 LATEST_EDITION = "consensus.edition.LATEST_EDITION"
 

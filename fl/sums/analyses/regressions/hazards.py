@@ -42,7 +42,7 @@ def partial_likelihood(sample: Sample, coefficients: Vector, request: Request) -
         value, gradient, information = value + stratum.value, gradient + own_gradient, information + own_information
         has_underflow |= stratum.has_underflow
         if scores is not None:
-            scores[:, rows] = stratum.scores()
+            stratum.write_scores(scores, rows)
         for name, sums in stratum.diagnostics().items() if request.diagnostics else ():
             diagnostics[name] = np.add(diagnostics.get(name, 0.0), sums)
     meat = None if scores is None else squared_scores(scores, sample.persons)
@@ -104,14 +104,14 @@ class _Stratum:
         information = cross_products(self.design, expected) - cross_products(self._means, factors * self._event_weights)
         return self.design @ residuals, information
 
-    def scores(self) -> Vector:
-        """(terms, rows), the weighted score residuals."""
-        scores = self.design * -self._expected(np.ones(len(self.events)))
+    def write_scores(self, scores: Vector, rows: NDArray[np.intp] | slice) -> None:
+        """Write the weighted score residuals into the stratum's rows of a (terms, rows) matrix."""
+        expected = self._expected(np.ones(len(self.events)))
         for index, (column, means) in enumerate(zip(self.design, self._means, strict=True)):
-            scores[index] += self._expected(means)
+            score = self._expected(means) - column * expected
             distances = column[self.events] - self._over_ties(means) / self._sizes
-            scores[index, self.events] += self.sample.weights[self.events] * distances
-        return scores
+            score[self.events] += self.sample.weights[self.events] * distances
+            scores[index, rows] = score
 
     def diagnostics(self) -> Parts:
         """The parts of `diagnostics_layout`."""

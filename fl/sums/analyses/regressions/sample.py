@@ -60,10 +60,15 @@ class Request:
 
 def cross_products(design: Vector, weights: Vector) -> Vector:
     """X' diag(weights) X for a (terms, rows) matrix, without a copy of it. Weights may be negative."""
-    products = np.zeros((len(design), len(design)))
+    products, is_negative = np.zeros((len(design), len(design))), weights < 0
+    roots = np.sqrt(np.abs(weights))
     for start in range(0, len(weights), BLOCK_ROWS):
-        block = design[:, start : start + BLOCK_ROWS]
-        products += (block * weights[start : start + BLOCK_ROWS]) @ block.T
+        rows = slice(start, start + BLOCK_ROWS)
+        block = design[:, rows] * roots[rows]
+        products += block @ block.T  # BLAS computes only half of a symmetric product
+        if is_negative[rows].any():
+            block = block[:, is_negative[rows]]
+            products -= 2 * (block @ block.T)
     return products
 
 

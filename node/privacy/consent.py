@@ -54,7 +54,7 @@ def check_consent(store: DatasetStore, task: TaskView, entry: Entry) -> None:
     Consent is checked first, so that the reason of a site that has not been asked never depends on its data.
     """
     name, policy = entry.dataset, store.policy(entry.dataset)
-    if not policy.exact and policy.privacy == "required":
+    if not (policy.exact or policy.asks_exact) and policy.privacy == "required":
         raise PolicyError(
             f"exact sums are not differentially private, which dataset {name} requires: to decide for each task, run "
             f"`bflnode data policy {name} --ask-exact`; to allow plain analyses, `bflnode data policy {name} --exact`"
@@ -62,7 +62,7 @@ def check_consent(store: DatasetStore, task: TaskView, entry: Entry) -> None:
     needed = needed_consents(store, task)
     command = " --allow ".join((approve_command(task), *needed))
     if latest_approval(store, task, entry) is None:
-        if policy.exact is not True:
+        if not policy.exact:
             raise PolicyError(f"exact sums are not differentially private, and need your consent: run `{command}`")
         # `join --exact` is given for the founding task.
         if not task.is_founding and (beyond := beyond_blanket_consent(store, task, name)):

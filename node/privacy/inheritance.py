@@ -29,9 +29,6 @@ _STRICTNESS = ("optional", "default", "required")
 """Values of `privacy` in a resolved policy, where `default` means that privacy is required by default. An explicit
 `required` is stricter: it rules out consent to single exact analyses, and holds without a privacy limit."""
 
-_EXACT_STRICTNESS = (False, "ask", True)
-"""Values of `exact`, the strictest first."""
-
 
 def _common_accounts(own: tuple[str, ...], other: tuple[str, ...]) -> tuple[str, ...] | None:
     """An empty list allows every account, so it cannot stand for two lists with no account in common."""
@@ -43,7 +40,8 @@ RULES: Mapping[str, Callable[[Any, Any], Any]] = {
     "requesters": _common_accounts,
     "budget": lambda own, other: own if own == other else None,
     "unit": lambda own, other: own or other,
-    "exact": lambda own, other: min(own, other, key=_EXACT_STRICTNESS.index),
+    "exact": lambda own, other: own and other,
+    "asks_exact": lambda own, other: own and other,
     "peers": _common_accounts,
     "min_colluders": max,
     "min_cell": max,
@@ -51,8 +49,11 @@ RULES: Mapping[str, Callable[[Any, Any], Any]] = {
 }
 """By policy field, the weakest value that honours a dataset's own value and another's; None if there is none."""
 
-_CONSENTS = {"privacy": ("optional",), "exact": (True, "ask")}
+_CONSENTS = {"privacy": "optional", "exact": True, "asks_exact": True}
 """Values that only the owner's explicit choice sets. They stay when a dataset is replaced by the same people."""
+
+_EXACT = ("exact", "asks_exact")
+"""Consent to exact analyses, which is given per dataset."""
 
 
 @dataclass(slots=True)
@@ -145,7 +146,7 @@ class Relatives:
         undecided = []
         for other in [other for other, match in matches.items() if match is Match.UNKNOWN and other != name]:
             is_open = self._store.policy(other).budget == policy.budget  # otherwise they are declared disjoint
-            if not is_open or not self._lacking(new, result.policy, other, (*chosen, "exact")):
+            if not is_open or not self._lacking(new, result.policy, other, (*chosen, *_EXACT)):
                 continue
             if ask is None:
                 undecided.append(other)
@@ -155,8 +156,8 @@ class Relatives:
         result.warnings += self._undecided(name, new, result.policy, undecided, chosen)
         for other in related:
             result.warnings += self._differences(name, new, result.policy, other) if other != name else ()
-        if result.policy.exact is True and "exact" not in chosen and (added := self._new_columns(name, new)):
-            result.policy = result.policy.model_copy(update={"exact": "ask"})
+        if result.policy.exact and "exact" not in chosen and (added := self._new_columns(name, new)):
+            result.policy = result.policy.model_copy(update={"exact": False, "asks_exact": True})
             result.warnings.append(
                 f"your consent to all exact analyses of dataset {name} did not cover {listed(added)}, so each analysis "
                 f"now needs its own. To renew it for all columns, run `bflnode data policy {name} --exact`"
@@ -231,7 +232,7 @@ class Relatives:
             else:
                 groups.append(([other], theirs))
         for names, strictest in groups:
-            lacking = {one for other in names for one in self._lacking(new, policy, other, (*chosen, "exact"))}
+            lacking = {one for other in names for one in self._lacking(new, policy, other, (*chosen, *_EXACT))}
             fields, verb = [one for one in RULES if one in lacking], "together have" if names[1:] else "has"
             yield (
                 f"cannot tell whether dataset {name} holds people of {datasets_text(names, 'or')}, which {verb} "
@@ -259,7 +260,7 @@ class Relatives:
 
     def _weaker(self, own: Policy, other: str, people: People) -> list[str]:
         """The restrictions that a stored dataset lacks. Consent to exact analyses is per dataset, and is not one."""
-        fields = [one for one in _weaker_fields(own, self.restrictions(other)) if one != "exact"]
+        fields = [one for one in _weaker_fields(own, self.restrictions(other)) if one not in _EXACT]
         theirs = self.holders[other].people.shard
         # Other data can have a table's default protection only as `required`, which then says nothing new.
         if own.privacy == "default" and (theirs is None or not theirs.schema):
@@ -289,7 +290,7 @@ class Relatives:
 
     def _consents(self, name: str, other: str, policy: Policy) -> list[str]:
         """The consents that the owner gave while this dataset already held people of the other."""
-        given = [one for one, values in _CONSENTS.items() if getattr(policy, one) in values]
+        given = [one for one, value in _CONSENTS.items() if getattr(policy, one) == value]
         return (
             given
             if given and name in self.holders and self.holders[other].shares_people(self.holders[name].people)
@@ -342,6 +343,7 @@ def _describe(theirs: Policy, fields: Sequence[str]) -> str:
         "budget": budget_name(theirs.budget),
         "unit": f"the privacy unit {theirs.unit}",
         "exact": "the need for consent to each exact analysis",
+        "asks_exact": "the ban on exact analyses",
         "peers": "a limit on peers",
         "min_colluders": f"the collusion threshold {theirs.min_colluders}",
         "min_cell": f"the minimum cell size {theirs.min_cell}",
@@ -359,7 +361,8 @@ def _advice(name: str, theirs: Policy, fields: Sequence[str], own: Policy, peopl
     }
     options = {
         "privacy": "--privacy required",
-        "exact": "--ask-exact" if theirs.exact else "--no-exact",
+        "exact": "--ask-exact" if theirs.asks_exact else "--no-exact",
+        "asks_exact": "--no-exact",
         "min_cell": f"--min-cell {theirs.min_cell}",
         "max_leverage": f"--max-leverage {theirs.max_leverage:g}",
         "min_colluders": f"--min-colluders {theirs.min_colluders}",
@@ -382,6 +385,7 @@ def _combined(one: Policy, other: Policy) -> Policy | None:
 
 
 def _weaker_fields(own: Policy, other: Policy) -> list[str]:
+    other = other.model_copy(update={"asks_exact": other.asks_exact or other.exact or other.privacy != "required"})
     return [one for one, rule in RULES.items() if rule(getattr(own, one), getattr(other, one)) != getattr(own, one)]
 
 

@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from typing import Annotated, Literal
 
 import tomli_w
-from pydantic import AfterValidator, ConfigDict, Field
+from pydantic import AfterValidator, ConfigDict, Field, model_validator
 
 from bflnode.consensus.chain.sum_terms import MAX_COHORT
 from bflnode.consensus.codec.keys import account_text, parse_account
@@ -43,9 +43,10 @@ class Policy(Table):
     """Name of a separate privacy budget, for people who are in no dataset outside it; empty for the home's budget."""
     unit: str = ""
     """The column that identifies a person. It is kept here so that replacing or restoring a dataset cannot drop it."""
-    exact: bool | Literal["ask"] = False
-    """Consent to exact analyses, which are not differentially private. True is blanket consent, whose scope is in
-    `consent`. "ask" allows consent per task. So does False, unless `privacy` is "required"."""
+    exact: bool = False
+    """Blanket consent to exact analyses, which are not differentially private; `consent` has its scope."""
+    asks_exact: bool = False
+    """Whether consent per task is possible even if `privacy` is "required". The file spells it `exact = "ask"`."""
     peers: tuple[_Account, ...] = ()
     """Accounts with which noise may be shared. If there are any, exact analyses are limited to them as well."""
     min_colluders: Annotated[int, Field(ge=0, le=MAX_COHORT - 2)] = 1
@@ -54,6 +55,13 @@ class Policy(Table):
     """The fewest people that a task without noise may single out, by a filter or a count."""
     max_leverage: Annotated[float, Field(gt=0, le=MAX_LEVERAGE)] = MAX_LEVERAGE
     """The leverage of one row at which this site objects to an exact analysis."""
+
+    @model_validator(mode="before")
+    @classmethod
+    def _read_ask(cls, values: object) -> object:
+        if isinstance(values, Mapping) and values.get("exact") == "ask":
+            return {**values, "exact": False, "asks_exact": True}
+        return values
 
 
 class _PolicyFile(Table):
@@ -83,5 +91,8 @@ def save_policy(home: Home, name: str, policy: Policy) -> None:
     """
     policies = load_policies(home) | {name: policy}
     tables = {name: own.model_dump(mode="json", exclude_defaults=True) for name, own in policies.items()}
+    for table in tables.values():
+        if table.pop("asks_exact", False):
+            table.setdefault("exact", "ask")
     with disk_errors(home.policy_file, "writing the dataset policies"):
         write_durably(home.policy_file, tomli_w.dumps({"datasets": tables}).encode(), mode=KEY_MODE)

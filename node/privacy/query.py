@@ -11,6 +11,7 @@ from bflnode.fl.data.samples import DatasetError, load_shard
 from bflnode.fl.formulas.terms import number_text, quoted
 from bflnode.fl.formulas.text import analysis_text, formula_text, subset_text
 from bflnode.fl.models.architectures import UnknownArchitecture
+from bflnode.fl.sums.site_counts.rows import analysis_rows, people_text, training_rows
 from bflnode.fl.tables.schemas.columns import TargetClass, text_of
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.node.api.query_types import Query, QueryPart
@@ -29,7 +30,6 @@ from .guarantee import is_of_table
 from .policy import PolicyError
 from .requests import Request, RequestedAnalysis, request_of
 from .site_intercepts import site_intercept_warnings
-from .site_rows import analysis_rows, people_text, training_rows
 
 
 def task_query(gate: Gate, context: Context, task: TaskView, dataset: str = "") -> Query | None:

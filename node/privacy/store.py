@@ -388,8 +388,8 @@ class DatasetStore:
         if policy != before:
             save_policy(self.home, name, policy)
             note = f"privacy {policy.privacy}; requesters: {', '.join(policy.requesters) or 'any'}"
-            if policy.exact:
-                note += "; exact analyses allowed" + (" with consent per task" if policy.exact == "ask" else "")
+            if policy.exact or policy.asks_exact:
+                note += "; exact analyses allowed" + ("" if policy.exact else " with consent per task")
             if (policy.min_cell, policy.max_leverage) != (Policy().min_cell, Policy().max_leverage):
                 note += f"; min_cell {policy.min_cell}; max_leverage {policy.max_leverage:g}"
             if policy.peers or policy.min_colluders != Policy().min_colluders:

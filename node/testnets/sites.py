@@ -38,6 +38,7 @@ from bflnode.node.founding.sites import (
     stated_settings,
 )
 from bflnode.node.keys.private_files import make_private_folder
+from bflnode.node.privacy.setup import give_named_consents
 from bflnode.node.tasks.assembly import resolve
 from bflnode.node.tasks.builder import OrderError, with_default_participants
 from bflnode.node.tasks.declared import explaining
@@ -110,6 +111,7 @@ def make_of_sites(directory: Path, options: TestnetOptions, progress: Progress) 
                 joining = check_genesis(home, genesis)
                 record_consent(joining, exact=settings.needs_exact_consent)
                 join(joining)
+                give_named_consents(home, joining.founded.genesis)
                 change_settings(home, settings_to_look_at(options))
                 approve_recipe(home, options, index, len(homes))
             log_notes(homes[0])

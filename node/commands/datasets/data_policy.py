@@ -123,7 +123,8 @@ def changed_policy(
         raise click.BadParameter("give a number above 0 and up to 0.9", param_hint="--max-leverage")
     given = {
         "privacy": privacy,
-        "exact": "ask" if ask_exact else exact,
+        "exact": False if ask_exact else exact,
+        "asks_exact": ask_exact or (None if exact is None else False),
         "min_colluders": min_colluders,
         "min_cell": min_cell,
         "max_leverage": max_leverage,
@@ -160,7 +161,8 @@ def inherited_policy(
 def chosen_fields(given: dict[str, Any]) -> set[str]:
     """The policy fields that these options set, and that inheritance therefore leaves alone."""
     chosen = {field for field, value in given.items() if value is not None and field != "disjoint"}
-    chosen = {"exact" if field == "ask_exact" else field for field in chosen}
+    if chosen & {"exact", "ask_exact"}:
+        chosen = chosen - {"ask_exact"} | {"exact", "asks_exact"}
     return chosen - {"privacy"} if given.get("privacy") == "default" else chosen
 
 

@@ -8,16 +8,20 @@ import pytest
 from bflnode.consensus.chain.sum_terms import Method
 from bflnode.fl.data.splitting import all_records
 from bflnode.fl.formulas.terms import Condition, Factor
+from bflnode.node.config.home import Home
 from bflnode.node.privacy import consent as rules
-from bflnode.node.privacy.enrolment import Consent, approve, reject
+from bflnode.node.privacy.enrolment import Consent, approve, candidates, reject
+from bflnode.node.privacy.gate import Gate
 from bflnode.node.privacy.objections import site_rules
 from bflnode.node.privacy.overview import pending_tasks
 from bflnode.node.privacy.policy import PolicyError
 from bflnode.node.privacy.report import signed_report
+from bflnode.node.privacy.setup import genesis_context
+from bflnode.node.privacy.store import DatasetStore
 from tests.node.command_line import complaint, run
 from tests.simulation.masking_world import ROWS, World, table
 
-from .sites import Site
+from .sites import SCHEMA, Site, patients
 from .test_cohort_rules import analysis, consent, publish_plan, query
 from .test_sum_tasks import change_policy
 
@@ -39,7 +43,7 @@ async def test_ask_allows_consent_per_task_where_privacy_is_required(tmp_path):
     world.publish(Method.DESCRIBE)
     with pytest.raises(PolicyError, match="data policy shard --ask-exact"):
         consent(site)
-    change_policy(site, exact="ask")
+    change_policy(site, asks_exact=True)
     assert not await registers(site)
     consent(site)
     assert await registers(site)
@@ -169,3 +173,16 @@ def test_the_owner_can_only_raise_thresholds_and_json_keeps_its_boolean(tmp_path
     )
     site.home.policy_file.write_text("[datasets.shard]\nmin_cell = 1\n")
     assert "min_cell" in complaint(run("data", "policy", "--home", site.home.root), 1)
+
+
+def test_a_testnets_own_task_has_its_named_consents(tmp_path, monkeypatch):
+    monkeypatch.setattr(rules, "NAMED_CONSENTS", {"trees": rules.NamedConsent("rows can be read", lambda *_: True)})
+    (tmp_path / "sites").mkdir()
+    for name in ("north", "south", "east"):
+        patients(tmp_path / "sites", name, ROWS)
+    (tmp_path / "sites" / "network.toml").write_text(f'subset = "age > 55"\nanalysis = "describe"\n{SCHEMA}')
+    made = run("testnet", "init", tmp_path / "net", "--sites", tmp_path / "sites", "--analysis", "describe")
+    assert made.exit_code == 0, made.output
+    home = Home(tmp_path / "net" / "north")
+    gate, context = Gate(DatasetStore.of(home)), genesis_context(home, home.load_genesis())
+    assert candidates(gate, context, context.tasks[0]) == {"shard": ""}

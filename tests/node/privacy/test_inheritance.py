@@ -109,6 +109,7 @@ def test_every_policy_field_has_an_inheritance_rule_that_keeps_the_restriction()
         "requesters": ((one, two), (two,)),
         "unit": ("", "code"),
         "exact": (True, False),
+        "asks_exact": (True, False),
         "peers": ((), (one,)),
         "min_colluders": (1, 3),
         "min_cell": (5, 10),

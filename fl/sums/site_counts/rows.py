@@ -1,6 +1,7 @@
 """Counts the rows that a task uses at this site, and finds the small groups among them. For the owner alone."""
 
 from collections.abc import Iterator
+from typing import TypedDict
 
 import numpy as np
 
@@ -11,7 +12,6 @@ from bflnode.fl.sums.analyses.rows import Rows, Selection
 from bflnode.fl.sums.ring import Vector
 from bflnode.fl.sums.task import SumTask
 from bflnode.fl.tables.schemas.columns import CategoryColumn
-from bflnode.node.api.query_types import QueryRows
 
 from .filters import count_people, stored_values
 
@@ -19,13 +19,22 @@ SHOWN_GROUPS = 8
 """Small groups that one warning names."""
 
 
-def training_rows(shard: Shard) -> QueryRows:
+class RowCounts(TypedDict):
+    """The rows that a task uses; `outside_subset` is a part of `dropped`."""
+
+    kept: int
+    dropped: int
+    outside_subset: int
+    are_test_rows: bool
+
+
+def training_rows(shard: Shard) -> RowCounts:
     """The training and test rows of a dataset or view."""
     kept = len(shard.train) + len(held_out(shard))
     return {"kept": kept, "dropped": shard.dropped, "outside_subset": 0, "are_test_rows": False}
 
 
-def analysis_rows(task: SumTask, shard: Shard, min_cell: int) -> tuple[QueryRows, list[str]]:
+def analysis_rows(task: SumTask, shard: Shard, min_cell: int) -> tuple[RowCounts, list[str]]:
     """The rows of one analysis, and a clause for each way in which it singles out fewer than `min_cell` people.
 
     Raises:
@@ -37,7 +46,7 @@ def analysis_rows(task: SumTask, shard: Shard, min_cell: int) -> tuple[QueryRows
         return {"kept": kept, "dropped": 0, "outside_subset": 0, "are_test_rows": True}, few
     selection = Selection(task)
     rows = selection.rows(shard)
-    counts: QueryRows = {
+    counts: RowCounts = {
         "kept": len(rows),
         "dropped": rows.dropped,
         "outside_subset": rows.excluded,

@@ -75,7 +75,9 @@ def is_split_by(split: bytes, key: bytes) -> bool:
 
 def unit_count(data: LabelledData) -> int:
     """The number of distinct unit identifiers, or of rows in data without identifiers."""
-    return len(data) if data.units is None else len(np.unique(data.units))
+    if data.units is None or not len(data):
+        return len(data)
+    return 1 + int(np.count_nonzero(np.diff(np.sort(data.units))))  # several times as fast as np.unique's hashing
 
 
 def all_records(shard: Shard) -> LabelledData:

@@ -69,9 +69,11 @@ def fill_inputs(inputs: NDArray[np.float32], column: SchemaColumn, values: NDArr
     match column:
         case NumberColumn():
             with np.errstate(over="ignore"):
-                standardised = (values - column.centre) / column.scale
-            scaled = np.clip(np.arcsinh(standardised) if column.transform else standardised, -clip, clip)
-            inputs[:, 0] = np.where(is_gap, 0.0, scaled)
+                scaled = values - column.centre
+                scaled /= column.scale
+            scaled = np.arcsinh(scaled) if column.transform else scaled
+            scaled[is_gap.nonzero()] = 0.0
+            inputs[:, 0] = scaled.clip(-clip, clip, out=scaled)
         case CategoryColumn(levels=levels) if len(levels) == 2:
             inputs[:, 0] = np.where(is_gap, 0.0, 2 * values - 1)
         case _:

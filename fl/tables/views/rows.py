@@ -116,7 +116,8 @@ class _Encoder:
     def _block(self, source: Values, codes: Changes) -> tuple[Values, Changes]:
         """`LabelledData.exact` and `changes` without labels. Arguments and results have one row per column."""
         schema, width = self._schema, len(self._schema.columns) + 2
-        values, changes = np.full((width, source.shape[1]), np.nan), np.zeros((width + 1, source.shape[1]), np.uint8)
+        values, changes = np.empty((width, source.shape[1])), np.zeros((width + 1, source.shape[1]), np.uint8)
+        values[EXACT_TARGET:] = np.nan
         outcomes = ((width + EXACT_TARGET, schema.numeric_target), (width + EXACT_TIME, schema.time))
         for index, column in (*enumerate(schema.columns), *outcomes):
             if column is not None:

@@ -362,6 +362,14 @@ outcome = ""  # the column to predict
 """
 
 
+_ANALYSIS_ROLES = """\
+# The roles of the data dictionary's columns in this analysis. Later tasks name their own.
+# outcome = "died"
+# event = "yes"  # the level of a categorical outcome that is the event
+# time = "days"  # for survival data
+"""
+
+
 def draft_for_tables(path: Path, founders: Sequence[str] = SOME_FOUNDERS, analysis: str = "") -> str:
     """A network's file to begin with, for tables whose schema is in a file of its own.
 
@@ -370,6 +378,7 @@ def draft_for_tables(path: Path, founders: Sequence[str] = SOME_FOUNDERS, analys
     """
     roles = _ROLES if read_schema(path).is_dictionary else ""
     if analysis:
+        roles = roles and _ANALYSIS_ROLES
         head = DRAFT.partition("{learnt}")[0] + _ANALYSIS_SETTINGS
         return f"{head.format(analysis=analysis, **_named(founders))}{roles}\n{read_text(path, MAX_BYTES)}"
     template = DRAFT.replace("\n# [training]\n", _TABLE_SETTINGS + "# [training]\n")

@@ -17,11 +17,11 @@ import numpy as np
 
 from bflnode.fl.data.samples import Shard
 from bflnode.fl.formulas.terms import quoted, value_text
+from bflnode.fl.sums.analyses.differencing.leverage import rank
+from bflnode.fl.sums.analyses.differencing.overlaps import Overlaps
+from bflnode.fl.sums.analyses.differencing.row_sets import without_empty_cells
 from bflnode.fl.sums.analyses.staged.engine import StagedEngine
 from bflnode.fl.sums.analyses.staged.site_rules import SiteRules
-from bflnode.fl.sums.differencing.leverage import rank
-from bflnode.fl.sums.differencing.overlaps import Overlaps
-from bflnode.fl.sums.differencing.row_sets import without_empty_cells
 from bflnode.fl.sums.engine import RoundStart
 from bflnode.fl.sums.plans.building import build_plan
 from bflnode.fl.sums.ring import encode, total

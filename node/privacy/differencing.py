@@ -17,13 +17,14 @@ from dataclasses import dataclass, field, replace
 from pydantic import TypeAdapter
 
 from bflnode.consensus.chain.task import TaskStatus
+from bflnode.fl.sums.analyses.differencing.history import Earlier, empty_cell_rows, history_of
+from bflnode.fl.sums.analyses.differencing.overlaps import SiteRows, omitted_tasks
+from bflnode.fl.sums.analyses.differencing.pins import Pin
+from bflnode.fl.sums.analyses.differencing.use import Use
 from bflnode.fl.sums.analyses.staged.engine import StagedEngine
 from bflnode.fl.sums.analyses.staged.members import Stage
 from bflnode.fl.sums.analyses.staged.site_rules import SiteRules
 from bflnode.fl.sums.analyses.state import State, Status
-from bflnode.fl.sums.differencing.history import Earlier, empty_cell_rows, history_of
-from bflnode.fl.sums.differencing.overlaps import SiteRows, omitted_tasks
-from bflnode.fl.sums.differencing.pins import Pin
 from bflnode.fl.sums.ring import Vector
 from bflnode.node.state.privacy_ledger import PIN, Entry, Event
 
@@ -33,7 +34,7 @@ from .context import Context, TaskView
 from .exact import has_row_sets, is_evaluation, other_analyses
 from .pin_files import save_pin
 from .requests import analysis_task
-from .row_pins import Use, comparison, earlier_pin, earlier_use, pin_id, use_of
+from .row_pins import comparison, earlier_pin, earlier_use, pin_id, use_of
 from .store import DatasetStore
 
 MATRIX_ROUND = int(Stage.TASK_CHECK) + 1

@@ -143,7 +143,9 @@ def _differences(
     store: DatasetStore, task: TaskView, others: Sequence[TaskView], entry: Entry
 ) -> Iterator[tuple[TaskView, Sequence[str]]]:
     """For other analyses, why the pair counts as differencing, as clauses for a message."""
-    if not _is_staged(task):
+    # On edition 5, a requester must not evade the rule for evaluations by asking for version 1.
+    is_new_evaluation = is_evaluation(task) and task.takes_abstentions and not released_cohort(store, task)
+    if not (_is_staged(task) or is_new_evaluation):
         yield from ((other, _footprint_differences(store, task, other, entry)) for other in others)
     elif is_evaluation(task):
         for other in filter(is_evaluation, others):

@@ -2,76 +2,29 @@
 
 from collections.abc import Callable, Hashable, Iterable
 from contextlib import suppress
-from dataclasses import dataclass
-from functools import cached_property, lru_cache
+from functools import lru_cache
 from typing import Any, TypeVar
 
-import numpy as np
-
-from bflnode.fl.data.samples import DatasetError, Shard
-from bflnode.fl.data.splitting import held_out
+from bflnode.fl.data.samples import DatasetError
+from bflnode.fl.sums.analyses.differencing.columns import Columns
+from bflnode.fl.sums.analyses.differencing.pins import Comparison, Pin, compare
+from bflnode.fl.sums.analyses.differencing.serialisation import pin_files
+from bflnode.fl.sums.analyses.differencing.use import Use, read_use
 from bflnode.fl.sums.analyses.footprint import footprint
 from bflnode.fl.sums.analyses.staged.expansion import member_tasks
-from bflnode.fl.sums.differencing.columns import Columns, Keys, numbered, positions_in
-from bflnode.fl.sums.differencing.leverage import Mask
-from bflnode.fl.sums.differencing.overlaps import Overlaps, persons_of
-from bflnode.fl.sums.differencing.pins import Comparison, Pin, compare
-from bflnode.fl.sums.differencing.row_sets import without_empty_cells
-from bflnode.fl.sums.task import SumTask
+from bflnode.node.config.home import read_seed
 from bflnode.node.data.datasets import MAX_REMEMBERED, summary
 from bflnode.node.state.privacy_ledger import PIN, Event
 
 from .budget import last_registration
 from .cohorts import has_registered_content
 from .context import TaskView
-from .pin_files import load_pin, pin_files
+from .pin_files import load_pin
 from .policy import PolicyError
 from .requests import analysis_task
 from .store import DatasetStore, version_of
 
 _Value = TypeVar("_Value")
-
-
-@dataclass(frozen=True)
-class Use:
-    """One task's use of a dataset as it is now.
-
-    Attributes:
-        sets: (sets, rows), the row sets without empty cells; `actual` has them as they are summed.
-    """
-
-    task: SumTask
-    shard: Shard
-    columns: Columns
-    overlaps: Overlaps
-    sets: Mask
-    actual: Mask
-    unlabelled: Keys
-
-    @property
-    def persons(self) -> Keys | None:
-        """The person of each row; None without identifiers."""
-        return persons_of(self.shard)
-
-    @cached_property
-    def pin(self) -> Pin:
-        """The record that later tasks are compared with."""
-        columns, order = self.columns, self.columns.order
-        used, times = columns.keys_of(self.overlaps.columns), dict[str, tuple[float, ...]]()
-        for one in self.overlaps.analyses:
-            for key in columns.keys_of([one.time] if one.task.report_times else []):
-                times[key] = tuple(sorted({*times.get(key, ()), *one.task.report_times}))
-        return Pin(
-            keys=columns.keys[order],
-            content=np.zeros(0, np.uint64) if columns.has_identifiers else numbered(columns.content(used)[order]),
-            columns=columns.digests(used, order),
-            target=columns.target,
-            dropped=columns.dropped,
-            unlabelled=self.unlabelled,
-            chosen=np.packbits(self.sets[:, order], axis=1),
-            actual=np.packbits(self.actual[:, order], axis=1),
-            report_times=times,
-        )
 
 
 def use_of(store: DatasetStore, task: TaskView, name: str) -> Use:
@@ -107,7 +60,9 @@ def earlier_use(store: DatasetStore, task: TaskView) -> Use | None:
             if not (is_same or pinned):
                 continue
             use = _read_use(store, task, name)
-            if is_same or (pin_files(use.pin)[0] == identifier if identifier else _has_footprint(use, pinned)):
+            if is_same or (
+                pin_files(use.pin)[0] == identifier if identifier else _has_footprint(store, task, use, pinned)
+            ):
                 return use
     return None
 
@@ -153,9 +108,10 @@ def _datasets_state(store: DatasetStore) -> tuple[object, ...]:
     return tuple((name, store.path(name).stat().st_mtime_ns) for name in store.names())
 
 
-def _has_footprint(use: Use, pinned: dict[str, str]) -> bool:
+def _has_footprint(store: DatasetStore, task: TaskView, use: Use, pinned: dict[str, str]) -> bool:
     """Version 0.3.0 recorded digests of the rows in their stored order."""
-    return not use.task.plan and footprint(use.task, use.shard) == pinned
+    analysis = analysis_task(store, task)
+    return not analysis.plan and footprint(analysis, use.shard) == pinned
 
 
 def _use_key(store: DatasetStore, task: TaskView, name: str) -> tuple[Hashable, ...]:
@@ -163,40 +119,20 @@ def _use_key(store: DatasetStore, task: TaskView, name: str) -> tuple[Hashable, 
 
 
 def _salt(store: DatasetStore) -> bytes:
-    """A secret of the home, from its data key."""
-    return store.person_keys(np.arange(4, dtype=np.uint64)).tobytes()
+    """A secret of the home. Without a data key there are no row keys either; `store.keyed` creates it."""
+    path = store.home.data_key_file
+    return b"pins/" + read_seed(path) if path.exists() else b""
 
 
 def _read_use(store: DatasetStore, task: TaskView, name: str) -> Use:
-    shard = store.keyed(store.view(name, task.terms))
-    analysis = analysis_task(store, task)
+    shard, source = store.keyed(store.view(name, task.terms)), None
+    if summary(store.path(name)).is_table:
+        masks = {one.column: mask for one, mask in store.filtered_rows(name, task.terms).items()}
+        source = store.keyed(store.path(name)), masks
     try:
-        overlaps = Overlaps([member.task for member in member_tasks(analysis)])
-        actual, keys = overlaps.masks(shard), _row_keys(shard)
-        filtered, unlabelled = _filters(store, task, name, keys)
-        filled = without_empty_cells(shard, overlaps.columns, filtered)
-        sets = actual if filled is shard else overlaps.masks(filled)
-        return Use(analysis, shard, Columns(shard, keys, _salt(store)), overlaps, sets, actual, unlabelled)
+        return read_use([one.task for one in member_tasks(analysis_task(store, task))], shard, _salt(store), source)
     except ValueError as error:
         raise PolicyError(f"dataset {name} cannot be analysed: {error}") from error
-
-
-def _filters(store: DatasetStore, task: TaskView, name: str, keys: Keys) -> tuple[dict[str, Mask] | None, Keys]:
-    """For a view: by column, the rows whose value it discards; and the keys of the rows with an empty target cell."""
-    if not summary(store.path(name)).is_table:
-        return None, np.zeros(0, np.uint64)
-    table, masks = _row_keys(store.keyed(store.path(name))), store.filtered_rows(name, task.terms)
-    positions, is_unlabelled = positions_in(table, keys), np.ones(len(table), np.bool_)
-    is_unlabelled[positions] = False
-    derived = store.derivation(name, task.terms)
-    for one, mask in masks.items():
-        if derived is not None and one.column == derived.schema.target:
-            is_unlabelled &= ~mask
-    return {one.column: mask[positions] for one, mask in masks.items()}, np.sort(table[is_unlabelled])
-
-
-def _row_keys(shard: Shard) -> Keys:
-    return np.concatenate([part.row_keys for part in (shard.train, held_out(shard)) if part.row_keys is not None])
 
 
 @lru_cache(maxsize=4)

@@ -6,7 +6,7 @@ import numpy as np
 import pytest
 
 from bflnode.consensus.chain.sum_terms import Method
-from bflnode.fl.sums.differencing import overlaps
+from bflnode.fl.sums.analyses.differencing import overlaps
 from bflnode.fl.sums.plans.building import build_plan
 from bflnode.fl.tables.schemas.columns import CategoryColumn, NumberColumn, TargetClass
 from bflnode.fl.tables.schemas.schema import Schema

@@ -4,8 +4,8 @@ from collections.abc import Mapping, Sequence
 from typing import Protocol
 
 from bflnode.fl.data.samples import Shard
+from bflnode.fl.sums.analyses.differencing.overlaps import Overlaps
 from bflnode.fl.sums.analyses.state import State
-from bflnode.fl.sums.differencing.overlaps import Overlaps
 from bflnode.fl.sums.ring import Vector
 from bflnode.fl.sums.task import SumTask
 

@@ -1,0 +1,87 @@
+"""One task's use of a dataset at a site: its rows, columns and row sets, from which its pin follows."""
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from functools import cached_property
+
+import numpy as np
+
+from bflnode.fl.data.samples import Shard
+from bflnode.fl.data.splitting import held_out
+from bflnode.fl.sums.task import SumTask
+from bflnode.fl.tables.schemas.schema import Schema
+
+from .columns import Columns, Keys, numbered, positions_in
+from .leverage import Mask
+from .overlaps import Overlaps, persons_of
+from .pins import Pin
+from .row_sets import without_empty_cells
+
+
+@dataclass(frozen=True)
+class Use:
+    """One task's use of a dataset as it is now.
+
+    Attributes:
+        sets: (sets, rows), the row sets without empty cells; `actual` has them as they are summed.
+    """
+
+    shard: Shard
+    columns: Columns
+    overlaps: Overlaps
+    sets: Mask
+    actual: Mask
+    unlabelled: Keys
+
+    @property
+    def persons(self) -> Keys | None:
+        """The person of each row; None without identifiers."""
+        return persons_of(self.shard)
+
+    @cached_property
+    def pin(self) -> Pin:
+        """The record that later tasks are compared with."""
+        columns, order = self.columns, self.columns.order
+        used, times = columns.keys_of(self.overlaps.columns), dict[str, tuple[float, ...]]()
+        for one in self.overlaps.analyses:
+            for key in columns.keys_of([one.time] if one.task.report_times else []):
+                times[key] = tuple(sorted({*times.get(key, ()), *one.task.report_times}))
+        return Pin(
+            keys=columns.keys[order],
+            content=np.zeros(0, np.uint64) if columns.has_identifiers else numbered(columns.content(used)[order]),
+            columns=columns.digests(used, order),
+            target=columns.target,
+            dropped=columns.dropped,
+            unlabelled=self.unlabelled,
+            chosen=np.packbits(self.sets[:, order], axis=1),
+            actual=np.packbits(self.actual[:, order], axis=1),
+            report_times=times,
+        )
+
+
+def read_use(
+    analyses: Sequence[SumTask], shard: Shard, salt: bytes, source: tuple[Shard, Mapping[str, Mask]] | None
+) -> Use:
+    """Compute a task's use of a dataset; raises `ValueError` if it cannot use it.
+
+    Args:
+        analyses: the task's, with `by` expanded.
+        shard: with row keys.
+        salt: a secret of the site.
+        source: for a view, its registered table and, by column, the table's rows whose value the view discards.
+    """
+    overlaps, keys = Overlaps(analyses), _row_keys(shard)
+    actual, filtered, unlabelled = overlaps.masks(shard), None, np.zeros(0, np.uint64)
+    if source is not None:
+        table, masks = _row_keys(source[0]), source[1]
+        positions = positions_in(table, keys)
+        is_unlabelled = ~masks.get(Schema.from_bytes(shard.schema).target, np.zeros(len(table), np.bool_))
+        is_unlabelled[positions] = False
+        filtered, unlabelled = {name: mask[positions] for name, mask in masks.items()}, np.sort(table[is_unlabelled])
+    filled = without_empty_cells(shard, overlaps.columns, filtered)
+    sets = actual if filled is shard else overlaps.masks(filled)
+    return Use(shard, Columns(shard, keys, salt), overlaps, sets, actual, unlabelled)
+
+
+def _row_keys(shard: Shard) -> Keys:
+    return np.concatenate([part.row_keys for part in (shard.train, held_out(shard)) if part.row_keys is not None])

@@ -12,6 +12,7 @@ from bflnode.fl.data.samples import EXACT_TARGET, EXACT_TIME, LabelledData, Shar
 from bflnode.fl.sums.analyses import analysis_engine
 from bflnode.fl.sums.analysis_registry import ANALYSIS_KINDS
 from bflnode.fl.sums.engine import RoundStart
+from bflnode.fl.sums.methods import stages_of
 from bflnode.fl.sums.ring import encode, total
 from bflnode.fl.sums.task import SumTask
 from bflnode.fl.tables.schemas.columns import NumberColumn, TargetClass
@@ -30,7 +31,7 @@ def schema_for(method: str, columns: int) -> Schema:
 
 
 def main() -> None:
-    """Print the time of each method's first rounds; later rounds repeat the last one's work."""
+    """Print the time of each method's stages and first rounds; later rounds repeat the last one's work."""
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--rows", type=int, default=1_000_000)
     parser.add_argument("--columns", type=int, default=100)
@@ -48,10 +49,15 @@ def main() -> None:
     for method in options.methods:
         schema, state, seconds = schema_for(method, options.columns).to_bytes(), b"", []
         task = SumTask(
-            method=method, architecture_id="", schema=schema, rounds=ANALYSIS_KINDS[method].rounds, min_sites=1
+            method=method,
+            architecture_id="",
+            schema=schema,
+            rounds=ANALYSIS_KINDS[method].rounds,
+            min_sites=1,
+            version=2,
         )
         engine = analysis_engine(task)
-        for number in range(1, ANALYSIS_KINDS[method].min_rounds + 1):
+        for number in range(1, ANALYSIS_KINDS[method].min_rounds + stages_of(task) + 1):
             start, began = RoundStart(number, {}, state), time.process_time()
             vector = encode(engine.statistic(start, Shard(train, test, schema=schema)).values)
             seconds.append(time.process_time() - began)

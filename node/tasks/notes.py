@@ -47,6 +47,11 @@ def publishing_notes(specification: TaskSpecification, terms: Terms) -> Iterator
             f"{curves if METHOD_RULES[terms.sums.method].has_curves else ''}its result does not count merged "
             "levels or repeated persons. See `bflnode chain upgrade status`."
         )
+    if terms.sums is not None and (stages := terms.sums.stages):
+        yield (
+            f"The rounds and the escrow include {stages} for the stages of disclosure checks, on top of rounds = "
+            f"{specification.rounds - stages}. Unused rounds are refunded."
+        )
     if 0 < terms.valued_rounds < specification.rounds:
         yield (
             f"Warning: valued = {terms.valued_rounds} of {specification.rounds} rounds. The first rounds decide the "

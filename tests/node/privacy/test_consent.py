@@ -181,7 +181,7 @@ def test_a_testnets_own_task_has_its_named_consents(tmp_path, monkeypatch):
     for name in ("north", "south", "east"):
         patients(tmp_path / "sites", name, ROWS)
     (tmp_path / "sites" / "network.toml").write_text(f'subset = "age > 55"\nanalysis = "describe"\n{SCHEMA}')
-    made = run("testnet", "init", tmp_path / "net", "--sites", tmp_path / "sites", "--analysis", "describe")
+    made = run("testnet", "init", "-o", tmp_path / "net", "--sites", tmp_path / "sites", "--analysis", "describe")
     assert made.exit_code == 0, made.output
     home = Home(tmp_path / "net" / "north")
     gate, context = Gate(DatasetStore.of(home)), genesis_context(home, home.load_genesis())

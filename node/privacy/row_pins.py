@@ -98,7 +98,8 @@ def pin_conflicts(
         identifier = pin_id(store, other) or other.key
         if identifier not in known:
             pin = earlier_pin(store, other)
-            known[identifier] = pin and comparison(store, other, pin, use_of(store, task, name)).differences
+            found = None if pin is None else comparison(store, other, pin, use_of(store, task, name))
+            known[identifier] = None if found is None else found.differences
         if known[identifier] != ():
             conflicts[other.key] = known[identifier]
     return conflicts

@@ -79,7 +79,7 @@ class Columns:
             if column is not None:
                 levels = column.levels if isinstance(column, CategoryColumn) else None
                 source = column.source if isinstance(column, NumberColumn) else ""
-                self._add(_Column(column.name, position, levels and _text_tokens(levels)), source=source)
+                self._add(_Column(column.name, position, _text_tokens(levels) if levels else None), source=source)
         if schema.classes:
             is_plain = all(len(one.values) == 1 for one in schema.classes)
             tokens = _text_tokens(_class_texts(schema.classes))

@@ -5,7 +5,6 @@ Here belongs what a prediction is called, and why it was made. Where samples and
 
 import csv
 import json
-import re
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
@@ -15,6 +14,8 @@ import numpy as np
 
 from bflnode.fl.data.text_flags import text_notes
 from bflnode.fl.scoring.decision_rule import Prediction
+from bflnode.fl.support.spreadsheet import FORMULA_STARTS as FORMULA_STARTS
+from bflnode.fl.support.spreadsheet import inert_cell
 from bflnode.fl.support.text_file import atomic_text
 from bflnode.fl.tables.schemas.columns import NumberColumn, text_of
 from bflnode.fl.tables.schemas.translation import Translated
@@ -28,11 +29,6 @@ MAX_REASONS = 3
 LEAST_REASON = 0.1
 """Log-odds from which on a column is worth naming: the odds are a tenth higher with it."""
 
-FORMULA_STARTS = ("=", "+", "-", "@", "\t", "\r")
-"""How texts begin that a spreadsheet would compute."""
-
-_HARMLESS = re.compile(r"[-+](?:[0-9.,]++(?:[eE][-+]?[0-9]++)?+ ?%?)?")
-"""A signed number or a lone sign, which starts like a formula but is none."""
 
 SUFFIXES = (".csv", ".json")
 
@@ -103,7 +99,7 @@ class Predictions:
         notes = ["; ".join(self._notes(index)) for index in range(len(self))]
         if not any(notes):
             return self._cells()
-        return ([*row, _inert(note)] for row, note in zip(self._cells(), ["notes", *notes], strict=True))
+        return ([*row, inert_cell(note)] for row, note in zip(self._cells(), ["notes", *notes], strict=True))
 
     def _cells(self) -> Iterator[list[object]]:
         names = [column.name for column in self.kept]
@@ -111,12 +107,12 @@ class Predictions:
         outcome = ["class", *(f"probability of {name}" for name in self.class_names), "what speaks for it"]
         if is_numeric:
             outcome = [f"predicted {self.class_names[0]}", "largest effects"]
-        yield [_inert(name) for name in (self.samples.kind, *names, *outcome)]
+        yield [inert_cell(name) for name in (self.samples.kind, *names, *outcome)]
         for record in self.records():
             shares = [f"{share:.4f}" for share in record.get("probabilities", ())]
             predicted = rounded_text(record["value"], 7) if is_numeric else record["name"]
             texts = (record["sample"], *record["kept"].values(), predicted)
-            yield [*map(_inert, texts), *shares, _inert(reasons_text(record["reasons"]))]
+            yield [*map(inert_cell, texts), *shares, inert_cell(reasons_text(record["reasons"]))]
 
     def _reasons(self, place: int) -> list[dict[str, Any]]:
         """The columns that speak most for a sample's class, or move its value most, the strongest first."""
@@ -160,11 +156,3 @@ def _value(found: Translated, place: int) -> str:
     if isinstance(found.column, NumberColumn):
         return rounded_text(value, 6)
     return found.column.levels[int(value)]
-
-
-def _inert(value: object) -> object:
-    """Prefix a formula with an apostrophe, so that a spreadsheet shows it as text."""
-    if not isinstance(value, str):
-        return value
-    text = value.strip(" \n")  # some spreadsheets trim cells on import
-    return f"'{value}" if text.startswith(FORMULA_STARTS) and not _HARMLESS.fullmatch(text) else value

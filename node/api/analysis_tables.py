@@ -2,12 +2,14 @@
 
 import math
 from collections.abc import Iterator
-from dataclasses import dataclass, replace
+from dataclasses import replace
 
 from bflnode.fl.sums.analyses.results import Bin, Coefficient, Curve, Findings, JointTest, Variable
 from bflnode.fl.sums.analysis_registry import ANALYSIS_KINDS, AnalysisKind
 
 from . import noisy_tables
+from .result_table import Record, flat_record
+from .result_table import ResultTable as ResultTable
 
 MAX_DECIMALS = 10
 
@@ -33,15 +35,6 @@ _METRICS = {
 
 
 _ERRORS = {"robust": "robust (HC0)", "clustered": "robust (HC0), clustered by person"}
-
-
-@dataclass(frozen=True, slots=True)
-class ResultTable:
-    """Cells of text."""
-
-    title: str
-    headings: list[str]
-    rows: list[list[str]]
 
 
 def _kind(found: Findings) -> AnalysisKind:
@@ -117,12 +110,13 @@ def result_tables(found: Findings) -> list[ResultTable]:
     risks = [
         [f"{one['rows']:,}", _percent(one["predicted"]), _percent(one["observed"])] for one in found["calibration"]
     ]
+    headings = ["term", "rows", "coefficient", "SE", *ratio, "95 % CI", "p"]
     tables = [
-        ResultTable("Estimates", ["term", "rows", "coefficient", "SE", *ratio, "95 % CI", "p"], [*_term_rows(found)]),
-        _test_table("Joint Wald tests", found.get("joint_tests", [])),
-        _test_table("Tests of proportional hazards, against log time", found.get("hazards_tests", [])),
-        ResultTable("Columns", ["column", "rows", "missing", "mean (SD) or %", "for a schema"], variables),
-        ResultTable("Calibration by predicted risk", ["rows", "predicted", "observed"], risks),
+        ResultTable("Estimates", headings, [*_term_rows(found)], "estimates", [*_term_records(found)]),
+        _test_table("Joint Wald tests", found.get("joint_tests", []), "joint-tests"),
+        _test_table("Tests of proportional hazards, against log time", found.get("hazards_tests", []), "hazards-tests"),
+        _column_table(found, "Columns", ["column", "rows", "missing", "mean (SD) or %", "for a schema"], variables),
+        _calibration_table(found, "Calibration by predicted risk", ["rows", "predicted", "observed"], risks),
     ]
     return [_without_empty_columns(table) for table in tables if table.rows]
 
@@ -131,25 +125,44 @@ def _noisy_tables(found: Findings) -> list[ResultTable]:
     variables = [row for variable in found["variables"] for row in noisy_tables.column_rows(variable)]
     risks, intervals = noisy_tables.calibration_rows(found), noisy_tables.INTERVALS
     tables = [
-        ResultTable(f"Columns, {intervals}", noisy_tables.COLUMN_HEADINGS, variables),
-        ResultTable(f"Calibration by predicted risk, {intervals}", ["persons", "predicted", "observed"], risks),
+        _column_table(found, f"Columns, {intervals}", noisy_tables.COLUMN_HEADINGS, variables),
+        _calibration_table(
+            found, f"Calibration by predicted risk, {intervals}", ["persons", "predicted", "observed"], risks
+        ),
     ]
     return [_without_empty_columns(table) for table in tables if table.rows]
 
 
-def _test_table(heading: str, tests: list[JointTest]) -> ResultTable:
-    rows = [[one["term"], f"{one['chi_squared']:,.2f}", str(one["df"]), _p_text(one["p"])] for one in tests]
-    return ResultTable(heading, ["term", "chi-squared", "df", "p"], rows)
+def _column_table(found: Findings, heading: str, headings: list[str], rows: list[list[str]]) -> ResultTable:
+    records: list[Record] = []
+    for variable in found["variables"]:
+        own, named = flat_record(variable), {"column": variable["name"], "level": None}
+        clipping = dict(zip(("clipped_low", "clipped_high"), variable.get("clipped_to", ()), strict=False))
+        records.append(named | {key: value for key, value in own.items() if key != "name"} | clipping)
+        for level in variable["levels"]:
+            share = level["rows"] / variable["rows"] if level["rows"] is not None and variable["rows"] else None
+            records.append(named | {"share": share, "is_withheld": level["rows"] is None} | flat_record(level))
+    return ResultTable(heading, headings, rows, "columns", records)
 
 
-def _p_text(p_value: float) -> str:
+def _calibration_table(found: Findings, heading: str, headings: list[str], rows: list[list[str]]) -> ResultTable:
+    return ResultTable(heading, headings, rows, "calibration", [flat_record(one) for one in found["calibration"]])
+
+
+def _test_table(heading: str, tests: list[JointTest], name: str) -> ResultTable:
+    rows = [[one["term"], f"{one['chi_squared']:,.2f}", str(one["df"]), p_text(one["p"])] for one in tests]
+    return ResultTable(heading, ["term", "chi-squared", "df", "p"], rows, name, tests)
+
+
+def p_text(p_value: float) -> str:
+    """A p-value as journals print it."""
     return f"<{SMALLEST_P}" if p_value < SMALLEST_P else f"{p_value:.3f}"
 
 
 def _without_empty_columns(table: ResultTable) -> ResultTable:
     columns = [column for column in zip(table.headings, *table.rows, strict=True) if any(column[1:])]
     headings, *rows = map(list, zip(*columns, strict=True))
-    return ResultTable(table.title, headings, rows)
+    return replace(table, headings=headings, rows=rows)
 
 
 def survival_table(found: Findings, curve: Curve) -> ResultTable:
@@ -162,7 +175,8 @@ def survival_table(found: Findings, curve: Curve) -> ResultTable:
         for one in curve["points"]
     ]
     headings = [found["time"] or "time", "at risk at interval start", "events", "survival", "95 % CI"]
-    return ResultTable(f"Kaplan-Meier estimate, {curve_label(curve)}", headings, rows)
+    records = [{"column": curve["column"], "level": curve["level"], **point} for point in curve["points"]]
+    return ResultTable(f"Kaplan-Meier estimate, {curve_label(curve)}", headings, rows, "survival", records)
 
 
 def curve_label(curve: Curve) -> str:
@@ -221,8 +235,15 @@ def _term_rows(found: Findings) -> Iterator[list[str]]:
             *(number_text(value, term["se"]) for value in (term["coef"], term["se"])),
             *([effect] if is_ratio else []),
             interval,
-            _p_text(term["p"]),
+            p_text(term["p"]),
         ]
+
+
+def _term_records(found: Findings) -> Iterator[Record]:
+    """The coefficients in the order of `covariance`. Reference levels have no coefficient, and are only named."""
+    references = {one["column"]: one["rows"] for one in found["references"]}
+    for term in found["coefficients"]:
+        yield {**term, "reference_rows": None if term["level"] is None else references.get(term["column"])}
 
 
 def _variable_rows(variable: Variable) -> Iterator[list[str]]:

@@ -1,0 +1,97 @@
+"""A table of a result, which renders as text, HTML and CSV."""
+
+import csv
+import io
+import unicodedata
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from html import escape
+from typing import Any
+
+from bflnode.fl.support.spreadsheet import inert_cell
+
+Record = Mapping[str, Any]
+"""A row at full precision. Its values are text, numbers, booleans or None."""
+
+
+@dataclass(frozen=True, slots=True)
+class ResultTable:
+    """Rounded cells for reading, and the same figures at full precision for further computation.
+
+    Attributes:
+        name: the kind of table, such as "estimates"; it ends the name of the CSV file.
+        records: the unrounded figures, which `pandas.DataFrame` accepts; empty if the cells lose nothing.
+        notes: lines to show under the table.
+    """
+
+    title: str
+    headings: list[str]
+    rows: list[list[str]]
+    name: str = ""
+    records: Sequence[Record] = ()
+    notes: Sequence[str] = ()
+
+    def to_text(self) -> str:
+        """The title, the cells in aligned columns, and the notes."""
+        rows = [[visible_text(cell) for cell in row] for row in (self.headings, *self.rows)]
+        widths = [max(map(_columns, column)) for column in zip(*rows, strict=True)]
+        rows.insert(1, ["-" * width for width in widths])
+        padded = (
+            [cell + " " * (width - _columns(cell)) for cell, width in zip(row, widths, strict=True)] for row in rows
+        )
+        lines = ("  ".join(row).rstrip() for row in padded)
+        return "\n".join([visible_text(self.title), *lines, *map(visible_text, self.notes)])
+
+    def to_html(self) -> str:
+        """A `table` element, in which all text is escaped."""
+
+        def line(tag: str, cells: Sequence[str]) -> str:
+            return f"<tr>{''.join(f'<{tag}>{escape(cell)}</{tag}>' for cell in cells)}</tr>\n"
+
+        body = "".join(line("td", row) for row in self.rows)
+        notes = "".join(f'<tr><td colspan="{len(self.headings)}">{escape(note)}</td></tr>\n' for note in self.notes)
+        return (
+            f"<table>\n<caption>{escape(self.title)}</caption>\n<thead>{line('th', self.headings)}</thead>\n"
+            f"<tbody>\n{body}</tbody>{notes and f'<tfoot>{notes}</tfoot>'}</table>"
+        )
+
+    def to_csv(self, *, formatted: bool = False) -> str:
+        """The records, or with `formatted` the cells and notes. Text that resembles a formula gets an apostrophe."""
+        rows: list[Sequence[object]]
+        if formatted or not self.records:
+            rows = [self.headings, *self.rows, *([note, *[""] * (len(self.headings) - 1)] for note in self.notes)]
+        else:
+            keys = list(dict.fromkeys(key for record in self.records for key in record))
+            rows = [keys, *([record.get(key) for key in keys] for record in self.records)]
+        text = io.StringIO()
+        csv.writer(text).writerows(map(inert_cell, row) for row in rows)
+        return text.getvalue()
+
+    def __str__(self) -> str:
+        return self.to_text()
+
+    def _repr_html_(self) -> str:
+        return self.to_html()
+
+
+def flat_record(figures: Mapping[str, Any]) -> dict[str, Any]:
+    """The single values of a part of `Findings`. A noise interval adds `KEY_noise_low` and `KEY_noise_high`."""
+    record = {}
+    for key, value in figures.items():
+        if not isinstance(value, list | dict):
+            record[key] = value
+            if interval := figures.get("intervals", {}).get(key):
+                record[f"{key}_noise_low"], record[f"{key}_noise_high"] = interval
+    return record
+
+
+def visible_text(text: str) -> str:
+    """Text without control characters and others that a terminal would obey, or that XML does not allow."""
+    return "".join(
+        one if one.isprintable() or unicodedata.category(one) == "Zs" or one in "\u200c\u200d" else "?" for one in text
+    )
+
+
+def _columns(text: str) -> int:
+    """The width in a terminal."""
+    return sum(0 if unicodedata.combining(one) else 1 + (unicodedata.east_asian_width(one) in "WF") for one in text)

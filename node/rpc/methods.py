@@ -159,7 +159,7 @@ class RpcMethods:
                 line["obstacle"] = LOCAL_REASON if line["obstacle"] and line["id"] in local else line["obstacle"]
         if method == "status":  # the note has the training loss so far
             answer = {**answer, "trainer": {**answer["trainer"], "note": ""}}
-            local = self._tasks_with_local_reasons() if answer.get("pending_tasks") else ()
+            local = self._tasks_with_local_reasons() if answer.get("pending_tasks") else set()
             for pending in answer.get("pending_tasks", ()):
                 pending["obstacle"] = LOCAL_REASON if pending["task"] in local else pending["obstacle"]
         if method == "status" and answer["accuracy"]:

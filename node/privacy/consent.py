@@ -8,12 +8,13 @@ from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
 from types import MappingProxyType
 
+from bflnode.consensus.chain.sum_terms import FIRST_VERSION
 from bflnode.fl.formulas.plan import Analysis
 from bflnode.node.state.privacy_ledger import Approval, Entry, Event
 
 from .context import TaskView
 from .filters import check_filter_sizes, filter_texts
-from .policy import PolicyError
+from .policy import Policy, PolicyError
 from .requests import Request, request_of
 from .store import DatasetStore
 
@@ -22,6 +23,10 @@ BLANKET_KINDS = frozenset({"describe", "linear", "logistic", "cox", "evaluate"})
 
 BLANKET_OPTIONS = frozenset({"site_effects=none"})
 """The options of a plan that those analyses had."""
+
+UNSTAGED = (
+    "the disclosure checks of analysis version 1, which come only after sums have left and ignore raised thresholds"
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -93,9 +98,18 @@ def needed_consents(store: DatasetStore, task: TaskView) -> list[str]:
 def beyond_blanket_consent(store: DatasetStore, task: TaskView, name: str) -> list[str]:
     """The parts of a task that only consent per task covers, as noun phrases."""
     found = [f"the filter {text}" for text in filter_texts(store, task, name)]
+    policy, default = store.policy(name), Policy()
+    is_stricter = (policy.min_cell, policy.max_leverage) != (default.min_cell, default.max_leverage)
+    if is_unstaged(task) and (is_stricter or name in store.table_names()):  # earlier consent was given to version 1
+        found.append(UNSTAGED)
     request = Request() if task.profile.has_model else request_of(store, task)
     found += [f"a {one.task.analysis.label}" for one in request.analyses if one.task.method not in BLANKET_KINDS]
     return list(dict.fromkeys((*found, *(part for analysis in request.planned for part in _new_parts(analysis)))))
+
+
+def is_unstaged(task: TaskView) -> bool:
+    """Whether an exact analysis lacks the staged release: on an older edition, or by its requester's choice."""
+    return not task.profile.has_model and task.sums is not None and task.sums.version == FIRST_VERSION
 
 
 def approve_command(task: TaskView) -> str:

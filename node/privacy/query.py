@@ -16,10 +16,9 @@ from bflnode.fl.tables.schemas.columns import TargetClass, text_of
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.node.api.query_types import Query, QueryPart
 
-from . import differencing
 from .cohort_rules import newcomer_warning
 from .cohorts import member_names
-from .consent import NAMED_CONSENTS, needed_consents
+from .consent import NAMED_CONSENTS, UNSTAGED, is_unstaged, needed_consents
 from .context import Context, TaskView
 from .differencing import warnings as row_set_warnings
 from .enrolment import Consent, approval_entry, candidates
@@ -107,11 +106,11 @@ def _add_verdict(query: Query, gate: Gate, context: Context, task: TaskView) -> 
     entry = approval_entry(gate, context, task, query["dataset"], Consent.EXACT, named=list(query["consents"]))
     if task.profile.needs_exact_consent and not task.profile.has_model:
         others = list(other_analyses(store, context, task, entry.budget))
+        query["warnings"] += [f"it has {UNSTAGED}"] * is_unstaged(task)
         query["warnings"] += filter(None, [newcomer_warning(store, context, task)])
         query["warnings"] += site_intercept_warnings(store, task, others)
         with suppress(PolicyError):  # the check below gives the reason
             query["warnings"] += row_set_warnings(store, context, task, entry)
-        query["warnings"] += differencing.warnings(store, context, task, entry)
     if gate.ledger.binding(task.key) is None:  # otherwise the node reports its obstacle, given the owner's overrides
         gate.check(context, task, entry)
 

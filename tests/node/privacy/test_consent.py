@@ -133,7 +133,7 @@ async def test_empty_cells_warn_but_a_schema_may_not_leave_few_rows(tmp_path, em
     train, test = replace(shard.train, exact=values[:cut]), replace(shard.test, exact=values[cut:])
     site.gate.store.add("shard", replace(shard, train=train, test=test))
     world.publish(Method.LOGISTIC, shape={"rounds": 25})
-    [warning] = query(site)["warnings"]
+    warning, _unstaged = query(site)["warnings"]
     assert ("uses only 2 people" if is_refused else "drops 2 people for missing values") in warning
     assert await registers(site) == (not is_refused)
 
@@ -186,3 +186,14 @@ def test_a_testnets_own_task_has_its_named_consents(tmp_path, monkeypatch):
     home = Home(tmp_path / "net" / "north")
     gate, context = Gate(DatasetStore.of(home)), genesis_context(home, home.load_genesis())
     assert candidates(gate, context, context.tasks[0]) == {"shard": ""}
+
+
+async def test_a_requester_cannot_escape_raised_thresholds_with_version_1(tmp_path):
+    world = World(tmp_path, 1, exact=True)
+    [site] = world.sites
+    change_policy(site, min_cell=10)
+    world.publish(Method.DESCRIBE)
+    assert not await registers(site)
+    assert f"it has {rules.UNSTAGED}" in query(site)["warnings"]
+    consent(site)
+    assert await registers(site)

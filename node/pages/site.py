@@ -4,6 +4,7 @@
     /me                 is taking part worth it for this node
     /rounds/N?task=T    a learning round: who was left out and why
     /tasks, /tasks/T    orders and other tasks
+    /tasks/T/files/F    a table or a figure of an analysis
     /validators, /accounts/A, /blocks/H, /tx/T    the records, linked with each other
     /search?q=…         leads to any of these by id, number or name
 
@@ -21,14 +22,14 @@ from jinja2 import DictLoader, Environment, StrictUndefined
 from starlette.requests import Request
 from starlette.responses import RedirectResponse, Response
 
-from bflnode.node.api import analysis_tables, comparison_text
+from bflnode.node.api import analysis_export, analysis_tables, comparison_text
 from bflnode.node.api.errors import InspectionError, ParameterError
 from bflnode.node.api.learning_types import JournalEntry
 from bflnode.node.api.methods import Questions
 from bflnode.node.api.named_metrics import has_custom_metrics, metric_names, stage_values
 from bflnode.node.config.account_names import with_names
 
-from . import analysis_plots, contribution, shown
+from . import analysis_files, analysis_plots, contribution, shown
 from .calibration import calibration_plot
 from .chart import chart
 
@@ -103,6 +104,7 @@ class Pages:
         self._templates.globals.update(contribution=contribution, stage_values=stage_values)
         self._templates.globals.update(comparison_text=comparison_text, calibration_plot=calibration_plot)
         self._templates.globals.update(analysis_tables=analysis_tables, analysis_plots=analysis_plots)
+        self._templates.globals.update(analysis_export=analysis_export, analysis_files=analysis_files)
         self._pages: dict[str, Callable[[Request], Awaitable[Context]]] = {
             "/": self._home,
             "/me": self._me,
@@ -121,6 +123,7 @@ class Pages:
         """What answers each path."""
         answers = {path: self._answering(path, context) for path, context in self._pages.items()}
         answers |= {f"{path}/": _without_trailing_slash for path in self._pages if path != "/"}
+        answers["/tasks/{task}/files/{name}"] = self._download
         return {**answers, "/search": self._search, **{f"/{name}": self._file(name) for name in FILES}}
 
     def _answering(
@@ -260,6 +263,18 @@ class Pages:
             "result": await self._maybe(lambda node: node.result(found["id"])),
             "analysis": await self._maybe(lambda node: node.analysis(found["id"])),
         }
+
+    async def _download(self, request: Request) -> Response:
+        name = request.path_params["name"]
+        found, suffix = await self._maybe(lambda node: node.analysis(request.path_params["task"])), name[-4:]
+        files = {}
+        if found is not None and found["status"] == "finished":
+            files = analysis_files.result_files(found, tables=suffix == ".csv", figures=suffix == ".svg")
+        if name not in files:
+            fault = f"The task has no file {name[:100]!r}: its page lists the files of a finished analysis."
+            return await self._page("missing.html", request, {"fault": fault}, status=404)
+        headers = {**HEADERS, "content-disposition": f"attachment; filename*=UTF-8''{quote(name)}"}
+        return Response(files[name], headers=headers, media_type=analysis_files.MEDIA_TYPES[suffix])
 
     async def _validators(self, _: Request) -> Context:
         return {"validators": await self._ask(Questions.validators)}

@@ -27,6 +27,8 @@ if TYPE_CHECKING:
     from bflnode.node.config.home import Home
     from bflnode.node.queries.reader import Reader
 
+    from .analysis_output import FileRequest
+
 RESULT_WAIT_S = 300.0
 """How long a result is looked for among the peers."""
 
@@ -39,6 +41,7 @@ POLL_S = 0.5
         "bflnode task result digits",
         "bflnode task result digits --wait --described -o model.safetensors --json",
         "bflnode task result aspirin --wait -o aspirin.proof",
+        "bflnode task result colon --csv tables --figures figures --term rx --term age",
         "bflnode proof check digits.safetensors.proof --genesis genesis.json --model digits.safetensors",
     ),
 )
@@ -56,6 +59,23 @@ POLL_S = 0.5
     is_flag=True,
     help="Embed the model's classes, schema and preprocessing, for `bflnode.load_model` and `initial`.",
 )
+@click.option(
+    "--csv",
+    "tables",
+    type=OwnPath(),
+    metavar="[DIR]",
+    is_flag=False,
+    flag_value=".",
+    help="Write an analysis' tables at full precision as CSV files into DIR, or without DIR into the current folder.",
+)
+@click.option("--figures", type=OwnPath(), metavar="DIR", help="Write an analysis' figures as SVG files into DIR.")
+@click.option(
+    "--term",
+    "terms",
+    multiple=True,
+    metavar="NAME",
+    help="Show only this formula term, column or coefficient in the forest plots of --figures. Repeat it for several.",
+)
 @start_option
 @home_option
 @json_option
@@ -68,6 +88,9 @@ def task_result(
     as_json: bool,
     start: int = 0,
     described: bool = False,
+    tables: Path | None = None,
+    figures: Path | None = None,
+    terms: tuple[str, ...] = (),
 ) -> None:
     """Fetch a task's global model, or an analysis' table, with a proof.
 
@@ -75,20 +98,26 @@ def task_result(
     written beside the model, and `bflnode proof check` verifies it offline.
 
     An analysis has no model: its result is printed, and the proof reproduces that table. If the analysis failed, the
-    command says why and exits with code 1.
+    command says why and exits with code 1. --csv and --figures write files for all analyses of a plan that finished.
     """
+    from .analysis_output import FileRequest
     from .models import copy_model, export_model
 
+    if terms and figures is None:
+        raise click.UsageError("--term chooses the rows of forest plots: add --figures DIR")
     with reading(home) as reader:
         reference = reader.task(reference=reference)["id"] if reference else _latest_own(reader)
         has_model = reader.task(reference=reference)["has_model"]
         if described and not has_model:
             raise CommandError("an analysis has no model to describe: leave out --described")
+        if has_model and (tables or figures):
+            raise CommandError("only an analysis has tables and figures: leave out --csv and --figures")
         if wait:
             _wait_for_end(reader, reference)
         if not has_model:
             _show_own_objections(home, reference)
-            _analysis_result(reader, reference, output, start=start, force=force, as_json=as_json)
+            request = FileRequest(tables, figures, terms, force)
+            _analysis_result(reader, reference, output, request, start=start, as_json=as_json)
             return
         found = wait_for_result(reader, reference)
         target = output or Path(f"{_file_name(found['task_name'])}.safetensors")
@@ -114,26 +143,29 @@ def _show_own_objections(home: "Home", task: str) -> None:
 
 
 def _analysis_result(
-    reader: "Reader", task: str, output: Path | None, *, start: int, force: bool, as_json: bool
+    reader: "Reader", task: str, output: Path | None, request: "FileRequest", *, start: int, as_json: bool
 ) -> None:
     """Print an analysis' result, and write its proof. Without `output`, the table matters more than the file."""
     from bflnode.node.commands.console.analysis_text import require_success, show_analysis, wait_for_analysis
 
     found = wait_for_analysis(reader, task)
+    folders = request.prepare(found)
     answer: dict[str, Any] = {**found, **dict.fromkeys(("proof", *ANCHOR_KEYS))}
     if found["status"] == "finished":
         target = output or Path(f"{_file_name(found['task_name'])}.proof")
         try:
-            require_free(target, force)
+            require_free(target, request.force)
             proven = write_proof(reader, target, kind="analysis", reference=found["state"], task=task, start=start)
             answer |= {"proof": str(target), **{key: proven[key] for key in ANCHOR_KEYS}}
         except (CommandError, QuestionError) as error:
             if output or start or (isinstance(error, CommandError) and error.code == VERIFICATION_FAILED):
                 raise
             click.echo(f"no proof was written: {error}", err=True)
+    answer["files"] = [str(path) for path in request.write(folders)]
     if as_json or found["status"] == "finished" or found.get("analyses"):
         emit(answer, as_json, lambda _: show_analysis(found))
     require_success(found)
+    request.report(found, folders, as_json=as_json)
     if answer["proof"] and not as_json:
         click.echo(f"\nwrote the proof {answer['proof']}; anybody can reproduce this result offline with")
         show_check_command(answer["proof"], answer)

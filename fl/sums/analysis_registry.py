@@ -25,6 +25,7 @@ class AnalysisKind:
         target: the type of target that a drafted schema needs; "counts" is numeric unless an event is named.
         rounds: the default round limit, which allows for a failed round. An analysis ends as soon as it has a result.
         implementation: `module:Class` in `fl.sums.analyses`; see `engine.AnalysisSteps`.
+        grouped_implementation: replaces it with `by`; if empty, the analysis is repeated for each level.
         family: `module:Class` of a regression's `regressions.families.Family`; empty for other analyses.
         min_rounds: the counting round, and the fewest further rounds that can give a result.
         follow_up: the use of the schema's follow-up time. An analysis that uses it reports survival curves.
@@ -46,6 +47,7 @@ class AnalysisKind:
     target: Literal["numeric", "classes", "counts", "any"] = "any"
     rounds: int
     implementation: str
+    grouped_implementation: str = ""
     family: str = ""
     min_rounds: int
     follow_up: Literal["required", "optional", "unused"] = "unused"
@@ -79,7 +81,7 @@ class AnalysisKind:
 ITERATIVE_ROUNDS = 25
 """The default round limit of a fit by Newton's method, which usually takes 5 to 8."""
 
-_REGRESSION_OPTIONS = frozenset(
+_REGRESSION_OPTIONS = frozenset({"per_site"}) | frozenset(
     {"subset", "by", "offset", "weights", "propensity", "site_effects=none", "errors=robust", "errors=clustered"}
 )
 _GLM_OPTIONS = _REGRESSION_OPTIONS | {"site_effects=random"}
@@ -92,6 +94,7 @@ ANALYSIS_KINDS: Mapping[str, AnalysisKind] = MappingProxyType(
             reporter="report:add_description",
             rounds=4,
             implementation="description:Description",
+            grouped_implementation="comparisons.table_one:TableOne",
             min_rounds=3,
             follow_up="optional",
             reports_levels=True,

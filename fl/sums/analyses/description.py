@@ -1,6 +1,7 @@
 """Descriptive statistics in three rounds: counts of values, then moments and levels, then histograms."""
 
 import math
+from collections.abc import Iterator
 from typing import ClassVar
 
 import numpy as np
@@ -69,7 +70,7 @@ class Description:
         if (sites[-1] if self.schema.target else sites.max()) < self.task.min_sites:
             raise AnalysisError(Status.FEW_SITES)
 
-    def statistic(self, state: State, _model: Tensors, shard: Shard) -> Parts:
+    def statistic(self, state: State, _model: Tensors, shard: Shard, /) -> Parts:
         """The site's sums for the variables that pass the disclosure checks."""
         rows, released = self.selection.rows(shard), self.released(state)
         parts: Parts = {}
@@ -77,7 +78,7 @@ class Description:
             # The overall curve minus those of both levels is the curve of the rows with a missing value.
             missing = state.number("rows") - state["present"]
             may_group = [index in released and not 0 < count < MIN_CELL for index, count in enumerate(missing)]
-            parts = self.survival.statistic(state, rows, may_group)
+            parts = self.survival.statistic(state, self._curve_rows(state, rows), may_group)
         for index in released:
             column, values = self.variables[index], _values(rows, index)
             if isinstance(column, CategoryColumn):
@@ -86,7 +87,7 @@ class Description:
             elif state.rounds == 1:
                 parts[f"moments {index}"] = power_sums(standardised(values, column))
             else:
-                below = [np.count_nonzero(values < edge) for edge in _edges(state, index)]
+                below = [np.count_nonzero(values < edge) for edge in bin_edges(state, index)]
                 parts[f"histogram {index}"] = np.diff([0, *below, len(values)])
         return parts
 
@@ -105,7 +106,7 @@ class Description:
                 present = float(state["present"][index])
                 arrays[moments] = mean_and_deviation(sums[moments], present, column.centre, column.scale)
             else:
-                edges = _edges(state, index)
+                edges = bin_edges(state, index)
                 counts = as_counts(sums[f"histogram {index}"])[: len(edges) + 1]
                 ends = merged_ends(counts)
                 arrays[moments] = state[moments]
@@ -114,6 +115,16 @@ class Description:
         if state.rounds == 1:
             return state.updated(arrays)
         return state.ended({**arrays, "present": self._published_counts(state), **curves_in(state)})
+
+    def checked_counts(self, state: State) -> Iterator[tuple[str, float]]:
+        """The counts that must reach the minimum cell size, each with a name, for a site with a higher minimum."""
+        for index in self.released(state):
+            yield self.variables[index].name, state["varying"][index]
+            yield from ((self.variables[index].name, count) for count in state.arrays.get(f"levels {index}", ()))
+
+    def _curve_rows(self, state: State, rows: Rows) -> Rows:
+        del state
+        return rows
 
     def _published_counts(self, state: State) -> Vector:
         """The numbers of values. That of a withheld variable may be a few people's, or the size of one site."""
@@ -135,7 +146,7 @@ def _values(rows: Rows, index: int) -> Vector:
     return values[np.isfinite(values)]
 
 
-def _edges(state: State, index: int) -> list[float]:
+def bin_edges(state: State, index: int) -> list[float]:
     """Round bin edges within two standard deviations of the mean. The outer bins are open, which hides extremes."""
     mean, deviation = map(float, state[f"moments {index}"])
     bins = min(MAX_BINS, int(state["present"][index]) // ROWS_PER_BIN)

@@ -71,7 +71,8 @@ class SingleAnalysis:
             )
         check_report_times(task)
         self.task = task
-        self.analysis: AnalysisSteps = load(task.analysis.implementation)(task)
+        grouped = task.planned is not None and task.planned.by and task.analysis.grouped_implementation
+        self.analysis: AnalysisSteps = load(grouped or task.analysis.implementation)(task)
         self.changes = None if task.version == 1 or not task.schema else ChangeCounts(task)
         self.length = max(packed_length(self.layout(rounds)) for rounds in range(LAYOUTS))
 

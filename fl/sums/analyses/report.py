@@ -10,7 +10,10 @@ from bflnode.fl.tables.schemas.columns import CategoryColumn, SchemaColumn
 
 from .cautions import add_changes, curve_notes, mark_first_version_curves, uncounted_merges
 from .cells import SUPPRESSED
+from .comparisons.reporting import add_groups
+from .comparisons.table_one import TableOne
 from .curves.kaplan_meier import SurvivalCurves
+from .curves.median import add_medians
 from .description import Description
 from .engine import SingleAnalysis
 from .evaluation import ModelEvaluation
@@ -98,6 +101,8 @@ def add_regression(found: Findings, regression: Regression, state: State) -> Non
 def add_description(found: Findings, description: Description, state: State) -> None:
     """Add the variables, curves and notes of finished descriptive statistics."""
     found["variables"] = [_variable(column, index, state) for index, column in enumerate(description.variables)]
+    if isinstance(description, TableOne):
+        add_groups(found, description, state)
     if withheld := ", ".join(one["name"] for one in found["variables"] if one["is_withheld"]):
         sites = description.task.min_sites
         reason = f"fewer than {MIN_CELL} rows vary within sites, or fewer than {sites} sites have values"
@@ -110,7 +115,9 @@ def _add_curves_and_cautions(found: Findings, analysis: Regression | Description
     if analysis.task.version == 1:
         found["notes"] += uncounted_merges(analysis.selection.columns)
     if isinstance(analysis.survival, SurvivalCurves):
-        found["notes"] += curve_notes(found, analysis.survival, analysis.selection.columns)
+        columns = analysis.selection.columns
+        found["notes"] += curve_notes(found, analysis.survival, columns[:1] if "table_one" in found else columns)
+        add_medians(found, has_report_times=bool(analysis.survival.report_times))
     elif found["curves"]:
         mark_first_version_curves(found)
 
@@ -121,6 +128,10 @@ def _curves(analysis: Regression | Description, state: State) -> list[Curve]:
         if f"curve {index}" in state.arrays:
             points = [_point(*row) for row in state[f"curve {index}"].reshape(-1, 5).tolist()]
             curve = Curve(column=None, level=None, points=points)
+            if f"curve {index} remaining" in state.arrays:
+                counts = [*(point["at_risk"] for point in points), int(state.number(f"curve {index} remaining"))]
+                times = [0.0, *(point["time"] for point in points)]
+                curve["at_risk"] = [[time, count] for time, count in zip(times, counts, strict=True)]
             if group is not None and isinstance(column := analysis.selection.columns[group[0]], CategoryColumn):
                 curve["column"], curve["level"] = column.name, column.levels[group[1]]
             curves.append(curve)

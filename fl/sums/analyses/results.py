@@ -107,7 +107,70 @@ class Variable(TypedDict):
     levels: list[LevelCount]
     histogram: list[Bin]
     clipped_to: NotRequired[list[float]]
+    quartiles: NotRequired[list[float]]
+    has_exact_quartiles: NotRequired[bool]
     intervals: NotRequired[dict[str, list[float]]]
+
+
+class Group(TypedDict):
+    """The summaries of one level of `by`, in the order of the overall ones. `rows` is None if the group is withheld."""
+
+    level: str
+    rows: int | None
+    variables: list[Variable]
+
+
+class GroupTable(TypedDict):
+    """The groups of a Table 1, and each variable's standardised mean difference; None if that is withheld."""
+
+    by: str
+    groups: list[Group]
+    differences: dict[str, float | None]
+
+
+class GroupEstimate(TypedDict):
+    """A coefficient at one site or in one subgroup, with the keys of `Coefficient`."""
+
+    label: str
+    rows: int
+    coef: float
+    se: float
+    coef_low: float
+    coef_high: float
+    p: float
+    ratio: float | None
+    ratio_low: float | None
+    ratio_high: float | None
+
+
+class Heterogeneity(TypedDict):
+    """Cochran's Q with its test, I² as a proportion, and DerSimonian and Laird's τ² and random-effects mean."""
+
+    q: float
+    df: int
+    p: float
+    i_squared: float
+    tau_squared: float
+    coef: float
+    se: float
+
+
+class Comparison(TypedDict):
+    """One coefficient of an analysis in each level of the column `by`, or at each site if that is None."""
+
+    analysis: str
+    by: str | None
+    term: str
+    estimates: list[GroupEstimate]
+    heterogeneity: Heterogeneity | None
+
+
+class MedianSurvival(TypedDict):
+    """Where a curve and the ends of its intervals fall to one half; None if not within the curve."""
+
+    time: float | None
+    low: float | None
+    high: float | None
 
 
 class CurvePoint(TypedDict):
@@ -122,11 +185,16 @@ class CurvePoint(TypedDict):
 
 
 class Curve(TypedDict):
-    """A Kaplan-Meier curve; `column` and `level` are None for all rows."""
+    """A Kaplan-Meier curve; `column` and `level` are None for all rows.
+
+    `at_risk` pairs time 0 and the time of each point with the number of rows that are still at risk after it.
+    """
 
     column: str | None
     level: str | None
     points: list[CurvePoint]
+    at_risk: NotRequired[list[list[float]]]
+    median: NotRequired[MedianSurvival]
 
 
 class RiskGroup(TypedDict):
@@ -161,6 +229,9 @@ class Findings(TypedDict):
     repetition for one `level` of a column has that column in `by`. A plan has "failed" only if all its analyses have.
     `rounds` counts the successful rounds without the `stages` of disclosure checks. `rows_excluded` are outside
     the subset, and not among `rows_dropped`; the count is None if it is suppressed.
+
+    An exact description with `by` is one analysis, with `table_one` and perhaps `log_rank`. A regression may have
+    `per_site`, whose "site 1" is the first of the task's cohort. A plan with `by` on a regression has `subgroups`.
     """
 
     analysis: str
@@ -196,6 +267,10 @@ class Findings(TypedDict):
     stages: int
     rows_excluded: int | None
     analyses: list["Findings"]
+    table_one: NotRequired[GroupTable]
+    log_rank: NotRequired[JointTest]
+    per_site: NotRequired[list[Comparison]]
+    subgroups: NotRequired[list[Comparison]]
     too_noisy: NotRequired[list[str]]
     intervals: NotRequired[dict[str, list[float]]]
 

@@ -170,7 +170,7 @@ class Selection:
         if analysis.entry:  # a row without time at risk tells nothing
             is_used &= self._stored(shard, analysis.entry) < time
         optional = () if self._task.analysis.uses_complete_cases else analysis.term_columns
-        for name in (name for name in analysis.columns if name not in optional):
+        for name in (name for name in analysis.columns if name not in optional or name == analysis.by):
             is_used &= np.isfinite(self._stored(shard, name))
         if analysis.propensity:  # a row without a propensity score has no weight
             plan = checked_plan(self._task.plan, self._task.schema)

@@ -31,6 +31,9 @@ from .time_grid import even_edges, follow_up_end, refined_edges, thinned
 MAX_LEVELS = 6
 """Columns with more levels get no curves: a plot could not tell them apart."""
 
+SHARED_TIMES = 5
+"""The most evenly spaced times that the curves of a Table 1 have in common."""
+
 MIN_POINTS = 3
 """Fewer points show no shape, so they are reported only at times that the task chose."""
 
@@ -57,10 +60,14 @@ class SurvivalCurves:
     Attributes:
         groups: for each curve, a column's position and a level's index; None for all rows.
         groupings: the indices of each column's curves, by the column's position.
+
+    With `shares_times`, all curves have points at a few common times, for a table of the numbers at risk.
     """
 
-    def __init__(self, columns: Sequence[SchemaColumn], report_times: Sequence[float] = ()) -> None:
-        self.report_times = report_times
+    def __init__(
+        self, columns: Sequence[SchemaColumn], report_times: Sequence[float] = (), *, shares_times: bool = False
+    ) -> None:
+        self.report_times, self._shares_times = report_times, shares_times
         self.groups: list[tuple[int, int] | None] = [None]
         self.groupings: dict[int, range] = {}
         for position, column in enumerate(columns):
@@ -115,7 +122,9 @@ class SurvivalCurves:
             table = as_counts(sums[f"intervals {index}"])[: 4 * len(edges)].reshape(4, -1)
             points = _points(edges, table, self.report_times)
             if len(points) >= (1 if self.report_times else MIN_POINTS):
-                state = state.updated({f"curve {index}": points})
+                last = edges.index(points[-1][0])
+                remaining = table[0, last] - table[1, last] - table[2, last]
+                state = state.updated({f"curve {index}": points, f"curve {index} remaining": remaining})
         return state
 
     def _grids(self, state: State) -> Iterator[tuple[int, list[float]]]:
@@ -132,6 +141,8 @@ class SurvivalCurves:
             edges = refined_edges(times, intervals[0], is_whole=is_whole) if times else []
         else:
             times, edges = [], even_edges(end, intervals[0], is_whole=is_whole)
+            stride = math.ceil(len(edges) / SHARED_TIMES)
+            times = [*edges[stride - 1 :: stride], edges[-1]] if self._shares_times else []
         if not edges:
             return
         yield 0, edges

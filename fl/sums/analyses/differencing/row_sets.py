@@ -13,6 +13,7 @@ import numpy as np
 from bflnode.fl.data.samples import EXACT_TIME, LabelledData, Shard
 from bflnode.fl.data.splitting import held_out
 from bflnode.fl.sums.analyses.cells import SUPPRESSED, suppressed
+from bflnode.fl.sums.analyses.comparisons.table_one import passed_groups
 from bflnode.fl.sums.analyses.curves.kaplan_meier import SurvivalCurves
 from bflnode.fl.sums.analyses.design import Design
 from bflnode.fl.sums.analyses.rows import Selection
@@ -48,17 +49,21 @@ class RowSets:
             if term.has_support
         }
         self._terms = list(supports.values())
-        self._curves = SurvivalCurves(self._selection.columns if self.time and not terms else ())
+        self._is_grouped = planned is not None and bool(planned.by)
+        self._curves = SurvivalCurves(self._selection.columns if self.time and not (terms or self._is_grouped) else ())
+        self._groups = list(self._curves.groups)
+        if self._is_grouped and isinstance(by := self._selection.columns[0], CategoryColumn):
+            self._groups += [(0, level) for level in range(len(by.levels))]
         self._censor_at = planned.censor_at if planned else None
         self._cuts = planned.hazard_cuts if planned else ()
-        self.count = len(self._curves.groups) + len(self._terms) + (self._censor_at is not None) + len(self._cuts)
+        self.count = len(self._groups) + len(self._terms) + (self._censor_at is not None) + len(self._cuts)
 
     def masks(self, shard: Shard) -> Mask:
         """(sets, stored rows)."""
         rows = self._selection.rows(shard)
         parts = [
             np.ones(len(rows), np.bool_) if one is None else rows.values[one[0]] == one[1]
-            for one in self._curves.groups
+            for one in self._groups
         ]
         parts += [term.support(rows) for term in self._terms]
         parts += [] if self._censor_at is None else [rows.time >= self._censor_at]
@@ -75,6 +80,8 @@ class RowSets:
             for index, count in zip(curves, suppressed(state["group_rows"][curves]), strict=True)
             if count == SUPPRESSED
         }
+        if self._is_grouped:
+            withheld = {1 + int(level) for level in np.flatnonzero(~passed_groups(state, self.task.min_sites))}
         return [index for index in range(self.count) if index not in withheld]
 
 

@@ -21,6 +21,7 @@ from bflnode.fl.sums.task import SumTask
 from .expansion import member_tasks
 from .members import Member, Stage
 from .objections import random_slot
+from .own_fits import site_estimate_parts
 from .site_rules import SiteRules
 from .state import TaskState
 from .task_check import task_check
@@ -165,6 +166,8 @@ class StagedEngine:
         stage = member.stage(state.shared.rounds)
         try:
             parts = member.site_parts(stage, own, start.model, shard, rules)
+            if member.sums_site_estimates(stage, own.rounds):
+                parts |= site_estimate_parts(self.members, member, own if stage is Stage.OUTCOME else None, shard, rules)
         except (ArithmeticError, np.linalg.LinAlgError) as error:
             raise ObjectionError(_OUT_OF_RANGE) from error
         values = pack(member.layout(stage, own.rounds), parts, member.length)

@@ -1,9 +1,12 @@
-"""The analyses that a task runs: those of its plan, with one repetition per level where the plan says `by`."""
+"""The analyses that a task runs: those of its plan, with one repetition per level where the plan says `by`.
+
+An exact description is not repeated. It compares the levels itself, and gets the column `by` as its first variable.
+"""
 
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
 
-from bflnode.fl.formulas.terms import Condition
+from bflnode.fl.formulas.terms import Condition, Factor
 from bflnode.fl.formulas.variables import Variables
 from bflnode.fl.sums.analyses.results import analysis_label
 from bflnode.fl.sums.analyses.rows import Selection
@@ -57,6 +60,9 @@ def _repetitions(task: SumTask) -> Iterator[MemberTask]:
     planned = task.planned
     if planned is None or not planned.by:
         yield MemberTask(task)
+        return
+    if task.analysis.grouped_implementation and not task.is_private:
+        yield MemberTask(task.for_analysis(replace(planned, terms=((Factor("column", planned.by),), *planned.terms))))
         return
     column = Variables(Schema.from_bytes(task.schema))[planned.by]
     assert isinstance(column, CategoryColumn), "the plan was validated"

@@ -7,12 +7,14 @@ import numpy as np
 
 from bflnode.fl.data.samples import Shard
 from bflnode.fl.sums.analyses.cells import SUPPRESSED
+from bflnode.fl.sums.analyses.comparisons import site_estimates
 from bflnode.fl.sums.analyses.engine import LAYOUTS, SingleAnalysis
 from bflnode.fl.sums.analyses.layout import Layout, Parts, Sums, as_counts, packed_length
 from bflnode.fl.sums.analyses.limits import MAX_LEVERAGE, MIN_CELL
 from bflnode.fl.sums.analyses.regression import Regression
 from bflnode.fl.sums.analyses.rows import Selection
 from bflnode.fl.sums.analyses.state import AnalysisError, ObjectionError, State, Status
+from bflnode.fl.sums.engine import UnsupportedTaskError
 from bflnode.fl.sums.task import SumTask
 from bflnode.fl.tensors.weights import Tensors
 
@@ -53,6 +55,7 @@ class Member:
         self.task: SumTask = source.task
         self.steps = self.single.analysis
         self._has_subset = self.task.planned is not None and bool(self.task.planned.subset)
+        self._site_terms = _site_terms(self.task, self.steps)
         self._products = products = CrossProducts(self.steps) if isinstance(self.steps, Regression) else None
         margins = Margins(self.steps) if isinstance(self.steps, Regression) else None
         self._margins = margins if margins and margins.layout else None
@@ -76,6 +79,16 @@ class Member:
 
     def layout(self, stage: Stage, rounds: int) -> Layout:
         """What is summed in a stage, after this many of the analysis' own rounds."""
+        if not self.sums_site_estimates(stage, rounds):
+            return self._pooled_layout(stage, rounds)
+        own = site_estimates.layout(self._site_terms, is_offer=stage is Stage.TASK_CHECK)
+        return {**self._pooled_layout(stage, rounds), **own}
+
+    def sums_site_estimates(self, stage: Stage, rounds: int) -> bool:
+        """Whether the round also has the parts of `site_estimates`."""
+        return self._site_terms > 0 and (stage is Stage.TASK_CHECK or (stage is Stage.OUTCOME and rounds == 1))
+
+    def _pooled_layout(self, stage: Stage, rounds: int) -> Layout:
         if stage is Stage.ROWS:
             sizes = (name for name in ("rows", "dropped", "persons") if name in self.single.layout(0))
             return dict.fromkeys((*sizes, "sites_with_rows", *(["excluded"] if self._has_subset else [])), 1)
@@ -112,6 +125,12 @@ class Member:
 
     def advance(self, stage: Stage, state: State, sums: Sums, *, is_last: bool) -> State:
         """The state after a round in which no site objected."""
+        if self.sums_site_estimates(stage, state.rounds) and isinstance(self.steps, Regression):
+            if stage is Stage.TASK_CHECK:
+                state = state.updated({site_estimates.OFFERS: as_counts(sums[site_estimates.OFFERS])})
+            else:
+                terms = len(self.steps.design.fitted(state["counts"]))
+                state = state.updated(site_estimates.published(state, sums, terms))
         if stage < self._counting:
             state = state.updated({name: as_counts(values) for name, values in sums.items()})
             try:
@@ -143,6 +162,8 @@ class Member:
             return state
         if state.status is not Status.FINISHED:
             return self.failed(stage, replace(state, arrays={**arrays, **state.arrays}), state.status)
+        if self._site_terms:
+            state = state.updated({name: before[name] for name in (site_estimates.ROWS, site_estimates.ESTIMATES)})
         if not self._has_subset:
             return state
         excluded = before.number("excluded")
@@ -186,6 +207,18 @@ class Member:
                     f"{leverage.value:.2f}, limit {limit:g}), so the sums would show their {exposed}: check these "
                     "columns for an extreme or wrong value, or ask the requester to transform or remove one"
                 )
+
+
+def _site_terms(task: SumTask, steps: object) -> int:
+    """The most coefficients that a site publishes; 0 without `per_site`."""
+    if task.planned is None or not task.planned.per_site or not isinstance(steps, Regression):
+        return 0
+    if task.planned.propensity or steps.family.is_random:
+        raise UnsupportedTaskError(
+            f"{task.name}: a single site has neither a pooled propensity model nor random site intercepts: remove "
+            "those, or `per_site`"
+        )
+    return steps.design.size
 
 
 def _incomplete(state: State) -> float:

@@ -1,7 +1,12 @@
 """The reported result of a task with staged analyses. Not part of consensus."""
 
+from dataclasses import replace
+
 from bflnode.fl.formulas.text import analysis_text
 from bflnode.fl.sums.analyses.cells import SUPPRESSED
+from bflnode.fl.sums.analyses.comparisons.heterogeneity import add_sites, subgroup_notes, subgroups
+from bflnode.fl.sums.analyses.comparisons.site_estimates import ROWS
+from bflnode.fl.sums.analyses.regression import Regression
 from bflnode.fl.sums.analyses.report import analysis_findings
 from bflnode.fl.sums.analyses.results import Findings, combined
 from bflnode.fl.sums.analyses.state import State, Status
@@ -27,7 +32,11 @@ def task_findings(task: SumTask, state_bytes: bytes) -> Findings:
     engine = StagedEngine(task)
     state = engine.read_state(state_bytes)
     each = [_member_findings(member, own, state) for member, own in zip(engine.members, state.analyses, strict=True)]
-    return combined(each, successful_rounds=state.shared.rounds)
+    found = combined(each, successful_rounds=state.shared.rounds)
+    if compared := list(subgroups(each)):
+        found["subgroups"] = compared
+        found["notes"] += subgroup_notes(each)
+    return found
 
 
 def _member_findings(member: Member, own: State, state: TaskState) -> Findings:
@@ -35,8 +44,11 @@ def _member_findings(member: Member, own: State, state: TaskState) -> Findings:
     stage = Stage(int(own.number("stage"))) if has_failed else member.stage(max(0, state.shared.rounds - 1))
     found = analysis_findings(member.single, own, withheld=_WITHHELD[stage])
     found["name"], found["by"], found["level"] = member.source.name, member.source.by, member.source.level
-    if member.task.planned is not None:
-        found["notes"].append(f"Analysed as: {analysis_text(member.task.planned)}.")
+    if own.status is Status.FINISHED and ROWS in own.arrays and isinstance(member.steps, Regression):
+        add_sites(found, member.steps, own)
+    if (planned := member.task.planned) is not None:
+        planned = replace(planned, terms=planned.terms[1:]) if planned.by else planned
+        found["notes"].append(f"Analysed as: {analysis_text(planned)}.")
     if "excluded" in own.arrays:
         excluded = int(own.number("excluded"))
         found["rows_excluded"] = None if excluded == SUPPRESSED else excluded

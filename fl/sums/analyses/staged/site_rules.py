@@ -16,6 +16,7 @@ class SiteRules:
         refused: positions among the task's analyses, after `by` is expanded, to which the site objects in any case.
         overlap_sums: the site's values of the task-wide check with its other tasks, as little-endian float64.
         overlap_reasons: its objections from that check. Without these two, the engine checks the task alone.
+        position: the site's index in the cohort, which is the place of its own estimates; None withholds them.
     """
 
     min_cell: int = MIN_CELL
@@ -24,3 +25,4 @@ class SiteRules:
     refused: tuple[int, ...] = ()
     overlap_sums: bytes = field(default=b"", repr=False)
     overlap_reasons: tuple[tuple[int, str], ...] | None = None
+    position: int | None = None

@@ -21,8 +21,6 @@ def _counts(steps: AnalysisSteps, state: State) -> Iterator[tuple[str, float]]:
     if isinstance(steps, Regression):
         yield from steps.disclosure.checked_counts(state)
     elif isinstance(steps, Description):
-        for index in steps.released(state):
-            yield steps.variables[index].name, state["varying"][index]
-            yield from ((steps.variables[index].name, count) for count in state.arrays.get(f"levels {index}", ()))
+        yield from steps.checked_counts(state)
     elif isinstance(steps, ModelEvaluation):
         yield from (("the outcome", count) for count in np.ravel(state["class_persons"]))

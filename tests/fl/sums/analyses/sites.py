@@ -99,7 +99,7 @@ class Study:
         return unpack(member.single.layout(rounds), self.totals[done].values[first : first + member.length])
 
     def _vector(self, engine, start, site):
-        rules = replace(dict(self.rules).get(site, SiteRules()), secret=f"site {site}".encode())
+        rules = replace(dict(self.rules).get(site, SiteRules()), secret=f"site {site}".encode(), position=site)
         statistic = engine.statistic(start, self.shards[site], *([rules] if engine.task.version > 1 else []))
         self.objections[site] += statistic.objections
         return encode(statistic.values).tobytes()

@@ -81,8 +81,9 @@ class AnalysisKind:
 ITERATIVE_ROUNDS = 25
 """The default round limit of a fit by Newton's method, which usually takes 5 to 8."""
 
-_REGRESSION_OPTIONS = frozenset({"per_site"}) | frozenset(
-    {"subset", "by", "offset", "weights", "propensity", "site_effects=none", "errors=robust", "errors=clustered"}
+_REGRESSION_OPTIONS = frozenset(
+    {"subset", "by", "per_site", "offset", "weights", "propensity"}
+    | {"site_effects=none", "errors=robust", "errors=clustered"}
 )
 _GLM_OPTIONS = _REGRESSION_OPTIONS | {"site_effects=random"}
 

@@ -1,6 +1,5 @@
 """The wording and the table cells of an analysis' result, shared by the terminal and the dashboard."""
 
-import math
 from collections.abc import Iterator
 from dataclasses import replace
 
@@ -10,11 +9,14 @@ from bflnode.fl.sums.analysis_registry import ANALYSIS_KINDS, AnalysisKind
 from . import noisy_tables
 from .result_table import Record, flat_record
 from .result_table import ResultTable as ResultTable
-
-MAX_DECIMALS = 10
-
-SMALLEST_P = 0.001
-"""Journals print smaller p-values as an inequality."""
+from .result_text import MAX_DECIMALS as MAX_DECIMALS
+from .result_text import SMALLEST_P as SMALLEST_P
+from .result_text import curve_label as curve_label
+from .result_text import effect_texts as effect_texts
+from .result_text import number_text as number_text
+from .result_text import p_text as p_text
+from .study_tables import plan_tables as plan_tables
+from .study_tables import study_tables
 
 RATIOS = {name: kind.ratio for name, kind in ANALYSIS_KINDS.items() if kind.ratio}
 
@@ -107,6 +109,7 @@ def result_tables(found: Findings) -> list[ResultTable]:
         return _noisy_tables(found)
     ratio = [RATIOS[found["analysis"]]] if found["analysis"] in RATIOS else []
     variables = [row for variable in found["variables"] for row in _variable_rows(variable)]
+    variables = [] if "table_one" in found else variables
     risks = [
         [f"{one['rows']:,}", _percent(one["predicted"]), _percent(one["observed"])] for one in found["calibration"]
     ]
@@ -118,7 +121,7 @@ def result_tables(found: Findings) -> list[ResultTable]:
         _column_table(found, "Columns", ["column", "rows", "missing", "mean (SD) or %", "for a schema"], variables),
         _calibration_table(found, "Calibration by predicted risk", ["rows", "predicted", "observed"], risks),
     ]
-    return [_without_empty_columns(table) for table in tables if table.rows]
+    return [*(_without_empty_columns(table) for table in tables if table.rows), *study_tables(found)]
 
 
 def _noisy_tables(found: Findings) -> list[ResultTable]:
@@ -154,11 +157,6 @@ def _test_table(heading: str, tests: list[JointTest], name: str) -> ResultTable:
     return ResultTable(heading, ["term", "chi-squared", "df", "p"], rows, name, tests)
 
 
-def p_text(p_value: float) -> str:
-    """A p-value as journals print it."""
-    return f"<{SMALLEST_P}" if p_value < SMALLEST_P else f"{p_value:.3f}"
-
-
 def _without_empty_columns(table: ResultTable) -> ResultTable:
     columns = [column for column in zip(table.headings, *table.rows, strict=True) if any(column[1:])]
     headings, *rows = map(list, zip(*columns, strict=True))
@@ -179,11 +177,6 @@ def survival_table(found: Findings, curve: Curve) -> ResultTable:
     return ResultTable(f"Kaplan-Meier estimate, {curve_label(curve)}", headings, rows, "survival", records)
 
 
-def curve_label(curve: Curve) -> str:
-    """The rows that a curve describes."""
-    return "all rows" if curve["column"] is None else f"{curve['column']} = {curve['level']}"
-
-
 def term_label(term: Coefficient) -> str:
     """Such as "sex = M" or "weight (per kg)"."""
     if term["level"] is not None:
@@ -192,30 +185,12 @@ def term_label(term: Coefficient) -> str:
     return f"{term['column']} (per {unit})" if unit else term["column"]
 
 
-def effect_texts(term: Coefficient, *, is_ratio: bool) -> tuple[str, str]:
-    """The ratio or the coefficient, and its interval, with enough decimals to tell the ends apart."""
-    if is_ratio:
-        value, low, high = term["ratio"], term["ratio_low"], term["ratio_high"]
-        if value is None or low is None or high is None:
-            return "-", "-"
-        size = min(low, 10 * (high - low))
-    else:
-        value, low, high, size = term["coef"], term["coef_low"], term["coef_high"], term["se"]
-    return number_text(value, size), f"{number_text(low, size)} to {number_text(high, size)}"
-
-
 def bin_label(one: Bin) -> str:
     """The range of a histogram bin."""
     low, high = one["low"], one["high"]
     if low is None:
         return "all values" if high is None else f"below {high:.10g}"
     return f"{low:.10g} or more" if high is None else f"{low:.10g} to below {high:.10g}"
-
-
-def number_text(value: float, size: float) -> str:
-    """A number with as many decimals as give `size` three significant digits."""
-    decimals = max(0, 2 - math.floor(math.log10(abs(size)))) if size else MAX_DECIMALS + 1
-    return f"{value:,.{decimals}f}" if decimals <= MAX_DECIMALS and abs(value) < 1e15 else f"{value:.4g}"
 
 
 def _percent(proportion: float) -> str:

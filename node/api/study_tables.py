@@ -4,8 +4,8 @@ from collections.abc import Iterator, Sequence
 
 from bflnode.fl.sums.analyses.results import Comparison, Curve, Findings, GroupTable, Variable
 
-from .analysis_tables import curve_label, effect_texts, number_text, p_text
 from .result_table import Record, ResultTable, flat_record
+from .result_text import curve_label, effect_texts, number_text, p_text
 
 _SUPPRESSED = "suppressed"
 
@@ -63,7 +63,10 @@ def _variable_rows(cells: Sequence[Variable]) -> Iterator[list[str]]:
     for at, level in enumerate(overall["levels"]):
         yield [f"{overall['name']} = {level['level']}", *(_count_text(one, at) for one in cells)]
     if overall["missing"]:
-        yield [f"{overall['name']}, missing", *("" if one["missing"] is None else f"{one['missing']:,}" for one in cells)]
+        yield [
+            f"{overall['name']}, missing",
+            *("" if one["missing"] is None else f"{one['missing']:,}" for one in cells),
+        ]
 
 
 def _mean_text(variable: Variable, size: float) -> str:

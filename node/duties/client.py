@@ -250,7 +250,8 @@ class ClientWork(Work):
         def prepare() -> SiteRules:
             with disk_errors(Path(state_path), "reading the solver state"):
                 state = Path(state_path).read_bytes() if state_path else b""
-            rules = site_rules(store, plan.entry.dataset, task.id)
+            rules, account = site_rules(store, plan.entry.dataset, task.id), self._tools.key.account
+            rules = replace(rules, position=task.pinned.index(account) if account in task.pinned else None)
             return with_overlaps(rules, store, context, task, entry=plan.entry, state=state)
 
         return await look_at_data(duty.specification, prepare)

@@ -53,7 +53,8 @@ def implied_settings(values: Mapping[str, Any]) -> dict[str, Any]:
         is_iterative = any(map(_needs_iteration, (values, *tables)))
         rounds = phases * max(ITERATIVE_ROUNDS * is_iterative, *(ANALYSIS_KINDS[name].rounds for name in kinds))
         # The quartiles of a description with `by` take a further round.
-        rounds = max(rounds, ANALYSIS_KINDS["describe"].rounds + 1) if any("by" in one for one in (values, *tables)) else rounds
+        if "describe" in kinds and any(one.get("by") for one in (values, *tables)):
+            rounds = max(rounds, ANALYSIS_KINDS["describe"].rounds + 1)
         private_rounds = ANALYSIS_KINDS[kinds[0]].private_rounds if values.get("epsilon") else 0
         implied |= {"secure_aggregation": True, "epsilon": 0, "rounds": private_rounds or rounds}
         implied |= {"analysis": kinds[0]} if tables else {}

@@ -6,8 +6,9 @@ from typing import TYPE_CHECKING
 import click
 
 from bflnode.fl.sums.analyses.results import Findings, analysis_label
-from bflnode.node.api.analysis_tables import result_tables, summary, survival_table, title
+from bflnode.node.api.analysis_tables import plan_tables, result_tables, summary, survival_table, title
 from bflnode.node.api.analysis_types import AnalysisInfo
+from bflnode.node.api.result_table import ResultTable
 
 from .options import NOT_READY, CommandError
 from .output import facts, printable, table
@@ -53,6 +54,7 @@ def show_analysis(found: AnalysisInfo) -> None:
     if not found.get("analyses"):
         waiting = f"there is no result after round {found['round']}"
         _show_findings(found, title(found), [*([("model", found["model"])] if found["model"] else []), rounds], waiting)
+        _show_site_labels(found)
         return
     click.echo(f"Plan of {len(found['analyses'])} analyses")
     facts([("sites", found["sites"]), rounds])
@@ -60,8 +62,24 @@ def show_analysis(found: AnalysisInfo) -> None:
         click.echo()
         heading = f"{analysis_label(one['name'], one['by'], one['level'])}: {title(one)}"
         _show_findings(one, heading, [("rounds", _rounds_text(one))], "there is no result yet")
+    for compared in plan_tables(found):
+        _show_table(compared)
     for note in found["notes"]:
         click.echo(f"\n{printable(note)}")
+    _show_site_labels(found)
+
+
+def _show_site_labels(found: AnalysisInfo) -> None:
+    if any(one.get("per_site") for one in (found, *found.get("analyses", ()))):
+        click.echo("\nAccounts of the sites")
+        facts([(f"site {number}", account) for number, account in enumerate(found["cohort"], 1)])
+
+
+def _show_table(shown: ResultTable) -> None:
+    click.echo(f"\n{printable(shown.title)}")
+    table(shown.headings, shown.rows)
+    for note in shown.notes:
+        click.echo(printable(note))
 
 
 def _rounds_text(found: Findings) -> str:
@@ -75,14 +93,14 @@ def _show_findings(found: Findings, heading: str, details: list[tuple[str, objec
         facts([(found["status"], found["message"] or waiting)])
         return
     facts([*summary(found), *details])
-    for one in (*result_tables(found), *(survival_table(found, curve) for curve in found["curves"][:1])):
-        click.echo(f"\n{printable(one.title)}")
-        table(one.headings, one.rows)
+    curves = found["curves"] if "table_one" in found else found["curves"][:1]
+    for one in (*result_tables(found), *(survival_table(found, curve) for curve in curves)):
+        _show_table(one)
     for note in found["notes"]:
         click.echo(printable(note))
     plots = ["histograms"] if any(variable["histogram"] for variable in found["variables"]) else []
-    plots += ["survival curves by group"] if len(found["curves"]) > 1 else []
-    if len(found["curves"]) == 1:
+    plots += ["survival curves by group"] if len(found["curves"]) > len(curves) else []
+    if len(found["curves"]) == 1 and "table_one" not in found:
         click.echo("Curves by group need a categorical column with few levels, and enough events in each.")
     if plots:
         click.echo(f"The dashboard and --json also have {' and '.join(plots)}.")

@@ -38,7 +38,7 @@ def heterogeneity(estimates: Sequence[GroupEstimate]) -> Heterogeneity | None:
 
 
 def add_sites(found: Findings, regression: Regression, state: State) -> None:
-    """Add `per_site` to a finished regression. A site's intervals use the normal distribution, as in a meta-analysis."""
+    """Add `per_site` to a finished regression. A site's intervals are normal ones, as in a meta-analysis."""
     terms = [regression.terms[index] for index in regression.design.fitted(state["counts"])]
     sites, table = np.flatnonzero(state[ROWS]).tolist(), state[ESTIMATES].reshape(-1, 2, len(terms))
     normal = found.copy()
@@ -95,6 +95,6 @@ def subgroup_notes(each: Sequence[Findings]) -> Iterator[str]:
         fits = [other for other in each if other["name"] == one["name"] and other["coefficients"]]
         if one["by"] is not None and one["coefficients"] and _references(one) != _references(_largest(fits)):
             yield (
-                f"The subgroups of {one['name']} leave out {one['by']} = {one['level']}, which lacks a reference level: "
-                "choose one that all subgroups have, with reference(COLUMN, LEVEL) in the formula."
+                f"The subgroups of {one['name']} leave out {one['by']} = {one['level']}, which lacks a reference "
+                "level: choose one that all subgroups have, with reference(COLUMN, LEVEL)."
             )

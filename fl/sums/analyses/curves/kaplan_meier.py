@@ -118,14 +118,20 @@ class SurvivalCurves:
         if state.rounds == 1:
             counts = {name: as_counts(sums[name]) for name in ("sites_with_fractions", "group_events")}
             return state.updated({"follow_up": sums["follow_up"], **counts})
-        for index, edges in self._grids(state) if state.rounds == 2 else ():
+        grids = dict(self._grids(state)) if state.rounds == 2 else {}
+        for index, edges in grids.items():
             table = as_counts(sums[f"intervals {index}"])[: 4 * len(edges)].reshape(4, -1)
-            points = _points(edges, table, self.report_times)
+            points = _points(edges, table, self.report_times, self._shared(grids[0]))
             if len(points) >= (1 if self.report_times else MIN_POINTS):
                 last = edges.index(points[-1][0])
                 remaining = table[0, last] - table[1, last] - table[2, last]
                 state = state.updated({f"curve {index}": points, f"curve {index} remaining": remaining})
         return state
+
+    def _shared(self, edges: Sequence[float]) -> list[float]:
+        """The edges of the overall curve at which every curve should have a point."""
+        stride = math.ceil(len(edges) / SHARED_TIMES)
+        return [*edges[stride - 1 :: stride], edges[-1]] if self._shares_times else []
 
     def _grids(self, state: State) -> Iterator[tuple[int, list[float]]]:
         """Each curve's index and upper edges. Groups use edges of the overall curve, so subtraction gives no finer."""
@@ -141,8 +147,7 @@ class SurvivalCurves:
             edges = refined_edges(times, intervals[0], is_whole=is_whole) if times else []
         else:
             times, edges = [], even_edges(end, intervals[0], is_whole=is_whole)
-            stride = math.ceil(len(edges) / SHARED_TIMES)
-            times = [*edges[stride - 1 :: stride], edges[-1]] if self._shares_times else []
+            times = self._shared(edges)
         if not edges:
             return
         yield 0, edges
@@ -209,7 +214,9 @@ def _binned(times: Vector, is_event: NDArray[np.bool_], edges: Sequence[float]) 
     return np.array([at_risk, events[:count], censored, np.bincount(cells, observed, count)], np.float64)
 
 
-def _points(edges: Sequence[float], table: Vector, report_times: Sequence[float]) -> list[tuple[float, ...]]:
+def _points(
+    edges: Sequence[float], table: Vector, report_times: Sequence[float], shared: Sequence[float]
+) -> list[tuple[float, ...]]:
     """Time, rows at risk, events, survival and Greenwood's sum. Each point has at least `MIN_CELL` new events."""
     points: list[tuple[float, ...]] = []
     at_risk, pending, estimates = float(table[0, 0]), 0.0, list(_estimates(edges, table))
@@ -222,6 +229,9 @@ def _points(edges: Sequence[float], table: Vector, report_times: Sequence[float]
             at_risk, pending = remaining, 0.0
         elif points and not report_times and time == estimates[-1][0]:  # a remainder joins the last point
             points[-1] = (time, points[-1][1], points[-1][2] + pending, survival, greenwood)
+        elif points and time in shared and points[-1][0] not in shared:  # the last point moves to the shared time
+            points[-1] = (time, points[-1][1], points[-1][2] + pending, survival, greenwood)
+            at_risk, pending = remaining, 0.0
     return points
 
 

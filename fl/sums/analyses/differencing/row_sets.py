@@ -61,10 +61,7 @@ class RowSets:
     def masks(self, shard: Shard) -> Mask:
         """(sets, stored rows)."""
         rows = self._selection.rows(shard)
-        parts = [
-            np.ones(len(rows), np.bool_) if one is None else rows.values[one[0]] == one[1]
-            for one in self._groups
-        ]
+        parts = [np.ones(len(rows), np.bool_) if one is None else rows.values[one[0]] == one[1] for one in self._groups]
         parts += [term.support(rows) for term in self._terms]
         parts += [] if self._censor_at is None else [rows.time >= self._censor_at]
         parts += [rows.time > cut for cut in self._cuts]

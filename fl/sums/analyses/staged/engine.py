@@ -167,7 +167,9 @@ class StagedEngine:
         try:
             parts = member.site_parts(stage, own, start.model, shard, rules)
             if member.sums_site_estimates(stage, own.rounds):
-                parts |= site_estimate_parts(self.members, member, own if stage is Stage.OUTCOME else None, shard, rules)
+                parts |= site_estimate_parts(
+                    self.members, member, own if stage is Stage.OUTCOME else None, shard, rules
+                )
         except (ArithmeticError, np.linalg.LinAlgError) as error:
             raise ObjectionError(_OUT_OF_RANGE) from error
         values = pack(member.layout(stage, own.rounds), parts, member.length)

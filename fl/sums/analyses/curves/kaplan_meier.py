@@ -131,7 +131,7 @@ class SurvivalCurves:
     def _shared(self, edges: Sequence[float]) -> list[float]:
         """The edges of the overall curve at which every curve should have a point."""
         stride = math.ceil(len(edges) / SHARED_TIMES)
-        return [*edges[stride - 1 :: stride], edges[-1]] if self._shares_times else []
+        return [*edges[stride - 1 :: stride], edges[-1]] if self._shares_times and not self.report_times else []
 
     def _grids(self, state: State) -> Iterator[tuple[int, list[float]]]:
         """Each curve's index and upper edges. Groups use edges of the overall curve, so subtraction gives no finer."""

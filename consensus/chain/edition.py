@@ -143,6 +143,10 @@ class Rules:
     has_private_analyses: bool = False
     """`describe` and `evaluate` may have an epsilon. Else every analysis uses exact sums."""
 
+    accepts_unchanged_models: bool = False
+    """A client's base model, or its own earlier model, is aggregated without pay or penalty, and a task ends once it
+    has converged. Else such a model is a copy, which costs reputation and can cancel the task."""
+
 
 _SECOND = Rules(
     waits_by_heads=True,
@@ -190,6 +194,7 @@ _FIFTH = replace(
     has_input_versions=True,
     has_abstentions=True,
     has_private_analyses=True,
+    accepts_unchanged_models=True,
 )
 
 _RULES: Mapping[int, Rules] = MappingProxyType({FIRST_EDITION: Rules(), 2: _SECOND, 3: _THIRD, 4: _FOURTH, 5: _FIFTH})

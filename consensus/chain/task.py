@@ -134,6 +134,8 @@ class Task(Record):
     """The clients that caused those retries, and that the next attempt omits."""
     beacon: Hash | None = None
     """Where rounds run concurrently: the chain's beacon at its first round, then that of its own last settled one."""
+    is_converged: bool = False
+    """Whether it has ended because two successive rounds changed no model; see `rounds.convergence`."""
 
     @classmethod
     def begin(
@@ -215,6 +217,8 @@ class Participant(Record):
     """How long after OPEN its last COMMIT came, in header time; 0 before the first since it registered."""
     included: Unsigned = 0
     """Learning rounds whose aggregation has a model of its; counted in contracts."""
+    unchanged: Unsigned = 0
+    """Those of the `included` rounds in which its model was unchanged, and earned nothing."""
 
 
 class Exclusion(IntEnum):
@@ -281,6 +285,8 @@ class RoundClient(Record):
     """How long after OPEN its COMMIT is waited for, if there are enough without it; see `registration`."""
     was_available: bool = False
     """Whether an earlier attempt at a contract's learning round found its model there."""
+    is_unchanged: bool = False
+    """Whether it revealed its base model, or a model of its own again; see `copies`."""
 
     @property
     def is_candidate(self) -> bool:
@@ -412,6 +418,8 @@ class SettledClient(Record):
     """Just before the payout."""
     standing: Annotated[int, Between(-MAX_INTEGER, MAX_INTEGER)] = 0
     """In the requester's book, in thousandths of a point, where the client was paid by it."""
+    is_unchanged: bool = False
+    """As in `RoundClient`: its model may have been aggregated, but earned nothing."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -20,8 +20,8 @@ from bflnode.consensus.store.task_tables import VALUATIONS, WORTH, Valuation
 from bflnode.consensus.store.tree import StateReader
 
 from .contribution import expected_losses, is_complete, unpacked, worth
-from .division import Share, expected_division
-from .valuation import due_payment, players, valued_rounds
+from .division import Share, earning_positions, expected_division
+from .valuation import due_payment, players, unpaid_players, valued_rounds
 
 Numbers: TypeAlias = Mapping[str, int]
 """Numbers of a payout by their names, in the order in which they follow from each other."""
@@ -55,7 +55,7 @@ def stated_round(settled: SettledRound) -> Numbers:
 def due_round(specification: TaskSpecification, terms: Terms | None, settled: SettledRound) -> Numbers:
     """What a settled learning round had to pay, by the clusters and standings that it states."""
     division = expected_division(specification, terms, settled)
-    is_paid = settled.aggregation is not None or bool(division.shares)
+    is_paid = bool(division.shares if settled.aggregation is None else earning_positions(settled))
     numbers = {"reward": specification.reward if is_paid else 0}
     for position, client in enumerate(settled.clients):
         name, share = account_text(client.account), division.shares.get(position, Share(-1, 0))
@@ -79,10 +79,11 @@ def stated_values(reader: StateReader, task: Task) -> Numbers:
 
 def due_values(reader: StateReader, task: Task) -> Numbers:
     """What a task had to pay for the worth of models, by the losses that it states."""
-    valuation, rounds = _valuation(reader, task), players(valued_rounds(reader, task))
+    valuation, valued = _valuation(reader, task), valued_rounds(reader, task)
+    rounds = players(valued)
     if valuation.losses and not is_complete(rounds, valuation.losses):
         return {"losses": expected_losses(rounds, valuation.losses)}
-    worths = worth(rounds, valuation.losses) if valuation.losses else None
+    worths = worth(rounds, valuation.losses, unpaid_players(valued)) if valuation.losses else None
     payment, shares = due_payment(reader, task, reserved(reader, task), worths)
     numbers: dict[str, int] = {}
     for account, share in shares.items():

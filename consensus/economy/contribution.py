@@ -9,7 +9,7 @@ integers. What doesn't: computing a loss, which `fl.aggregate.coalitions` does, 
 """
 
 import struct
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from typing import NamedTuple, TypeAlias
 
@@ -18,6 +18,9 @@ from bflnode.consensus.codec.types import AccountId
 
 RoundPlayers: TypeAlias = tuple[AccountId, ...]
 """The clients included in a valued learning round, each once, in their order there; none where nobody aggregated it."""
+
+Unpaid: TypeAlias = Collection[tuple[int, AccountId]]
+"""Unchanged models, each by the index of its valued round and its client. They stay part of the coalitions."""
 
 LEAST_GAIN = 10
 """A round counts from this part of the best round's gain on: what is valued once learning has ended is noise."""
@@ -86,20 +89,21 @@ def is_complete(rounds: Sequence[RoundPlayers], losses: bytes) -> bool:
     return len(losses) == LOSS_BYTES * expected_losses(rounds, losses)
 
 
-def worth(rounds: Sequence[RoundPlayers], losses: bytes) -> dict[AccountId, int]:
+def worth(rounds: Sequence[RoundPlayers], losses: bytes, unpaid: Unpaid = ()) -> dict[AccountId, int]:
     """What each client of the valued rounds was worth over the task, in micro-nats; the sum is halved, rounded down.
 
     Args:
         rounds: players of the valued rounds.
         losses: complete ones.
+        unpaid: the models whose gains do not count.
     """
     twice = dict.fromkeys((account for players in rounds for account in players), 0)
-    for gain in gains(rounds, losses):
+    for gain in gains(rounds, losses, unpaid):
         twice[gain.account] += gain.alone + gain.last
     return {account: value // 2 for account, value in twice.items()}
 
 
-def gains(rounds: Sequence[RoundPlayers], losses: bytes) -> Iterator[Gain]:
+def gains(rounds: Sequence[RoundPlayers], losses: bytes, unpaid: Unpaid = ()) -> Iterator[Gain]:
     """What `worth` is the sum of: each client's gains in each round that counts, in the order of both."""
     assert is_complete(rounds, losses), "the ledger takes no others"
     values, played = unpacked(losses), _played(rounds)
@@ -109,7 +113,8 @@ def gains(rounds: Sequence[RoundPlayers], losses: bytes) -> Iterator[Gain]:
         nobody, everybody = values[2 * place : 2 * place + 2]
         middle, end = start + len(players), start + 2 * len(players)
         for account, alone, others in zip(players, values[start:middle], values[middle:end], strict=True):
-            yield Gain(played[place], account, nobody - alone, others - everybody)
+            if (played[place], account) not in unpaid:
+                yield Gain(played[place], account, nobody - alone, others - everybody)
         start = end
 
 

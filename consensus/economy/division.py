@@ -4,12 +4,12 @@ The ledger pays by this, and whoever audits a chain recomputes it from the archi
 The formulas are in `rewards` (BFLN's) and `payment` (by reputation and worth).
 """
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
 from typing import NamedTuple
 
 from bflnode.consensus.chain.specification import TaskSpecification
-from bflnode.consensus.chain.task import SettledRound
+from bflnode.consensus.chain.task import RoundClient, SettledClient, SettledRound
 from bflnode.consensus.chain.terms import Pay, Terms
 from bflnode.consensus.codec.types import Amount
 
@@ -54,22 +54,42 @@ def is_by_worth(terms: Terms | None) -> bool:
     return terms is not None and terms.pay is Pay.SHAPLEY
 
 
+def unchanged_positions(clients: Sequence[RoundClient | SettledClient]) -> frozenset[int]:
+    """The clients of a round whose model is unchanged, and earns nothing."""
+    return frozenset(position for position, client in enumerate(clients) if client.is_unchanged)
+
+
+def earning_positions(settled: SettledRound) -> tuple[int, ...]:
+    """The clients among whom an aggregated round's reward was divided."""
+    included = () if settled.aggregation is None else settled.included
+    return tuple(position for position in included if not settled.clients[position].is_unchanged)
+
+
 def divide(
     specification: TaskSpecification,
     terms: Terms | None,
     included: Sequence[int],
     labels: Sequence[int],
     standings: Sequence[int],
+    *,
+    unpaid: Collection[int] = (),
 ) -> Division:
     """Divide the reward of an aggregated learning round.
 
     Args:
         specification: of the task.
         terms: of the task, None for one that isn't a contract.
-        included: positions of the clients that are paid.
+        included: positions of the clients that are aggregated.
         labels: their clusters.
         standings: theirs in the requester's book; only read where `is_by_worth`.
+        unpaid: positions of the clients that earn nothing. The others share the reward as if these were absent; if
+            there are no others, it stays in the escrow.
     """
+    entries = list(zip(included, labels, standings, strict=True))
+    if idle := {position: Share(label, 0) for position, label, _ in entries if position in unpaid}:
+        earning = [entry for entry in entries if entry[0] not in idle]
+        division = divide(specification, terms, *zip(*earning, strict=True)) if earning else Division({}, 0)
+        return Division({**division.shares, **idle}, division.aggregator, division.reserved)
     if terms is None or terms.pay is Pay.BFLN:
         payout = bfln_payout(labels, specification.reward, specification.rho)
         shares = (Share(client.cluster, client.gross, client.fee) for client in payout.clients)
@@ -84,7 +104,7 @@ def divide(
 
 def divide_alike(specification: TaskSpecification, terms: Terms, paid: Sequence[int]) -> Division:
     """Pay clients of a contract's learning round that nobody has aggregated; the rest stays with the requester."""
-    each = comfort(terms, specification.reward, len(paid))
+    each = comfort(terms, specification.reward, len(paid)) if paid else 0
     return Division({position: Share(-1, each) for position in paid}, aggregator=0)
 
 
@@ -94,4 +114,5 @@ def expected_division(specification: TaskSpecification, terms: Terms | None, set
         paid = [position for position, client in enumerate(settled.clients) if client.gross]
         return Division({}, 0) if terms is None or not paid else divide_alike(specification, terms, paid)
     standings = [settled.clients[position].standing for position in settled.included]
-    return divide(specification, terms, settled.included, settled.aggregation.labels, standings)
+    unpaid = unchanged_positions(settled.clients)
+    return divide(specification, terms, settled.included, settled.aggregation.labels, standings, unpaid=unpaid)

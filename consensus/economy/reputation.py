@@ -128,7 +128,8 @@ def shown_by(reader: StateReader, task: Task, worths: Mapping[AccountId, int] | 
     merged: dict[AccountId, Participant] = {}
     for entry in entries:  # a replaced key and its heir are one client
         key = current_key(reader, entry.account)
-        own = merged.get(key, replace(entry, account=key, included=0, reputation=0))
+        own = merged.get(key, replace(entry, account=key, included=0, reputation=0, unchanged=0))
+        own = replace(own, unchanged=own.unchanged + entry.unchanged)
         merged[key] = replace(own, included=own.included + entry.included, reputation=own.reputation + entry.reputation)
     if worths is not None:
         worths = {key: sum(worths.get(earlier, 0) for earlier in lineage(reader, key)) for key in merged}
@@ -139,5 +140,6 @@ def _shown_of(participant: Participant, rounds: int, worths: Mapping[AccountId, 
     """A client is good that was part of at least half of the results, and worth something."""
     if participant.reputation < 0:
         return Shown.BAD
-    is_worthy = worths is None or worths.get(participant.account, 0) > 0
+    has_new_model = participant.included > participant.unchanged
+    is_worthy = has_new_model and (worths is None or worths.get(participant.account, 0) > 0)
     return Shown.GOOD if 0 < rounds <= 2 * participant.included and is_worthy else Shown.NOTHING

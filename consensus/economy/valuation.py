@@ -48,7 +48,7 @@ from bflnode.consensus.store.tree import StateReader
 from bflnode.consensus.store.workspace import EventKind, Workspace
 from bflnode.consensus.validators.leaders import aggregator_line
 
-from .contribution import RoundPlayers, is_complete, worth
+from .contribution import RoundPlayers, Unpaid, is_complete, worth
 from .payment import FinalPayment, final_payment
 from .reputation import note_task, settled_rounds
 from .scheduling import leave_task
@@ -171,13 +171,18 @@ def players(rounds: Sequence[SettledRound]) -> tuple[RoundPlayers, ...]:
     )
 
 
+def unpaid_players(rounds: Sequence[SettledRound]) -> Unpaid:
+    """The unchanged models of these learning rounds."""
+    return {(index, one.account) for index, settled in enumerate(rounds) for one in settled.clients if one.is_unchanged}
+
+
 def due_payment(
     reader: StateReader, task: Task, reserved: Amount, worths: Mapping[AccountId, int] | None
 ) -> tuple[FinalPayment, dict[AccountId, Worth]]:
     """How what a task has reserved is divided, and each client's part; `worths` is None where they aren't known."""
     clients = [entry for _, entry in PARTICIPANTS.scan(reader, task.id) if entry.included]
     values = [0 if worths is None else worths.get(client.account, 0) for client in clients]
-    rounds = [client.included for client in clients]
+    rounds = [client.included - client.unchanged for client in clients]
     payment = final_payment(_terms(task), reserved, None if worths is None else values, rounds)
     shares = map(Worth, values, payment.clients)
     return payment, dict(zip((client.account for client in clients), shares, strict=True))
@@ -294,8 +299,8 @@ def _conclude(work: Workspace, valuation: Valuation) -> None:
     """
     committee, good, bad = _weigh(valuation)
     if committee.exceeds_third(good) and not committee.exceeds_third(bad):
-        rounds = players(valued_rounds(work.view, work.task(valuation.task)))
-        _finish(work, valuation, worth(rounds, valuation.losses) if valuation.losses else None)
+        rounds, losses = valued_rounds(work.view, work.task(valuation.task)), valuation.losses
+        _finish(work, valuation, worth(players(rounds), losses, unpaid_players(rounds)) if losses else None)
     else:
         _pass_on(work, valuation)
 

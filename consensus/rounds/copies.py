@@ -6,13 +6,16 @@ trained it there itself from the same base: on few samples that gives the same b
 committed first isn't a copy. That holds across concurrent tasks too: otherwise a quick task could repeat a revealed
 model, and its author would be punished.
 
+With `accepts_unchanged_models`, a client's own base model and a model that it revealed itself before are not copies but
+*unchanged*: they are aggregated and earn nothing.
+
 What a settled round makes forgotten is in `settlement`.
 """
 
 from collections.abc import Callable
 from dataclasses import replace
 from functools import cache, partial
-from typing import TypeAlias
+from typing import NamedTuple, TypeAlias
 
 from bflnode.consensus.chain.task import Committed, LearningRound, Phase, RoundClient
 from bflnode.consensus.chain.terms import sums_of
@@ -24,11 +27,23 @@ from bflnode.consensus.store.workspace import Workspace
 _Trained: TypeAlias = frozenset[tuple[AccountId, BlobId, BlobId]]
 
 
+class Repeats(NamedTuple):
+    """The positions of the candidates whose revealed model is not new."""
+
+    copies: frozenset[int] = frozenset()
+    unchanged: frozenset[int] = frozenset()
+
+
 def find_copies(work: Workspace, current: LearningRound) -> frozenset[int]:
-    """Positions of the candidates whose revealed model is a copy. Vectors may repeat, once a fit has converged."""
+    """Positions of the candidates whose revealed model is a copy."""
+    return find_repeats(work, current).copies
+
+
+def find_repeats(work: Workspace, current: LearningRound) -> Repeats:
+    """The copies and the unchanged models. Vectors are neither: they may repeat, once a fit has converged."""
     if sums_of(work.task(current.slot.task).terms) is not None:
-        return frozenset()
-    copies, found = set(), set()
+        return Repeats()
+    copies, unchanged, found = set(), set(), set()
     others, trained = _other_tasks(work, current), cache(partial(_trained, work))
     candidates = [position for position, client in enumerate(current.clients) if client.is_candidate]
     revealed = [position for position in candidates if current.clients[position].revealed is not None]
@@ -36,30 +51,44 @@ def find_copies(work: Workspace, current: LearningRound) -> frozenset[int]:
     for position in sorted(revealed, key=lambda index: _committed(current.clients[index]).order):
         client = _with_first_commit(work, current, current.clients[position])
         model = _model(client)
-        is_old = any(_is_old(work, other, client, trained) for other in others)
-        is_old = is_old or any(_precedes(other, client) for other in elsewhere.get(model, ()))
-        if model in found or is_old or _is_seen(work, current, client):
+        if _is_seen(work, current, client):
+            authors = {_author(work, current.slot.task, model)}
+        else:
+            authors = {_author(work, other, model) for other in others if _is_old(work, other, client, trained)}
+            authors |= {other.account for other in elsewhere.get(model, ()) if _precedes(other, client)}
+        if work.rules.accepts_unchanged_models and (model == client.base or authors == {client.account}):
+            unchanged.add(position)
+        elif authors or model in found:
             copies.add(position)
         else:
             found.add(model)
-    return frozenset(copies)
+    return Repeats(frozenset(copies), frozenset(unchanged))
 
 
 def remember_models(work: Workspace, current: LearningRound) -> frozenset[int]:
     """Remember what the candidates revealed, but copies; return the copies' positions."""
+    return remember_revealed(work, current).copies
+
+
+def remember_revealed(work: Workspace, current: LearningRound) -> Repeats:
+    """Like `remember_models`, and also return the unchanged models."""
     if sums_of(work.task(current.slot.task).terms) is not None:
-        return frozenset()
-    copies = find_copies(work, current)
+        return Repeats()
+    repeats = find_repeats(work, current)
     for position, client in enumerate(current.clients):
-        if client.is_candidate and client.revealed is not None and position not in copies:
+        if client.is_candidate and client.revealed is not None and position not in repeats.copies:
             seen = SeenModel(client.account, current.slot.number, _committed(client).height)
+            if position in repeats.unchanged:  # an owner would be paid for it after a void attempt
+                seen = replace(seen, owner=None, author=None if _model(client) == client.base else client.account)
             remember_model(work, current.slot.task, client.revealed.model, seen)
-    return copies
+    return repeats
 
 
 def remember_model(work: Workspace, task: Hash, model: BlobId, seen: SeenModel) -> None:
     """Record the latest use of a model in a task, with the height of its first."""
     earlier = MODELS.get(work.view, model_key(task, model)) or seen
+    if work.rules.accepts_unchanged_models and seen.owner is None:  # Krum's output is one of the clients' models
+        seen = replace(seen, author=seen.author or earlier.owner or earlier.author)
     MODELS.put(work.view, model_key(task, model), replace(seen, height=min(seen.height, earlier.height)))
 
 
@@ -99,6 +128,12 @@ def _other_tasks(work: Workspace, current: LearningRound) -> tuple[Hash, ...]:
         index = task_index(work.view)
         return tuple(task for task in (*index.open, *index.ended) if task != current.slot.task)
     return tuple(task.id for task in all_tasks(work.view) if task.id != current.slot.task)
+
+
+def _author(work: Workspace, task: Hash, model: BlobId) -> AccountId | None:
+    """The client that first revealed a model in a task; None for a model that only an aggregation has produced."""
+    seen = MODELS.get(work.view, model_key(task, model))
+    return None if seen is None else seen.owner or seen.author
 
 
 def _is_seen(work: Workspace, current: LearningRound, client: RoundClient) -> bool:

@@ -28,7 +28,7 @@ from bflnode.consensus.chain.task import (
     Task,
     TaskStatus,
 )
-from bflnode.consensus.chain.terms import update_bytes
+from bflnode.consensus.chain.terms import compresses, update_bytes
 from bflnode.consensus.chain.transaction import (
     AggregateBody,
     Attest,
@@ -61,7 +61,7 @@ from bflnode.consensus.validators.staking import slash_aggregator
 from .aggregation import accept_aggregation, line_position
 from .aggregators import miss_turn
 from .availability import available_models, has_quorum_voted, is_availability_known
-from .copies import ordering_height, remember_models
+from .copies import ordering_height, remember_revealed
 from .registration import expire_registrations, open_next, tick
 from .replacement import give_up_place, has_places, has_probe, next_aggregator, replace_aggregator
 from .settlement import salts_hash, settle, void
@@ -241,6 +241,8 @@ def _reveal(work: Workspace, sender: AccountId, body: Reveal, transaction: Trans
         raise Rejection(Reason.COMMITMENT_MISMATCH, sender=sender, model=body.model)
     task = work.task(body.slot.task)
     expected_bytes = update_bytes(task.specification, task.terms)
+    if work.rules.accepts_unchanged_models and compresses(task.terms) and body.model == client.base:
+        expected_bytes = task.specification.model_bytes  # it stands for a zero update, which no id identifies
     if body.size != expected_bytes:
         raise Rejection(Reason.WRONG_SIZE, size_bytes=body.size, expected=expected_bytes)
     revealed = Revealed(body.model, body.size, body.salt, transaction)
@@ -258,8 +260,10 @@ def _all_revealed(_: Workspace, current: LearningRound) -> bool:
 def _close_reveal(work: Workspace, current: LearningRound) -> None:
     """Decide who goes on: who revealed a model of its own. From here on the probe can be known."""
     left = _exclude(current, Exclusion.NO_REVEAL, lambda _, client: not _has_revealed(client))
-    copies = remember_models(work, left)
+    copies, unchanged = remember_revealed(work, left)
     left = _exclude(left, Exclusion.COPY, lambda position, _: position in copies)
+    marked = (replace(one, is_unchanged=True) if at in unchanged else one for at, one in enumerate(left.clients))
+    left = replace(left, clients=tuple(marked))
     seed = salts_hash("probe", task_beacon(work.view, work.task(current.slot.task)), left)
     _go_on(work, replace(left, probe_seed=seed), Phase.AVAILABLE, "revealed a model of their own")
 

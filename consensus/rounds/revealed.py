@@ -65,4 +65,5 @@ def paid_without_aggregation(current: LearningRound) -> tuple[int, ...]:
     """
     revealed = {Exclusion.NONE, Exclusion.UNAVAILABLE}
     own = [index for index, client in enumerate(current.clients) if client.revealed and client.exclusion in revealed]
+    own = [index for index in own if not current.clients[index].is_unchanged]
     return tuple(index for index in own if current.clients[index].was_available) or tuple(own)

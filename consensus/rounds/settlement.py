@@ -23,7 +23,7 @@ from bflnode.consensus.chain.terms import is_masked
 from bflnode.consensus.chain.transaction import SumOutcome
 from bflnode.consensus.codec.hashing import tagged_hash
 from bflnode.consensus.codec.types import AccountId, Hash
-from bflnode.consensus.economy.division import Division, Share, divide, divide_alike, is_by_worth
+from bflnode.consensus.economy.division import Division, Share, divide, divide_alike, is_by_worth, unchanged_positions
 from bflnode.consensus.economy.reputation import standing
 from bflnode.consensus.economy.scheduling import charge_turn
 from bflnode.consensus.store.tables import (
@@ -42,6 +42,7 @@ from bflnode.consensus.store.tables import (
 from bflnode.consensus.store.workspace import EventKind, Workspace
 
 from .aggregators import packing_queue, put_packing_queue
+from .convergence import has_converged
 from .copies import ordering_height, remember_model
 from .registration import end_task, has_broken_too_often, largest_cluster, open_round, wait_for_turn
 from .revealed import aggregate_again, note_available, paid_without_aggregation
@@ -104,6 +105,8 @@ def settle(work: Workspace, current: LearningRound) -> None:
     assert aggregation is not None, "only an attested aggregation is settled"
     task = work.task(current.slot.task)
     task = _pay(work, current, task, _divide(work, current, aggregation, task))
+    if any(client.is_unchanged for client in current.clients) and has_converged(work.view, task):
+        task = replace(task, is_converged=True)
 
     _score(work, current, current.included)
     task = _update_participants(work, current, aggregation, task)
@@ -126,7 +129,7 @@ def _continue_task(work: Workspace, task: Task, outcome: SumOutcome) -> None:
     following, is_last = task.in_next_round(), task.round == task.specification.rounds
     if outcome is SumOutcome.SPOILT and (task.specification.rounds == 1 or has_failed(previous_round(work.view, task))):
         end_task(work, task, TaskStatus.CANCELLED)
-    elif is_last or outcome is SumOutcome.FINISHED:
+    elif is_last or task.is_converged or outcome is SumOutcome.FINISHED:
         end_task(work, task, TaskStatus.DONE)
     elif task.is_cancelled:
         end_task(work, task, TaskStatus.CANCELLED)
@@ -149,7 +152,8 @@ def _divide(work: Workspace, current: LearningRound, aggregation: Aggregation, t
     if is_by_worth(task.terms):
         accounts = [current.clients[position].account for position in current.included]
         standings = [standing(work.view, task.requester, account) for account in accounts]
-    return divide(task.specification, task.terms, current.included, aggregation.labels, standings)
+    unpaid = unchanged_positions(current.clients)
+    return divide(task.specification, task.terms, current.included, aggregation.labels, standings, unpaid=unpaid)
 
 
 def _pay(work: Workspace, current: LearningRound, task: Task, division: Division) -> Task:
@@ -163,7 +167,7 @@ def _pay(work: Workspace, current: LearningRound, task: Task, division: Division
 
 
 def _score(work: Workspace, current: LearningRound, paid: tuple[int, ...]) -> None:
-    """Reputation from facts on chain: a point for a model that was paid, minus one for a commitment not kept."""
+    """Reputation from facts on chain: a point for a new model that was paid, minus one for a commitment not kept."""
     is_counted = current.aggregation is not None and work.task(current.slot.task).terms is not None
     for position, client in enumerate(current.clients):
         points = 1 if position in paid else -1 if client.exclusion in FAULTS else 0
@@ -173,6 +177,8 @@ def _score(work: Workspace, current: LearningRound, paid: tuple[int, ...]) -> No
             assert participant is not None, "participants are kept"
             included = participant.included + (is_counted and position in paid)
             scored = replace(participant, reputation=participant.reputation + points, included=included)
+            if client.is_unchanged and position in paid:
+                scored = replace(participant, included=included, unchanged=participant.unchanged + is_counted)
             PARTICIPANTS.put(work.view, key, scored)
 
 
@@ -268,10 +274,12 @@ def _archive(work: Workspace, current: LearningRound, division: Division | None)
                 fee=share.fee,
                 balance_before=work.balance(client.account),
                 standing=share.standing,
+                is_unchanged=client.is_unchanged,
             )
         )
     aggregation = None if division is None else current.aggregation
-    is_paid = aggregation is not None or any(share.gross for share in shares.values())
+    has_earners = aggregation is not None and not unchanged_positions(current.clients) >= set(current.included)
+    is_paid = has_earners or any(share.gross for share in shares.values())
     settled = SettledRound(
         slot=current.slot,
         height=work.context.height,

@@ -197,13 +197,15 @@ class SeenModel(Record):
     """Where a model was seen last in a task.
 
     `owner` is the client that revealed it, which may submit it again in a later attempt of the same learning round;
-    None for a base or output model, which nobody may submit.
+    None for a base, output or repeated model.
     """
 
     owner: AccountId | None
     number: Unsigned
     height: Unsigned = 0
     """Of its first COMMIT or use in the task, where rounds run concurrently: see `copies`."""
+    author: AccountId | None = None
+    """Without an `owner`: the client that revealed it first, and may repeat it without pay."""
 
 
 @dataclass(frozen=True, slots=True)

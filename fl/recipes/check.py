@@ -2,7 +2,7 @@
 
 import time
 from collections.abc import Callable
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 import numpy as np
@@ -39,7 +39,7 @@ class CheckReport:
 def check_recipe(
     installation: Installation, data: Path, config: RecipeConfig, progress: Callable[[str], None]
 ) -> CheckReport:
-    """Build the model, train it for one round and evaluate it; raises `RecipeError`."""
+    """Build the model, train and evaluate it, and see whether a second round changes it; raises `RecipeError`."""
     progress("building the model")
     spec, initial = describe(installation, config, data)
     declaration = declare(installation, config, data)
@@ -52,6 +52,8 @@ def check_recipe(
     training_s = time.monotonic() - started
     progress("evaluating the trained model")
     after, again = learner.measure(trained, data, config), learner.measure(initial, data, config)
+    progress("training a second round")
+    retrained, _ = learner.train(trained, data, replace(config, round=config.round + 1))
     progress("counting the training samples")
     samples = count_samples(installation, data, config)
     warnings = list(logged_warnings(installation))
@@ -66,6 +68,11 @@ def check_recipe(
         warnings.append(f"the recipe {lacking}: it can train, but not with Shapley pay")
     if all(np.array_equal(trained[name], initial[name]) for name in initial):
         warnings.append("training changed no exchanged tensor: train the given model in place")
+    elif all(np.array_equal(trained[name], retrained[name]) for name in trained):
+        warnings.append(
+            "a second round gave the same model: an unchanged model earns nothing, and the task ends as converged "
+            "once no site's model changes; before edition 5 it counts as a copy"
+        )
     elif has_loss and after["loss"] >= before["loss"]:
         warnings.append("the test loss did not fall: try another learning rate")
     if has_loss and abs(again["loss"] - before["loss"]) > LOSS_TOLERANCE:

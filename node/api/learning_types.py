@@ -210,6 +210,10 @@ class TaskDetails(TaskLine):
     cohort: list[str]
     """The accounts to which a task with secure aggregation and without noise is pinned; otherwise empty."""
     is_cancelled: bool
+    is_converged: NotRequired[bool]
+    """Whether the task has ended because two successive rounds changed no model."""
+    remarks: NotRequired[list[str]]
+    """Sentences on convergence, repeated models and capped sample weights."""
     reserved: int
     valuing: str | None
     privacy: str
@@ -285,6 +289,8 @@ class RoundClient(TypedDict):
     base: str
     exclusion: str
     reason: str
+    is_unchanged: NotRequired[bool]
+    """Whether it revealed its base model or its own earlier one, which is aggregated but earns nothing."""
     commit: str | None
     commit_order: int | None
     reveal: str | None
@@ -326,6 +332,8 @@ class RoundDetails(TypedDict):
     """If false, the clients' `samples` are placeholders."""
     problem: str
     """Why it ended without a result; else empty."""
+    remarks: NotRequired[list[str]]
+    """Sentences on capped sample weights."""
     opened_height: int
     opened_ms: int
     clients: list[RoundClient]
@@ -415,6 +423,8 @@ class ClientReward(Payout):
     """What a client got in a learning round, and for its models in the whole task."""
 
     included: bool
+    is_unchanged: NotRequired[bool]
+    """As in `RoundClient`."""
     balance_before: int
     balance_after: int
     standing: float | None

@@ -9,10 +9,12 @@ A model gets its noise in training, by DP-SGD. Masks need the keys of the whole 
 duties: `masking` before COMMIT, `mask` before REVEAL, and `release` once all have revealed (see `privacy.masking`).
 """
 
+import shutil
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontextmanager
 from dataclasses import dataclass, field, replace
 from functools import partial
+from mmap import ACCESS_READ, mmap
 from pathlib import Path
 from typing import TypeVar
 
@@ -20,7 +22,7 @@ import trio
 
 from bflnode.consensus.codec.types import BlobId, Hash
 from bflnode.consensus.rounds.duties import MaskUpdate, ReleaseUpdate, Train
-from bflnode.fl.models.task_model import manifest_bytes
+from bflnode.fl.models.task_model import TaskModel, compressed_format, manifest_bytes
 from bflnode.fl.sums.noise import noisy_words
 from bflnode.fl.sums.ring import OutOfRangeError
 from bflnode.fl.sums.site_vector import parse_statistic
@@ -29,6 +31,7 @@ from bflnode.node.privacy.gate import Plan
 from bflnode.node.privacy.masking import DropoutError, MaskingClient
 from bflnode.node.workers.job_files import remove_results
 from bflnode.node.workers.worker_protocol import CompressJob
+from bflnode.storage.errors import disk_errors
 
 from .context import Tools, Work, look_at_data
 from .errors import CannotFulfilError
@@ -105,11 +108,13 @@ class OutputSteps(Work):
         """Compress a model that already has its noise.
 
         The rounding error goes into the next round's update. It is kept only once the gate has charged this model:
-        otherwise a model that the gate refused would leak through it.
+        otherwise a model that the gate refused would leak through it. The base model replaces an update that changes
+        no weight, because the chain recognises an unchanged model only by its id.
         """
         tools, duty, trained = self._tools, output.duty, _file(output)
         slot, held = duty.slot, self.held
         update, pending = tools.scratch_file("update", slot), held.path(slot.task, slot.number, "pending-residual")
+        model = await fetch_task_model(tools, duty.specification, duty.terms)
         job = CompressJob(
             duty.specification.architecture,
             trained_path=str(trained),
@@ -117,10 +122,12 @@ class OutputSteps(Work):
             output_path=str(update),
             residual_path=str(held.path(slot.task, slot.number, "residual")),
             next_residual_path=str(pending),
-            manifest=manifest_bytes(await fetch_task_model(tools, duty.specification, duty.terms)),
+            manifest=manifest_bytes(model),
         )
         try:
             await tools.trainer.run(job)
+            if tools.context().accepts_unchanged_models:
+                await trio.to_thread.run_sync(_replace_zero_update, update, Path(job.base_path), model)
             yield replace(output, path=update)
             await trio.to_thread.run_sync(held.move, pending, held.path(slot.task, slot.number + 1, "residual"))
         finally:
@@ -171,6 +178,14 @@ class OutputSteps(Work):
                 return await look_at_data(duty.specification, partial(work, context, task))
         except (DropoutError, OutOfRangeError) as error:
             raise CannotFulfilError(str(error)) from error
+
+
+def _replace_zero_update(update: Path, base: Path, model: TaskModel) -> None:
+    with disk_errors(update, "checking a compressed update"):
+        with update.open("rb") as file, mmap(file.fileno(), 0, access=ACCESS_READ) as data:
+            is_zero = compressed_format(model).is_zero(data)
+        if is_zero:
+            shutil.copyfile(base, update)
 
 
 def _file(output: Output) -> Path:

@@ -165,7 +165,8 @@ class ValidatorWork(Work):
                 await self._tools.exchange.fetch(
                     offered.model, max_bytes=offered.size_bytes, first=first, is_durable=False
                 )
-                if (offered.model, check.format_key) not in self._sound:
+                is_base = check.accepts_base and offered.model == offered.base
+                if not is_base and (offered.model, check.format_key) not in self._sound:
                     await trio.to_thread.run_sync(self._check, offered.model, check)
             except MissingError as error:
                 _log.warning("fetching the model of %s again: %s", offered.account.hex()[:12], error)

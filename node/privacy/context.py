@@ -5,7 +5,7 @@ The node reads the snapshot from its state and commands fetch it over RPC, so bo
 
 import json
 from collections.abc import Collection, Iterator
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from typing import Annotated, Any, Self
 
 from bflnode.consensus.chain.edition import rules_of
@@ -142,6 +142,7 @@ class Context:
         delta: `training.delta`; 0 for the delta of the chain's first edition.
         began_with_fixed_delta: whether the genesis has edition 4 or later.
         has_fixed_delta: whether the chain has such an edition now.
+        accepts_unchanged_models: whether a client may reveal its base model; only for duties, so not in the JSON.
         is_automatic: `tasks.automatic`.
         is_client: `training.enabled`.
     """
@@ -153,6 +154,7 @@ class Context:
     has_fixed_delta: bool = True
     is_automatic: bool = True
     is_client: bool = True
+    accepts_unchanged_models: bool = field(default=False, compare=False)
 
     def task(self, key: str) -> TaskView | None:
         """The task with this hexadecimal id."""
@@ -201,6 +203,7 @@ class ContextReader:
             delta=0.0 if settings is None else settings.training.delta,
             began_with_fixed_delta=rules_of(self._genesis.first_edition).has_fixed_delta,
             has_fixed_delta=current_rules(state).has_fixed_delta,
+            accepts_unchanged_models=current_rules(state).accepts_unchanged_models,
             is_automatic=settings is None or settings.tasks.automatic,
             is_client=settings is None or settings.training.enabled,
         )

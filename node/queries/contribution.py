@@ -14,10 +14,11 @@ from bflnode.consensus.chain.terms import WHOLE
 from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.codec.types import AccountId
 from bflnode.consensus.economy.contribution import gains
+from bflnode.consensus.economy.division import earning_positions
 from bflnode.consensus.economy.history import entry_behind, found_worths
 from bflnode.consensus.economy.payment import in_proportion
 from bflnode.consensus.economy.reputation import BAD_WEIGHT, POINT, advanced, is_barred, standing
-from bflnode.consensus.economy.valuation import players, valued_rounds
+from bflnode.consensus.economy.valuation import players, unpaid_players, valued_rounds
 from bflnode.consensus.store.tables import PARTICIPANTS
 from bflnode.consensus.store.task_tables import VALUATIONS, WORTH, Stage, Valuation
 from bflnode.consensus.store.tree import StateReader
@@ -39,7 +40,7 @@ WAITS = {
 def reputation_json(state: StateReader, settled: SettledRound, task: Task, position: int) -> ReputationTerms | None:
     """What a client's standing with the requester gave it in a learning round; None where it wasn't included."""
     assert task.terms is not None, "only contracts are paid by worth"
-    if settled.aggregation is None or position not in settled.included:
+    if position not in (earning := earning_positions(settled)):
         return None
     client = settled.clients[position]
     entry = entry_behind(state, task, client.account, client.standing)
@@ -48,8 +49,8 @@ def reputation_json(state: StateReader, settled: SettledRound, task: Task, posit
         "good": None if entry is None else entry.good,
         "bad": None if entry is None else entry.bad,
         "advance": None if entry is None else advanced(entry) / POINT,
-        "standings": sum(max(settled.clients[other].standing, 0) for other in settled.included) / POINT,
-        "clients": len(settled.included),
+        "standings": sum(max(settled.clients[other].standing, 0) for other in earning) / POINT,
+        "clients": len(earning),
         "pot": settled.reward * task.terms.reputation // WHOLE,
         "amount": client.gross,
     }
@@ -119,8 +120,8 @@ def worth_json(state: StateReader, task: Task, account: AccountId) -> WorthTerms
         "reserved": 0,
         "worth": None if own is None or worths is None else own.value,
         "worths": None if worths is None else sum(max(value, 0) for value in worths.values()),
-        "included": next((client.included for client in clients if client.account == account), 0),
-        "all_included": sum(client.included for client in clients),
+        "included": next((client.included - client.unchanged for client in clients if client.account == account), 0),
+        "all_included": sum(client.included - client.unchanged for client in clients),
         "pot": valuation.pot,
         "amount": 0 if own is None else own.amount,
         "centre": account_text(valuation.centres[0]) if valuation.centre_income else None,
@@ -144,7 +145,7 @@ def summarise_contribution(terms: WorthTerms) -> str:
         reserved = plain_tokens(terms["reserved"])
         return f"Contributions are not evaluated yet ({reserved} tokens reserved): {WAITS[terms['stage']]}."
     if not terms["included"]:
-        return "No model of this account was aggregated in the task, so it has no contribution payout."
+        return "No new model of this account was aggregated in the task, so it has no contribution payout."
     assert terms["amount"] is not None, "the task is evaluated"
     paid = f"{plain_tokens(terms['amount'])} of the {plain_tokens(terms['pot'])} tokens in the contribution pool"
     if terms["by_rounds"]:
@@ -161,7 +162,8 @@ def _rounds_json(state: StateReader, task: Task, valuation: Valuation, account: 
     """An account's gains in each valued learning round."""
     rounds = valued_rounds(state, task)
     found = tuple(gains(players(rounds), valuation.losses))
-    own = {gain.round: gain for gain in found if gain.account == account}
+    unpaid = unpaid_players(rounds)
+    own = {gain.round: gain for gain in found if gain.account == account and (gain.round, account) not in unpaid}
     counting = {gain.round for gain in found}
     return [
         {

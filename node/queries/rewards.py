@@ -22,11 +22,11 @@ from bflnode.consensus.chain.transaction import Available, Fault
 from bflnode.consensus.codec.bitmaps import has_bit
 from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.codec.types import TOKEN, AccountId, BlobId, TransactionId
-from bflnode.consensus.economy.division import expected_division, is_by_worth
+from bflnode.consensus.economy.division import earning_positions, expected_division, is_by_worth
 from bflnode.consensus.economy.history import found_worths
 from bflnode.consensus.economy.reputation import POINT
 from bflnode.consensus.economy.rewards import Payout, Ratio, bfln_payout
-from bflnode.consensus.store.tables import PARTICIPANTS, current_rules
+from bflnode.consensus.store.tables import PARTICIPANTS, SETTLED, current_rules, settled_key
 from bflnode.consensus.store.task_tables import WORTH
 from bflnode.consensus.store.tree import StateReader, StateTree
 from bflnode.node.api.learning_types import ClientReward, ContributionPayout, Place, Reward, Rewards, RewardTransactions
@@ -34,6 +34,7 @@ from bflnode.node.formatting import listed, plain_tokens
 from bflnode.storage.chain_store import ChainStore
 
 from .contribution import reputation_json, reputation_sentences, summarise_contribution, worth_json, worth_sentences
+from .task_remarks import REPEATED_AS_COPY, UNCHANGED, is_own_repeat
 
 MAX_BLOCKS_SEARCHED = 500
 """Blocks of a round that are searched for votes on a model: a round has about five, more only after long waits."""
@@ -93,7 +94,7 @@ def _other_contributors(settled: SettledRound, task: Task, state: StateReader) -
 
 
 def _client_rewards(settled: SettledRound, task: Task, state: StateReader) -> Iterator[ClientReward]:
-    worths = found_worths(state, task.id)
+    worths, earning = found_worths(state, task.id), earning_positions(settled)
     for position, client in enumerate(settled.clients):
         is_included = _is_included(settled, position)
         income = _income(settled, client.account)
@@ -101,6 +102,7 @@ def _client_rewards(settled: SettledRound, task: Task, state: StateReader) -> It
         yield {
             "account": account_text(client.account),
             "included": is_included,
+            "is_unchanged": client.is_unchanged,
             "exclusion": client.exclusion.name.lower(),
             "cluster": None if client.cluster < 0 else client.cluster,
             "gross": client.gross,
@@ -109,7 +111,7 @@ def _client_rewards(settled: SettledRound, task: Task, state: StateReader) -> It
             "aggregator_income": income,
             "balance_before": client.balance_before,
             "balance_after": client.balance_before + client.gross - client.fee + income,
-            "standing": client.standing / POINT if is_included and is_by_worth(task.terms) else None,
+            "standing": client.standing / POINT if position in earning and is_by_worth(task.terms) else None,
             "worth": None if worths is None else worths.get(client.account),
             "worth_income": None if paid_for_worth is None else paid_for_worth.amount,
         }
@@ -207,7 +209,12 @@ def _is_included(settled: SettledRound, position: int) -> bool:
 
 
 def _included_clients(settled: SettledRound) -> str:
-    return "1 client" if len(settled.included) == 1 else f"{len(settled.included)} clients"
+    count = len(earning_positions(settled))
+    return "1 client" if count == 1 else f"{count} clients"
+
+
+def _earning_labels(settled: SettledRound) -> list[int]:
+    return [settled.clients[position].cluster for position in earning_positions(settled)]
 
 
 def _income(settled: SettledRound, account: AccountId) -> int:
@@ -217,9 +224,9 @@ def _income(settled: SettledRound, account: AccountId) -> int:
 
 def _payout(settled: SettledRound, task: Task) -> Payout | None:
     """What BFLN's formula gives, where that has paid."""
-    if settled.aggregation is None or is_by_worth(task.terms):
+    if not (labels := _earning_labels(settled)) or is_by_worth(task.terms):
         return None
-    return bfln_payout(settled.aggregation.labels, settled.reward, task.specification.rho)
+    return bfln_payout(labels, settled.reward, task.specification.rho)
 
 
 def _formula(settled: SettledRound, task: Task, position: int) -> dict[str, Any]:
@@ -227,17 +234,17 @@ def _formula(settled: SettledRound, task: Task, position: int) -> dict[str, Any]
     client = settled.clients[position]
     share = expected_division(task.specification, task.terms, settled).shares.get(position)
     matches = None if share is None else (share.gross, share.fee) == (client.gross, client.fee)
-    if settled.aggregation is None or position not in settled.included:
+    if position not in (earning := earning_positions(settled)):
         return {"cluster": None, "cluster_size": None, "kappa": None, "gamma": None, "matches_formula": matches}
     payout = _payout(settled, task)
     return {
         "cluster": client.cluster,
-        "cluster_size": settled.aggregation.labels.count(client.cluster),
-        "included_clients": len(settled.included),
+        "cluster_size": _earning_labels(settled).count(client.cluster),
+        "included_clients": len(earning),
         "rho": task.specification.rho,
         "reward": settled.reward,
         "kappa": None if payout is None else _ratio_text(payout.kappa),
-        "gamma": None if payout is None else _ratio_text(payout.clients[settled.included.index(position)].gamma),
+        "gamma": None if payout is None else _ratio_text(payout.clients[earning.index(position)].gamma),
         "matches_formula": matches,
     }
 
@@ -255,30 +262,38 @@ def _client_sentences(
     store: ChainStore, state: StateReader, settled: SettledRound, task: Task, position: int
 ) -> list[str]:
     client = settled.clients[position]
+    before = SETTLED.get(state, settled_key(task.id, settled.slot.number - 1))
+    repeated = [REPEATED_AS_COPY] if is_own_repeat(client, before) else []
     if settled.aggregation is None:
-        return _unaggregated_sentences(settled, client)
+        return [*_unaggregated_sentences(settled, client), *repeated, *([UNCHANGED] if client.is_unchanged else [])]
     if position not in settled.included:
         return [
             "The client received no payout.",
             REASONS.get(client.exclusion, "The client's model was not aggregated."),
             *_evidence(store, settled, task, position),
+            *repeated,
             *(_straggler_rule(store, state, task) if client.exclusion is Exclusion.NO_COMMIT else ()),
         ]
-    payout = _payout(settled, task)
+    if client.is_unchanged:
+        return ["The client received no payout.", UNCHANGED]
+    payout, labels = _payout(settled, task), _earning_labels(settled)
     if payout is None:
         return reputation_sentences(task, reputation_json(state, settled, task, position))
-    own = payout.clients[settled.included.index(position)]
-    sizes = [settled.aggregation.labels.count(label) for label in range(len(settled.aggregation.centroids))]
+    own = payout.clients[earning_positions(settled).index(position)]
+    sizes = [labels.count(label) for label in sorted(set(labels))]
+    unchanged = len(settled.included) - len(labels)
     rho = task.specification.rho
     weight = " + ".join(f"{size}^{rho}" for size in sizes)
     return [
         f"{plain_tokens(payout.reward)} tokens were divided among {_included_clients(settled)} whose revealed "
-        f"models matched their commitments, in clusters of {listed(sizes)}.",
+        f"models matched their commitments, in clusters of {listed(sizes)}."
+        + f" Unchanged models, of which there were {unchanged}, do not count."
+        * bool(unchanged),
         f"The client was in cluster {own.cluster}, of size {own.cluster_size}. "
         f"kappa = R / ({weight}) = {_rounded_tokens(payout.kappa)} tokens (eq. 8), so its cluster earned "
         f"Gamma({own.cluster_size}) = kappa * {own.cluster_size}^{rho} = {_rounded_tokens(own.gamma)} tokens (eq. 7) "
         f"and each member Gamma / {own.cluster_size} = {plain_tokens(own.gross)}, rounded down.",
-        f"Each client pays an aggregation fee of kappa / {len(settled.included)} = {plain_tokens(own.fee)} (eq. 9): "
+        f"Each client pays an aggregation fee of kappa / {len(labels)} = {plain_tokens(own.fee)} (eq. 9): "
         f"the net payout is {plain_tokens(own.net)} tokens.",
     ]
 

@@ -34,6 +34,7 @@ from bflnode.node.task_profile import profile_of
 
 from .rewards import REASONS, round_status
 from .sum_tasks import SPOILT, strategy_text
+from .task_remarks import UNCHANGED, round_remarks
 
 LOST = {
     Exclusion.NO_COMMIT: "did not commit a model in time",
@@ -128,6 +129,7 @@ def round_json(
         **analysis_key(task.terms),
         "publishes_count": profile_of(task).publishes_count,
         "problem": "" if isinstance(found, LearningRound) else _problem(found, task),
+        "remarks": round_remarks(found, task),
         "opened_height": found.opened_height,
         "opened_ms": found.opened_header_ms,
         "clients": [_client_json(found, position, told or {}) for position in range(len(found.clients))],
@@ -263,7 +265,8 @@ def _client_json(
         "classes": list(held_classes(client.classes)),
         "base": client.base.hex(),
         "exclusion": client.exclusion.name.lower(),
-        "reason": REASONS.get(client.exclusion, ""),
+        "reason": REASONS.get(client.exclusion, UNCHANGED if client.is_unchanged else ""),
+        "is_unchanged": client.is_unchanged,
         "commit": None if client.committed is None else client.committed.transaction.hex(),
         "commit_order": None if client.committed is None else client.committed.order,
         "reveal": None if client.revealed is None else client.revealed.transaction.hex(),

@@ -32,6 +32,7 @@ from bflnode.storage.blob_store import BlobStore
 
 from .manifests import known_model, model_label, task_class_names
 from .sum_tasks import strategy_text
+from .task_remarks import task_remarks
 
 RECIPE_APPROVAL = (
     "pay by contribution needs validators with more than two thirds of the stake, and a computing centre if the task "
@@ -93,6 +94,8 @@ def task_json(state: StateReader, task: Task, blobs: BlobStore | None = None) ->
         "colluders": profile_of(task).colluders,
         "cohort": [account_text(account) for account in task.cohort],
         "is_cancelled": task.is_cancelled,
+        "is_converged": task.is_converged,
+        "remarks": task_remarks(state, task),
         "reserved": task.reserved,
         "valuing": None if valuation is None else valuation.stage.name.lower(),
         "privacy": privacy_text(task.terms, task.specification.clients_max),

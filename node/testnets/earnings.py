@@ -118,7 +118,8 @@ def _missed_text(settled: int, paid: int, own: Sequence[tuple[SettledRound, Sett
     """In how many learning rounds it was paid if not in all, and why not."""
     if paid == settled:
         return ""
-    why = dict.fromkeys(LEFT_OUT[client.exclusion] for _, client in own if not client.gross)
+    unpaid = (client for _, client in own if not client.gross)
+    why = dict.fromkeys("unchanged" if client.is_unchanged else LEFT_OUT[client.exclusion] for client in unpaid)
     return f"{paid} of {settled} rounds: {' and '.join(why) or 'not registered'}"
 
 

@@ -8,6 +8,7 @@ import shlex
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import ExitStack
 from dataclasses import asdict, dataclass, field, replace
+from itertools import chain
 from pathlib import Path
 from statistics import fmean
 from typing import Any
@@ -48,6 +49,7 @@ from bflnode.node.queries.analyses import analysis
 from bflnode.node.queries.inspector import Inspector, Sources
 from bflnode.node.queries.manifests import known_model
 from bflnode.node.queries.sum_tasks import strategy_text
+from bflnode.node.queries.task_remarks import task_remarks
 from bflnode.node.state.journal import EVALUATIONS, Journal, RoundEntry
 from bflnode.node.state.stored_chain import open_store
 from bflnode.node.task_profile import profile_of
@@ -444,6 +446,7 @@ class _Reporter:
         return {
             "model": first.specification.architecture if model is None else model.label,
             **report_keys(first),
+            "remarks": task_remarks(self._state, first),
             "strategy": "" if profile_of(first).has_clusters else strategy_text(first),
             "privacy_note": "" if model is None else privacy_note(first.terms, model.manifest),
         }
@@ -573,13 +576,15 @@ def _unfinished(state: StateReader, task: Task) -> str:
     """What a task lacks; nothing when it is done. A task on sums may end early, or outlast a failed round."""
     settled = [record for _, record in SETTLED.scan(state, task.id)]
     done = sum(record.aggregation is not None for record in settled)
-    if task.status is TaskStatus.DONE and (done == task.specification.rounds or not profile_of(task).has_clusters):
+    may_end_early = task.is_converged or not profile_of(task).has_clusters
+    if task.status is TaskStatus.DONE and (done == task.specification.rounds or may_end_early):
         return ""
     return f"is {task.status.name.lower()} with {done} of {task.specification.rounds} rounds aggregated"
 
 
 def _paid(record: SettledRound) -> Iterator[SettledClient]:
-    return (client for client in record.clients if client.gross > 0)
+    included = (record.clients[position] for position in record.included if record.aggregation is not None)
+    return chain((one for one in record.clients if one.gross > 0), (one for one in included if one.is_unchanged))
 
 
 def _is_of(entry: RoundEntry, record: SettledRound) -> bool:

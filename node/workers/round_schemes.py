@@ -84,10 +84,13 @@ class UpdateCheck:
     Attributes:
         format_key: equal for checks that accept the same files, so a caller can cache verdicts by it.
         run: reads a stored file; raises one of `INVALID_UPDATE`, or `MissingError`.
+        accepts_base: a client's base model stands for a zero update, and needs no check. Before edition 5 the chain
+            excludes it earlier.
     """
 
     format_key: Hashable
     run: Callable[[BlobId], None]
+    accepts_base: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -216,7 +219,7 @@ class ModelScheme(RoundScheme):
             return UpdateCheck(model.table.layout.prefix, partial(self._check_model, model.table))
         layout = compressed_format(model)
         key = layout.table.layout.prefix, frozenset(layout.exact)
-        return UpdateCheck(key, partial(self._check_compressed, layout))
+        return UpdateCheck(key, partial(self._check_compressed, layout), accepts_base=True)
 
     def input_files(self, inputs: RoundInputs) -> dict[BlobId, int]:
         """The manifest, and the base models if decoding, comparing or aggregating needs them."""

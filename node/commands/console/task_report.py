@@ -164,12 +164,13 @@ def render_task(
     deadlines = specification.pop("deadlines")
     if not answer["trains_locally"]:
         specification = {name: value for name, value in specification.items() if name in SUM_SETTINGS}
-    status = STATUSES.get(answer["status"], answer["status"])
+    status = STATUSES.get(answer["status"], answer["status"]) + " (converged)" * answer.get("is_converged", False)
     facts(
         [
             ("task", answer["id"]),
             ("status", f"{status}, round {answer['round']} of {answer['rounds']}"),
             *([("reason", answer["status_reason"])] if answer.get("status_reason") else []),
+            *(("note", remark) for remark in answer.get("remarks", ())),
             *([("waiting for", awaited)] if awaited else []),
             *([("model", answer.get("model_label", answer["architecture"]))] if answer["has_model"] else []),
             *query,

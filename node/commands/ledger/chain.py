@@ -229,6 +229,9 @@ def _render_round(answer: "learning_types.Round") -> None:
         lines.append(("settled", f"block {answer['height']}, after {duration(answer['duration_ms'])}"))
     if answer.get("problem"):  # older nodes don't say it
         lines.append(("void because" if answer["status"] == "void" else "problem", answer["problem"]))
+    lines += [("note", remark) for remark in answer.get("remarks", ())]
+    if unchanged := [short(client["account"]) for client in answer["clients"] if client.get("is_unchanged")]:
+        lines.append(("unchanged models", f"{', '.join(unchanged)}: no pay and no penalty"))
     good = sum(vote["fault"] == "none" for vote in answer["attestations"])
     lines += [
         ("aggregate", answer["aggregate"]),

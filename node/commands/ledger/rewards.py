@@ -112,6 +112,8 @@ def _nats(micronats: int | None) -> str | None:
 
 
 def _left_out(client: "learning_types.ClientReward") -> str:
+    if client["exclusion"] == "none" and client.get("is_unchanged"):
+        return "from pay: unchanged model"
     return "-" if client["exclusion"] == "none" else str(client["exclusion"]).replace("_", " ")
 
 

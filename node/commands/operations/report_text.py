@@ -35,6 +35,8 @@ def print_report(report: dict[str, Any]) -> None:
     if privacy := chain.get("privacy") or chain.get("privacy_note"):
         click.echo(f"Privacy: {privacy.removesuffix('.')}.")
     _print_learning(report)
+    for remark in chain.get("remarks", ()):
+        click.echo(remark)
     _print_balances(report["balances"])
     for check in report["checks"]:
         click.echo(f"{mark(check['ok'])} {check['title']}: {printable(check['detail'])}")

@@ -71,7 +71,7 @@ def test_one_output_for_all_clusters_is_everybodys_next_base_and_clusters_decide
 
 
 def test_the_common_output_handed_in_is_a_copy_until_it_is_forgotten() -> None:
-    harness = opened()
+    harness = opened(edition=4)
     harness.play_round()
     base = harness.round.clients[0].base
     harness.block(*(harness.commit(actor, model=base if actor == 3 else None) for actor in range(4)))

@@ -221,7 +221,7 @@ def play_with(harness: Harness, actor: int, model: Any) -> Exclusion:
 
 def test_base_model_handed_in_again_is_a_copy() -> None:
     """a base/output model of the last K rounds: a copy, or a lazy client."""
-    assert play_with(opened(), 0, SPECIFICATION.initial_model) is Exclusion.COPY
+    assert play_with(opened(edition=4), 0, SPECIFICATION.initial_model) is Exclusion.COPY
 
 
 def test_output_of_the_last_rounds_is_a_copy() -> None:
@@ -240,7 +240,7 @@ def test_model_of_another_client_in_an_earlier_round_is_a_copy() -> None:
 
 def test_own_model_of_an_earlier_round_is_a_copy() -> None:
     """Nothing else may reuse an id."""
-    harness = opened()
+    harness = opened(edition=4)
     old = harness.model(0)
     harness.play_round()
     assert play_with(harness, 0, old) is Exclusion.COPY
@@ -249,7 +249,7 @@ def test_own_model_of_an_earlier_round_is_a_copy() -> None:
 def test_model_is_forgotten_after_the_last_k_rounds() -> None:
     """of the last K rounds."""
     for rounds, expected in ((3, Exclusion.COPY), (4, Exclusion.NONE)):
-        harness = opened(rounds=6, parameters={"copy_memory_rounds": 3})
+        harness = opened(edition=4, rounds=6, parameters={"copy_memory_rounds": 3})
         for _ in range(rounds):
             harness.play_round()
         assert play_with(harness, 0, blob("model", 0, 1)) is expected

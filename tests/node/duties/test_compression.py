@@ -135,3 +135,23 @@ async def test_blobs_stay_within_the_prediction_of_the_pruning_window(tmp_path):
         running_round = predicted.download_bytes + 3 * MODEL.size_bytes
         # The global model of the round before the window was nobody's base.
         await eventually(lambda: blobs.used_size() == predicted.disk_bytes - running_round - MODEL.size_bytes)
+
+
+async def test_sites_that_learn_nothing_reveal_their_base_model_and_the_task_converges(tmp_path, monkeypatch):
+    homes = small_network(tmp_path, validators=2, rounds=5, agreed=INT8).homes
+    async with opened(homes) as nodes:
+        for node in nodes:
+
+            async def lazy(job, on_progress, execute=node.trainer._execute):
+                if isinstance(job, CompressJob):
+                    Path(job.trained_path).write_bytes(Path(job.base_path).read_bytes())
+                return await execute(job, on_progress)
+
+            monkeypatch.setattr(node.trainer, "_execute", lazy)
+        async with going(nodes):
+            await until_done(nodes)
+        rounds = settled_rounds(nodes[0])
+    assert [[(one.is_unchanged, one.gross) for one in settled.clients] for settled in rounds] == [[(True, 0)] * 2] * 2
+    assert verified(homes[0]) == (True, [2])
+    assert "done (converged)" in run("task", "show", "0", "--home", homes[0].root).output
+    assert run("reward", "audit", "--home", homes[0].root).exit_code == 0

@@ -1,0 +1,94 @@
+"""Remarks for a task's requester on what the rules did to its rounds: repeated models, and capped sample weights."""
+
+from collections.abc import Iterator, Sequence
+from statistics import median_low
+
+from bflnode.consensus.chain.specification import Weighting
+from bflnode.consensus.chain.task import (
+    MOST_MEDIAN_SAMPLES,
+    Exclusion,
+    LearningRound,
+    RoundClient,
+    SettledClient,
+    SettledRound,
+    Task,
+)
+from bflnode.consensus.store.tables import PARTICIPANTS, SETTLED, current_rules, settled_key
+from bflnode.consensus.store.tree import StateReader
+from bflnode.node.task_profile import profile_of
+
+UNCHANGED = (
+    "The client revealed its base model, or the same model as before. An unchanged model is aggregated and costs no "
+    "reputation, but earns nothing."
+)
+
+REPEATED_AS_COPY = (
+    "Up to edition 4 a client's own unchanged model counts as a copy, even if its training has converged: use fewer "
+    "rounds, or see `bflnode chain upgrade`."
+)
+
+
+def task_remarks(state: StateReader, task: Task) -> list[str]:
+    """Sentences on the task's latest archived round and on its participants."""
+    return [*_repeats(state, task), *_capped_claims(state, task)]
+
+
+def round_remarks(found: LearningRound | SettledRound, task: Task) -> list[str]:
+    """Sentences on one round. Its record has only the capped counts."""
+    counts = [client.samples for client in found.clients]
+    if not counts or not _weighs_samples(task) or max(counts) != (cap := MOST_MEDIAN_SAMPLES * median_low(counts)):
+        return []
+    return [f"{_cap_text(cap)}; clients at the cap: {counts.count(cap)}."]
+
+
+def is_own_repeat(client: RoundClient | SettledClient, before: SettledRound | None) -> bool:
+    """Whether a client was excluded as a copier for its base model, or for its own model of the round before."""
+    if client.exclusion is not Exclusion.COPY or client.revealed is None:
+        return False
+    earlier = () if before is None else before.clients
+    own = (one for one in earlier if one.account == client.account and one.exclusion is not Exclusion.COPY)
+    return client.revealed.model in (client.base, *(one.revealed.model for one in own if one.revealed))
+
+
+def _repeats(state: StateReader, task: Task) -> Iterator[str]:
+    if task.is_converged:
+        yield (
+            f"The task converged in round {task.round} of {task.specification.rounds}: for two rounds every client "
+            "revealed an unchanged model, and the global model stayed the same. Unpaid rewards were refunded."
+        )
+        return
+    number = task.round if SETTLED.get(state, settled_key(task.id, task.round)) else task.round - 1
+    if number == 0 or (last := SETTLED.get(state, settled_key(task.id, number))) is None:
+        return
+    clients = f"of {len(last.clients)} clients"
+    if unchanged := sum(client.is_unchanged for client in last.clients):
+        yield (
+            f"In round {number}, {unchanged} {clients} revealed an unchanged model, which is aggregated but earns "
+            "nothing. Their training has converged, or does not change the weights."
+        )
+    if any(client.exclusion is Exclusion.COPY for client in last.clients):
+        before = SETTLED.get(state, settled_key(task.id, number - 1))
+        if repeated := sum(is_own_repeat(client, before) for client in last.clients):
+            yield f"In round {number}, {repeated} {clients} revealed the same model again. {REPEATED_AS_COPY}"
+
+
+def _capped_claims(state: StateReader, task: Task) -> Iterator[str]:
+    if not (_weighs_samples(task) and current_rules(state).bounds_samples):
+        return
+    claims: Sequence[int] = [one.samples for _, one in PARTICIPANTS.scan(state, task.id) if not one.is_leaving]
+    cap = MOST_MEDIAN_SAMPLES * median_low(claims or [0])
+    if capped := sorted((claim for claim in claims if claim > cap), reverse=True):
+        share, uncapped = cap / sum(min(claim, cap) for claim in claims), capped[0] / sum(claims)
+        yield (
+            f"{_cap_text(cap)}, which affects {len(capped)} of {len(claims)} clients: the largest has {capped[0]:,} "
+            f"samples, and {share:.0%} of the weight instead of {uncapped:.0%}."
+        )
+
+
+def _weighs_samples(task: Task) -> bool:
+    profile = profile_of(task)
+    return task.specification.weighting is Weighting.SAMPLES and profile.publishes_count and profile.trains_locally
+
+
+def _cap_text(cap: int) -> str:
+    return f"Sample weights are capped at {cap:,}, {MOST_MEDIAN_SAMPLES} times the median"

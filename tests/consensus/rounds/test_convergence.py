@@ -137,11 +137,11 @@ def test_with_shapley_pay_only_new_models_have_worth():
 
 
 def test_without_a_valuation_unchanged_rounds_do_not_count_as_participation():
-    harness = ordered(VALUED_TERMS)
+    harness = ordered(replace(VALUED_TERMS, unseal_ms=20_000))
     play(harness, OWN)
     play(harness, {0: OWN[0]})
-    while harness.task.status is TaskStatus.VALUING:
-        harness.wait(VALUED_TERMS.unseal_ms)
+    harness.wait(60_000)
+    assert harness.task.status is TaskStatus.DONE
     amounts = [WORTH.get(harness.tree, harness.task_id + harness.account(actor)).amount for actor in range(3)]
     assert amounts == [amounts[0], 2 * amounts[0], 2 * amounts[0]]
 

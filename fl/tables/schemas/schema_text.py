@@ -4,6 +4,7 @@ Such a file may hold other tables beside it: it can be the network's file, or on
 """
 
 import json
+import os
 from collections.abc import Mapping
 from pathlib import Path
 
@@ -79,10 +80,16 @@ def schema_file_beside(path: Path) -> Path | None:
     return next((place for place in places if place.is_file() and _schema_in(place) is not None), None)
 
 
-def _schema_in(path: Path) -> Schema | None:
+def _schema_in(path: Path, *, follows_path: bool = True) -> Schema | None:
+    """The file's table `[schema]`. In a network file or a task file, `schema` may instead name the file that has it."""
     try:
-        document = parse_toml_text(read_text(path, MAX_BYTES))
-        return Schema.from_document(document["schema"]) if "schema" in document else None
+        entry = parse_toml_text(read_text(path, MAX_BYTES)).get("schema")
+        if follows_path and isinstance(entry, str):
+            named = path.parent / os.path.expanduser(entry)  # noqa: PTH111 - Path's raises for an unknown user
+            if (schema := _schema_in(named, follows_path=False)) is None:
+                raise SchemaError(f"{named} has no table [schema]: draft one with `bflnode data schema`")
+            return schema
+        return None if entry is None else Schema.from_document(entry)
     except SchemaError as error:
         raise SchemaError(f"{path}: {error}") from error
     except OSError as error:

@@ -213,8 +213,9 @@ def _note_token_file(context: click.Context, _parameter: click.Parameter, value:
 
 
 def rpc_url() -> str | None:
-    """What `--rpc` said."""
-    url: str | None = click.get_current_context().meta.get(RPC_URL)
+    """The value of `--rpc`; None also outside a command, where the Python API uses the commands' functions."""
+    context = click.get_current_context(silent=True)
+    url: str | None = None if context is None else context.meta.get(RPC_URL)
     return url
 
 

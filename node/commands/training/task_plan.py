@@ -43,7 +43,7 @@ from .propensity import with_propensity_models
 from .task_result import wait_for_result
 
 if TYPE_CHECKING:
-    from bflnode.node.api.learning_types import Model
+    from bflnode.node.api.learning_types import Model, Task
 
 NO_MANIFESTS = (
     "encoders, recipes, intensity, and class names that are long, non-ASCII or over 100 need edition 4: the chain's "
@@ -159,6 +159,16 @@ def _export_result(home: Home, reference: str, folder: Path, key: str) -> Path:
 
 def equal_open_task(reader: Reader, body: TaskPublish) -> str:
     """The id of this account's open task with the same settings; empty if there is none."""
+    own = reader.account()["account"]
+    for line in reader.tasks():
+        is_open = line["requester"] == own and line["status"] in OPEN
+        if is_open and has_settings_of(reader.task(reference=line["id"]), body):
+            return line["id"]
+    return ""
+
+
+def has_settings_of(task: "Task", body: TaskPublish) -> bool:
+    """Whether a task on the chain has a draft's settings, apart from those that each draft or the chain sets anew."""
 
     def settings(specification: dict[str, Any], terms: dict[str, Any] | None) -> dict[str, Any]:
         return {
@@ -167,13 +177,8 @@ def equal_open_task(reader: Reader, body: TaskPublish) -> str:
             **dict.fromkeys(("validation_set", "seal", "has_fixed_delta", "input_version")),
         }
 
-    own, wanted = reader.account()["account"], settings(record_to_json(body.specification), record_to_json(body.terms))
-    for line in reader.tasks():
-        if line["requester"] == own and line["status"] in OPEN:
-            task = reader.task(reference=line["id"])
-            if settings(task["specification"], task["terms"]) == wanted:
-                return task["id"]
-    return ""
+    wanted = settings(record_to_json(body.specification), record_to_json(body.terms))
+    return settings(task["specification"], task["terms"]) == wanted
 
 
 def duplicate_warning(task: str) -> str:

@@ -27,6 +27,7 @@ if TYPE_CHECKING:
     from bflnode.consensus.chain.transaction import TaskRegister
     from bflnode.consensus.codec.types import Hash
     from bflnode.node.api import chain_types, learning_types
+    from bflnode.node.commands.console.task_report import Plan
     from bflnode.node.config.home import Home
     from bflnode.node.queries.reader import Reader
     from bflnode.node.tasks.publish import Draft
@@ -164,26 +165,19 @@ def task_publish(
     If the file names a recipe's folder, this command runs that code to build the initial model, also with --dry-run.
     """
     from bflnode.node.commands.console.task_report import render_plan, unprotected_text
-    from bflnode.node.commands.console.unconfirmed import is_unconfirmed
-    from bflnode.node.config.settings import load_configuration
     from bflnode.node.tasks.task_file import read_order
 
-    from .task_plan import draft_for_chain, duplicate_warning, equal_open_task, plan_for
+    from .task_plan import draft_for_chain
 
     if as_json and not (yes or dry_run):
         raise click.UsageError("--json cannot prompt for confirmation: give --yes, or --dry-run.")
     order = draft_for_chain(read_order(file), file.parent, home, dry_run, for_recipe)
     with reading(home) as reader:
-        plan = plan_for(reader, order, load_configuration(home).storage.keep_rounds)
-        is_resumed = is_unconfirmed(home, reader.status()["chain_id"], order.body)
-        if not is_resumed and (equal := equal_open_task(reader, order.body)):
-            plan["notes"].append(duplicate_warning(equal))
+        plan = review_draft(reader, home, order)
         if dry_run:
             emit(plan, as_json, render_plan)
             return
-        require_running(reader, home)
-        if plan["obstacle"] and not is_resumed:
-            raise CommandError(plan["obstacle"])
+        require_publishable(reader, home, order, plan)
         if not yes:
             require_terminal("review the task with --dry-run, then give --yes")
             render_plan(plan)
@@ -191,10 +185,40 @@ def task_publish(
         elif not as_json:
             for line in ([unprotected_text(plan)] if plan["unprotected_files"] else []) + plan["notes"]:
                 click.echo(line, err=True)
-        _keep_files(home, order)
-        sent = send(reader, home, order.body, reader.account(), wait=wait)
+        sent = publish_draft(reader, home, order, wait=wait)
         answer = {**sent, "task": _wait_for_acceptance(reader, sent["id"])} if wait else {**sent}
     emit(answer | ({"notes": plan["notes"]} if plan["notes"] else {}), as_json, _render_published)
+
+
+def review_draft(reader: "Reader", home: "Home", order: "Draft") -> "Plan":
+    """The cost, conditions and warnings of publishing a task from this home now."""
+    from bflnode.node.config.settings import load_configuration
+
+    from .task_plan import duplicate_warning, equal_open_task, plan_for
+
+    plan = plan_for(reader, order, load_configuration(home).storage.keep_rounds)
+    if not _is_resumed(reader, home, order) and (equal := equal_open_task(reader, order.body)):
+        plan["notes"].append(duplicate_warning(equal))
+    return plan
+
+
+def require_publishable(reader: "Reader", home: "Home", order: "Draft", plan: "Plan") -> None:
+    """Raise `CommandError` if the node is stopped, or if the chain would refuse the reviewed task."""
+    require_running(reader, home)
+    if plan["obstacle"] and not _is_resumed(reader, home, order):
+        raise CommandError(plan["obstacle"])
+
+
+def publish_draft(reader: "Reader", home: "Home", order: "Draft", *, wait: bool) -> "chain_types.Sent":
+    """Serve a task's files and pay for the task. The transaction's id is the task's. Raises as `send`."""
+    _keep_files(home, order)
+    return send(reader, home, order.body, reader.account(), wait=wait)
+
+
+def _is_resumed(reader: "Reader", home: "Home", order: "Draft") -> bool:
+    from bflnode.node.commands.console.unconfirmed import is_unconfirmed
+
+    return is_unconfirmed(home, reader.status()["chain_id"], order.body)
 
 
 def _keep_files(home: "Home", order: "Draft") -> None:
@@ -256,18 +280,23 @@ def task_cancel(reference: str, wait: bool, home: "Home", as_json: bool) -> None
 
     Unspent escrow is refunded. The current learning round is still paid.
     """
+    with reading(home) as reader:
+        answer = cancel_task(reader, home, reference, wait=wait)
+    emit_sent(answer, as_json)
+
+
+def cancel_task(reader: "Reader", home: "Home", reference: str, *, wait: bool) -> "chain_types.Sent":
+    """Cancel an open task of the home's account. Raises as `send`."""
     from bflnode.consensus.chain.transaction import TaskCancel
 
-    with reading(home) as reader:
-        require_running(reader, home)
-        found, own = reader.task(reference=reference), reader.account()
-        _require_open(found)
-        if found["terms"] is None:
-            raise CommandError(f"task {found['name']} is in the genesis, and cannot be cancelled")
-        if found["requester"] != own["account"]:
-            raise CommandError(f"only its requester can cancel task {found['name']}: {found['requester']}")
-        answer = send(reader, home, TaskCancel(_id(found)), own, wait=wait)
-    emit_sent(answer, as_json)
+    require_running(reader, home)
+    found, own = reader.task(reference=reference), reader.account()
+    _require_open(found)
+    if found["terms"] is None:
+        raise CommandError(f"task {found['name']} is in the genesis, and cannot be cancelled")
+    if found["requester"] != own["account"]:
+        raise CommandError(f"only its requester can cancel task {found['name']}: {found['requester']}")
+    return send(reader, home, TaskCancel(_id(found)), own, wait=wait)
 
 
 @task.command("register", epilog=examples("bflnode task register", "bflnode task register digits --data photos --json"))

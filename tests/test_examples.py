@@ -50,7 +50,7 @@ def figures() -> Iterator[Any]:
 
 @pytest.mark.usefixtures("stored")
 def test_the_notebook_draws_a_network_and_an_experiment(figures: Any) -> None:
-    (notebook,) = NOTEBOOKS
+    notebook = EXAMPLES / "network.ipynb"
     names: dict[str, Any] = {}
     for cell in json.loads(notebook.read_text(encoding="utf-8"))["cells"]:
         if cell["cell_type"] == "code":

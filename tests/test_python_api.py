@@ -17,7 +17,7 @@ from tests.installation import ROOT
 
 PAGE = (ROOT / "docs/reference/python-api.md").read_text(encoding="utf-8")
 MODULES = sorted(f"bflnode.{path.stem}".removesuffix(".__init__") for path in (ROOT / "package").glob("*.py"))
-_, NODE, EXPERIMENT, DATASET, WEIGHTS = re.findall(r"```python\n(.*?)```", PAGE, re.DOTALL)
+_, NODE, EXPERIMENT, _, DATASET, WEIGHTS = re.findall(r"```python\n(.*?)```", PAGE, re.DOTALL)
 
 
 @pytest.mark.parametrize("name", MODULES)
@@ -51,7 +51,7 @@ def test_example_prints_its_documented_output(example: str, folder: Path, monkey
     assert capsys.readouterr().out == example.partition("# prints: ")[2]
 
 
-def test_client_and_datasets_import_without_torch() -> None:
-    script = "import sys, bflnode.client, bflnode.datasets; sys.exit('torch' in sys.modules)"
+def test_client_datasets_and_studies_import_without_torch() -> None:
+    script = "import sys, bflnode.client, bflnode.datasets, bflnode.studies; sys.exit('torch' in sys.modules)"
 
     assert subprocess.run([sys.executable, "-P", "-c", script], check=False).returncode == 0

@@ -112,13 +112,36 @@ def wald_test(found: Findings, *terms: str) -> JointTest:
         raise InferenceError("a joint test needs a term: name one or more")
     groups = {group["term"]: group["coefficients"] for group in found["term_groups"]}
     names = list(dict.fromkeys(name for term in terms for name in groups.get(term, [term])))
-    values, covariance = _moments(found, names, also=list(groups))
+    return _joint_test(found, ", ".join(terms), *_moments(found, names, also=list(groups)))
+
+
+def restriction_test(found: Findings, restrictions: Sequence[Mapping[str, float]]) -> JointTest:
+    """The joint test that each of these contrasts is 0."""
+    names = list(dict.fromkeys(name for weights in restrictions for name in weights))
+    values, covariance = _moments(found, names)
+    matrix = np.array([[weights.get(name, 0) for name in names] for weights in restrictions], np.float64)
+    if not (matrix.size and np.isfinite(matrix).all() and matrix.any(axis=1).all()):
+        raise InferenceError("each contrast of a joint test needs finite weights that are not all 0: correct them")
+    return _joint_test(found, "the contrasts", matrix @ values, matrix @ covariance @ matrix.T)
+
+
+def interval_quantile(found: Findings, alpha: float) -> float:
+    """The half-width in standard errors of a two-sided interval with confidence 1 - `alpha`."""
+    from scipy.special import ndtri, stdtrit
+
+    if not 0 < alpha < 1:
+        raise InferenceError(f"alpha is {alpha}: give a value between 0 and 1, such as 0.05 for 95 % intervals")
+    freedom = found["metrics"].get("degrees_of_freedom")
+    return -float(ndtri(alpha / 2) if freedom is None else stdtrit(freedom, alpha / 2))
+
+
+def _joint_test(found: Findings, label: str, values: Vector, covariance: Vector) -> JointTest:
     errors = np.sqrt(covariance.diagonal())
     eigenvalues, vectors = np.linalg.eigh(covariance / np.outer(errors, errors))
     if eigenvalues[0] < MIN_EIGENVALUE:
-        raise InferenceError(f"the estimates of {', '.join(terms)} are perfectly correlated: test fewer coefficients")
+        raise InferenceError(f"the estimates of {label} are perfectly correlated: test fewer coefficients")
     statistic = float(np.square(values / errors @ vectors) @ (1 / eigenvalues))
-    return chi_squared_test(", ".join(terms), statistic, len(names), found["metrics"].get("degrees_of_freedom"))
+    return chi_squared_test(label, statistic, len(values), found["metrics"].get("degrees_of_freedom"))
 
 
 def chi_squared_test(term: str, statistic: float, freedom: int, residual_freedom: float | None = None) -> JointTest:

@@ -1,0 +1,1 @@
+"""Publishes statistical analyses from Python, and presents their results; `bflnode.studies` exports the names."""

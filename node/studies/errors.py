@@ -1,0 +1,51 @@
+"""The exceptions of `bflnode.studies`."""
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+from bflnode.fl.data.samples import DatasetError
+from bflnode.fl.formulas.terms import PlanError
+from bflnode.node.api.errors import QuestionError, UnreachableError
+from bflnode.node.commands.console.options import UNREACHABLE, CommandError
+from bflnode.node.config.home import HomeError
+from bflnode.node.config.toml_file import TomlFileError
+from bflnode.node.keys.signer_messages import SignerError
+from bflnode.node.tasks.builder import OrderError
+from bflnode.storage.errors import StorageError
+
+
+class StudyError(Exception):
+    """The base class. It is raised itself for an unusable home, an unknown task, or a result that is not there."""
+
+
+class SettingsError(StudyError, ValueError):
+    """An invalid formula, setting or data dictionary. Nothing was published."""
+
+
+class PublicationError(StudyError):
+    """The chain would refuse a transaction, has refused it, or has not confirmed it in time."""
+
+
+class AnalysisFailed(StudyError):
+    """An analysis ended without a result. `failure` is the code of the cause, as in `task result --json`."""
+
+    def __init__(self, message: str, failure: str | None = None) -> None:
+        super().__init__(message)
+        self.failure = failure
+
+
+@contextmanager
+def translated(kind: type[StudyError] = StudyError) -> Iterator[None]:
+    """Turn the errors that the command line prints into public exceptions; `kind` is for those without their own."""
+    try:
+        yield
+    except (OrderError, PlanError, TomlFileError, DatasetError) as error:
+        raise SettingsError(str(error)) from None
+    except UnreachableError:
+        raise
+    except CommandError as error:
+        raise (UnreachableError if error.code == UNREACHABLE else kind)(error.message) from None
+    except QuestionError as error:
+        raise kind(str(error)) from None
+    except (HomeError, StorageError, SignerError) as error:
+        raise StudyError(str(error)) from None

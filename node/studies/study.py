@@ -1,0 +1,242 @@
+"""A node's home, a study on a data dictionary, and plans of analyses."""
+
+import os
+import sys
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Mapping, Sequence
+from difflib import get_close_matches
+from pathlib import Path
+from typing import Any, Generic, TypeVar
+
+from bflnode.fl.sums.plans.building import build_plan
+from bflnode.fl.sums.plans.keys import ANALYSIS_KEYS
+from bflnode.fl.tables.schemas.schema import Schema
+from bflnode.fl.tables.schemas.schema_text import read_schema
+from bflnode.node.commands.console.options import DEFAULT_HOME
+from bflnode.node.config.home import Home, expanded
+from bflnode.node.data.datasets import summary
+from bflnode.node.privacy.store import DatasetStore
+from bflnode.node.queries.reader import open_reader
+from bflnode.node.tasks.task_file import merge_settings, setting_schemas
+
+from .errors import SettingsError, StudyError, translated
+from .publication import Quote, Request
+from .task import AnalysisTask, Report
+
+DEFAULT_REWARD = 0.01
+"""Tokens per round. Sums take a site seconds, and a founder's first token then covers the escrow of a plan."""
+
+_RESERVED = ("name", "schema", "analysis", "analyses", "evaluate")
+"""Keys of a task file that the classes set themselves."""
+
+Added = TypeVar("Added")
+
+
+class _Analyses(ABC, Generic[Added]):
+    """The kinds of analysis. `settings` are keys of a task file, such as `subset`, `by` or `errors`."""
+
+    def describe(self, columns: Sequence[str] | None = None, **settings: Any) -> Added:
+        """Descriptive statistics of `columns`, by default all: Table 1 with `by`, and survival curves with `time`."""
+        return self._add("describe", {"columns": columns, **settings})
+
+    def linear(self, formula: str, **settings: Any) -> Added:
+        """Linear regression, such as `"weight ~ arm + age"`."""
+        return self._add("linear", {"formula": formula, **settings})
+
+    def logistic(self, formula: str, **settings: Any) -> Added:
+        """Logistic regression, such as `"status == dead ~ arm + age"`."""
+        return self._add("logistic", {"formula": formula, **settings})
+
+    def poisson(self, formula: str, **settings: Any) -> Added:
+        """Poisson regression, such as `"seizures ~ arm"` with `offset="log(weeks)"`."""
+        return self._add("poisson", {"formula": formula, **settings})
+
+    def cox(self, formula: str, **settings: Any) -> Added:
+        """Cox regression, such as `"Surv(days, status == dead) ~ arm * sex"`."""
+        return self._add("cox", {"formula": formula, **settings})
+
+    @abstractmethod
+    def _add(self, kind: str, settings: Mapping[str, Any]) -> Added: ...
+
+
+class Plan(_Analyses["Plan"]):
+    """Analyses that will share one task, one approval and one proof. Adding one checks it, and returns the plan.
+
+    An analysis replaces an earlier one with the same `name`, and an equal one is not added again, so that a notebook's
+    cell can run twice.
+    """
+
+    def __init__(self, study: "Study", name: str, settings: Mapping[str, Any]) -> None:
+        self._study, self._name, self._settings = study, name, settings
+        self._analyses: list[dict[str, Any]] = []
+
+    def _add(self, kind: str, settings: Mapping[str, Any]) -> "Plan":
+        _require_keys(settings, _analysis_keys(), "an analysis", {*_task_keys()}, "plan() or study()")
+        added = {"analysis": kind, **_plain(settings)}
+        alone = {key: value for key, value in added.items() if key != "weights" or not isinstance(value, Mapping)}
+        with translated():
+            build_plan([alone], self._study.dictionary)
+        names = [one.get("name") for one in self._analyses]
+        if "name" in added and added["name"] in names:
+            self._analyses[names.index(added["name"])] = added
+        elif added not in self._analyses:
+            self._analyses.append(added)
+        return self
+
+    def dry_run(self) -> Quote:
+        """The cost and the conditions of publishing the plan now. Nothing is sent, and the node may be stopped."""
+        return self._request().quote()
+
+    def publish(self) -> AnalysisTask:
+        """Publish the plan and pay for it, unless this home has published the same analyses under the same name."""
+        return self._request().publish()
+
+    def _request(self) -> Request:
+        if not self._analyses:
+            raise SettingsError("the plan is empty: add an analysis, such as plan.describe()")
+        (first, *others), study = self._analyses, self._study
+        analyses = {"analyses": self._analyses} if others or "name" in first else first
+        table = {**self._settings, **analyses, "schema": study.dictionary, "name": self._name or study.name}
+        return Request(study.node.home, table, study.node.report, is_named=bool(self._name))
+
+    def __repr__(self) -> str:
+        lines = (", ".join(f"{key}={value!r}" for key, value in one.items()) for one in self._analyses)
+        return "\n  ".join([f"Plan {self._name or self._study.name}", *lines])
+
+
+class Study(_Analyses[AnalysisTask]):
+    """Analyses of tables with one data dictionary. Each method for an analysis publishes a task of its own.
+
+    These methods also take a task's settings, such as `epsilon`, and their `name` is the task's.
+    """
+
+    def __init__(self, node: "Node", name: str, dictionary: Schema, settings: Mapping[str, Any]) -> None:
+        self.node, self.name, self.dictionary = node, name, dictionary
+        self._settings = {"reward": DEFAULT_REWARD, **_task_settings(settings)}
+
+    def plan(self, name: str = "", **settings: Any) -> Plan:
+        """An empty plan. `name` is its task's; by default, the study's name and a hash of the analyses."""
+        return Plan(self, name, merge_settings(self._settings, _task_settings(settings)))
+
+    def _add(self, kind: str, settings: Mapping[str, Any]) -> AnalysisTask:
+        _require_keys(settings, [*_analysis_keys(), *_task_keys()], "an analysis or a task")
+        own = {key: value for key, value in settings.items() if key in ANALYSIS_KEYS and key != "name"}
+        shared = {key: value for key, value in settings.items() if key not in ANALYSIS_KEYS}
+        return self.plan(settings.get("name") or "", **shared)._add(kind, own).publish()
+
+    def __repr__(self) -> str:
+        return f"Study {self.name}: {', '.join(column.name for column in self.dictionary.columns)}"
+
+
+class Node:
+    """A node's home. It is opened for each call only, so the node may start and stop meanwhile."""
+
+    def __init__(self, home: Home, report: Report) -> None:
+        self.home, self.report = home, report
+
+    def study(self, name: str, dictionary: str | Path | Mapping[str, Any] | None = None, **settings: Any) -> Study:
+        """A study. Nothing is published yet.
+
+        Args:
+            name: begins the default names of its tasks.
+            dictionary: the file of a data dictionary or a schema, or its content. By default, the dictionary of this
+                home's registered table: of the one called `name`, or else of the only one.
+            settings: keys of a task file for all its tasks, such as `reward`, `participants` or `epsilon`.
+
+        Raises:
+            SettingsError: the dictionary cannot be found or read, or a key is unknown.
+        """
+        with translated():
+            if dictionary is None:
+                schema = self._registered_dictionary(name)
+            elif isinstance(dictionary, Mapping):
+                schema = Schema.from_document(dictionary.get("schema", dictionary))
+            else:
+                schema = read_schema(expanded(dictionary))
+        return Study(self, name, schema, settings)
+
+    def task(self, reference: str | int) -> AnalysisTask:
+        """Any member's analysis, by its name, number or id prefix; raises `StudyError` if there is none."""
+        with translated(), open_reader(self.home) as reader:
+            found = reader.task(reference=str(reference))
+        if found["has_model"]:
+            raise StudyError(f"task {found['name']} trains a model: fetch it with `bflnode task result`")
+        return AnalysisTask(self.home, found, self.report)
+
+    def tasks(self) -> list[AnalysisTask]:
+        """All analyses on the chain, oldest first."""
+        with translated(), open_reader(self.home) as reader:
+            return [AnalysisTask(self.home, one, self.report) for one in reader.tasks() if not one["has_model"]]
+
+    def _registered_dictionary(self, name: str) -> Schema:
+        store = DatasetStore.of(self.home)
+        tables = store.table_names()
+        if name not in tables and len(tables) != 1:
+            known = f"the registered tables {', '.join(tables)}" if tables else "no registered table"
+            advice = ", or name the study after a table" if tables else ""
+            raise SettingsError(f'{self.home.root} has {known}: give dictionary="FILE.toml"{advice}')
+        return Schema.from_bytes(summary(store.path(name if name in tables else tables[0])).dictionary)
+
+    def __repr__(self) -> str:
+        return f"Node {self.home.root}"
+
+
+def _print_to_stderr(line: str) -> None:
+    print(line, file=sys.stderr, flush=True)
+
+
+def connect(home: str | Path | None = None, *, report: Callable[[str], object] = _print_to_stderr) -> Node:
+    """A node's home, running or stopped. Publishing needs it running.
+
+    Args:
+        home: its folder; by default BFLNODE_HOME, or else ~/.bflnode.
+        report: receives each line about costs, progress and failures; by default they go to standard error.
+
+    Raises:
+        StudyError: the folder is not an initialised home.
+    """
+    if str(home).startswith(("http://", "https://")):
+        raise StudyError("studies need the node's keys and files: give its home folder instead of a URL")
+    with translated():
+        folder = expanded(home or os.environ.get("BFLNODE_HOME") or DEFAULT_HOME)
+        return Node(Home(folder.absolute()).require(), report)
+
+
+def _analysis_keys() -> list[str]:
+    return [key for key in ANALYSIS_KEYS if key != "analysis"]
+
+
+def _task_keys() -> list[str]:
+    keys = dict.fromkeys(key.partition(".")[0] for key in setting_schemas())
+    return [key for key in keys if key not in (*ANALYSIS_KEYS, *_RESERVED)]
+
+
+def _task_settings(settings: Mapping[str, Any]) -> dict[str, Any]:
+    _require_keys(settings, _task_keys(), "a task", {*_analysis_keys()}, "each analysis")
+    if isinstance(settings.get("times"), list | tuple):
+        raise SettingsError("`times` has a task's deadlines: give the times of survival curves as `report_times`")
+    return dict(_plain(settings))
+
+
+def _require_keys(
+    settings: Mapping[str, Any], known: Sequence[str], subject: str, others: set[str] | None = None, place: str = ""
+) -> None:
+    """Refuse an unknown key; `others` belong in `place`."""
+    for key in (key for key in settings if key not in known):
+        if key in (others or ()):
+            advice = f"give it to {place}"
+        elif key == "dry_run":
+            advice = "write study.plan().cox(...).dry_run()"
+        else:
+            close = get_close_matches(key, known, 1)
+            advice = f"did you mean `{close[0]}`?" if close else "see the keys of a task file in the manual"
+        raise SettingsError(f"`{key}` is not a setting of {subject}: {advice}")
+
+
+def _plain(value: Any) -> Any:
+    """A copy with the types of TOML: lists for ranges and arrays, Python's numbers for NumPy's, and no None."""
+    if isinstance(value, Mapping):
+        return {key: _plain(inner) for key, inner in value.items() if inner is not None}
+    if isinstance(value, list | tuple | range):
+        return [_plain(inner) for inner in value]
+    return value.tolist() if hasattr(value, "tolist") else value

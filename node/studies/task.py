@@ -1,0 +1,150 @@
+"""An analysis on the chain: its progress and its result."""
+
+import math
+import time
+from collections.abc import Callable
+
+from bflnode.node.api.errors import UnreachableError
+from bflnode.node.api.learning_types import ENDED, Task, TaskLine
+from bflnode.node.commands.console.output import printable
+from bflnode.node.commands.training.tasks import cancel_task
+from bflnode.node.config.account_names import Names, named_account
+from bflnode.node.config.home import Home
+from bflnode.node.privacy.objections import own_objections
+from bflnode.node.queries.reader import Reader, open_reader
+
+from .errors import AnalysisFailed, PublicationError, StudyError, translated
+from .results import Results, require_success
+
+POLL_S = 0.5
+
+SLOW_ROUND_S = 20.0
+"""After this long in one round, the progress names the outstanding sites. Earlier, they are probably just at work."""
+
+Report = Callable[[str], object]
+
+
+class AnalysisTask:
+    """A published analysis or plan. It lives on the chain, so it goes on without this object and this process.
+
+    Attributes:
+        name: the task's name.
+        number: its position on the chain, by which commands can name it.
+        id: its id in hexadecimal.
+    """
+
+    def __init__(self, home: Home, task: TaskLine, report: Report) -> None:
+        self._home, self._report = home, report
+        self.name, self.number, self.id = task["name"], task["number"], task["id"]
+
+    @property
+    def status(self) -> str:
+        """The status on the chain: "proposed", "registration", "running", "done" or "cancelled"."""
+        with translated(), open_reader(self._home) as reader:
+            return reader.task(reference=self.id)["status"]
+
+    def progress(self) -> str:
+        """A line about the current step, with the sites that the task waits for."""
+        with translated(), open_reader(self._home) as reader:
+            return self._progress(reader, reader.task(reference=self.id), names_sites=True)
+
+    def wait(self, timeout: float | None = None) -> Results:
+        """Report the progress until the task has ended, and return its results. An interrupt does not stop the task.
+
+        Args:
+            timeout: the most seconds to wait; 0 only fetches a result that is there.
+
+        Raises:
+            AnalysisFailed: no analysis has a result. If only some failed, they are reported instead.
+            TimeoutError: the time has passed.
+            UnreachableError: the result is not on this disk, and the node is stopped.
+        """
+        if timeout is not None and not timeout >= 0:
+            raise ValueError(f"timeout is {timeout}: give seconds from 0 on, or None")
+        try:
+            with translated(), open_reader(self._home) as reader:
+                results = self._await_results(reader, math.inf if timeout is None else timeout)
+        except KeyboardInterrupt:
+            self._report(f"Interrupted. {self._resuming}")
+            raise
+        except UnreachableError as error:
+            error.add_note(self._resuming)
+            raise
+        for reason in own_objections(self._home, self.id):
+            self._report(printable(f"Only at this site: it objected anonymously to {reason}."))
+        try:
+            require_success(results.findings, self.name)
+        except AnalysisFailed as error:
+            error.add_note("Publishing the same analyses returns this task. To run them again, give another name.")
+            raise
+        for label, message in results.failures.items():
+            self._report(printable(f"Warning: analysis {label} failed: {message}"))
+        return results
+
+    def cancel(self) -> None:
+        """Cancel a task that this home published. Unspent escrow is refunded; raises `PublicationError`."""
+        with translated(PublicationError), open_reader(self._home) as reader:
+            cancel_task(reader, self._home, self.id, wait=True)
+
+    @property
+    def _resuming(self) -> str:
+        return f"The task goes on: call wait() again, or later connect(home).task({self.number}).wait()."
+
+    def _await_results(self, reader: Reader, timeout_s: float) -> Results:
+        began = changed = time.monotonic()
+        said, number = "", -1
+        while True:
+            task, now = reader.task(reference=self.id), time.monotonic()
+            if task["round"] != number:
+                number, changed = task["round"], now
+            is_late = now - began >= timeout_s
+            if task["status"] not in ENDED:
+                line = self._progress(reader, task, names_sites=is_late or now - changed > SLOW_ROUND_S)
+            elif (found := reader.analysis(self.id))["status"] == "unavailable":
+                line = "ended, but this node has yet to fetch the result from its peers"
+            elif found["status"] == "running":
+                raise StudyError(f"task {self.name} has ended without a result: see `bflnode task show {self.number}`")
+            else:
+                return Results(found, self.name)
+            if not reader.is_running:
+                raise UnreachableError(
+                    f"no node runs on {self._home.root}, which lacks the result of task {self.name}: "
+                    f"{self._home.how_to_start}"
+                )
+            if is_late:
+                raise TimeoutError(f"no result after {timeout_s:g} s. Task {self.name}: {line}. {self._resuming}")
+            if line != said:
+                said = line
+                self._report(f"{self.name}: {line}")
+            time.sleep(min(POLL_S, timeout_s - (now - began)))
+
+    def _progress(self, reader: Reader, task: Task, *, names_sites: bool) -> str:
+        if task["status"] == "proposed":
+            awaited = [one["account"] for one in task["acceptance"]["awaited"]] if task["acceptance"] else []
+            reason = f"; {printable(task['status_reason'])}" if task.get("status_reason") else ""
+            return f"waiting for validators to accept it{self._named(reader, awaited) if names_sites else ''}{reason}"
+        if task["status"] == "registration":
+            joined = {one["account"] for one in task["participants"] if not one["is_leaving"]}
+            sites = task["cohort"] or [one["account"] for one in reader.decisions()["members"]]
+            others = self._named(reader, [account for account in sites if account not in joined])
+            is_private = (task["terms"] or {}).get("epsilon_milli")
+            command = f"bflnode task approve {self.number}{'' if is_private else ' --exact'}"
+            needed = task["specification"]["clients_start"]
+            return f"{len(joined)} of {needed} sites have approved; waiting for `{command}`{others}"
+        if task["status"] in ENDED:
+            return task["status"]
+        awaited = task.get("waiting_for", []) if names_sites else []
+        sites_text = f"; waiting{self._named(reader, awaited)}" if awaited else ""
+        return f"round {task['round']} of at most {task['rounds']}, including disclosure checks{sites_text}"
+
+    def _named(self, reader: Reader, accounts: list[str]) -> str:
+        """Such as " at north (3fa9…), south (77c1…)", by the owner's names or else those of decisions."""
+        if not accounts:
+            return ""
+        decided = {one["name"]: one["account"] for one in reader.decisions()["members"] if one["name"]}
+        own = Names(self._home.names_file).accounts()
+        names = {**own, **{name: account for name, account in decided.items() if name not in own}}
+        return printable(f" at {', '.join(sorted(named_account(account, names) for account in accounts))}")
+
+    def __repr__(self) -> str:
+        return f"Task {self.name} (number {self.number})"

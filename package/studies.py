@@ -1,0 +1,44 @@
+"""Public API for statistical analyses, with results in the style of statsmodels.
+
+    from bflnode.studies import connect
+
+    study = connect("~/.bflnode").study("trial", "dictionary.toml")
+    fit = study.cox("Surv(days, status == dead) ~ arm * sex + age").wait()
+    fit.summary(), fit.params, fit.conf_int(), fit.wald_test("arm:sex")
+
+It imports neither PyTorch nor pandas. See docs/reference/python-api.md.
+"""
+
+from bflnode.fl.sums.analyses.regressions.inference import InferenceError
+from bflnode.fl.support.labelled import Frame, Series
+from bflnode.node.api.errors import UnreachableError
+from bflnode.node.api.result_table import ResultTable
+from bflnode.node.pages.analysis_plots import Figure
+from bflnode.node.studies.errors import AnalysisFailed, PublicationError, SettingsError, StudyError
+from bflnode.node.studies.publication import Quote
+from bflnode.node.studies.results import Results, WaldTest
+from bflnode.node.studies.study import Node, Plan, Study, connect
+from bflnode.node.studies.summary import Summary
+from bflnode.node.studies.task import AnalysisTask
+
+__all__ = [
+    "AnalysisFailed",
+    "AnalysisTask",
+    "Figure",
+    "Frame",
+    "InferenceError",
+    "Node",
+    "Plan",
+    "PublicationError",
+    "Quote",
+    "ResultTable",
+    "Results",
+    "Series",
+    "SettingsError",
+    "Study",
+    "StudyError",
+    "Summary",
+    "UnreachableError",
+    "WaldTest",
+    "connect",
+]

@@ -140,7 +140,8 @@ def test_without_a_valuation_unchanged_rounds_do_not_count_as_participation():
     harness = ordered(replace(VALUED_TERMS, unseal_ms=20_000))
     play(harness, OWN)
     play(harness, {0: OWN[0]})
-    harness.wait(60_000)
+    for _ in range(8):
+        harness.wait(5_000)
     assert harness.task.status is TaskStatus.DONE
     amounts = [WORTH.get(harness.tree, harness.task_id + harness.account(actor)).amount for actor in range(3)]
     assert amounts == [amounts[0], 2 * amounts[0], 2 * amounts[0]]

@@ -7,7 +7,7 @@ from typing import TypeVar
 
 from bflnode.fl.sums.analyses.results import Findings, analysis_label
 
-from .analysis_tables import curve_label, result_tables, survival_table, title
+from .analysis_tables import curve_label, plan_tables, result_tables, survival_table, title
 from .result_table import Record, ResultTable, flat_record
 
 Item = TypeVar("Item")
@@ -41,10 +41,14 @@ def export_tables(found: Findings) -> dict[str, ResultTable]:
     """The tables of all finished analyses by file stem, with "summary", which also has the failed ones, and "notes"."""
     named = [(["summary"], _summary_table(found)), (["notes"], _notes_table(found))]
     for label, one in members(found):
-        if one["status"] == "finished":
-            named += [([label, table.name or table.title], _marked(one, table)) for table in _analysis_tables(one)]
-    if found.get("analyses"):
-        named += [([table.name or table.title], table) for table in result_tables(found)]
+        for table in _analysis_tables(one) if one["status"] == "finished" else ():
+            cautions = warnings(one, has_curves=table.name == "survival")
+            named.append(([label, table.name], _marked(table, cautions)))
+    for table in plan_tables(found):
+        sources = (one for one in found["analyses"] if table.name.startswith(f"{one['name']}-subgroups"))
+        named.append(
+            ([table.name], _marked(table, list(dict.fromkeys(note for one in sources for note in warnings(one)))))
+        )
     return by_stem((parts, table) for parts, table in named if table.rows)
 
 
@@ -84,9 +88,9 @@ def _analysis_tables(found: Findings) -> Iterator[ResultTable]:
     yield _plain_table("Histograms", "histograms", bins)
 
 
-def _marked(found: Findings, table: ResultTable) -> ResultTable:
+def _marked(table: ResultTable, cautions: list[str]) -> ResultTable:
     """With the analysis' warnings in every record, where a program that reads only this file finds them."""
-    if not (cautions := warnings(found, has_curves=table.name == "survival")) or not table.records:
+    if not cautions or not table.records:
         return table
     records = [{**record, "warning": " ".join(cautions)} for record in table.records]
     return replace(table, records=records, notes=[*table.notes, *cautions])
@@ -108,7 +112,12 @@ def _summary_table(found: Findings) -> ResultTable:
 
 def _notes_table(found: Findings) -> ResultTable:
     each = [*found.get("analyses", ()), found]
-    return _plain_table("Notes", "notes", [_named(one) | {"note": note} for one in each for note in one["notes"]])
+    records = []
+    for one in each:
+        tables = [*result_tables(one), *plan_tables(one)] if one["status"] == "finished" else []
+        notes = [*one["notes"], *(f"{table.title}: {note}" for table in tables for note in table.notes)]
+        records += [_named(one) | {"note": note} for note in notes]
+    return _plain_table("Notes", "notes", records)
 
 
 def _named(found: Findings) -> dict[str, object]:

@@ -2,13 +2,13 @@
 
 import re
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from itertools import groupby
 from os import PathLike
 from pathlib import Path
 from typing import Any
 
-from bflnode.fl.sums.analyses.results import INTERCEPT, Coefficient, Findings, TermGroup
+from bflnode.fl.sums.analyses.results import INTERCEPT, Coefficient, Comparison, Findings, TermGroup
 from bflnode.node.api.analysis_export import by_stem, members, warnings
 from bflnode.node.api.analysis_tables import RATIOS, p_text, term_label, title
 from bflnode.node.api.noisy_tables import is_noisy
@@ -92,18 +92,28 @@ def figures(found: Findings, terms: Sequence[str] = ()) -> dict[str, Figure]:
     sketches = [("", sketch) for sketch in _subgroup_forests(found, terms)]
     for label, one in finished:
         own = (*_model_forest(one, terms), *_site_forests(one, terms), *_splines(one), *_survival(one), *_others(one))
-        sketches += [(label, sketch) for sketch in own]
+        sketches += [(label, replace(sketch, notes=[*sketch.notes, *_restrictions(one)])) for sketch in own]
     named = []
-    for label, one in sketches:
-        heading = f"{label}: {one.title}" if label else one.title
-        figure = Figure(one.kind, label, one.subject, heading, one.drawing.document(heading, filter(None, one.notes)))
-        named.append(((label, one.kind, one.subject), figure))
+    for label, sketch in sketches:
+        heading = f"{label}: {sketch.title}" if label else sketch.title
+        figure = Figure(
+            sketch.kind, label, sketch.subject, heading, sketch.drawing.document(heading, filter(None, sketch.notes))
+        )
+        named.append(((label, sketch.kind, sketch.subject), figure))
     return by_stem(named)
 
 
 def without_terms(found: Findings, terms: Sequence[str]) -> list[str]:
     """The labels of the regressions that get no forest plot, because they have none of the chosen terms."""
     return [label for label, one in members(found) if terms and _groups(one) and not _chosen(one, terms)]
+
+
+def _restrictions(found: Findings) -> list[str]:
+    """The full specification of an analysis with a subset or weights, without which its figures could mislead."""
+    options = found.get("options")
+    is_weighted = bool(options and (options["weights"] or options["propensity"]))
+    is_subset = found.get("rows_excluded", 0) != 0
+    return [note for note in found["notes"] if note.startswith("Analysed as: ") and (is_weighted or is_subset)]
 
 
 def _groups(found: Findings) -> list[TermGroup]:
@@ -209,6 +219,7 @@ def _site_forests(found: Findings, terms: Sequence[str]) -> Iterator[_Sketch]:
         notes = [
             spread and f"Heterogeneity: {_heterogeneity_text(spread)}, τ² = {spread['tau_squared']:.3g}.",
             f"{title(found)}. The diamond is the estimate from all rows.",
+            _model_text(found),
             *warnings(found),
         ]
         drawing = _draw_effects(found, rows, "Site")
@@ -217,7 +228,7 @@ def _site_forests(found: Findings, terms: Sequence[str]) -> Iterator[_Sketch]:
 
 def _subgroup_forests(found: Findings, terms: Sequence[str]) -> Iterator[_Sketch]:
     """One plot for each effect, with all analyses that estimate it for the same outcome."""
-    plots: dict[tuple[object, ...], list[tuple[Mapping[str, Any], list[Findings], Findings, Coefficient]]] = {}
+    plots: dict[tuple[object, ...], list[tuple[Comparison, list[Findings], Findings, Coefficient]]] = {}
     for comparison in found.get("subgroups", ()):
         levels = [one for one in found["analyses"] if one["name"] == comparison["analysis"]]
         for model in levels:
@@ -228,7 +239,7 @@ def _subgroup_forests(found: Findings, terms: Sequence[str]) -> Iterator[_Sketch
     for blocks in plots.values():
         rows, notes, (_, _, model, term) = [], [], blocks[0]
         for comparison, levels, _, _ in blocks:
-            column, spread = comparison["by"], comparison["heterogeneity"]
+            column, spread = str(comparison["by"]), comparison["heterogeneity"]
             is_repeated = sum(other["by"] == column for other, *_ in blocks) > 1
             heading = f"{column} ({comparison['analysis']})" if is_repeated else column
             rows.append(ForestRow(heading, role="heading", p=p_text(spread["p"]) if spread else ""))
@@ -237,6 +248,7 @@ def _subgroup_forests(found: Findings, terms: Sequence[str]) -> Iterator[_Sketch
             rows += [estimates.get(label, ForestRow(label, text="no estimate", role="member")) for label in labels]
             notes += [f"Heterogeneity by {heading}: {_heterogeneity_text(spread)}."] if spread else []
         notes.append(f"{title(model)}, fitted separately in each subgroup.")
+        notes += dict.fromkeys(_model_text(own) for _, _, own, _ in blocks)
         notes += dict.fromkeys(note for _, levels, _, _ in blocks for one in levels for note in warnings(one))
         drawing = _draw_effects(model, rows, "Subgroup", "p, heterogeneity")
         yield _Sketch("subgroups", term["term"], f"{_effect_label(term)}, by subgroup", drawing, notes)
@@ -266,7 +278,7 @@ def _splines(found: Findings) -> Iterator[_Sketch]:
         reference = knots[(len(knots) - 1) // 2]
         grid = (knots[0] + (knots[-1] - knots[0]) * step / SPLINE_POINTS for step in range(1, SPLINE_POINTS))
         values = sorted({*knots, *grid})
-        effects = dict(zip(values, spline_curve(found, column, values, reference), strict=True))
+        effects = dict(zip(values, spline_curve(_restricted(found, group), column, values, reference), strict=True))
         titles = (_with_unit(found, column), _effect_title(found))
         interacts = any(group["term"] in other["term"] and other != group for other in _groups(found))
         notes = [
@@ -277,6 +289,15 @@ def _splines(found: Findings) -> Iterator[_Sketch]:
         ]
         drawing = draw_spline(effects, knots, titles, is_ratio=found["analysis"] in RATIOS)
         yield _Sketch("spline", column, f"Effect of {column}, relative to {reference:.10g}", drawing, notes)
+
+
+def _restricted(found: Findings, group: TermGroup) -> Findings:
+    """With one term's coefficients only, so that each point of a curve does not convert the whole covariance matrix."""
+    kept = [at for at, one in enumerate(found["coefficients"]) if one["term"] in group["coefficients"]]
+    own = found.copy()
+    own["coefficients"] = [found["coefficients"][at] for at in kept]
+    own["covariance"] = [[found["covariance"][row][column] for column in kept] for row in kept]
+    return own
 
 
 def _survival(found: Findings) -> Iterator[_Sketch]:
@@ -293,7 +314,7 @@ def _survival(found: Findings) -> Iterator[_Sketch]:
             "95 % confidence bands; lines join the reported points."
             + " The log-rank test is stratified by site."
             * bool(remark),
-            "A number at risk counts those who enter the interval that begins at the point above it.",
+            "A number at risk counts those without an event who were followed until at least its time.",
             f"Levels of {column} with too few events have no curve." * absent,
             *warnings(found, has_curves=True),
         ]
@@ -340,6 +361,11 @@ def _p_clause(p_value: float) -> str:
 def _counts_text(found: Findings) -> str:
     events = "" if found["events"] is None else f", {found['events']:,} events"
     return f"n = {found['rows_used']:,}{events}, {found['sites']} sites."
+
+
+def _model_text(found: Findings) -> str:
+    options = found.get("options")
+    return f"Model: {options['formula']}." if options else ""
 
 
 def _errors_text(found: Findings) -> str:

@@ -50,9 +50,9 @@ _STYLES = (
     _Style(ACCENT, "2 3", 3, 0, True),
     _Style("#009e73", "9 3 2 3", 4, 0, False),
     _Style("#cc79a7", "15 4", 4, 0.5, True),
-    _Style("#b07c00", "4 3", 3, 0.5, False),
+    _Style("#5e3c99", "4 3", 3, 0.5, False),
 )
-"""Colours after Okabe and Ito (2008). The dashes and markers tell curves apart without colour."""
+"""Colours mostly after Okabe and Ito (2008). The dashes and markers tell curves apart without colour."""
 
 
 def draw_survival(curves: Sequence[Curve], time_title: str, remark: str) -> Drawing:
@@ -65,6 +65,9 @@ def draw_survival(curves: Sequence[Curve], time_title: str, remark: str) -> Draw
     left = MARGIN + max(SAMPLE_WIDTH + arm_width, 100) + count_width / 2 + 12
     drawing = Drawing(left + PLOT_WIDTH + RIGHT_MARGIN)
     top = _draw_legend(drawing, labels, styles, left) if curves[0]["column"] is not None else 4.0
+    if remark:  # above the plot, where no curve can cross it
+        drawing.text(left + PLOT_WIDTH, top + MIDDLE, remark, "end")
+        top += LINE_HEIGHT
     end = max(point["time"] for curve in curves for point in curve["points"]) or 1.0
     across = Axis(0, end, left, left + PLOT_WIDTH, linear_ticks(0, end))
     times, is_regular = _risk_times(at_risk, across, count_width)
@@ -82,20 +85,22 @@ def draw_survival(curves: Sequence[Curve], time_title: str, remark: str) -> Draw
     for curve, style in zip(curves, styles, strict=True):
         _draw_curve(drawing, line(curve, "survival"), line(curve, "survival")[1:], style)
     drawing.y_axis(down, left, "Survival probability")
-    drawing.text(left + 10, down.start - 10, remark)
     y = drawing.x_axis(across, down.start, time_title) + 22
     drawing.text(MARGIN, y, "Number at risk", font_weight="bold")
     for label, style, counts in zip(labels, styles, at_risk, strict=True):
         y += LINE_HEIGHT + 2
         _draw_sample(drawing, MARGIN, y - MIDDLE, style)
         drawing.text(MARGIN + SAMPLE_WIDTH, y, shortened(label, arm_width))
-        for time, text in spaced(across, {time: f"{counts[time]:,}" for time in times if time in counts}, 12).items():
+        numbers = {time: f"{counts[time]:,}" for time in (*times, max(counts)) if time in counts}
+        for time, text in spaced(across, numbers, 12).items():
             drawing.text(across(time), y, text, "middle")
     return drawing
 
 
 def numbers_at_risk(curve: Curve) -> dict[float, int]:
     """The rows at risk just after each time. A point's `at_risk` belongs to the start of its interval."""
+    if "at_risk" in curve:
+        return {time: int(rows) for time, rows in curve["at_risk"]}
     starts = [0.0, *(point["time"] for point in curve["points"])]
     return {start: point["at_risk"] for start, point in zip(starts, curve["points"], strict=False)}
 
@@ -109,7 +114,8 @@ def _risk_times(at_risk: Sequence[Mapping[float, int]], axis: Axis, width: float
     distance = max(width, *(text_width(f"{time:.10g}") for time in shared)) + 14
     for step in sorted(time for time in shared if axis(time) - axis.start >= distance):
         times = [float(f"{step * multiple:.12g}") for multiple in range(int(axis.high / step + 1e-9) + 1)]
-        has_all = all(time in counts or time > max(counts) for counts in at_risk for time in times)
+        # A curve's last interval may be longer than the step, because it takes in a remainder of few events.
+        has_all = all(time in counts or time > min(sorted(counts)[-2:]) for counts in at_risk for time in times)
         if has_all and sum(time in shared for time in times) > 3:
             return times, True
     return sorted(shared, key=lambda time: (-shared[time], time)), False

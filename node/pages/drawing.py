@@ -147,14 +147,15 @@ def linear_ticks(low: float, high: float, intervals: int = 6) -> dict[float, str
     step = next(factor * power for factor in (1, 2, 5, 10, 20) if factor * power >= least * (1 - 1e-9))
     multiples = range(math.ceil(low / step - 1e-9), math.floor(high / step + 1e-9) + 1)
     decimals = max(0, -math.floor(math.log10(step) + 1e-9))
-    is_plain = decimals <= 6 and max(-low, high) < 1e9
-    return {at * step: f"{at * step:.{decimals}f}" if is_plain else f"{at * step:.10g}" for at in multiples}
+    digits = len(str(max(-multiples[0], multiples[-1]) * 5))
+    is_plain = decimals <= 6 and max(-low, high) < 1e7
+    return {at * step: f"{at * step:.{decimals}f}" if is_plain else f"{at * step:.{digits}g}" for at in multiples}
 
 
 def ratio_ticks(low: float, high: float) -> dict[float, str]:
     """Round ratios by their logarithms, within a range of logarithms that includes 0. The ratio 1 comes first."""
     if high - low < math.log(3):
-        ratios = [ratio for ratio in linear_ticks(math.exp(low), math.exp(high)) if ratio > 0]
+        ratios = [ratio for ratio in linear_ticks(math.exp(low), math.exp(high), 8) if ratio > 0]
     elif high - low < math.log(12):
         ratios = [0.1, 0.2, 0.3, 0.5, 0.7, 1.5, 2, 3, 5, 10]
     else:
@@ -181,7 +182,7 @@ def text_width(text: str, size: float = FONT_SIZE) -> float:
 def wrapped(text: str, width: float, size: float = FONT_SIZE) -> list[str]:
     """Lines that fit a width. They break at spaces, or else within a word."""
     lines, line, used = [], "", 0.0
-    for character in text:
+    for character in text.replace(" %", "\N{NO-BREAK SPACE}%"):
         line, used = line + character, used + size * _character_width(character)
         if used > width + 1e-6 and len(line) > 1:
             full, _, rest = line.rpartition(" ")

@@ -29,6 +29,7 @@ USUAL_RANGE = math.log(20)
 """An interval is cut at this log ratio unless estimates lie there, so that one wide interval hides no others."""
 
 MAX_RANGE = math.log(10_000)
+"""An estimate beyond this log ratio does not extend the axis, and is written with an exponent."""
 
 BOLD = 1.08
 """Width of bold text relative to regular text."""
@@ -56,7 +57,7 @@ class ForestRow:
     @property
     def indent(self) -> int:
         """The label's distance from the margin."""
-        return INDENT if self.role in ("member", "reference", "summary") else 0
+        return INDENT if self.role in ("member", "reference") else 0
 
 
 def draw_forest(rows: Sequence[ForestRow], headings: Sequence[str], axis_title: str, *, is_ratio: bool) -> Drawing:
@@ -99,8 +100,9 @@ def effect_axis(
     """Range and ticks for coefficients or log ratios. The range includes 0, and may cut intervals of ratios."""
     low, high = min([0.0, *filter(math.isfinite, lows)]), max([0.0, *filter(math.isfinite, highs)])
     if is_ratio:
-        low = max(low, min([-USUAL_RANGE, *(value - 1 for value in estimates)]), -MAX_RANGE)
-        high = min(high, max([USUAL_RANGE, *(value + 1 for value in estimates)]), MAX_RANGE)
+        shown = [value for value in estimates if abs(value) <= MAX_RANGE]
+        low = max(low, min([-USUAL_RANGE, *(value - 1 for value in shown)]))
+        high = min(high, max([USUAL_RANGE, *(value + 1 for value in shown)]))
     padding = max(0.05 * (high - low), 1e-7 if is_ratio else 1e-100) if high > low else 1.0
     low, high = low - padding, high + padding
     ticks = ratio_ticks(low, high) if is_ratio else {0.0: "0"} | linear_ticks(low, high, 7)

@@ -6,7 +6,7 @@ from pkgutil import resolve_name
 
 from bflnode.fl.sums.analysis_registry import load
 from bflnode.fl.sums.task import SumTask
-from bflnode.fl.tables.schemas.columns import CategoryColumn, SchemaColumn
+from bflnode.fl.tables.schemas.columns import CategoryColumn, NumberColumn, SchemaColumn
 
 from .cautions import add_changes, curve_notes, mark_first_version_curves, uncounted_merges
 from .cells import SUPPRESSED
@@ -72,6 +72,10 @@ def analysis_findings(engine: SingleAnalysis, state: State, withheld: str = "") 
     if (schema := analysis.schema) is not None:
         found["target"], found["time"] = schema.target, schema.time.name if schema.time else None
         found["event"] = schema.class_names[1] if len(schema.classes) == 2 else None
+        numeric = (
+            one for one in (*schema.columns, schema.numeric_target, schema.time) if isinstance(one, NumberColumn)
+        )
+        found["units"] = {one.name: one.unit for one in numeric if one.unit}
     if isinstance(analysis, Regression):
         found["options"] = model_options(analysis.family)
     found["rounds"], found["sites"] = state.rounds, state.sites

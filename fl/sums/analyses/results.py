@@ -230,6 +230,8 @@ class Findings(TypedDict):
     `rounds` counts the successful rounds without the `stages` of disclosure checks. `rows_excluded` are outside
     the subset, and not among `rows_dropped`; the count is None if it is suppressed.
 
+    `units` has the unit of each column for which the schema states one.
+
     An exact description with `by` is one analysis, with `table_one` and perhaps `log_rank`. A regression may have
     `per_site`, whose "site 1" is the first of the task's cohort. A plan with `by` on a regression has `subgroups`.
     """
@@ -267,6 +269,7 @@ class Findings(TypedDict):
     stages: int
     rows_excluded: int | None
     analyses: list["Findings"]
+    units: NotRequired[dict[str, str]]
     table_one: NotRequired[GroupTable]
     log_rank: NotRequired[JointTest]
     per_site: NotRequired[list[Comparison]]

@@ -103,4 +103,4 @@ def _show_findings(found: Findings, heading: str, details: list[tuple[str, objec
     if len(found["curves"]) == 1 and "table_one" not in found:
         click.echo("Curves by group need a categorical column with few levels, and enough events in each.")
     if plots:
-        click.echo(f"The dashboard and --json also have {' and '.join(plots)}.")
+        click.echo(f"The dashboard, `task result --figures DIR` and --json also have {' and '.join(plots)}.")

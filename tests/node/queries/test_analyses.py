@@ -5,6 +5,7 @@ import re
 import shlex
 from dataclasses import replace
 from pathlib import Path
+from urllib.parse import unquote
 
 import pytest
 from markupsafe import escape
@@ -163,3 +164,28 @@ def test_a_description_offers_scales_and_its_column_names_stay_text(tmp_path):
 
     assert (f"Histogram of {escape(HOSTILE)}" in page, HOSTILE in page) == (True, False)
     assert re.search(r"age +300 .* centre = 63, scale = 1\d", run("task", "result", "--home", home.root).stdout)
+
+
+def test_the_command_writes_the_files_that_the_dashboard_offers(cox):
+    answer = read("task", "result", "--home", cox[0].root, "--csv", "out/tables", "--figures", "out")
+    written = {Path(name).name: Path(name).read_bytes() for name in answer["files"]}
+    with visitor(cox[0]) as browser:
+        links = re.findall(r'href="\.\.([^"]+)" download', browser.get("/tasks/order").text)
+        offered = {unquote(link.split("/")[-1]): browser.get(link).content for link in links}
+        absent = browser.get("/tasks/order/files/absent.svg")
+
+    assert {"estimates.csv", "forest.svg", "survival-arm.svg"} <= set(written)
+    assert (set(offered), absent.status_code) == (set(written), 404)
+    # The visitor's pages rename the analysis.
+    assert {name for name in written if offered[name] != written[name]} == {"summary.csv", "notes.csv"}
+
+
+def test_a_file_in_the_way_or_an_unknown_term_stops_the_command_before_it_writes(cox):
+    command = ("task", "result", "--home", cox[0].root, "--figures", ".", "--csv")
+    Path("forest.svg").write_text("mine")
+
+    assert "forest.svg already exists" in complaint(run(*command), 1)
+    assert "choose from age, arm" in complaint(run(*command, "--force", "--term", "weight"), 1)
+    assert [path.name for path in Path().iterdir()] == ["forest.svg"]
+    assert "wrote the tables into .: summary.csv" in run(*command, "--force", "--term", "arm").stdout
+    assert "The model also has age" in Path("forest.svg").read_text()

@@ -32,7 +32,7 @@ help:  ## list the targets
 demo: $(VENV)/.installed  ## install, then run federated learning on five local nodes and verify the result
 	$(BIN)/bflnode testnet run --learning-rate 0.01
 
-test: $(VENV)/.installed-dev $(VENV)/.installed-flower  ## install, then run all tests
+test: $(VENV)/.installed-dev $(VENV)/.installed-flower $(VENV)/.installed-nvflare  ## install, then run all tests
 	@files=$$(mktemp -d $(or $(MEMORY),/tmp)/bfl-XXXX); chmod 755 "$$files"; trap 'rm -rf "$$files"' EXIT; TMPDIR="$$files" $(PYTEST) --basetemp="$$files/t"
 
 test-lowest: $(VENV)/.installed-dev  ## test the wheel with the lowest declared dependencies; QUICK=1 as in CI, or TESTS=files
@@ -86,7 +86,7 @@ install: $(VENV)/.installed  ## install bflnode and its runtime dependencies int
 
 install-validator: $(VENV)/.installed-validator  ## install bflnode without torch, for a validator that trains no networks
 
-install-dev: $(VENV)/.installed-dev $(VENV)/.installed-flower  ## install bflnode with the tools for tests and checks
+install-dev: $(VENV)/.installed-dev $(VENV)/.installed-flower $(VENV)/.installed-nvflare  ## install bflnode with the tools for tests and checks
 
 view: $(VENV)/.installed-dev  ## links that let mypy and editors see the packages under their installed names
 	@mkdir -p build/view/bflnode
@@ -129,6 +129,15 @@ $(VENV)/.installed-dev: pyproject.toml constraints.txt | $(BIN)/python
 $(VENV)/.installed-flower: | $(BIN)/python
 	$(BIN)/python -m venv --without-pip $(VENV)/flower
 	$(BIN)/python -m pip --python $(VENV)/flower/bin/python install --quiet --no-compile flwr==1.42.0
+	@touch $@
+
+# NVFlare's tests borrow torch and the other large packages from the main environment, and need none of its server's.
+$(VENV)/.installed-nvflare: | $(BIN)/python
+	$(BIN)/python -m venv --without-pip $(VENV)/nvflare
+	packages='import sysconfig; print(sysconfig.get_path("purelib"))'; \
+	$(BIN)/python -c "$$packages" > "$$($(VENV)/nvflare/bin/python -c "$$packages")/bflnode.pth"
+	$(BIN)/python -m pip --python $(VENV)/nvflare/bin/python install --quiet --no-compile --no-deps \
+	  nvflare==2.8.1 pytorch-lightning==2.6.6 torchmetrics==1.9.0 lightning-utilities==0.15.3
 	@touch $@
 
 $(BIN)/python: | system-check

@@ -65,8 +65,8 @@ def test_every_import_of_the_source_is_declared():
 
     assert [path for path in files if path.stem not in OPTIONAL_MODULES and eager.search(path.read_text())] == []
 
-    # The runner is executed by a recipe's own interpreter, which brings Flower or the recipe module.
-    assert undeclared == {(ROOT / "fl/recipes/runner", name) for name in ("flwr", "recipe")}
+    # The runner is executed by a recipe's own interpreter, which brings Flower, NVFlare or the recipe module.
+    assert undeclared == {(ROOT / "fl/recipes/runner", name) for name in ("flwr", "nvflare", "recipe")}
 
 
 @pytest.mark.parametrize(

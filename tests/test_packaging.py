@@ -49,8 +49,8 @@ def test_no_module_is_loaded_under_its_short_name() -> None:
     assert os.fspath(ROOT) in sys.path, "tests run where `import consensus` succeeds"
     for path in sorted(path for folder in FOLDERS for path in folder.glob("*.py") if path.stem != "__main__"):
         name = ".".join(("bflnode", *path.relative_to(ROOT).with_suffix("").parts))
-        if name.startswith("bflnode.fl.recipes.runner.flower"):
-            continue  # these run in Flower's own environment
+        if name.startswith(("bflnode.fl.recipes.runner.flower", "bflnode.fl.recipes.runner.flare")):
+            continue  # these run in Flower's or NVFlare's own environment
         importlib.import_module(name.removesuffix(".__init__"))
 
     ours = {

@@ -57,23 +57,21 @@ def run_flower(folder: Path, environment: Path, shards: Sequence[Path], variable
             home.mkdir()
             (home / "config.toml").write_text(tomli_w.dumps(connections))
             own = variables | {"HOME": str(home), "FLWR_HOME": str(home), "PROBE_SITE": str(site)}
-            running.append(
-                stack.enter_context(_supervised([str(environment / "bin" / program), *arguments], home, own))
-            )
+            running.append(stack.enter_context(supervised([str(environment / "bin" / program), *arguments], home, own)))
 
         start("superlink", SERVER, "flower-superlink", "--insecure", "--host", HOST, "--port", str(link_port))
-        _wait_until(lambda: _is_listening(link_port), running, folder)
+        wait_until(lambda: is_listening(link_port), running, folder)
         for site, (shard, port) in enumerate(zip(shards, ports, strict=True)):
             addresses = ("--superlink", f"{HOST}:{link_port}", "--host", HOST, "--port", str(port))
             settings = f"partition-id={site} data-path={json.dumps(str(shard))}"
             start(f"site{site}", site, "flower-supernode", "--insecure", *addresses, "--node-config", settings)
         start("submit", SERVER, "flwr", "run", str(folder / "app"), "bench", "--stream")
-        _wait_until((folder / "ends.json").exists, running, folder)
+        wait_until((folder / "ends.json").exists, running, folder)
     return json.loads((folder / "ends.json").read_text())
 
 
 @contextmanager
-def _supervised(command: list[str], home: Path, variables: Mapping[str, str]) -> Iterator[subprocess.Popen[bytes]]:
+def supervised(command: list[str], home: Path, variables: Mapping[str, str]) -> Iterator[subprocess.Popen[bytes]]:
     """The supervisor of recipes ends a program with all its descendants, even if this process is killed."""
     with home.with_suffix(".log").open("wb") as log:
         process = subprocess.Popen(
@@ -92,17 +90,17 @@ def _supervised(command: list[str], home: Path, variables: Mapping[str, str]) ->
         process.wait()
 
 
-def _wait_until(is_done: Callable[[], bool], running: Sequence[subprocess.Popen[bytes]], folder: Path) -> None:
+def wait_until(is_done: Callable[[], bool], running: Sequence[subprocess.Popen[bytes]], folder: Path) -> None:
     deadline = time.monotonic() + DEADLINE_S
     while True:
         has_failed = time.monotonic() > deadline or any(process.poll() is not None for process in running)
         if is_done():
             return
         if has_failed:
-            raise click.ClickException(f"Flower ended early or timed out: use --keep, and see the logs in {folder}")
+            raise click.ClickException(f"a process ended early or timed out: use --keep, and see the logs in {folder}")
         time.sleep(LOOK_S)
 
 
-def _is_listening(port: int) -> bool:
+def is_listening(port: int) -> bool:
     with socket.socket() as connection:
         return connection.connect_ex((HOST, port)) == 0

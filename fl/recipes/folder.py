@@ -27,7 +27,7 @@ MAX_DEPTH = 64
 _IGNORED = re.compile(r"__pycache__|\.(git|hg|DS_Store|idea|vscode|ipynb_checkpoints|\w+_cache)|.*\.(egg-info|pyc)")
 """Files and folders that tools create, and that differ between two copies of the same code."""
 
-_ENTRY_FILES = ("recipe.py", "pyproject.toml", "client_app.py", "client.py")
+_ENTRY_FILES = ("recipe.py", "pyproject.toml", "client_app.py", "client.py", "job.py")
 
 
 def recipe_files(folder: Path) -> list[str]:
@@ -47,7 +47,9 @@ def recipe_files(folder: Path) -> list[str]:
         )
     names = sorted((path.relative_to(folder).as_posix() for path in paths), key=os.fsencode)
     if set(names).isdisjoint(_ENTRY_FILES):
-        raise RecipeError(f"{folder} has neither a recipe.py nor a Flower app: create one with `bflnode recipe new`")
+        raise RecipeError(
+            f"{folder} has neither a recipe.py nor a Flower app or NVFlare job: create one with `bflnode recipe new`"
+        )
     return names
 
 
@@ -87,7 +89,7 @@ def recipe_name(folder: Path) -> str:
 
 
 def is_flower(folder: Path) -> bool:
-    """Whether a recipe is a Flower app or client, as opposed to a recipe.py."""
+    """Whether a recipe is another framework's app, for Flower or NVFlare, as opposed to a recipe.py."""
     return not (folder / "recipe.py").is_file()
 
 

@@ -21,6 +21,7 @@ from bflnode.fl.data.manifest import RecipeSpec
 from bflnode.fl.data.samples import load_shard
 from bflnode.fl.models.task_model import TaskModel, task_model
 from bflnode.fl.recipes.learner import RecipeConfig, RecipeError, RecipeLearner, recipe_learner
+from bflnode.fl.recipes.runner.apps import split_received
 from bflnode.fl.recipes.validation import unpack_validation, validation_arrays
 from bflnode.fl.scoring.evaluation import MICRONATS
 from bflnode.fl.scoring.metrics import Metrics, metrics_of
@@ -235,6 +236,8 @@ class ExternalLearner:
         report(0.1, f"training with {self.model.label}")
         start = base if job.ahead is None else in_memory(self.starting_point(job.base_path, job.ahead), self.model)
         tensors, training = self._train_secretly(start, data, config)
+        if not received:
+            received, training = split_received(training)
         report(0.9, "evaluating")
         post = evaluate(tensors, data, config)
         write_models(

@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Any
 
 from .adapter import Adapter, Config, seed_all
+from .apps import is_nvflare
 from .channel import Arrays, Channel, Failure, Fault, NoEvaluation, OwnedArrays
 from .native import NativeRecipe
 
@@ -83,10 +84,15 @@ def _adapter() -> Adapter:
     seed_all(0)
     if Path("recipe.py").is_file():
         return NativeRecipe(importlib.import_module("recipe"))
+    needs = "An NVFlare job needs nvflare 2.8" if (is_job := is_nvflare(Path())) else "A Flower app needs flwr 1.42"
     try:
+        if is_job:
+            from .flare import FlareRecipe
+
+            return FlareRecipe()
         from .flower import FlowerRecipe
     except ImportError as error:
-        detail = f"A Flower app needs flwr 1.42, which {sys.executable} lacks: give its environment with --python."
+        detail = f"{needs}, which {sys.executable} lacks: give its environment with --python."
         raise Failure(Fault.IMPORT, f"{error}\n{detail}") from error
     return FlowerRecipe()
 

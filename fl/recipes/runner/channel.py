@@ -26,6 +26,15 @@ MAX_HEADER_BYTES = 2**20
 MAX_ARRAY_BYTES = 2**30
 """All arrays of a message: the size of the largest file that a network stores."""
 
+MAX_METRICS = 32
+"""Per call: each is stored in the journal for every round."""
+
+MAX_METRIC_NAME = 64
+"""Characters; the name is a column heading."""
+
+RECEIVED_PREFIX = "received/"
+"""Marks a metric of training that rates the received model, for a recipe that evaluates in the same call."""
+
 WARNING_PREFIX = "bflnode warning: "
 """Marks the lines of a recipe's log that `recipe check` shows."""
 
@@ -51,6 +60,7 @@ class Fault(Enum):
     METRICS = "returned invalid metrics"
     SAMPLES = "found no training samples"
     UNMASKED = "needs secure aggregation, which the task lacks,"
+    UNSUPPORTED = "uses an unsupported feature of its framework"
 
 
 class Failure(Exception):

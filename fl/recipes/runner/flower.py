@@ -1,9 +1,7 @@
 """Runs an unchanged Flower client by calling its ClientApp directly. Uses internals of flwr 1.42."""
 
 import json
-import os
 import re
-import shlex
 from collections.abc import Iterator
 from contextlib import nullcontext
 from dataclasses import replace
@@ -19,7 +17,8 @@ from flwr.supercore.task_identity import TaskIdentity
 from numpy.typing import NDArray
 
 from .adapter import Config, exchanged, placeholders, seed_all, seed_call
-from .channel import Arrays, Failure, Fault, NoEvaluation, OwnedArrays, require_like, warn
+from .apps import note_weight, replace_file, site_settings, with_standard_names
+from .channel import Arrays, Failure, Fault, NoEvaluation, OwnedArrays, require_like
 from .flower_app import app_settings, component, script_app
 from .flower_privacy import SecureAggregationMod, check_unused_servers, forbid_private_strategies
 from .flower_server import NODES, Instruction, Plan, server_plan, weight_key
@@ -30,7 +29,6 @@ _STATISTICS = ("running_mean", "running_var", "num_batches_tracked")
 _NOT_IMPLEMENTED = Code.EVALUATE_NOT_IMPLEMENTED.value
 _COUNT = re.compile(r"num[-_](examples|samples)")
 _ROUNDS = re.compile(r"(num[-_])?(server[-_])?rounds")
-_STANDARD_METRIC = re.compile(r"(?:(?:train|eval|val|test)[-_])?(loss|acc|accuracy)")
 
 
 class FlowerRecipe:
@@ -98,7 +96,7 @@ class FlowerRecipe:
     def train(self, tensors: OwnedArrays, data: Path, config: Config) -> tuple[Arrays, dict[str, float]]:
         """Send the round's training message."""
         reply = self._instruct("train", tensors, data, config)
-        _note_weight(config.state / "flower-weight", self._weight(reply))
+        note_weight(config.state / "flower-weight", self._weight(reply))
         return exchanged(dict(_arrays(_model(reply)))), _metrics(reply)
 
     def evaluate(self, tensors: OwnedArrays, data: Path, config: Config) -> dict[str, float]:
@@ -138,7 +136,7 @@ class FlowerRecipe:
     def _app(self, data: Path | None, config: Config, seed: int = 0) -> Any:
         if self._client is not None:
             return self._client
-        node_config = _node_config(data, config)
+        node_config = site_settings(data, config)
         key = json.dumps(node_config)
         if key not in self._scripts:  # a script binds its client to one dataset
             seed_all(seed)  # its top level may split the data
@@ -158,7 +156,7 @@ class FlowerRecipe:
         return self._send(instruction.message_type, instruction.content(arrays), data, config)
 
     def _send(self, message_type: str, content: Any, data: Path | None, config: Config) -> Any:
-        app, node_config = self._app(data, config), _node_config(data, config)
+        app, node_config = self._app(data, config), site_settings(data, config)
         file, node = config.state / "flower-state", _node(data, config)
         stored = file.read_bytes() if file.exists() else b""
         state = recorddict_from_proto(StoredRecords.FromString(stored))
@@ -174,29 +172,12 @@ class FlowerRecipe:
                 is_missing = message_type == "evaluate" and record["code"] == _NOT_IMPLEMENTED
                 raise (NoEvaluation if is_missing else Failure)(Fault.INTERFACE, str(record["message"]))
         if (changed := recorddict_to_proto(context.state).SerializeToString()) != stored:
-            _replace(file, changed)
+            replace_file(file, changed)
         return reply.content
 
 
 def _node(data: Path | None, config: Config) -> int:
-    return NODES[0] + int(_node_config(data, config)["partition-id"])
-
-
-def _note_weight(file: Path, weight: float | None) -> None:
-    """Warn if a client's weight changes during a task."""
-    if not file.exists():
-        _replace(file, str(weight).encode())
-    elif (first := file.read_text()) != str(weight):
-        warn(f"the client reported the weight {first}, and now {weight}: the task keeps the registered one")
-
-
-def _node_config(data: Path | None, config: Config) -> dict[str, Any]:
-    """The owner's settings, in which the text `{data}` stands for the dataset's path."""
-    settings = {"partition-id": 0, "num-partitions": 1, **config.node_config, "data-path": "{data}"}
-    path = str(data or "")
-    if "args" in settings:  # a script's command line, in which the path must stay one word
-        settings["args"] = shlex.join(word.replace("{data}", path) for word in shlex.split(str(settings["args"])))
-    return {key: value.replace("{data}", path) if isinstance(value, str) else value for key, value in settings.items()}
+    return NODES[0] + int(site_settings(data, config)["partition-id"])
 
 
 def _default_instruction(action: str, config: Config, *, is_legacy: bool) -> Instruction:
@@ -232,21 +213,4 @@ def _numbers(reply: Any) -> dict[str, float]:
 
 
 def _metrics(reply: Any) -> dict[str, float]:
-    """The metrics, by their own names. Those such as `eval_loss` and `eval_acc` are also `loss` and `accuracy`."""
-    metrics = {name: value for name, value in _numbers(reply).items() if not _COUNT.fullmatch(name)}
-    for name in sorted(metrics, key=lambda name: name.startswith("train")):
-        match = _STANDARD_METRIC.fullmatch(name)
-        if match and (standard := "loss" if match[1] == "loss" else "accuracy") not in metrics:
-            metrics[standard] = metrics[name]
-    if metrics.get("accuracy", 0) > 1:
-        metrics["accuracy_percent"] = metrics.pop("accuracy")
-    return metrics
-
-
-def _replace(path: Path, content: bytes) -> None:
-    partial = path.with_suffix(".partial")
-    with partial.open("wb") as file:
-        file.write(content)
-        file.flush()
-        os.fsync(file.fileno())
-    partial.replace(path)
+    return with_standard_names({name: value for name, value in _numbers(reply).items() if not _COUNT.fullmatch(name)})

@@ -49,6 +49,14 @@ def build(name: str) -> nn.Module:
     return nn.Sequential(*stem, *blocks, nn.AdaptiveAvgPool2d(1), nn.Flatten(), nn.Linear(512, CLASSES))
 
 
+class Named(nn.Sequential):
+    """A model that NVFlare's server can build from its class and arguments, always with the same weights."""
+
+    def __init__(self, name: str) -> None:
+        torch.manual_seed(0)
+        super().__init__(*build(name).children())
+
+
 def loaded(name: str, weights: Mapping[str, Tensor]) -> nn.Module:
     model = build(name)
     model.load_state_dict(weights)

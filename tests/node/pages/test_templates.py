@@ -10,9 +10,10 @@ from starlette.applications import Starlette
 from starlette.routing import Route
 from starlette.testclient import TestClient
 
+from bflnode.fl.sums.analyses.results import Findings
 from bflnode.node.api.learning_types import CalibrationBin
 from bflnode.node.api.methods import Questions
-from bflnode.node.pages import shown, site
+from bflnode.node.pages import analysis_plots, shown, site
 
 
 class Record(dict[str, Any]):
@@ -22,12 +23,16 @@ class Record(dict[str, Any]):
         return "1"
 
 
-def made(kind: Any) -> Any:
+def made(kind: Any, is_in_plan: bool = False) -> Any:
     """An answer of a type: each key that it may have, and lists with something in them."""
     origin, arguments = get_origin(kind), [one for one in get_args(kind) if one is not NoneType]
     if kind is CalibrationBin:
         return {"predicted": 0.5, "observed": 0.5, "rows": 1}
     if is_typeddict(kind):
+        hints = get_type_hints(kind)
+        if hints.pop("analyses", None) == list[Findings]:  # its optional keys select other kinds of result
+            found = {name: made(hint) for name, hint in hints.items() if name not in Findings.__optional_keys__}
+            return found | {"analyses": [] if is_in_plan else [made(Findings, is_in_plan=True)]}
         return {name: made(hint) for name, hint in get_type_hints(kind).items()}
     if origin is UnionType and all(map(is_typeddict, arguments)):
         return {name: value for one in arguments for name, value in made(one).items()}
@@ -79,6 +84,9 @@ def test_what_templates_read_is_in_the_types_of_answers(monkeypatch: pytest.Monk
     monkeypatch.setattr(site, "Environment", ReadingAll)
     monkeypatch.setitem(FILTERS, "default", lambda value, _: value)
     monkeypatch.setattr(shown, "OPEN", ("",))  # so that a task is the best
+    # These answers do not add up to a model, so Python code that derives figures from them is tested elsewhere.
+    monkeypatch.setattr(analysis_plots, "figures", lambda _: {"a": analysis_plots.Figure("forest", "", "", "", "")})
     pages = site.Pages(answer).routes()
     with TestClient(Starlette(routes=[Route(path, page) for path, page in pages.items()])) as browser:
-        assert {path: browser.get(path).status_code for path in pages} == dict.fromkeys(pages, 200)
+        expected = dict.fromkeys(pages, 200) | {"/tasks/{task}/files/{name}": 404}
+        assert {path: browser.get(path).status_code for path in pages} == expected

@@ -48,7 +48,9 @@ def _options(analysis: Analysis) -> Iterator[str]:
         "propensity weights from the task {}": analysis.propensity_task,
         "survival at {}": ", ".join(map(number_text, analysis.report_times)),
         "baseline hazard cut at {}": ", ".join(map(number_text, analysis.hazard_cuts)),
-        "{} imputations": str(analysis.imputations or ""),
+        "missing numbers imputed {} times, which releases sums over the incomplete rows": str(
+            analysis.imputations or ""
+        ),
     }
     yield from (phrase.format(value) for phrase, value in phrases.items() if value)
     yield from filter(None, (_SITE_EFFECTS.get(analysis.site_effects), _ERRORS.get(analysis.errors)))

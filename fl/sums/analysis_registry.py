@@ -81,8 +81,17 @@ class AnalysisKind:
 ITERATIVE_ROUNDS = 25
 """The default round limit of a fit by Newton's method, which usually takes 5 to 8."""
 
+IMPUTATION_SWEEPS = 15
+"""The rounds that `imputations` adds. With 5, estimates on the pbc data were 0.23 standard errors from their limit."""
+
+IMPUTED_IMPLEMENTATION = "imputation.regression:ImputedRegression"
+"""Replaces a regression's `implementation` if it has `imputations`."""
+
+IMPUTATION_OPTIONS = frozenset({"imputations", "subset", "by", "censor_at", "site_effects=none", "errors=robust"})
+"""The options that the imputation model accounts for. Leaving another out of that model would bias the estimates."""
+
 _REGRESSION_OPTIONS = frozenset(
-    {"subset", "by", "per_site", "offset", "weights", "propensity"}
+    {"subset", "by", "per_site", "offset", "weights", "propensity", "imputations"}
     | {"site_effects=none", "errors=robust", "errors=clustered"}
 )
 _GLM_OPTIONS = _REGRESSION_OPTIONS | {"site_effects=random"}

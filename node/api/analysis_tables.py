@@ -67,10 +67,14 @@ def summary(found: Findings) -> list[tuple[str, str]]:
         return noisy_tables.noisy_summary(found, {**_METRICS, **kind.metrics})
     if not kind.evaluates_model:
         reason = "missing values; complete-case analysis" if kind.uses_complete_cases else "missing outcome"
+        reason = "missing outcome" if "imputation" in found else reason
         reason = reason if found["analysis"] in ANALYSIS_KINDS else "missing values"
         lines.append(("rows dropped", f"{found['rows_dropped']:,} ({reason})" if found["rows_dropped"] else "0"))
     if (excluded := found.get("rows_excluded", 0)) != 0:
         lines.append(("rows outside the subset", "suppressed" if excluded is None else f"{excluded:,}"))
+    if imputation := found.get("imputation"):
+        counts = ", ".join(f"{name} {count:,}" for name, count in imputation["missing"].items())
+        lines.append(("imputed values", f"{counts}; {imputation['imputations']} imputations" if counts else "0"))
     if found["events"] is not None:
         lines.append((kind.events_label, f"{found['events']:,}"))
     if metrics.get("persons", found["rows_used"]) < found["rows_used"]:
@@ -113,7 +117,7 @@ def result_tables(found: Findings) -> list[ResultTable]:
     risks = [
         [f"{one['rows']:,}", _percent(one["predicted"]), _percent(one["observed"])] for one in found["calibration"]
     ]
-    headings = ["term", "rows", "coefficient", "SE", *ratio, "95 % CI", "p"]
+    headings = ["term", "rows", "coefficient", "SE", *ratio, "95 % CI", "p", "df", "missing information"]
     tables = [
         ResultTable("Estimates", headings, [*_term_rows(found)], "estimates", [*_term_records(found)]),
         _test_table("Joint Wald tests", found.get("joint_tests", []), "joint-tests"),
@@ -202,7 +206,7 @@ def _term_rows(found: Findings) -> Iterator[list[str]]:
     for term in found["coefficients"]:
         if reference := references.pop(term["column"], None):
             label = f"{term['column']} = {reference['level']}"
-            yield [label, f"{reference['rows']:,}", "reference", "", *(["1"] if is_ratio else []), "", ""]
+            yield [label, f"{reference['rows']:,}", "reference", "", *(["1"] if is_ratio else []), *[""] * 4]
         effect, interval = effect_texts(term, is_ratio=is_ratio)
         yield [
             term_label(term),
@@ -211,6 +215,7 @@ def _term_rows(found: Findings) -> Iterator[list[str]]:
             *([effect] if is_ratio else []),
             interval,
             p_text(term["p"]),
+            *([f"{term['df']:,.0f}", _percent(term["fmi"])] if "fmi" in term else ["", ""]),
         ]
 
 

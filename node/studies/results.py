@@ -137,9 +137,12 @@ class Results:
 
     def conf_int(self, alpha: float = 0.05) -> Frame:
         """The coefficients' intervals with confidence 1 - `alpha`, in the columns 0 and 1."""
-        quantile, params = inference.interval_quantile(self._model, alpha), self.params
-        pairs = zip(params, self.bse, strict=True)
-        return Frame([[one - quantile * se, one + quantile * se] for one, se in pairs], params.index, (0, 1))
+        model, params = self._model, self.params
+        margins = (
+            inference.interval_quantile(model, alpha, one.get("df")) * one["se"] for one in model["coefficients"]
+        )
+        pairs = zip(params, margins, strict=True)
+        return Frame([[one - margin, one + margin] for one, margin in pairs], params.index, (0, 1))
 
     def cov_params(self) -> Frame:
         """The covariance matrix of the coefficients."""
@@ -157,7 +160,7 @@ class Results:
             test = inference.wald_test(found, *hypotheses)
         else:
             test = inference.restriction_test(found, [row for one in hypotheses for row in self._restrictions(one)])
-        freedom = found["metrics"].get("degrees_of_freedom")
+        freedom = test.get("denominator_df", found["metrics"].get("degrees_of_freedom"))
         return WaldTest(test["chi_squared"] / (1 if freedom is None else test["df"]), test["p"], test["df"], freedom)
 
     def wald_test_terms(self) -> Frame:

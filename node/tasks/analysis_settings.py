@@ -3,7 +3,7 @@
 from collections.abc import Mapping
 from typing import Any
 
-from bflnode.fl.sums.analysis_registry import ANALYSIS_KINDS, ITERATIVE_ROUNDS
+from bflnode.fl.sums.analysis_registry import ANALYSIS_KINDS, IMPUTATION_SWEEPS, ITERATIVE_ROUNDS
 
 
 def read_site_effects(value: object) -> object:
@@ -55,6 +55,8 @@ def implied_settings(values: Mapping[str, Any]) -> dict[str, Any]:
         # The quartiles of a description with `by` take a further round.
         if "describe" in kinds and any(one.get("by") for one in (values, *tables)):
             rounds = max(rounds, ANALYSIS_KINDS["describe"].rounds + 1)
+        if any(str(one.get("imputations") or 0).strip() != "0" for one in (values, *tables)):
+            rounds += IMPUTATION_SWEEPS
         private_rounds = ANALYSIS_KINDS[kinds[0]].private_rounds if values.get("epsilon") else 0
         implied |= {"secure_aggregation": True, "epsilon": 0, "rounds": private_rounds or rounds}
         implied |= {"analysis": kinds[0]} if tables else {}

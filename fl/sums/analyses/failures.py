@@ -9,11 +9,16 @@ from bflnode.fl.sums.task import SumTask
 
 from .cells import SUPPRESSED
 from .design import Term
-from .fitting import BASELINE, END_OF_GROUP, SITE_VARIANCE
+from .fitting import BASELINE, END_OF_GROUP, OUTCOME, SITE_VARIANCE
 from .limits import MIN_CELL
 from .regressions.disclosure import MIN_RANDOM_SITES, ROLES
 from .results import INTERCEPT
 from .state import State, Status
+
+_LEAVE_OUT = "leave those rows out with a condition on the column in `subset`, which a missing value never meets"
+
+_COLUMN_FAILURES = (Status.NOT_IMPUTABLE, Status.FEW_MISSING, Status.FEW_OBSERVED, Status.EXACT_IMPUTATION)
+"""Their indices are positions among the columns of the terms."""
 
 _MESSAGES = {
     Status.FEW_ROWS: "disclosure check: only {rows} rows are usable, but {needed}",
@@ -44,6 +49,17 @@ _MESSAGES = {
     "values: truncate the weights, or remove terms",
     Status.NOT_A_COUNT: "the outcome is not a count, since some values are negative or not whole: correct `outcome`, "
     'or for fractions set errors = "robust"',
+    Status.NOT_IMPUTABLE: "some rows lack {names}, but only a numeric column with one coefficient and no interaction "
+    f"can be imputed: {_LEAVE_OUT}",
+    Status.FEW_MISSING: "disclosure check: so few rows lack {names} that imputing would expose them, since it needs "
+    f"{MIN_CELL}, and 3 more than the model has terms: {_LEAVE_OUT}",
+    Status.FEW_OBSERVED: "disclosure check: too few rows, or fewer than {sites} sites, have values of {names} to "
+    "impute the others: remove the column",
+    Status.SPARSE_MISSING: "disclosure check: within a level or an outcome, a single row lacks a value, or fewer than "
+    "{cell} rows have one ({cells}): merge levels, or leave the incomplete rows out with a condition on the imputed "
+    "column in `subset`",
+    Status.EXACT_IMPUTATION: "{names} follows exactly from the other columns and the outcome, so it cannot be imputed: "
+    "remove the column",
     Status.OVERFLOW: "the sums are too large or too small to compute: check the columns for extreme values, and that "
     "an offset is a logarithm, such as log(years)",
     Status.COLLINEAR: "collinear columns: {dependencies}: remove the redundant columns",
@@ -82,6 +98,7 @@ def failure_message(task: SumTask, state: State, terms: Sequence[Term], withheld
         needed = f"at least {2 * MIN_CELL} are needed: remove columns with missing values, or widen the subset"
     message = _MESSAGES[state.status].format(
         names=", ".join(name for group in groups for name in group) or "the columns",
+        cells="; ".join(f"{first} for {', '.join(others)}" for first, *others in groups),
         dependencies="; ".join(dependencies),
         rows=f"1 to {MIN_CELL - 1}" if rows == SUPPRESSED else rows,
         needed=needed,
@@ -104,6 +121,10 @@ def _name(task: SumTask, status: Status, terms: Sequence[Term], index: int) -> s
     """The term, other parameter, role or the interval of hazard_cuts that an index in a failure stands for."""
     if status is Status.SPARSE_HAZARD and task.planned is not None:
         return f"the interval {interval_labels(task.planned.hazard_cuts)[index]}"
+    if status in _COLUMN_FAILURES and task.planned is not None:
+        return task.planned.term_columns[index]
+    if index == OUTCOME:
+        return "one of the outcomes"
     if status is Status.RARE_ROLE:
         return f"`{ROLES[index]}`"
     if index in (BASELINE, SITE_VARIANCE):

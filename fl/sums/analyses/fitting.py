@@ -34,6 +34,9 @@ END_OF_GROUP = -1
 BASELINE, SITE_VARIANCE = -2, -3
 """Stand in a failure for parameters that are not terms: a baseline hazard, and the variance of random intercepts."""
 
+OUTCOME = -4
+"""Stands in a failure for the outcome."""
+
 
 @dataclass(frozen=True, slots=True)
 class Fit:

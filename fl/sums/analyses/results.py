@@ -13,7 +13,10 @@ PLAN = "plan"
 
 
 class Coefficient(TypedDict):
-    """A term of a regression. `ratio` is the odds or hazard ratio, and None in a linear model or if it overflows."""
+    """A term of a regression. `ratio` is the odds or hazard ratio, and None in a linear model or if it overflows.
+
+    With multiple imputation, it has its degrees of freedom `df`, and its fraction of missing information `fmi`.
+    """
 
     term: str
     column: str
@@ -29,6 +32,22 @@ class Coefficient(TypedDict):
     ratio: float | None
     ratio_low: float | None
     ratio_high: float | None
+    df: NotRequired[float]
+    fmi: NotRequired[float]
+
+
+class Imputation(TypedDict):
+    """The multiple imputation of a regression.
+
+    `missing` counts each column's imputed values. `between` is the covariance matrix of the estimates between the
+    imputations, ordered like `covariance`. `complete_df` are the degrees of freedom if no value were missing.
+    """
+
+    imputations: int
+    sweeps: int
+    missing: dict[str, int]
+    complete_df: float
+    between: list[list[float]]
 
 
 class TermGroup(TypedDict):
@@ -40,12 +59,16 @@ class TermGroup(TypedDict):
 
 
 class JointTest(TypedDict):
-    """A test of `df` coefficients. In least squares, `p` compares `chi_squared / df` with the F distribution."""
+    """A test of `df` coefficients. In least squares, `p` compares `chi_squared / df` with the F distribution.
+
+    So it does with multiple imputation, where the test has its own `denominator_df`.
+    """
 
     term: str
     chi_squared: float
     df: int
     p: float
+    denominator_df: NotRequired[float]
 
 
 class ModelOptions(TypedDict):
@@ -270,6 +293,7 @@ class Findings(TypedDict):
     rows_excluded: int | None
     analyses: list["Findings"]
     units: NotRequired[dict[str, str]]
+    imputation: NotRequired[Imputation]
     table_one: NotRequired[GroupTable]
     log_rank: NotRequired[JointTest]
     per_site: NotRequired[list[Comparison]]

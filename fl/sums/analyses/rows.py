@@ -69,7 +69,7 @@ class Rows:
 
 
 class Selection:
-    """The columns that a task analyses. A regression uses complete cases, and `describe` every row.
+    """The columns that a task analyses. A regression uses complete cases unless it imputes; `describe` every row.
 
     Attributes:
         planned: the plan's analysis; None without a plan.
@@ -169,7 +169,8 @@ class Selection:
         is_used = in_subset & (time >= 0 if analysis.time else True)
         if analysis.entry:  # a row without time at risk tells nothing
             is_used &= self._stored(shard, analysis.entry) < time
-        optional = () if self._task.analysis.uses_complete_cases else analysis.term_columns
+        is_complete = self._task.analysis.uses_complete_cases and not analysis.imputations
+        optional = () if is_complete else analysis.term_columns
         for name in (name for name in analysis.columns if name not in optional or name == analysis.by):
             is_used &= np.isfinite(self._stored(shard, name))
         if analysis.propensity:  # a row without a propensity score has no weight

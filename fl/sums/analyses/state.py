@@ -38,6 +38,11 @@ class Status(StrEnum):
     RARE_ROLE = "rare_role"
     UNEVEN_WEIGHTS = "uneven_weights"
     NOT_A_COUNT = "not_a_count"
+    NOT_IMPUTABLE = "not_imputable"
+    FEW_MISSING = "few_missing"
+    FEW_OBSERVED = "few_observed"
+    SPARSE_MISSING = "sparse_missing"
+    EXACT_IMPUTATION = "exact_imputation"
     OVERFLOW = "overflow"
     COLLINEAR = "collinear"
     PERFECT_FIT = "perfect_fit"
@@ -78,6 +83,7 @@ class State:
         rounds: the analysis' successful rounds so far, without the extra stages of disclosure checks.
         sites: the size of the cohort.
         inputs: the analyses that this one `depends_on`, by name. The engine sets them; they are not stored.
+        secret: seeds a site's random draws. Only that site sets it, and it is not stored.
     """
 
     status: Status = Status.RUNNING
@@ -85,6 +91,7 @@ class State:
     sites: int = 0
     arrays: Mapping[str, Vector] = field(default_factory=dict)
     inputs: Mapping[str, Finished] = field(default_factory=dict, compare=False, repr=False)
+    secret: bytes = field(default=b"", compare=False, repr=False)
 
     def __getitem__(self, name: str) -> Vector:
         return self.arrays[name]

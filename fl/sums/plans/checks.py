@@ -8,7 +8,7 @@ from bflnode.fl.formulas.coding import contrast_factors
 from bflnode.fl.formulas.plan import Analysis, Plan
 from bflnode.fl.formulas.terms import PlanError, quoted, value_text
 from bflnode.fl.formulas.variables import Variables
-from bflnode.fl.sums.analysis_registry import ANALYSIS_KINDS, AnalysisKind
+from bflnode.fl.sums.analysis_registry import ANALYSIS_KINDS, IMPUTATION_OPTIONS, AnalysisKind
 from bflnode.fl.tables.schemas.columns import DATE, CategoryColumn, NumberColumn
 from bflnode.fl.tables.schemas.schema import Schema
 
@@ -70,8 +70,13 @@ def _check_options(analysis: Analysis, kind: AnalysisKind) -> None:
     for option in sorted(analysis.options - kind.options):
         others = [name for name, other in ANALYSIS_KINDS.items() if option in other.options]
         advice = f", or use the analysis {' or '.join(others)}" if others else ""
-        spelled = _SPELLINGS.get(option, f"`{option.replace('=', ' = ')}`")
-        raise PlanError(f"the analysis {analysis.kind} does not support {spelled}: remove the setting{advice}")
+        raise PlanError(f"the analysis {analysis.kind} does not support {_spelled(option)}: remove the setting{advice}")
+    if analysis.imputations and (unsupported := sorted(analysis.options - IMPUTATION_OPTIONS)):
+        raise PlanError(f"`imputations` cannot be combined with {_spelled(unsupported[0])}: remove one of them")
+
+
+def _spelled(option: str) -> str:
+    return _SPELLINGS.get(option, f"`{option.replace('=', ' = ')}`")
 
 
 def _check_propensity(analysis: Analysis, model: Analysis) -> None:
@@ -79,6 +84,8 @@ def _check_propensity(analysis: Analysis, model: Analysis) -> None:
         raise PlanError(f"weights: {model.name} gives no probabilities: name a logistic regression")
     if model.site_effects == "random" or model.weights or model.propensity:
         raise PlanError(f"weights: the propensity model {model.name} has weights or random intercepts: remove them")
+    if model.imputations:
+        raise PlanError(f"weights: the propensity model {model.name} has `imputations`: remove that setting")
     if model.outcome == analysis.outcome:
         raise PlanError(f"weights: {model.name} predicts this analysis' outcome: name a model of the treatment")
     for condition in (condition for condition in model.subset if condition not in analysis.subset):

@@ -7,7 +7,7 @@ import numpy as np
 
 from bflnode.fl.sums.analyses.regression import Regression
 from bflnode.fl.sums.analyses.regressions.inference import chi_squared_test, estimate
-from bflnode.fl.sums.analyses.results import INTERCEPT, Comparison, Findings, GroupEstimate, Heterogeneity
+from bflnode.fl.sums.analyses.results import INTERCEPT, Coefficient, Comparison, Findings, GroupEstimate, Heterogeneity
 from bflnode.fl.sums.analyses.state import State
 
 from .site_estimates import ESTIMATES, ROWS
@@ -71,14 +71,18 @@ def subgroups(each: Sequence[Findings]) -> Iterator[Comparison]:
             having = [(one, own) for one, own in having if _references(one) == _references(_largest(fits))]
             if not having:
                 continue
-            estimates = [
-                GroupEstimate(label=str(one["level"]), rows=one["rows_used"], **estimate(one, own["coef"], own["se"]))
-                for one, own in having
-            ]
+            estimates = [_subgroup_estimate(one, own) for one, own in having]
             options = fits[0]["options"]
             may_share_persons = options is not None and (options["errors"] == "clustered" or bool(options["entry"]))
             test = None if may_share_persons else heterogeneity(estimates)
             yield Comparison(analysis=name, by=fits[0]["by"], term=term, estimates=estimates, heterogeneity=test)
+
+
+def _subgroup_estimate(found: Findings, term: Coefficient) -> GroupEstimate:
+    at = found["coefficients"].index(term)
+    between = found["imputation"]["between"][at][at] if "imputation" in found else 0.0
+    own = estimate(found, term["coef"], term["se"], between)
+    return GroupEstimate(label=str(found["level"]), rows=found["rows_used"], **own)
 
 
 def _references(found: Findings) -> dict[str, str]:

@@ -276,7 +276,8 @@ class CoxFamily(Family):
 
     def diagnostics_layout(self, terms: int) -> Layout:
         """The proportional-hazards test and the concordance need risk sets."""
-        return {} if self.task.version == 1 or self.cuts else diagnostics_layout(terms)
+        is_imputed = self.planned is not None and self.planned.imputations > 0
+        return {} if self.task.version == 1 or self.cuts or is_imputed else diagnostics_layout(terms)
 
     def varying_outcomes(self, rows: Rows) -> float:
         """All persons with an event count, since their times differ."""

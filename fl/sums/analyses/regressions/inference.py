@@ -13,7 +13,7 @@ import numpy as np
 
 from bflnode.fl.formulas.basis import numeric_values
 from bflnode.fl.formulas.terms import Factor
-from bflnode.fl.sums.analyses.results import Findings, JointTest, TermGroup
+from bflnode.fl.sums.analyses.results import Findings, Imputation, JointTest, TermGroup
 from bflnode.fl.sums.analysis_registry import ANALYSIS_KINDS
 from bflnode.fl.sums.ring import Vector
 
@@ -46,9 +46,28 @@ class Estimate(TypedDict):
     ratio_high: float | None
 
 
-def estimate(found: Findings, value: float, error: float) -> Estimate:
-    """The interval and the p-value: by Student's t if the result has degrees of freedom, else normal."""
+def barnard_rubin(imputation: Imputation, total: float, between: float) -> tuple[float, float]:
+    """The degrees of freedom (Barnard and Rubin, 1999) and the fraction of missing information of a pooled estimate.
+
+    `total` and `between` are its variances. Without missing values, the degrees of freedom are the complete ones.
+    """
+    count, complete = imputation["imputations"], imputation["complete_df"]
+    if not (imputation["missing"] and total):
+        return complete, 0.0
+    share = (1 + 1 / count) * between / total
+    observed = (complete + 1) / (complete + 3) * complete * (1 - share)
+    freedom = 1 / (share * share / (count - 1) + 1 / observed)
+    return freedom, share + (1 - share) * 2 / (freedom + 3)
+
+
+def estimate(found: Findings, value: float, error: float, between: float = 0.0) -> Estimate:
+    """The interval and the p-value: by Student's t if the result has degrees of freedom, else normal.
+
+    With multiple imputation, `between` is the value's variance between the imputations.
+    """
     statistic, freedom = abs(value / error) if error else 0.0, found["metrics"].get("degrees_of_freedom")
+    if "imputation" in found:
+        freedom = barnard_rubin(found["imputation"], error * error, between)[0]
     if freedom is None:
         quantile, p_value = NORMAL_QUANTILE, math.erfc(statistic / math.sqrt(2))
     else:
@@ -75,7 +94,8 @@ def contrast(found: Findings, weights: Mapping[str, float]) -> Estimate:
     factors = np.array(list(weights.values()), np.float64)
     if not np.isfinite(factors).all():
         raise InferenceError("a weight of the contrast is not a finite number: correct it")
-    return estimate(found, float(factors @ values), math.sqrt(max(0.0, float(factors @ covariance @ factors))))
+    error = math.sqrt(max(0.0, float(factors @ covariance @ factors)))
+    return estimate(found, float(factors @ values), error, float(factors @ _between(found, list(weights)) @ factors))
 
 
 def with_reference(found: Findings, column: str, level: str) -> dict[str, Estimate]:
@@ -112,7 +132,7 @@ def wald_test(found: Findings, *terms: str) -> JointTest:
         raise InferenceError("a joint test needs a term: name one or more")
     groups = {group["term"]: group["coefficients"] for group in found["term_groups"]}
     names = list(dict.fromkeys(name for term in terms for name in groups.get(term, [term])))
-    return _joint_test(found, ", ".join(terms), *_moments(found, names, also=list(groups)))
+    return _joint_test(found, ", ".join(terms), *_moments(found, names, also=list(groups)), _between(found, names))
 
 
 def restriction_test(found: Findings, restrictions: Sequence[Mapping[str, float]]) -> JointTest:
@@ -122,26 +142,61 @@ def restriction_test(found: Findings, restrictions: Sequence[Mapping[str, float]
     matrix = np.array([[weights.get(name, 0) for name in names] for weights in restrictions], np.float64)
     if not (matrix.size and np.isfinite(matrix).all() and matrix.any(axis=1).all()):
         raise InferenceError("each contrast of a joint test needs finite weights that are not all 0: correct them")
-    return _joint_test(found, "the contrasts", matrix @ values, matrix @ covariance @ matrix.T)
+    between = matrix @ _between(found, names) @ matrix.T
+    return _joint_test(found, "the contrasts", matrix @ values, matrix @ covariance @ matrix.T, between)
 
 
-def interval_quantile(found: Findings, alpha: float) -> float:
-    """The half-width in standard errors of a two-sided interval with confidence 1 - `alpha`."""
+def interval_quantile(found: Findings, alpha: float, freedom: float | None = None) -> float:
+    """The half-width in standard errors of a two-sided interval with confidence 1 - `alpha`.
+
+    `freedom` is for a coefficient that has its own degrees of freedom.
+    """
     from scipy.special import ndtri, stdtrit
 
     if not 0 < alpha < 1:
         raise InferenceError(f"alpha is {alpha}: give a value between 0 and 1, such as 0.05 for 95 % intervals")
-    freedom = found["metrics"].get("degrees_of_freedom")
+    freedom = freedom or found["metrics"].get("degrees_of_freedom")
     return -float(ndtri(alpha / 2) if freedom is None else stdtrit(freedom, alpha / 2))
 
 
-def _joint_test(found: Findings, label: str, values: Vector, covariance: Vector) -> JointTest:
+def _joint_test(found: Findings, label: str, values: Vector, covariance: Vector, between: Vector) -> JointTest:
     errors = np.sqrt(covariance.diagonal())
     eigenvalues, vectors = np.linalg.eigh(covariance / np.outer(errors, errors))
     if eigenvalues[0] < MIN_EIGENVALUE:
         raise InferenceError(f"the estimates of {label} are perfectly correlated: test fewer coefficients")
+    if "imputation" in found:
+        scales = np.outer(errors, errors)
+        return _pooled_test(found["imputation"], label, values / errors, covariance / scales, between / scales)
     statistic = float(np.square(values / errors @ vectors) @ (1 / eigenvalues))
     return chi_squared_test(label, statistic, len(values), found["metrics"].get("degrees_of_freedom"))
+
+
+def _pooled_test(imputation: Imputation, label: str, values: Vector, total: Vector, between: Vector) -> JointTest:
+    """The D1 test (Li, Raghunathan and Rubin, 1991), with at most the complete degrees of freedom.
+
+    A single coefficient gets the square of its t test.
+    """
+    count, size = imputation["imputations"], len(values)
+    inverse = np.linalg.inv(total - (1 + 1 / count) * between)
+    increase, draws = (1 + 1 / count) * float(np.trace(between @ inverse)) / size, size * (count - 1)
+    if size == 1 or not increase > 0:
+        freedom = barnard_rubin(imputation, total[0, 0], between[0, 0])[0]
+    elif draws > 4:
+        freedom = 4 + (draws - 4) * (1 + (1 - 2 / draws) / increase) ** 2
+    else:
+        freedom = draws * (1 + 1 / size) * (1 + 1 / increase) ** 2 / 2
+    freedom = min(float(freedom), imputation["complete_df"])
+    test = chi_squared_test(label, float(values @ inverse @ values) / (1 + increase), size, freedom)
+    test["denominator_df"] = freedom
+    return test
+
+
+def _between(found: Findings, names: Sequence[str]) -> Vector:
+    """The covariance matrix of known coefficients between imputations; zeros without imputation."""
+    if "imputation" not in found:
+        return np.zeros((len(names), len(names)))
+    indices = np.array([[term["term"] for term in found["coefficients"]].index(name) for name in names], np.intp)
+    return np.array(found["imputation"]["between"])[np.ix_(indices, indices)]
 
 
 def chi_squared_test(term: str, statistic: float, freedom: int, residual_freedom: float | None = None) -> JointTest:

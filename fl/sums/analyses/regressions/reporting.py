@@ -7,13 +7,14 @@ import numpy as np
 from bflnode.fl.formulas.terms import quoted, value_text
 from bflnode.fl.formulas.text import formula_text, subset_text
 from bflnode.fl.sums.analyses.design import Design, reference_levels
+from bflnode.fl.sums.analyses.imputation.reporting import imputation, imputation_notes
 from bflnode.fl.sums.analyses.results import ALL_TERMS, Coefficient, Findings, ModelOptions, ReferenceLevel, TermGroup
 from bflnode.fl.sums.analyses.state import State
 from bflnode.fl.sums.linalg import symmetric
 
 from .diagnostics import term_groups
 from .families import Family
-from .inference import InferenceError, chi_squared_test, estimate, wald_test
+from .inference import InferenceError, barnard_rubin, chi_squared_test, estimate, wald_test
 
 EVENTS_PER_TERM = 10
 """The usual rule of thumb for logistic and Cox regression."""
@@ -56,6 +57,7 @@ def add_estimates(found: Findings, design: Design, family: Family, state: State)
     _add_coefficients(found, design, family, state)
     _add_tests(found, design, state)
     found["notes"] += [*_data_notes(found, design, family, state), *_method_notes(found, family, state)]
+    found["notes"] += imputation_notes(found) if "imputation" in found else []
 
 
 def _add_coefficients(found: Findings, design: Design, family: Family, state: State) -> None:
@@ -65,9 +67,13 @@ def _add_coefficients(found: Findings, design: Design, family: Family, state: St
         level = str(terms[index].level)
         found["references"].append(ReferenceLevel(column=column, level=level, rows=int(counts[index])))
     order = np.argsort([terms[index].position is None for index in fitted], kind="stable")
-    for position in order:
+    if "between" in state.arrays:
+        found["imputation"] = imputation(family, state, symmetric(state["between"])[np.ix_(order, order)].tolist())
+    for place, position in enumerate(order):
         term, value = terms[fitted[position]], float(state["estimates"][position])
         value += family.offset(state) if term.position is None else 0
+        error = float(state["errors"][position])
+        between = found["imputation"]["between"][place][place] if "imputation" in found else 0.0
         found["coefficients"].append(
             Coefficient(
                 term=term.name,
@@ -76,9 +82,12 @@ def _add_coefficients(found: Findings, design: Design, family: Family, state: St
                 reference=None if term.level is None else terms[references[term.column]].level,
                 unit=term.unit,
                 rows=int(counts[fitted[position]]),
-                **estimate(found, value, float(state["errors"][position])),
+                **estimate(found, value, error, between),
             )
         )
+        if "imputation" in found:
+            freedom, fraction = barnard_rubin(found["imputation"], error * error, between)
+            found["coefficients"][-1] |= {"df": freedom, "fmi": fraction}
     if "covariance" in state.arrays:
         found["covariance"] = symmetric(state["covariance"])[np.ix_(order, order)].tolist()
 

@@ -9,6 +9,8 @@ from bflnode.fl.data.samples import Shard
 from bflnode.fl.sums.analyses.cells import SUPPRESSED
 from bflnode.fl.sums.analyses.comparisons import site_estimates
 from bflnode.fl.sums.analyses.engine import LAYOUTS, SingleAnalysis
+from bflnode.fl.sums.analyses.imputation.cross_products import ImputedCrossProducts
+from bflnode.fl.sums.analyses.imputation.regression import ImputedRegression
 from bflnode.fl.sums.analyses.layout import Layout, Parts, Sums, as_counts, packed_length
 from bflnode.fl.sums.analyses.limits import MAX_LEVERAGE, MIN_CELL
 from bflnode.fl.sums.analyses.regression import Regression
@@ -56,7 +58,7 @@ class Member:
         self.steps = self.single.analysis
         self._has_subset = self.task.planned is not None and bool(self.task.planned.subset)
         self._site_terms = _site_terms(self.task, self.steps)
-        self._products = products = CrossProducts(self.steps) if isinstance(self.steps, Regression) else None
+        self._products = products = _cross_products(self.steps)
         margins = Margins(self.steps) if isinstance(self.steps, Regression) else None
         self._margins = margins if margins and margins.layout else None
         self._counting = Stage.TASK_CHECK if self._margins else Stage.COUNTS
@@ -119,7 +121,7 @@ class Member:
         if stage is Stage.TASK_CHECK:
             return {}
         if stage is Stage.OUTCOME:
-            return self.steps.statistic(state, model, shard)
+            return self.steps.statistic(replace(state, secret=rules.secret), model, shard)
         assert self._products is not None, "only regressions have design stages"
         return {PRODUCTS: self._products.site_products(state, shard, with_numeric=stage is Stage.NUMERIC)}
 
@@ -142,7 +144,10 @@ class Member:
         elif stage in (self._counting, Stage.OUTCOME):
             return self._after_own_round(stage, state, sums, is_last=is_last)
         elif self._products is not None and stage is not Stage.TASK_CHECK:
-            pooled = self._products.pooled(state, sums[PRODUCTS], with_numeric=stage is Stage.NUMERIC)
+            try:
+                pooled = self._products.pooled(state, sums[PRODUCTS], with_numeric=stage is Stage.NUMERIC)
+            except AnalysisError as error:
+                return self.failed(stage, state.updated({"terms": error.terms}), error.status)
             state = state.updated({PRODUCTS: pooled})
         return state
 
@@ -207,6 +212,12 @@ class Member:
                     f"{leverage.value:.2f}, limit {limit:g}), so the sums would show their {exposed}: check these "
                     "columns for an extreme or wrong value, or ask the requester to transform or remove one"
                 )
+
+
+def _cross_products(steps: object) -> CrossProducts | None:
+    if isinstance(steps, ImputedRegression):
+        return ImputedCrossProducts(steps)
+    return CrossProducts(steps) if isinstance(steps, Regression) else None
 
 
 def _site_terms(task: SumTask, steps: object) -> int:

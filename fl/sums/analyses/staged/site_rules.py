@@ -12,7 +12,7 @@ class SiteRules:
     Attributes:
         min_cell: the fewest pooled rows behind a term, a mean or a level's count.
         max_leverage: the site objects if one of its rows reaches this leverage in the pooled design.
-        secret: seeds the site's objections in one task. It stays at the site, and is the same in every attempt.
+        secret: seeds the site's objections and imputations in one task. It stays at the site, and never changes.
         refused: positions among the task's analyses, after `by` is expanded, to which the site objects in any case.
         overlap_sums: the site's values of the task-wide check with its other tasks, as little-endian float64.
         overlap_reasons: its objections from that check. Without these two, the engine checks the task alone.

@@ -7,6 +7,7 @@ import numpy as np
 from bflnode.fl.sums.analyses.description import Description
 from bflnode.fl.sums.analyses.engine import AnalysisSteps
 from bflnode.fl.sums.analyses.evaluation import ModelEvaluation
+from bflnode.fl.sums.analyses.imputation.regression import ImputedRegression
 from bflnode.fl.sums.analyses.limits import MIN_CELL
 from bflnode.fl.sums.analyses.regression import Regression
 from bflnode.fl.sums.analyses.state import State
@@ -18,6 +19,8 @@ def small_groups(steps: AnalysisSteps, state: State, min_cell: int) -> list[str]
 
 
 def _counts(steps: AnalysisSteps, state: State) -> Iterator[tuple[str, float]]:
+    if isinstance(steps, ImputedRegression):
+        yield from steps.missingness.checked_counts(state)
     if isinstance(steps, Regression):
         yield from steps.disclosure.checked_counts(state)
     elif isinstance(steps, Description):

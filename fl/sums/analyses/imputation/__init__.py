@@ -1,0 +1,1 @@
+"""Multiple imputation of a regression's numeric columns, from pooled sums."""

@@ -35,7 +35,7 @@ while flare.is_running():
         "accuracy": (found.argmax(axis=1) == y_test).mean(),
     }
     if flare.is_evaluate():
-        flare.send(flare.FLModel(metrics=metrics))
+        flare.send(flare.FLModel(metrics={**metrics, "num_examples": len(y_test)}))
         continue
     for _ in range(args.steps):
         weights = weights - 0.5 * x.T @ (probabilities(weights, x) - np.eye(10)[y]) / len(y)

@@ -34,6 +34,9 @@ from .flare_session import Reply, Session
 from .generators import warn_of_reseeding
 
 _WEIGHT = "NUM_STEPS_CURRENT_ROUND"
+_TEST_SAMPLES = "num_examples"
+"""The metric by which a script tells the size of its test data, for which NVFlare has no convention."""
+
 _EVALUATES = re.compile(r"is_evaluate\b|flare\.evaluate\b|get_task_name\b|nvflare\.\w+\.lightning")
 _SEEDS = re.compile(r"manual_seed\(|seed_everything\(|random\.seed\(|set_determinism\(")
 _TESTS_FIRST_ROUND = re.compile(r"round\w*\s*(==|!=|<=?|>=?)\s*([01]\b|[\w.]*start_round)|(if|not) [\w.]*round\w*\s*:")
@@ -105,6 +108,8 @@ class FlareRecipe:
             session.stop()
         if reply.params or not reply.metrics:
             raise NoEvaluation(Fault.INTERFACE, "The script must answer flare.is_evaluate() with metrics only.")
+        count = reply.metrics.pop(_TEST_SAMPLES, 0.0)
+        self.test_samples = int(count) if count.is_integer() else 0
         return _limited(with_standard_names(reply.metrics))
 
     @cached_property

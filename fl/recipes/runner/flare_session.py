@@ -147,6 +147,8 @@ class Session(APISpec):  # type: ignore[misc]  # nvflare has no types
         if clear_cache:
             model.params = model.optimizer_params = self._model.params = None  # frees their memory, as NVFlare does
             self._model = None
+        if self.is_evaluate():  # this run's only task; a Lightning script would go on to its `fit`
+            self._wait_for_task()
 
     def clear(self) -> None:
         """Forget an answered task."""

@@ -47,6 +47,7 @@ nav:
       - Pretrained encoders: how-to/encoders.md
       - how-to/recipes.md
       - how-to/flower.md
+      - how-to/nvflare.md
   - Tasks:
       - Publishing and taking part: how-to/tasks.md
       - how-to/analyses.md

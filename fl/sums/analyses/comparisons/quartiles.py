@@ -33,10 +33,12 @@ class Distribution:
     mean: float
     deviation: float
     is_whole: bool
+    has_negatives: bool
 
     def first_edges(self, common: Sequence[float]) -> list[float]:
         """Some of the edges that all groups share, so that subtracting histograms gives no finer bins."""
         edges = sorted({float(math.ceil(edge)) for edge in common}) if self.is_whole else common
+        edges = [edge for edge in edges if edge > 0 or self.has_negatives]
         return thinned([*edges, math.inf], self.rows // ROWS_PER_BIN)[:-1]
 
     def second_edges(self, edges: Sequence[float], counts: Vector) -> list[float]:
@@ -46,12 +48,13 @@ class Distribution:
             (low, high), (least, most) = self._span(edges, cell, cell), self._bounds()
             low, high = max(low, least), min(high, most)
             rows, width = int(counts[cell]), high - low
-            parts = max(1, min(MAX_BINS, rows // ROWS_PER_BIN))
-            if self.is_whole and width <= min(MAX_BINS, rows // MIN_CELL):
+            parts = max(1, min(MAX_BINS, rows // MIN_CELL))
+            if self.is_whole and width <= parts:
                 refined.update(low + step for step in range(int(width) + 1))
                 continue
             shares = [step / parts for step in range(parts + 1)]
-            inner = [low + width * share * (share if low == 0 else 1) for share in shares[:-1]]  # denser near 0
+            is_skewed = low == 0 and not self.has_negatives and rows > self.rows / 2  # then most lie near 0
+            inner = [low + width * share * (share if is_skewed else 1) for share in shares[:-1]]
             inner += [ABOVE_ZERO] if low == 0 and parts > 1 else []
             refined.update([*(float(math.ceil(edge)) if self.is_whole else edge for edge in inner), high])
         return sorted(refined)
@@ -73,6 +76,7 @@ class Distribution:
     def _bounds(self) -> tuple[float, float]:
         """By Cantelli's inequality, the quartiles lie within 1.8 standard deviations of the mean."""
         low, high = self.mean - 2 * self.deviation, self.mean + 2 * self.deviation
+        low = low if self.has_negatives else max(0.0, low)
         return (float(math.ceil(low)), float(math.floor(high) + 1)) if self.is_whole else (low, high)
 
     def _cell(self, counts: Vector, rank: int) -> int:

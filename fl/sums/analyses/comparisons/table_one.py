@@ -73,7 +73,7 @@ class TableOne(Description):
             return layout | {"by_rows": groups, "by_sites": groups}
         if rounds == 1:
             per_cell = dict.fromkeys(("cell_rows", "cell_varying", "cell_sites"), variables * (groups + 1))
-            return layout | per_cell | {"fractions": variables, "sites_with_events": 1}
+            return layout | per_cell | {"fractions": variables, "negatives": variables, "sites_with_events": 1}
         for index, column in list(enumerate(self.variables))[1:]:
             if isinstance(column, NumberColumn):
                 layout |= {f"bins {index} {series}": MAX_CELLS for series in range(groups + 1)}
@@ -112,7 +112,7 @@ class TableOne(Description):
         if state.rounds == 0:
             return state
         if state.rounds == 1:
-            names = ("cell_rows", "cell_varying", "cell_sites", "fractions", "sites_with_events")
+            names = ("cell_rows", "cell_varying", "cell_sites", "fractions", "negatives", "sites_with_events")
             return super().advance(state, sums, is_last=is_last).updated({one: as_counts(sums[one]) for one in names})
         found: Parts = {}
         if state.rounds == 2:
@@ -174,15 +174,16 @@ class TableOne(Description):
     def _cell_counts(self, state: State, rows: Rows) -> Parts:
         """Each variable's counts in each group. The withheld groups are counted together, as a last one."""
         present, varying = np.zeros((2, len(self.variables), len(self.levels) + 1))
-        fractions = np.zeros(len(self.variables))
+        fractions, negatives = np.zeros((2, len(self.variables)))
         for index in self._compared(state):
             every, *groups = self._series(rows, index)
             present[index] = [len(values) for values in groups]
             if isinstance(self.variables[index], NumberColumn):
-                varying[index], fractions[index] = [varying_rows(values) for values in groups], (every % 1).any()
+                varying[index] = [varying_rows(values) for values in groups]
+                fractions[index], negatives[index] = (every % 1).any(), (every < 0).any()
         has_events = bool(self.survival) and bool(rows.target[rows.values[0] < len(self.levels)].any())
         cells: Parts = {"cell_rows": present, "cell_varying": varying, "cell_sites": present > 0}
-        return cells | {"fractions": fractions, "sites_with_events": has_events}
+        return cells | {"fractions": fractions, "negatives": negatives, "sites_with_events": has_events}
 
     def _has_log_rank(self, state: State) -> bool:
         is_released = len(self.variables) - 1 in self.released(state) and not 0 < state["varying"][-2] < MIN_CELL
@@ -202,7 +203,9 @@ class TableOne(Description):
         for number, rows in enumerate(sizes):
             if rows < MIN_VALUES:
                 continue
-            distribution = Distribution(int(rows), mean, deviation, is_whole=not state["fractions"][index])
+            distribution = Distribution(
+                int(rows), mean, deviation, not state["fractions"][index], bool(state["negatives"][index])
+            )
             edges = distribution.first_edges(common)
             if state.rounds > 2:
                 own = state[f"shown moments {index} {number - 1}" if number else f"moments {index}"].tolist()

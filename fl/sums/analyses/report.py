@@ -121,7 +121,9 @@ def _add_curves_and_cautions(found: Findings, analysis: Regression | Description
     if isinstance(analysis.survival, SurvivalCurves):
         columns = analysis.selection.columns
         found["notes"] += curve_notes(found, analysis.survival, columns[:1] if "table_one" in found else columns)
-        add_medians(found, has_report_times=bool(analysis.survival.report_times))
+        drawn = (f"curve {at}" for at in range(len(analysis.survival.groups)) if f"curve {at}" in state.arrays)
+        medians = [state.number(f"{name} median") if f"{name} median" in state.arrays else None for name in drawn]
+        add_medians(found, medians, has_report_times=bool(analysis.survival.report_times))
     elif found["curves"]:
         mark_first_version_curves(found)
 

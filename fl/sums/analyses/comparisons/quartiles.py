@@ -89,13 +89,16 @@ class Distribution:
         return edges[first - 1] if first else low, edges[last] if last < len(edges) else high
 
     def _order_statistic(self, edges: Sequence[float], counts: Vector, rank: int) -> tuple[float, bool]:
-        """The value, and whether it is exact. It is interpolated over at least `MIN_CELL` rows."""
+        """The value, and whether it is exact. A value that fewer than `MIN_CELL` rows have is blurred."""
         first = last = self._cell(counts, rank)
-        while (rows := math.fsum(counts[first : last + 1])) < MIN_CELL:
-            first, last = max(0, first - 1), min(len(counts) - 1, last + 1)
         low, high = self._span(edges, first, last)
-        if (self.is_whole and high - low == 1) or (low, high) == (0, ABOVE_ZERO):
+        is_single = (self.is_whole and high - low == 1) or (low, high) == (0, ABOVE_ZERO)
+        if is_single and counts[first] >= MIN_CELL:
             return low, True
+        while (rows := math.fsum(counts[first : last + 1])) < MIN_CELL and is_single:
+            first, last = max(0, first - 1), min(len(counts) - 1, last + 1)
+        (low, high), (least, most) = self._span(edges, first, last), self._bounds()
+        low, high = max(low, least), min(high, most)
         value = low + (high - low) * (rank - math.fsum(counts[:first]) + 0.5) / rows
         return float(math.floor(value)) if self.is_whole else value, False
 

@@ -241,8 +241,8 @@ class TableOne(Description):
         outcome = len(self.variables) - 2
         for group in range(len(self.levels)) if self.survival and outcome in self.released(state) else ():
             if SUPPRESSED in state.arrays.get(f"shown levels {outcome} {group}", [SUPPRESSED]):
-                for name in (f"curve {group + 1}", f"curve {group + 1} remaining"):
-                    arrays.pop(name, None)  # the curve would give the suppressed number of events
+                for part in ("", " remaining", " median"):
+                    arrays.pop(f"curve {group + 1}{part}", None)  # the curve would give the suppressed number of events
         return arrays
 
 

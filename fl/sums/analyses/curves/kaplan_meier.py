@@ -26,6 +26,7 @@ from bflnode.fl.sums.ring import SpoiltSumError, Vector
 from bflnode.fl.sums.task import SumTask
 from bflnode.fl.tables.schemas.columns import CategoryColumn, NumberColumn, SchemaColumn
 
+from .median import half_time
 from .time_grid import even_edges, follow_up_end, refined_edges, thinned
 
 MAX_LEVELS = 6
@@ -126,6 +127,12 @@ class SurvivalCurves:
                 last = edges.index(points[-1][0])
                 remaining = table[0, last] - table[1, last] - table[2, last]
                 state = state.updated({f"curve {index}": points, f"curve {index} remaining": remaining})
+                # Unmerged intervals place the median better than the points do. Rounding hides their counts.
+                fine = [
+                    (time, survival) for time, _, _, survival, _ in _estimates(edges[: last + 1], table[:, : last + 1])
+                ]
+                if not self.report_times and (median := half_time(fine)) is not None:
+                    state = state.updated({f"curve {index} median": float(f"{median:.3g}")})
         return state
 
     def _shared(self, edges: Sequence[float]) -> list[float]:

@@ -1,4 +1,4 @@
-"""Median survival from the points of a curve. Not part of consensus."""
+"""Median survival, interpolated linearly. Validators run `half_time`, which uses only exactly rounded operations."""
 
 from collections.abc import Sequence
 from itertools import pairwise
@@ -6,25 +6,25 @@ from itertools import pairwise
 from bflnode.fl.sums.analyses.results import Findings, MedianSurvival
 
 
-def add_medians(found: Findings, *, has_report_times: bool) -> None:
+def add_medians(found: Findings, times: Sequence[float | None], *, has_report_times: bool) -> None:
     """Add each curve's median, with the interval of Brookmeyer and Crowley (1982) from the curve's own intervals.
 
-    Report times can be too far apart to interpolate between them.
+    `times` are the curves' medians. Report times can be too far apart to interpolate the interval between them.
     """
     if has_report_times:
         if any(point["survival"] <= 0.5 for curve in found["curves"] for point in curve["points"]):
             found["notes"].append("Median survival needs the even grid of times: remove report_times.")
         return
-    for curve in found["curves"]:
-        points = curve["points"]
-        curve["median"] = MedianSurvival(
-            time=_crossing([(point["time"], point["survival"]) for point in points]),
-            low=_crossing([(point["time"], point["low"]) for point in points]),
-            high=_crossing([(point["time"], point["high"]) for point in points]),
-        )
+    for curve, time in zip(found["curves"], times, strict=True):
+        low = half_time([(point["time"], point["low"]) for point in curve["points"]])
+        high = half_time([(point["time"], point["high"]) for point in curve["points"]])
+        if time is not None:
+            low, high = min(low or time, time), high and max(high, time)
+        curve["median"] = MedianSurvival(time=time, low=low, high=high)
 
 
-def _crossing(points: Sequence[tuple[float, float]]) -> float | None:
+def half_time(points: Sequence[tuple[float, float]]) -> float | None:
+    """When a line from survival 1 through these times and survivals first reaches one half; None if never."""
     for (start, above), (end, below) in pairwise([(0.0, 1.0), *points]):
         if below <= 0.5:
             return start + (end - start) * (above - 0.5) / (above - below)

@@ -30,8 +30,9 @@ def add_groups(found: Findings, table: TableOne, state: State) -> None:
         for at, one in enumerate(overall)
     }
     found["table_one"] = GroupTable(by=by["name"], groups=groups, differences=differences)
-    if len(test := state.arrays.get("log_rank", ())):
-        found["log_rank"] = chi_squared_test(by["name"], float(test[0]), int(test[1]))
+    if len(state.arrays.get("log_rank", ())):
+        statistic, freedom = state["log_rank"].tolist()
+        found["log_rank"] = chi_squared_test(by["name"], statistic, int(freedom))
     found["notes"] += _notes(found, found["table_one"], table)
 
 

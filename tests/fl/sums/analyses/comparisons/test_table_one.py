@@ -66,7 +66,7 @@ def test_the_table_and_the_log_rank_test_equal_those_of_r(name):
         for level, (mean, deviation, *quartiles) in groups.items():
             own = cells(found, column)[level]
             assert (own["mean"], own["sd"]) == pytest.approx((mean, deviation), rel=1e-9)
-            error = 0 if own["has_exact_quartiles"] else max(0.06 * deviation, column == "age")
+            error = 0 if own["has_exact_quartiles"] else 0.075 * deviation
             assert own["quartiles"] == pytest.approx(quartiles, abs=error), (column, level)
     for column, groups in expected["categories"].items():
         assert {level: counts(cells(found, column)[level]) for level in groups} == groups

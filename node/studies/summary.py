@@ -42,8 +42,7 @@ def _parts(found: Findings) -> Iterator[ResultTable | str]:
         if one["status"] != "finished":
             yield f"{heading}: failed: {one['message']}"
             continue
-        first, *others = ([name, text] for name, text in summary(one))
-        yield ResultTable(heading, first, others, "summary")
+        yield ResultTable(heading, ["statistic", "value"], [list(line) for line in summary(one)], "summary")
         yield from result_tables(one)
         if not one["coefficients"]:
             yield from (survival_table(one, curve) for curve in one["curves"][:1])

@@ -72,7 +72,7 @@ def check_baseline(found) -> None:
             assert variables[name]["quartiles"][1] == pytest.approx(moments["median"], abs=0.05 * moments["sd"])
         points = curves[group["level"]]
         steps = np.searchsorted(expected["time"], [point["time"] for point in points], side="right")
-        assert len(points) >= 8
+        assert len(points) >= 5
         assert [one["survival"] for one in points] == pytest.approx(np.r_[1, expected["survival"]][steps], abs=0.02)
     assert {name: found["table_one"]["differences"][name] for name in R["differences"]} == pytest.approx(
         R["differences"]

@@ -132,14 +132,14 @@ def _earlier_task(reader: Reader, order: Draft) -> Task | None:
     """This account's newest task with the draft's name and query, in whatever state."""
     own, wanted = reader.account()["account"], _query(record_to_json(order.body.terms))
     for line in reversed(reader.tasks()):
-        if (line["requester"], line["name"]) == (own, order.body.specification.name):
+        if (line["requester"], line["name"]) == (own, order.body.specification.name) and not line["has_model"]:
             found = reader.task(reference=line["id"])
-            if _query(found["terms"] or {}) == wanted:
+            if found["terms"] is not None and _query(found["terms"]) == wanted:
                 return found
     return None
 
 
 def _query(terms: Mapping[str, Any]) -> str:
     """The terms that decide a result: the schema, the analyses and the privacy budget."""
-    sums = terms.get("sums") or {}
+    sums = terms["sums"]
     return json.dumps([terms.get("schema"), terms.get("epsilon_milli"), *(sums.get(key) for key in _QUERY_FIELDS)])

@@ -147,6 +147,9 @@ class Rules:
     """A client's base model, or its own earlier model, is aggregated without pay or penalty, and a task ends once it
     has converged. Else such a model is a copy, which costs reputation and can cancel the task."""
 
+    has_selection: bool = False
+    """A task may pool its sites' test metrics, keep the best model and stop early. Else metrics stay at each site."""
+
 
 _SECOND = Rules(
     waits_by_heads=True,
@@ -195,6 +198,7 @@ _FIFTH = replace(
     has_abstentions=True,
     has_private_analyses=True,
     accepts_unchanged_models=True,
+    has_selection=True,
 )
 
 _RULES: Mapping[int, Rules] = MappingProxyType({FIRST_EDITION: Rules(), 2: _SECOND, 3: _THIRD, 4: _FOURTH, 5: _FIFTH})

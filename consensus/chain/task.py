@@ -28,8 +28,9 @@ from bflnode.consensus.codec.types import (
 )
 
 from .block import Validator
+from .selection_terms import PooledMetric, ReportBytes
 from .specification import TaskSpecification
-from .terms import NO_BLOB, Terms
+from .terms import NO_BLOB, Terms, selection_of
 from .transaction import MAX_BITMAP_BYTES, MAX_TRIANGLE_BYTES, Fault, ProbeOpening, Slot, SumOutcome
 
 MAX_ATTEMPTS = 4
@@ -136,6 +137,10 @@ class Task(Record):
     """Where rounds run concurrently: the chain's beacon at its first round, then that of its own last settled one."""
     is_converged: bool = False
     """Whether it has ended because two successive rounds changed no model; see `rounds.convergence`."""
+    best: PooledMetric | None = None
+    """The global model with the best pooled metric so far."""
+    has_trained: bool = False
+    """Whether training is over, and `round` is the number of the evaluation round."""
 
     @classmethod
     def begin(
@@ -174,6 +179,12 @@ class Task(Record):
     def slot(self) -> Slot:
         """The learning round that runs or comes next."""
         return Slot(self.id, self.round, self.attempt + self.retries)
+
+    @property
+    def only_evaluates(self) -> bool:
+        """Whether the round that runs or comes next is an evaluation round; see `consensus.rounds.selection`."""
+        selection = selection_of(self.terms)
+        return selection is not None and (self.has_trained or not selection.trains)
 
     @property
     def fewest_clients(self) -> int:
@@ -240,6 +251,7 @@ class Revealed(Record):
     size: Unsigned
     salt: Hash
     transaction: TransactionId
+    report: ReportBytes = b""
 
 
 @dataclass(frozen=True, slots=True)
@@ -369,6 +381,8 @@ class LearningRound(Record):
     """A contract's aggregators after those in `line`; see `economy.aggregators`."""
     state: BlobId = NO_BLOB
     """The solver state that a round on sums starts from."""
+    scored: BlobId = NO_BLOB
+    """The global model whose metric the clients report."""
 
     @property
     def aggregator(self) -> AccountId:

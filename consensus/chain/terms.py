@@ -16,6 +16,7 @@ from bflnode.consensus.codec.types import AccountId, AtMost, Between, BlobId, Ha
 
 from .edition import Rules
 from .optimiser_terms import MAX_OPTIMISER_BYTES, OptimiserTerms
+from .selection_terms import MAX_SELECTION_BYTES, SelectionTerms
 from .specification import (
     MAX_PHASE_MS,
     PERMILLE,
@@ -158,6 +159,8 @@ class Terms(Record):
     """The version of the image readers that all sites use; 0 is the first. The chain sets it: see `terms_in_force`."""
     optimiser: Annotated[OptimiserTerms | None, AtMost(MAX_OPTIMISER_BYTES)] = None
     """The server optimiser; None if the aggregate is the next model. Encoded as bytes, like `sums`."""
+    selection: Annotated[SelectionTerms | None, AtMost(MAX_SELECTION_BYTES)] = None
+    """The metric that sites report; None if metrics stay at each site. Encoded as bytes, like `sums`."""
 
     @property
     def is_of_tables(self) -> bool:
@@ -220,6 +223,7 @@ def unsupported_term(terms: Terms | None, rules: Rules) -> str:
         "compressed_bytes": rules.has_compression,
         "input_version": rules.has_input_versions,
         "optimiser": rules.has_server_optimisers,
+        "selection": rules.has_selection,
     }
     unknown = (name for name, is_known in supported.items() if not is_known)
     if name := next((name for name in unknown if terms and getattr(terms, name) != getattr(BFLN_TERMS, name)), ""):
@@ -258,6 +262,11 @@ def sums_of(terms: Terms | None) -> SumTerms | None:
 def optimiser_of(terms: Terms | None) -> OptimiserTerms | None:
     """A task's server optimiser, if it has one."""
     return None if terms is None else terms.optimiser
+
+
+def selection_of(terms: Terms | None) -> SelectionTerms | None:
+    """How a task chooses its best model, if it does."""
+    return None if terms is None else terms.selection
 
 
 def has_solver_state(terms: Terms | None) -> bool:
@@ -375,6 +384,22 @@ def contract_faults(specification: TaskSpecification, terms: Terms) -> Iterator[
         yield from _sum_faults(specification, terms, terms.sums)
     if terms.optimiser is not None:
         yield from _optimiser_faults(specification, terms, terms.optimiser)
+    if terms.selection is not None:
+        yield from _selection_faults(specification, terms, terms.selection)
+
+
+def _selection_faults(
+    specification: TaskSpecification, terms: Terms, selection: SelectionTerms
+) -> Iterator[FieldFault]:
+    if not selection.metric or not selection.metric.isprintable():
+        yield FieldFault("terms.selection.metric", "is empty or has a control character", "name a metric")
+    if is_analysis(terms):
+        yield FieldFault("terms.selection", "is set, but an analysis trains no model", "omit it")
+    if specification.rounds >= 1_000_000:
+        yield FieldFault("specification.rounds", "leave no number for the evaluation round", "make them fewer")
+    if not selection.trains and (specification.rounds != 1 or terms.epsilon_milli or terms.pay is Pay.SHAPLEY):
+        fault = "is false, which needs one round, no epsilon and no contribution evaluation"
+        yield FieldFault("terms.selection.trains", fault, "make it true")
 
 
 def _optimiser_faults(

@@ -35,6 +35,7 @@ from bflnode.consensus.codec.types import (
     Unsigned,
 )
 
+from .selection_terms import ReportBytes
 from .specification import TaskSpecification
 from .terms import MAX_LOSSES_BYTES, Terms
 
@@ -367,6 +368,8 @@ class Reveal(Record):
     model: BlobId
     size: Unsigned
     salt: Hash
+    report: ReportBytes = b""
+    """The site's metric of the round's scored model, masked if its update is; see `consensus.rounds.selection`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -594,9 +597,12 @@ def sign_transaction(
     return replace(unsigned, signature=key.sign("tx", chain_id, unsigned.payload))
 
 
-def model_commitment(chain_id: ChainId, slot: Slot, sender: AccountId, model: BlobId, salt: Hash) -> Hash:
-    """What a COMMIT carries: binds the model to chain, task, learning round, attempt and sender."""
-    return tagged_hash("commit", encode((chain_id, slot.to_value(), sender, model, salt)))
+def model_commitment(
+    chain_id: ChainId, slot: Slot, sender: AccountId, model: BlobId, salt: Hash, report: bytes = b""
+) -> Hash:
+    """What a COMMIT carries: binds the model, and any report, to chain, task, learning round, attempt and sender."""
+    committed = (chain_id, slot.to_value(), sender, model, salt)
+    return tagged_hash("commit", encode((*committed, report) if report else committed))
 
 
 def probe_commitment(chain_id: ChainId, slot: Slot, sender: AccountId, samples: BlobId, salt: Hash) -> Hash:

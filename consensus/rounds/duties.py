@@ -4,7 +4,7 @@ A duty disappears once its transaction is in the state, and doing it twice is ha
 duplicate. How a duty is done (training, fetching, voting) is up to `node`.
 """
 
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import TypeAlias
 
 from bflnode.consensus.chain.genesis import Genesis
@@ -125,6 +125,10 @@ class Train:
     data: Hash | None = field(default=None, compare=False)
     state: BlobId = NO_BLOB
     """The solver state that a round on sums starts from."""
+    scored: BlobId = NO_BLOB
+    """The global model whose metric is reported with the update."""
+    only_evaluates: bool = False
+    """Whether there is no update, but only that report."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -134,6 +138,7 @@ class RevealModel:
     slot: Slot
     commitment: Hash
     deadline_ms: int = field(compare=False)
+    only_evaluates: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -156,6 +161,7 @@ class MaskUpdate:
     specification: TaskSpecification
     terms: Terms
     deadline_ms: int = field(compare=False)
+    only_evaluates: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -379,7 +385,7 @@ def _round_duties(
         case Phase.COMMIT:
             return [*_probe_duty(current, specification, account), *_train_duty(current, task, participant, account)]
         case Phase.REVEAL:
-            return [] if is_masked(task.terms) else _reveal_duty(current, account)
+            return [] if is_masked(task.terms) else _reveal_duty(current, task, account)
         case Phase.AVAILABLE:
             return _vote_duty(current, task, account)
         case Phase.AGGREGATE:
@@ -402,8 +408,8 @@ def _masking_duties(current: LearningRound, task: Task, account: AccountId) -> l
     )
     slot, specification = current.slot, task.specification
     if own.revealed is None:
-        deadline_ms = current.deadline_header_ms
-        return [MaskUpdate(slot, own.base, current.state, cohort, specification, task.terms, deadline_ms)]
+        duty = MaskUpdate(slot, own.base, current.state, cohort, specification, task.terms, current.deadline_header_ms)
+        return [replace(duty, only_evaluates=task.only_evaluates)]
     if current.phase is Phase.REVEAL:
         return []
     return [ReleaseUpdate(task.id, slot.number, own.revealed.model, cohort, specification, task.terms)]
@@ -444,17 +450,18 @@ def _train_duty(current: LearningRound, task: Task, participant: Participant | N
     assert participant is not None, "who is in a learning round has registered"
     base, deadline_ms = current.clients[position].base, current.deadline_header_ms
     data = participant.data_commitment
-    return [Train(current.slot, base, task.specification, deadline_ms, task.terms, data, current.state)]
+    duty = Train(current.slot, base, task.specification, deadline_ms, task.terms, data, current.state)
+    return [replace(duty, scored=current.scored, only_evaluates=task.only_evaluates)]
 
 
-def _reveal_duty(current: LearningRound, account: AccountId) -> list[Duty]:
+def _reveal_duty(current: LearningRound, task: Task, account: AccountId) -> list[Duty]:
     position = current.position_of(account)
     if position is None:
         return []
     client = current.clients[position]
     if client.committed is None or client.revealed is not None:
         return []
-    return [RevealModel(current.slot, client.committed.commitment, current.deadline_header_ms)]
+    return [RevealModel(current.slot, client.committed.commitment, current.deadline_header_ms, task.only_evaluates)]
 
 
 def _vote_duty(current: LearningRound, task: Task, account: AccountId) -> list[Duty]:

@@ -28,7 +28,7 @@ from bflnode.consensus.chain.task import (
     Task,
     TaskStatus,
 )
-from bflnode.consensus.chain.terms import compresses, update_bytes
+from bflnode.consensus.chain.terms import NO_BLOB, compresses, update_bytes
 from bflnode.consensus.chain.transaction import (
     AggregateBody,
     Attest,
@@ -64,7 +64,8 @@ from .availability import available_models, has_quorum_voted, is_availability_kn
 from .copies import ordering_height, remember_revealed
 from .registration import expire_registrations, open_next, tick
 from .replacement import give_up_place, has_places, has_probe, next_aggregator, replace_aggregator
-from .settlement import salts_hash, settle, void
+from .selection import check_report
+from .settlement import end_evaluation, salts_hash, settle, void
 from .stragglers import extend, fewest_clients, have_enough_committed, have_most_acted, restart, shorten, step_ms
 from .sums import masking_key, pin_cohort
 from .verdict import verdict_on
@@ -113,6 +114,8 @@ def apply(work: Workspace, transaction: Transaction, body: RoundBody) -> None:
     sender = transaction.sender
     if isinstance(body, (MaskedCommit, SumAggregate)) and not work.rules.has_sums:  # never premature, so never relayed
         raise Rejection(Reason.UNSUPPORTED, kind=transaction.kind.name, advice="see `bflnode chain upgrade`")
+    if isinstance(body, Reveal) and body.report and not work.rules.has_selection:
+        raise Rejection(Reason.UNSUPPORTED, field="report", advice="see `bflnode chain upgrade`")
     match body:
         case Probe():
             _probe(work, sender, body)
@@ -177,7 +180,7 @@ def _commit(work: Workspace, sender: AccountId, body: Commit, transaction: Trans
     order = sum(client.committed is not None for client in current.clients)
     key = masking_key(work.task(body.slot.task), current, body)
     committed = Committed(body.commitment, order, transaction, key, ordering_height(work))
-    if work.rules.waits_by_heads:
+    if work.rules.waits_by_heads and not work.task(body.slot.task).only_evaluates:
         _note_pace(work, current, sender)
     _put_client(work, current, position, replace(current.clients[position], committed=committed))
 
@@ -235,17 +238,18 @@ def _reveal(work: Workspace, sender: AccountId, body: Reveal, transaction: Trans
     if client.revealed is not None:
         raise Rejection(Reason.DUPLICATE, sender=sender)
     key = None if client.committed is None else client.committed.key
-    promised = body.model if key is None else BlobId(key)
-    commitment = model_commitment(work.genesis.chain_id, body.slot, sender, promised, body.salt)
+    check_report(current, body.report)
+    promised, report = (body.model, body.report) if key is None else (BlobId(key), b"")  # masks need the other keys
+    commitment = model_commitment(work.genesis.chain_id, body.slot, sender, promised, body.salt, report)
     if client.committed is None or client.committed.commitment != commitment:
         raise Rejection(Reason.COMMITMENT_MISMATCH, sender=sender, model=body.model)
     task = work.task(body.slot.task)
-    expected_bytes = update_bytes(task.specification, task.terms)
+    expected_bytes = 0 if task.only_evaluates else update_bytes(task.specification, task.terms)
     if work.rules.accepts_unchanged_models and compresses(task.terms) and body.model == client.base:
         expected_bytes = task.specification.model_bytes  # it stands for a zero update, which no id identifies
-    if body.size != expected_bytes:
+    if body.size != expected_bytes or (task.only_evaluates and body.model != NO_BLOB):
         raise Rejection(Reason.WRONG_SIZE, size_bytes=body.size, expected=expected_bytes)
-    revealed = Revealed(body.model, body.size, body.salt, transaction)
+    revealed = Revealed(body.model, body.size, body.salt, transaction, body.report)
     _put_client(work, current, position, replace(client, revealed=revealed))
 
 
@@ -260,6 +264,9 @@ def _all_revealed(_: Workspace, current: LearningRound) -> bool:
 def _close_reveal(work: Workspace, current: LearningRound) -> None:
     """Decide who goes on: who revealed a model of its own. From here on the probe can be known."""
     left = _exclude(current, Exclusion.NO_REVEAL, lambda _, client: not _has_revealed(client))
+    if work.task(current.slot.task).only_evaluates:
+        end_evaluation(work, left)
+        return
     copies, unchanged = remember_revealed(work, left)
     left = _exclude(left, Exclusion.COPY, lambda position, _: position in copies)
     marked = (replace(one, is_unchanged=True) if at in unchanged else one for at, one in enumerate(left.clients))

@@ -41,6 +41,7 @@ from bflnode.consensus.store.workspace import EventKind, Workspace
 
 from .aggregators import draw_places
 from .copies import ordering_height, remember_model
+from .selection import scored_model
 from .sums import previous_round, state_after
 
 BROKEN_TO_LEAVE = -3
@@ -244,7 +245,7 @@ def open_round(work: Workspace, task: Task) -> None:
 
     With an escrow below the reward the task is done; with too few participants it waits for more.
     """
-    if task.escrow - task.reserved < task.specification.reward:
+    if task.escrow - task.reserved < task.specification.reward and not task.only_evaluates:
         end_task(work, task, TaskStatus.DONE)
         return
     participants = [entry for _, entry in PARTICIPANTS.scan(work.view, task.id) if not entry.is_leaving]
@@ -278,6 +279,7 @@ def open_round(work: Workspace, task: Task) -> None:
         opened_height=work.context.height,
         opened_header_ms=now_ms,
         state=state_after(previous_round(work.view, task)) if has_solver_state(task.terms) else NO_BLOB,
+        scored=scored_model(work.view, task),
     ).with_places(draw_places(work, task))
     work.put_task(replace(task, status=TaskStatus.RUNNING))
     work.put_round(opened)
@@ -290,6 +292,8 @@ def end_task(work: Workspace, task: Task, status: TaskStatus) -> None:
     What learning rounds have earned by the worth of models is paid once that is known.
     """
     assert work.round_of(task.id) is None, "its learning round has ended"
+    if task.has_trained:  # with or without its evaluation round, which leaves no trace but its metric
+        task, status = replace(task, round=task.round - 1, has_trained=False), TaskStatus.DONE
     refund = task.escrow - task.reserved
     work.credit(task.requester, refund)
     is_cancelled = task.terms is not None and status is TaskStatus.CANCELLED

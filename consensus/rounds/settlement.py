@@ -19,7 +19,7 @@ from bflnode.consensus.chain.task import (
     Task,
     TaskStatus,
 )
-from bflnode.consensus.chain.terms import is_masked
+from bflnode.consensus.chain.terms import NO_BLOB, is_masked
 from bflnode.consensus.chain.transaction import SumOutcome
 from bflnode.consensus.codec.hashing import tagged_hash
 from bflnode.consensus.codec.types import AccountId, Hash
@@ -46,6 +46,7 @@ from .convergence import has_converged
 from .copies import ordering_height, remember_model
 from .registration import end_task, has_broken_too_often, largest_cluster, open_round, wait_for_turn
 from .revealed import aggregate_again, note_available, paid_without_aggregation
+from .selection import is_out_of_patience, record_metric, scored_model
 from .sums import has_failed, previous_round, retry_without_dropouts, without_clients
 
 FAULTS = frozenset({Exclusion.NO_REVEAL, Exclusion.COPY, Exclusion.UNAVAILABLE})
@@ -66,6 +67,9 @@ def void(work: Workspace, current: LearningRound, why: str) -> None:
     slot = current.slot
     work.note(EventKind.ROUND_VOID, slot, why)
     task = work.task(slot.task)
+    if task.only_evaluates:
+        end_evaluation(work, current)
+        return
     if task.terms is not None and current.phase > Phase.REVEAL:
         _void_revealed(work, current, task)
         return
@@ -79,6 +83,13 @@ def void(work: Workspace, current: LearningRound, why: str) -> None:
         return
     _archive(work, current, None)
     end_task(work, task, TaskStatus.CANCELLED)
+
+
+def end_evaluation(work: Workspace, current: LearningRound) -> None:
+    """End a task with the reports of its evaluation round. A task that only evaluates is cancelled without any."""
+    task = record_metric(work, current, work.task(current.slot.task))
+    _end_turn(work, current)
+    end_task(work, task, TaskStatus.CANCELLED if task.best is None else TaskStatus.DONE)
 
 
 def _void_revealed(work: Workspace, current: LearningRound, task: Task) -> None:
@@ -121,7 +132,7 @@ def settle(work: Workspace, current: LearningRound) -> None:
 
     work.note(EventKind.ROUND_SETTLED, current.slot, f"{len(current.included)} models", account=aggregation.aggregator)
     _end_turn(work, current)
-    _continue_task(work, task, aggregation.outcome)
+    _continue_task(work, record_metric(work, current, task), aggregation.outcome)
 
 
 def _continue_task(work: Workspace, task: Task, outcome: SumOutcome) -> None:
@@ -129,8 +140,11 @@ def _continue_task(work: Workspace, task: Task, outcome: SumOutcome) -> None:
     following, is_last = task.in_next_round(), task.round == task.specification.rounds
     if outcome is SumOutcome.SPOILT and (task.specification.rounds == 1 or has_failed(previous_round(work.view, task))):
         end_task(work, task, TaskStatus.CANCELLED)
-    elif is_last or task.is_converged or outcome is SumOutcome.FINISHED:
-        end_task(work, task, TaskStatus.DONE)
+    elif is_last or task.is_converged or outcome is SumOutcome.FINISHED or is_out_of_patience(work.view, task):
+        if task.is_cancelled or scored_model(work.view, following) == NO_BLOB:
+            end_task(work, task, TaskStatus.DONE)
+        else:
+            wait_for_turn(work, replace(following, has_trained=True))
     elif task.is_cancelled:
         end_task(work, task, TaskStatus.CANCELLED)
     elif work.rules.has_contracts:

@@ -31,6 +31,7 @@ from typing import Annotated, Self
 from bflnode.consensus.chain.block import Validator
 from bflnode.consensus.chain.edition import FIRST_EDITION, LATEST_EDITION, Rules, rules_of
 from bflnode.consensus.chain.quorum import ValidatorSet
+from bflnode.consensus.chain.selection_terms import PooledMetric
 from bflnode.consensus.chain.task import LearningRound, Participant, SettledRound, Task
 from bflnode.consensus.codec.records import Record
 from bflnode.consensus.codec.types import (
@@ -236,6 +237,9 @@ SUPPLY = Cell(b"cell/supply", Tokens)
 EDITION = Cell(b"cell/edition", Edition)
 TASKS = Table(b"task/", Task)
 PARTICIPANTS = Table(b"participant/", Participant)
+METRICS = Table(b"metric/", PooledMetric)
+"""By `settled_key` of the round that made the model."""
+
 ABSTENTIONS = Table(b"abstention/", Abstention)
 ROUNDS = Table(b"round/", LearningRound)
 SETTLED = Table(b"settled/", SettledRound)

@@ -7,7 +7,7 @@ from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any
+from typing import Any, cast
 
 import numpy as np
 
@@ -67,6 +67,16 @@ class RecipeLearner:
         """Like `evaluate`, with any metrics. If it is optional, there are none where the recipe does not evaluate."""
         request = Request("evaluate", data, config, tensors, is_optional)
         return call(self.installation, request, lambda response, _: _metrics(response, needs_loss=False))
+
+    def score(self, tensors: Tensors, data: Path, config: RecipeConfig) -> tuple[Metrics, int]:
+        """`measure`, with the number of test samples; that is 0 if the recipe does not tell."""
+
+        def parse(response: dict[str, Any], _: Arrays) -> tuple[Metrics, int]:
+            samples = response.get("samples")
+            is_count = isinstance(samples, int) and 0 < samples <= MAX_SAMPLES
+            return _metrics(response, needs_loss=False), cast(int, samples) if is_count else 0
+
+        return call(self.installation, Request("evaluate", data, config, tensors, True), parse)
 
     def loss(self, tensors: Tensors, data: Path, config: RecipeConfig) -> float:
         """The test loss of other clients' weights; infinity if they make it overflow, which is not a failure."""

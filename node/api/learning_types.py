@@ -6,6 +6,8 @@ Units are those of `chain_types`. Accuracies range from 0 to 1.
 from collections.abc import Sequence
 from typing import Any, Literal, NotRequired, TypeAlias, TypedDict
 
+from .selection_types import Selection
+
 Json: TypeAlias = dict[str, Any]
 """A record of the chain: its fields by name, those that have their default left out."""
 
@@ -223,6 +225,8 @@ class TaskDetails(TaskLine):
     """In label order, from the manifest or the terms; empty if the task names none."""
     waiting_for: NotRequired[list[str]]
     """The accounts of sites without which the task does not go on, and whose next step is outstanding."""
+    selection: NotRequired[Selection]
+    """The pooled metrics and the best model of a task with `select`."""
 
 
 class Task(TaskDetails):

@@ -42,6 +42,7 @@ from .context import Tools, Work, look_at_data
 from .errors import CannotFulfilError
 from .models import complete_training, fetch_sum_round
 from .output_steps import Output, OutputSteps, Step
+from .reporting import Reporting
 
 _log = logging.getLogger(__name__)
 
@@ -66,6 +67,7 @@ class ClientWork(Work):
     def __init__(self, tools: Tools) -> None:
         super().__init__(tools)
         self._steps = steps = OutputSteps(replace(tools, gate=self._gate))
+        self._reporting = Reporting(replace(tools, gate=self._gate))
         self._pipelines: dict[UpdateFormat, tuple[_Source, tuple[Step, ...]]] = {
             UpdateFormat.MODEL: (self._trained_model, ()),
             UpdateFormat.COMPRESSED: (self._trained_model, (steps.compression,)),
@@ -121,21 +123,28 @@ class ClientWork(Work):
         """
         await self.data_of(duty)
         source, steps = self._pipelines[task_profile(duty.specification, duty.terms).update_format]
+        report = await self._reporting.report(duty)
         if self._steps.masking not in steps:
+            if duty.only_evaluates:
+                return Commit(duty.slot, await self._commitment(duty.slot, NO_BLOB, report))
             model = await self._released_before(duty) or await self._steps.send(await source(duty, last), steps)
             assert model is not None, "only masking holds an update"
-            return Commit(duty.slot, await self._commitment(duty.slot, model))
+            return Commit(duty.slot, await self._commitment(duty.slot, model, report))
         if await self._steps.is_held(duty):
             self._copy_measurements(duty.slot)
-        else:
+        elif not duty.only_evaluates:
             await self._steps.send(await source(duty, last), steps)
         key = await self._steps.masking_key(duty)
         return MaskedCommit(duty.slot, await self._commitment(duty.slot, BlobId(key)), key)
 
     async def mask(self, duty: MaskUpdate) -> Reveal:
         """Mask the held update, and reveal its id without serving it."""
-        update, salt = await self._steps.mask(duty), await self.derive_salt("commit", duty.slot)
-        return Reveal(duty.slot, update, update_bytes(duty.specification, duty.terms), salt)
+        report, salt = await self._reporting.masked(duty), await self.derive_salt("commit", duty.slot)
+        if duty.only_evaluates:
+            return Reveal(duty.slot, NO_BLOB, 0, salt, report)
+        return Reveal(
+            duty.slot, await self._steps.mask(duty), update_bytes(duty.specification, duty.terms), salt, report
+        )
 
     async def release(self, duty: ReleaseUpdate) -> None:
         """Serve the masked update."""
@@ -146,9 +155,9 @@ class ClientWork(Work):
         await trio.to_thread.run_sync(self._tools.discard_scratch, self._tools.context())
         await self._steps.discard_finished()
 
-    async def _commitment(self, slot: Slot, blob: BlobId) -> Hash:
+    async def _commitment(self, slot: Slot, blob: BlobId, report: bytes = b"") -> Hash:
         salt = await self.derive_salt("commit", slot)
-        return model_commitment(self._tools.chain_id, slot, self._tools.key.account, blob, salt)
+        return model_commitment(self._tools.chain_id, slot, self._tools.key.account, blob, salt, report)
 
     async def _released_before(self, duty: Train) -> BlobId | None:
         """An update of this round that is stored and that the gate has released."""
@@ -317,16 +326,20 @@ class ClientWork(Work):
         Raises:
             CannotFulfilError: the model that was committed to is lost.
         """
-        model = self._kept_model(self._tools.journal.entry(duty.slot))
+        model = NO_BLOB if duty.only_evaluates else self._kept_model(self._tools.journal.entry(duty.slot))
         salt = await self.derive_salt("commit", duty.slot)
         if model is None:
             raise CannotFulfilError(f"the model of learning round {duty.slot.number} is not in this home any more")
-        if model_commitment(self._tools.chain_id, duty.slot, self._tools.key.account, model, salt) != duty.commitment:
+        commit = partial(model_commitment, self._tools.chain_id, duty.slot, self._tools.key.account, model, salt)
+        report = b"" if commit() == duty.commitment else await self._reporting.stored(duty.slot)
+        if commit(report) != duty.commitment:
             raise CannotFulfilError(f"the commitment of learning round {duty.slot.number} is to another model")
+        if duty.only_evaluates:
+            return Reveal(duty.slot, model, 0, salt, report)
         if not await self._is_released(duty.slot, model):
             await self._release_foreign(duty.slot, model)
         await self._tools.exchange.bundles.offer(model)
-        return Reveal(duty.slot, model, self._tools.blobs.size(model), salt)
+        return Reveal(duty.slot, model, self._tools.blobs.size(model), salt, report)
 
 
 def training_job(

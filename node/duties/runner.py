@@ -505,7 +505,7 @@ class DutyRunner:
         self._unusable.pop(task.id, None)
         if duty in self._overrunning:  # the attempt that commits to the model measures it
             return body
-        if self._controls is not None and profile.trains_baseline:
+        if self._controls is not None and profile.trains_baseline and not duty.only_evaluates:
             data, is_private = await self._work.data_of(duty), epsilon_asked(duty.terms) > 0
             self._controls.note(Trained(duty.slot, duty.base, duty.specification, data, is_private, duty.terms))
         return body

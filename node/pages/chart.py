@@ -8,6 +8,7 @@ from typing import Literal, cast
 from bflnode.node.api.comparison_text import METRICS
 from bflnode.node.api.learning_types import JournalEntry
 from bflnode.node.api.named_metrics import format_metric, stage_metrics
+from bflnode.node.api.selection_types import Selection
 
 WIDTH, HEIGHT, LEFT, BOTTOM = 640, 240, 44, 28
 
@@ -132,3 +133,27 @@ def value_axis(lowest: float, highest: float) -> dict[float, str]:
     step = next(factor * power for factor in (1, 2, 5, 10, 20) if factor * power >= least)
     first = floor(lowest / step)
     return {index * step: f"{index * step:g}" for index in range(first, max(ceil(highest / step), first + 1) + 1)}
+
+
+def pooled_chart(selection: Selection | None) -> Chart | None:
+    """A task's pooled metric by round; None where fewer than two global models were scored."""
+    if selection is None or len(rounds := selection["rounds"]) < 2:
+        return None
+    metric, first, last = selection["metric"], rounds[0]["round"], rounds[-1]["round"]
+    axis = value_axis(min(one["value"] for one in rounds), max(one["value"] for one in rounds))
+    lowest, highest = min(axis), max(axis)
+    left = max(LEFT, 8 + _CHARACTER_WIDTH * max(map(len, axis.values())))
+
+    def height(value: float) -> float:
+        return round(8 + (HEIGHT - BOTTOM - 8) * (1 - (value - lowest) / (highest - lowest)), 1)
+
+    points = tuple(
+        Point(
+            round(left + (WIDTH - left - 8) * (one["round"] - first) / (last - first), 1),
+            height(one["value"]),
+            f"round {one['round']}: {format_metric(metric, one['value'])}",
+        )
+        for one in rounds
+    )
+    ticks = tuple(Point(left, height(value), text) for value, text in axis.items())
+    return Chart((Line("global model", "network", points),), ticks, first, last, left=left, title=f"Pooled {metric}")

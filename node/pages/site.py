@@ -26,12 +26,13 @@ from bflnode.node.api import analysis_export, analysis_tables, comparison_text
 from bflnode.node.api.errors import InspectionError, ParameterError
 from bflnode.node.api.learning_types import JournalEntry
 from bflnode.node.api.methods import Questions
-from bflnode.node.api.named_metrics import has_custom_metrics, metric_names, stage_values
+from bflnode.node.api.named_metrics import format_metric, has_custom_metrics, metric_names, stage_values
+from bflnode.node.api.selection_types import selection_facts
 from bflnode.node.config.account_names import with_names
 
 from . import analysis_files, analysis_plots, contribution, shown
 from .calibration import calibration_plot
-from .chart import chart
+from .chart import chart, pooled_chart
 
 Call = Callable[[str, dict[str, Any]], Awaitable[Any]]
 """Asks the node by a method's name, as JSON-RPC does."""
@@ -102,6 +103,9 @@ class Pages:
         )
         self._templates.filters |= {**shown.FILTERS, "said": self._said}
         self._templates.globals.update(contribution=contribution, stage_values=stage_values)
+        self._templates.globals.update(
+            selection_facts=selection_facts, pooled_chart=pooled_chart, format_metric=format_metric
+        )
         self._templates.globals.update(comparison_text=comparison_text, calibration_plot=calibration_plot)
         self._templates.globals.update(analysis_tables=analysis_tables, analysis_plots=analysis_plots)
         self._templates.globals.update(analysis_export=analysis_export, analysis_files=analysis_files)

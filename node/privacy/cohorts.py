@@ -12,11 +12,14 @@ from .context import TaskView
 from .policy import Policy, PolicyError
 from .store import DatasetStore
 
+_SUMMED = (Event.MASKED, Event.METRIC)
+"""The releases of a masked task that name their cohort."""
+
 
 def check_masked(store: DatasetStore, task: TaskView, entry: Entry) -> None:
     """Raise `PolicyError` if a step of a masked task could expose this site's update."""
     assert task.sums is not None, "a masked task sums vectors"
-    if entry.event is Event.MASKED and len(entry.cohort) < task.sums.min_cohort:
+    if entry.event in _SUMMED and len(entry.cohort) < task.sums.min_cohort:
         raise PolicyError(f"{len(entry.cohort)} sites are too few to hide an update: wait for {task.sums.min_cohort}")
     if entry.event in (Event.MODEL, Event.MASKED):
         check_single_release(store, task, entry)
@@ -39,7 +42,7 @@ def check_single_release(store: DatasetStore, task: TaskView, entry: Entry) -> N
 def check_pins(store: DatasetStore, task: TaskView, entry: Entry) -> None:
     """Without noise, sums of different rounds can be subtracted too, so neither cohort nor data may change."""
     pinned = released_cohort(store, task)
-    if entry.event is Event.MASKED and pinned and pinned != set(entry.cohort):
+    if entry.event in _SUMMED and pinned and pinned != set(entry.cohort):
         changed = names_text(store.home, pinned ^ set(entry.cohort))
         raise PolicyError(f"its cohort differs from its first round's in {changed}: ask for a new task")
     is_bound = pinned or task.takes_part or entry.event in (Event.MODEL, Event.MASKED)

@@ -4,11 +4,12 @@ Blanket consent covers only what its first givers could know: the five original 
 method without noise. Everything else needs consent per task, and some options also a named consent.
 """
 
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from types import MappingProxyType
 
 from bflnode.consensus.chain.sum_terms import FIRST_VERSION
+from bflnode.consensus.chain.terms import selection_of
 from bflnode.fl.formulas.plan import Analysis
 from bflnode.node.state.privacy_ledger import Approval, Entry, Event
 
@@ -48,9 +49,20 @@ NAMED_CONSENTS: Mapping[str, NamedConsent] = MappingProxyType(
             "this site's own estimates are published",
             lambda _, request: any(analysis.per_site for analysis in request.planned),
         ),
+        "site-metrics": NamedConsent(
+            "this site's own test count and metric of every global model are published permanently",
+            lambda task, _: selection_of(task.terms) is not None and task.profile.colluders is None,
+        ),
+        "pooled-metrics": NamedConsent(
+            "this site's test count and metric of every global model go into sums that are published permanently",
+            lambda task, _: selection_of(task.terms) is not None and task.profile.colluders is not None,
+        ),
     }
 )
 """The gate, `task approve --allow`, the query and the audit report all read this table."""
+
+METRICS_CONSENTS = ("site-metrics", "pooled-metrics")
+"""The consents that `task approve --share-metrics` stands for."""
 
 
 def check_consent(store: DatasetStore, task: TaskView, entry: Entry) -> None:
@@ -65,7 +77,7 @@ def check_consent(store: DatasetStore, task: TaskView, entry: Entry) -> None:
             f"`bflnode data policy {name} --ask-exact`; to allow plain analyses, `bflnode data policy {name} --exact`"
         )
     needed = needed_consents(store, task)
-    command = " --allow ".join((approve_command(task), *needed))
+    command = with_consents(approve_command(task), needed)
     if latest_approval(store, task, entry) is None:
         if not policy.exact:
             raise PolicyError(f"exact sums are not differentially private, and need your consent: run `{command}`")
@@ -76,6 +88,25 @@ def check_consent(store: DatasetStore, task: TaskView, entry: Entry) -> None:
     if lacking := [NAMED_CONSENTS[one].risk for one in needed if one not in given]:
         raise PolicyError(f"{' and '.join(lacking)}, which needs its own consent: run `{command}`")
     check_filter_sizes(store, task, name)
+
+
+def check_metrics_consent(store: DatasetStore, task: TaskView, entry: Entry) -> None:
+    """Raise `PolicyError` if a task pools test metrics without the owner's consent, also if it is a founding task."""
+    if selection_of(task.terms) is None:
+        if entry.event is Event.METRIC:
+            raise PolicyError("it asks for no metrics")
+        return
+    if entry.event is Event.COUNT:  # a founder's member file precedes the task
+        return
+    given = {one for approval in _decisions(store, task, entry) for one in approval.consents}
+    if lacking := [one for one in needed_consents(store, task) if one in METRICS_CONSENTS and one not in given]:
+        command = f"bflnode task approve {task.key[:12]} --share-metrics"
+        raise PolicyError(f"{NAMED_CONSENTS[lacking[0]].risk}, which needs your consent: run `{command}`")
+
+
+def with_consents(command: str, names: Iterable[str]) -> str:
+    """A `task approve` command with the options that give these consents."""
+    return " ".join((command, *("--share-metrics" if one in METRICS_CONSENTS else f"--allow {one}" for one in names)))
 
 
 def check_training_filters(store: DatasetStore, task: TaskView, entry: Entry) -> None:

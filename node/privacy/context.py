@@ -274,7 +274,7 @@ class ContextReader:
             flags.append(settled.slot.attempt > 0 or self._has_committed(settled))
         rounds = {number for number, has_revealed in enumerate(flags, 1) if has_revealed}
         current = round_of(state, task.id)
-        if current is not None and self._has_committed(current):
+        if current is not None and self._has_committed(current) and not task.only_evaluates:
             rounds.add(current.slot.number)
         if len(flags) < task.round and task.attempt and task.status not in OPEN:
             rounds.add(task.round)  # as for a settled round: the COMMITs of its void attempts are forgotten

@@ -88,8 +88,9 @@ def approval_entry(
     """
     _require_fit(gate, task, name)
     entry = replace(gate.store.describe_view(Event.APPROVED, name, task.terms), task=task.key, approval=Approval.MANUAL)
+    entry = replace(entry, consents=tuple(named))
     if task.profile.needs_exact_consent and consent:
-        entry = replace(entry, is_exact=True, consents=tuple(named))
+        entry = replace(entry, is_exact=True)
         if consent is not Consent.DIFFERENCING:
             return entry
         others = other_analyses(gate.store, context, task, entry.budget)
@@ -124,7 +125,7 @@ def approve(
     if (
         task.takes_part and not task.profile.needs_exact_consent
     ):  # which has no reservation, and resumes once it has the consent
-        _resume(gate, context, task, name, Approval.MANUAL)
+        _resume(gate, context, task, name, Approval.MANUAL, named)
     gate.release(context, task, replace(entry, event=Event.APPROVED))
 
 
@@ -225,10 +226,12 @@ def _recover_name(gate: Gate, task: TaskView, old_salt: Callable[[], Hash]) -> s
     return next((name for name in store.names() if data_commitment(store.path(name), salt) == commitment), "")
 
 
-def _resume(gate: Gate, context: Context, task: TaskView, name: str, approval: Approval) -> None:
+def _resume(
+    gate: Gate, context: Context, task: TaskView, name: str, approval: Approval, named: Sequence[str] = ()
+) -> None:
     """Record a registration that is on the chain already."""
     assert task.participant is not None, "only a registered task resumes"
-    entry = _registration_entry(gate, task, name, task.participant.samples, approval)
+    entry = replace(_registration_entry(gate, task, name, task.participant.samples, approval), consents=tuple(named))
     gate.release(context, task, _within_limit(gate, context, task, entry, entry.cost or 0.0))
 
 

@@ -26,10 +26,10 @@ from bflnode.node.workers.worker_protocol import Noise
 
 from .budget import TOLERANCE, balance, last_registration, models_cost, round_cost
 from .cohorts import check_masked, check_unmasked_sums
-from .consent import check_consent, check_training_filters
+from .consent import check_consent, check_metrics_consent, check_training_filters
 from .context import NO_TASK, Context, TaskView
 from .exact import check_analysis
-from .guarantee import is_of_table
+from .guarantee import is_of_table, update_share
 from .policy import PolicyError
 from .recovery import recover
 from .store import DatasetStore, budget_name, version_of
@@ -216,7 +216,9 @@ class Gate:
             if cost <= usual * MIN_ROUND_SHARE:
                 raise PolicyError("the task's epsilon is used up, because a lost model had to be trained again")
             steps = 1 if sends_statistics(task.terms) else specification.epochs
-            noise = Noise(sqrt(steps / cost), secrets.token_bytes(32), count=registration.count)
+            noise = Noise(
+                sqrt(steps / (cost * update_share(task.terms))), secrets.token_bytes(32), count=registration.count
+            )
             plan = replace(plan, entry=replace(plan.entry, cost=cost - charged), noise=noise)
         self.check(context, task, plan.entry)
         return plan
@@ -276,6 +278,7 @@ class Gate:
             check_consent(self.store, task, entry)
         elif not has_noise:
             check_training_filters(self.store, task, entry)
+        check_metrics_consent(self.store, task, entry)
 
     def _check_recipe(self, context: Context, task: TaskView, entry: Entry) -> None:
         """The node adds no noise to a recipe's output, so the owner's approval of the code is the only protection."""

@@ -14,7 +14,15 @@ from bflnode.consensus.chain.edition import rules_of
 from bflnode.consensus.chain.genesis import Genesis, PastTask
 from bflnode.consensus.chain.sum_terms import MAX_COHORT
 from bflnode.consensus.chain.task import LearningRound, SettledRound, Task, TaskStatus
-from bflnode.consensus.chain.terms import NO_BLOB, Terms, is_analysis, is_masked, sends_statistics, terms_in_force
+from bflnode.consensus.chain.terms import (
+    NO_BLOB,
+    Terms,
+    is_analysis,
+    is_masked,
+    selection_of,
+    sends_statistics,
+    terms_in_force,
+)
 from bflnode.consensus.codec.bitmaps import has_bit
 from bflnode.consensus.codec.types import AccountId, Hash
 from bflnode.consensus.store.membership import lineage
@@ -37,6 +45,9 @@ from bflnode.node.state.journal import RoundEntry
 
 HUNDRED = 100
 """People are told how many of so many guesses are right."""
+
+METRIC_SHARE = 0.2
+"""The part of each round's privacy loss that pays for the report on its global model. Updates get 12 % more noise."""
 
 MARGIN = 1e-6
 """What rounding may add to an epsilon: a task that asks for all that is allowed may have it."""
@@ -108,6 +119,11 @@ def rounds_share(terms: Terms | None, rounds: int, numbers: Collection[int]) -> 
     return len(numbers) / rounds
 
 
+def update_share(terms: Terms | None) -> float:
+    """The part of a round's privacy loss that is left for its update."""
+    return 1.0 if selection_of(terms) is None else 1 - METRIC_SHARE
+
+
 def rounds_in(bitmap: bytes) -> tuple[int, ...]:
     """The rounds that a continued genesis records for a client."""
     return tuple(number for number in range(8 * len(bitmap)) if has_bit(bitmap, number))
@@ -151,7 +167,7 @@ def told_in_public(reader: StateReader, task: Task, until: int | None = None) ->
     if not epsilon_asked(task.terms):
         return {}
     begun: list[LearningRound | SettledRound] = [settled for _, settled in SETTLED.scan(reader, task.id)]
-    if (current := round_of(reader, task.id)) is not None:
+    if (current := round_of(reader, task.id)) is not None and not task.only_evaluates:
         begun.append(current)
     revealed: dict[AccountId, set[int]] = defaultdict(set)
     tried_again = {task.round} if task.attempt and until is None else set()  # its next attempt may not have begun
@@ -261,7 +277,17 @@ def privacy_text(terms: Terms | None, clients: int = 0) -> str:
 
     Empty where nobody has promised anything, and data are no tables. `clients` is the largest cohort, if known.
     """
-    return ". ".join(filter(None, (_noise_text(terms), _masking_text(terms, clients or MAX_COHORT))))
+    texts = _noise_text(terms), _masking_text(terms, clients or MAX_COHORT), metrics_text(terms)
+    return ". ".join(filter(None, texts))
+
+
+def metrics_text(terms: Terms | None) -> str:
+    """What a task with model selection publishes about the sites' test data; empty for other tasks."""
+    if (selection := selection_of(terms)) is None:
+        return ""
+    whose = "The sites' pooled" if is_masked(terms) else "Each site's own"
+    noise = f"with noise that takes {METRIC_SHARE:.0%} of the budget" if epsilon_asked(terms) else "without noise"
+    return f"{whose} test count and {selection.metric} of every global model are published permanently, {noise}"
 
 
 def _masking_text(terms: Terms | None, clients: int) -> str:

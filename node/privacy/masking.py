@@ -35,6 +35,7 @@ from .budget import round_cost
 from .cohorts import relies_on_peers
 from .context import Context, TaskView
 from .gate import Gate
+from .guarantee import update_share
 from .held import HeldFiles
 from .masks import KEY_BYTES, masked, public_key, view_of
 from .withdrawal_list import load_withdrawals
@@ -81,6 +82,10 @@ class MaskingClient:
             secret = secrets.token_bytes(KEY_BYTES)
             self.held.write(path, secret)
         return public_key(secret)
+
+    def secret(self, slot: Slot) -> bytes:
+        """The secret key of an attempt; empty once it is deleted."""
+        return self.held.read(self._path(slot, ".key"))
 
     def mask(self, context: Context, task: TaskView, duty: MaskUpdate) -> BlobId:
         """The id of the masked update, which stays held."""
@@ -134,11 +139,12 @@ class MaskingClient:
         assert sums is not None, "a masked task sums vectors"
         if not task.is_private or sums.method is Method.MEAN:
             return 0.0, 0.0
-        cost = round_cost(self._gate.ledger.entries(task.key), entry)
+        share = update_share(task.terms)
+        cost = share * round_cost(self._gate.ledger.entries(task.key), entry)
         if not sums.shares_noise:
             return 1 / cost, 0.0
         largest = max(member.samples for member in duty.cohort)  # has the smallest delta
-        common = 1 / max(task.cost(largest).models * task.share([entry.round]), MIN_COST)
+        common = 1 / max(share * task.cost(largest).models * task.share([entry.round]), MIN_COST)
         relies = relies_on_peers(self._gate.store.policy(entry.dataset), task, entry.cohort)
         variance = variance_share(1 / cost, common, len(duty.cohort) - sums.colluders, relies_on_peers=relies)
         return variance, max(0.0, 1 / variance - cost) if relies else 0.0

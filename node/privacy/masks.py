@@ -12,6 +12,7 @@ from functools import partial
 
 from nacl.bindings import crypto_scalarmult, crypto_scalarmult_base, randombytes_buf_deterministic
 
+from bflnode.consensus.chain.selection_terms import Report
 from bflnode.consensus.chain.transaction import Slot
 from bflnode.consensus.codec.encoding import encode
 from bflnode.consensus.codec.hashing import tagged_hash
@@ -45,6 +46,18 @@ def masked(
 
     added = [stream(peer) for peer in cohort if peer.account > account]
     return with_masks(words, added, [stream(peer) for peer in cohort if peer.account < account])
+
+
+def masked_report(
+    report: Report, account: AccountId, secret: bytes, cohort: Sequence[CohortMember], view: Hash
+) -> Report:
+    """A report with one mask for each other member of the cohort, which is independent of the vector's."""
+    for peer in cohort:
+        if peer.account != account:
+            pair = sorted((account, peer.account))
+            mask = Report.from_bytes(tagged_hash("mask-report", crypto_scalarmult(secret, peer.key), view, *pair))
+            report += mask if peer.account > account else -mask
+    return report
 
 
 def _piece(seed: Hash, index: int, size_bytes: int) -> bytes:

@@ -4,7 +4,7 @@ from collections.abc import Iterable
 from contextlib import suppress
 from math import floor
 
-from bflnode.consensus.chain.terms import NO_BLOB, manifest_id
+from bflnode.consensus.chain.terms import NO_BLOB, manifest_id, selection_of
 from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.economy.payment import net_round_pay
 from bflnode.fl.data.samples import DatasetError
@@ -92,7 +92,7 @@ def pending_tasks(gate: Gate, context: Context) -> list[chain_types.PendingTask]
         decision, has_manifest = gate.ledger.decision(task.key), manifest_id(task.terms) != NO_BLOB
         profile = task.profile
         needs_decision = decision is None and (not context.is_automatic or _has_filters(gate, task))
-        needs_consent = profile.needs_code_approval or profile.needs_exact_consent
+        needs_consent = profile.needs_code_approval or profile.needs_exact_consent or bool(selection_of(task.terms))
         has_prerequisite = has_manifest or needs_consent or not profile.has_model
         may_wait = needs_decision or (has_prerequisite and decision is not Event.REJECTED)
         if task.refusal or not (may_wait and task.is_open and task.participant is None):

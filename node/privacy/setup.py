@@ -6,7 +6,7 @@ from dataclasses import replace
 
 from bflnode.consensus.chain.edition import LATEST_EDITION, rules_of
 from bflnode.consensus.chain.genesis import Genesis
-from bflnode.consensus.chain.terms import terms_in_force
+from bflnode.consensus.chain.terms import selection_of, terms_in_force
 from bflnode.consensus.chain.transaction import TaskPublish
 from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.codec.types import AccountId
@@ -70,7 +70,7 @@ def consent_to_sums(
 def give_named_consents(home: Home, genesis: Genesis) -> None:
     """Accept every named risk of the founding tasks in a testnet's home, whose owner has written these tasks."""
     gate, context = Gate(DatasetStore.of(home)), genesis_context(home, genesis)
-    for task in (one for one in context.tasks if one.profile.needs_exact_consent):
+    for task in (one for one in context.tasks if one.profile.needs_exact_consent or selection_of(one.terms)):
         if FIRST in gate.store.names() and (named := needed_consents(gate.store, task)):
             with gate.ledger.locked():  # the registration still has to pass the gate
                 gate.ledger.append(approval_entry(gate, context, task, FIRST, Consent.EXACT, named=named))

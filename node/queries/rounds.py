@@ -93,7 +93,7 @@ def _progress(current: LearningRound, task: Task) -> RoundProgress:
         "task": task.id.hex(),
         "round": current.slot.number,
         "attempt": current.slot.attempt,
-        "rounds": task.specification.rounds,
+        "rounds": max(task.specification.rounds, current.slot.number),  # an evaluation round follows the last
         "rule": strategy_text(task),
         "phase": current.phase.name.lower(),
         "phase_deadline_ms": current.deadline_header_ms,
@@ -123,7 +123,7 @@ def round_json(
         "task": task.id.hex(),
         "task_name": task.specification.name,
         "number": found.slot.number,
-        "rounds": task.specification.rounds,
+        "rounds": max(task.specification.rounds, found.slot.number),
         "rule": strategy_text(task),
         "attempt": found.slot.attempt,
         **analysis_key(task.terms),

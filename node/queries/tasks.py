@@ -31,6 +31,7 @@ from bflnode.node.task_profile import profile_of
 from bflnode.storage.blob_store import BlobStore
 
 from .manifests import known_model, model_label, task_class_names
+from .selection import selection_json
 from .sum_tasks import strategy_text
 from .task_remarks import task_remarks
 
@@ -62,7 +63,7 @@ def task_line(task: Task, blobs: BlobStore | None = None) -> learning_types.Task
         **kind_keys(task.terms),
         **consequences(profile),
         "clients": task.clients,
-        "round": task.round,
+        "round": task.round - task.has_trained,
         "rounds": specification.rounds,
         "attempt": task.attempt,
         "reward": specification.reward,
@@ -84,7 +85,7 @@ def task_json(state: StateReader, task: Task, blobs: BlobStore | None = None) ->
     told = epsilons_told(state, task)
     is_waiting = task.status in (TaskStatus.PROPOSED, TaskStatus.REGISTRATION)
     valuation = VALUATIONS.get(state, task.id)
-    return {
+    found: learning_types.TaskDetails = {  # type: ignore[typeddict-item]  # mypy asks for the optional `selection` here
         **task_line(task, blobs),
         "specification": record_to_json(task.specification),
         "participants": [_participant_json(state, task, entry, told.get(entry.account)) for entry in participants],
@@ -103,6 +104,9 @@ def task_json(state: StateReader, task: Task, blobs: BlobStore | None = None) ->
         "class_names": task_class_names(task, known_model(blobs, task)),
         "waiting_for": [account_text(account) for account in awaited_sites(state, task)],
     }
+    if selection := selection_json(state, task):
+        found["selection"] = selection
+    return found
 
 
 def status_reason(state: StateReader, task: Task) -> str:

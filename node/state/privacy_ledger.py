@@ -44,11 +44,13 @@ class Event(StrEnum):
     """A charge for a model that the chain knows and the ledger had lost."""
     MASKED = "masked"
     """A masked update was released. Its round was charged before, with a `MODEL` entry that names no blob."""
+    METRIC = "metric"
+    """A report of a global model's test metric. With noise, the charge of the round before has paid for it."""
     ROW_SETS = "row_sets"
     """A step of the leverage rule of an exact analysis; see `privacy.differencing`."""
 
 
-RELEASES = frozenset({Event.COUNT, Event.REGISTRATION, Event.MODEL, Event.PROBE, Event.MASKED})
+RELEASES = frozenset({Event.COUNT, Event.REGISTRATION, Event.MODEL, Event.PROBE, Event.MASKED, Event.METRIC})
 """Events with which something derived from a dataset leaves the node."""
 
 PIN = "pin"

@@ -213,6 +213,8 @@ class Retention:
         if task.id in self._forgotten:
             return
         yield from _files_of(task)
+        if task.best is not None:
+            yield task.best.model
         kept = range(self.kept_from[task.id.hex()], task.round + 1)
         for number in sorted({*kept, *_valued_later(task)}):
             settled = SETTLED.get(self._reader, settled_key(task.id, number))

@@ -23,7 +23,7 @@ class KeptResult:
         number: the task's number.
         name: the task's name, which another member may have chosen.
         is_own: whether this account published the task, or the genesis has it. Otherwise the node trained for it.
-        files: final models, schema and manifest; not all of them need to be on this disk.
+        files: final and best models, schema and manifest; not all of them need to be on this disk.
     """
 
     number: int
@@ -49,6 +49,7 @@ def kept_result(genesis: Genesis, reader: StateReader, task: Task, keys: Collect
     personal = {blob for key in keys for blob in _personal_models(reader, task, key)}
     if not (is_own or personal) or not (outputs := final_outputs(reader, task)):
         return None
+    outputs += () if task.best is None else (task.best.model,)
     schema = NO_BLOB if task.terms is None else task.terms.schema
     files = frozenset({*outputs, *personal, schema, manifest_id(task.terms), plan_id(task.terms)} - {NO_BLOB})
     return KeptResult(task.number, task.specification.name, is_own, files)

@@ -43,6 +43,7 @@ from bflnode.node.config.home import HomeError
 from bflnode.node.task_profile import task_profile
 from bflnode.node.workers.aggregation_jobs import choice_value
 
+from .selection_settings import selection_terms
 from .sizing import sized_deadlines
 from .task_file import MICRO, MILLI, PERCENT, STANDARD_TASK, TERM_FIELDS, TaskSettings
 
@@ -150,7 +151,7 @@ def unsupported_setting(terms: Terms | None, rules: Rules) -> str:
         return method if profile.has_model else "analysis"
     keys = {name: key for key, (name, _) in TERM_FIELDS.items()}
     keys |= {"waits_for_all": "wait_for_all", "sums.method": "analysis", "optimiser": "server_optimiser"}
-    keys |= {"sums.epsilon": "an analysis with an epsilon"}
+    keys |= {"sums.epsilon": "an analysis with an epsilon", "selection": "select"}
     return (keys | {"sums.plan": PLAN_SETTINGS}).get(term, term)
 
 
@@ -274,13 +275,16 @@ def build_terms(
     }
     terms = replace(
         BFLN_TERMS,
-        waits_for_all=settings.wait_for_all if settings.is_given("wait_for_all") else needs_all,
+        waits_for_all=settings.wait_for_all
+        if settings.is_given("wait_for_all")
+        else needs_all or settings.wait_for_all,
         election=Election[choice_value(settings.election)],
         compression=Compression[choice_value(settings.compression)],
         class_names=settings.classes if fit_on_chain(settings.classes) else (),
         manifest=manifest,
         schema=schema,
         optimiser=_optimiser_terms(settings),
+        selection=selection_terms(settings),
         **numbers,
     )
     if settings.pay != "shapley":

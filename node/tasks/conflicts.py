@@ -31,6 +31,7 @@ from .builder import (
     uses_prototypes,
 )
 from .conditions import ALWAYS, Condition, Conflict, changed, chosen, equals, given, refuse, used, violations, without
+from .selection_settings import CLASS_METRICS, DIRECTIONS, NUMERIC_METRICS
 from .task_file import TaskSettings, Training
 
 _log = logging.getLogger(__name__)
@@ -89,6 +90,8 @@ _SHARED = Condition("<shared>", lambda s: s.shared not in (None, 1), "<shared> b
 _OWN_PROBE = Condition("<probe_mode>", lambda s: s.probe_mode != "public", "<probe_mode=aggregator>")
 _PROTOTYPES = Condition("<similarity=prototypes>", uses_prototypes, "prototypes")
 _OPTIMISER = Condition("<server_optimiser>", lambda s: s.server_optimiser)
+_SELECT, _EVALUATE = used("select", "evaluate")
+_SCORING = Condition("<evaluate> with <select>", lambda s: s.evaluate and s.select)
 _SHAPLEY = equals("pay", "shapley")
 _TERMS = Condition(
     "--pay, --election or classes", lambda s: optional_terms(s) is not None, "other <pay> or <election>, <classes>"
@@ -196,7 +199,59 @@ CONFLICTS: Mapping[Scope, tuple[Conflict, ...]] = {
             "{setting} cannot be used beside {other}, because {reason}: move it into their tables",
         ),
         _only_for_analyses((*given(*PLAN_KEYS), *used("analyses")), "columns"),
-        *(_only_for_analyses(given(key), key) for key in ("columns", "site_effects", "evaluate")),
+        *(_only_for_analyses(given(key), key) for key in ("columns", "site_effects")),
+        _only_for_analyses((replace(_EVALUATE, holds=lambda s: s.is_given("evaluate") and not s.select),), "evaluate"),
+        Conflict((_SELECT,), (_ANALYSIS,), "an analysis trains no model"),
+        Conflict(
+            (_SCORING,),
+            (without(_RECIPE),),
+            "",
+            "{setting} is for a recipe's model: leave out <select>, and the evaluation reports all metrics",
+        ),
+        Conflict(
+            (
+                Condition("<rounds> above 1", lambda s: s.rounds > 1),
+                *given("patience", "direction"),
+                *_GRADIENT_SETTINGS[1:],
+                _SHAPLEY,
+            ),
+            (_SCORING,),
+            "the task trains no model",
+        ),
+        Conflict(given("direction", "patience"), (without(_SELECT),), "", _NO_EFFECT),
+        Conflict(
+            (
+                Condition(
+                    "<select={s.select}>",
+                    lambda s: s.select and s.select not in (NUMERIC_METRICS if _NUMERIC.holds(s) else CLASS_METRICS),
+                    "another <select> than a built-in metric",
+                ),
+            ),
+            (without(_RECIPE),),
+            "",
+            f"{{setting}} is not a metric of this model: use {', '.join(CLASS_METRICS)} for classes, or "
+            f"{', '.join(NUMERIC_METRICS)} for a numeric target",
+        ),
+        Conflict(
+            (
+                Condition(
+                    "<select={s.select}>",
+                    lambda s: s.select and s.select not in DIRECTIONS and not s.evaluate,
+                    "a recipe's own metric in <select>",
+                ),
+            ),
+            (without(*given("direction")),),
+            "",
+            "{setting} needs a direction: add <direction=max> if higher is better, or else <direction=min>",
+        ),
+        Conflict(
+            (
+                replace(equals("select", "auc"), advice=", or select by accuracy or loss"),
+                Condition("<select> for a numeric target", lambda s: s.select and _NUMERIC.holds(s)),
+            ),
+            (_EPSILON,),
+            "noise protects only the accuracy and the clipped loss of a classifier",
+        ),
         _only_for_analyses(used("report_times"), "report_times"),
         Conflict(
             (replace(_ANALYSIS, holds=lambda s: s.analysis not in (None, *PRIVATE_ANALYSES), title="a regression"),),
@@ -491,6 +546,12 @@ CONFLICTS: Mapping[Scope, tuple[Conflict, ...]] = {
             "experiments do not simulate server optimisers",
             "{setting} cannot be used, because {reason}" + _USE_TESTNET,
         ),
+        Conflict(
+            (_SELECT, *given("direction", "patience")),
+            (ALWAYS,),
+            "experiments report the metrics of every round",
+            "{setting} cannot be used, because {reason}" + _USE_TESTNET,
+        ),
         Conflict((_NUMERIC,), (ALWAYS,), _ONLY_GRADIENTS, NUMERIC_TARGET),
         Conflict(
             (_SHAPLEY,),
@@ -526,6 +587,7 @@ NEEDED_RULES: Mapping[str, tuple[Condition, ...]] = {
     ),
     "has_analysis_versions": used("report_times"),
     "has_server_optimisers": (_OPTIMISER,),
+    "has_selection": (_SELECT,),
     "has_contracts": (_TERMS,),
 }
 """The settings that need a consensus rule, by the rule's flag in `edition.Rules`."""

@@ -7,6 +7,7 @@ from typing import Any
 from bflnode.fl.data.manifest import TaskManifest
 from bflnode.fl.data.samples import numbered_classes
 from bflnode.fl.models.model_file import ModelFileError, read_model
+from bflnode.fl.models.task_model import task_model
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tensors.weights import MAX_FILE_SIZE
 from bflnode.node.config.home import expanded
@@ -20,15 +21,18 @@ from .task_file import TaskSettings
 def with_model_description(table: Mapping[str, Any]) -> dict[str, Any]:
     """A table of settings, completed from the file in `evaluate`; raises `OrderError`."""
     path = table.get("evaluate")
-    return {**(_described_settings(expanded(path)) if path and isinstance(path, str) else {}), **table}
+    return {
+        **(_described_settings(expanded(path), table.get("select")) if path and isinstance(path, str) else {}),
+        **table,
+    }
 
 
 def with_evaluated_model(settings: TaskSettings, folder: Path) -> TaskSettings:
     """The settings, completed from the model file if they evaluate one; raises `OrderError`."""
-    if settings.analysis != "evaluate" or not settings.initial:
+    if not settings.initial or not (settings.analysis == "evaluate" or (settings.evaluate and settings.select)):
         return settings
-    described = _described_settings(folder / expanded(settings.initial))
-    if not (described or settings.architecture):
+    described = _described_settings(folder / expanded(settings.initial), settings.select)
+    if not (described or settings.architecture or settings.needs_code_approval):
         raise OrderError(
             f"{settings.initial} does not describe its inputs: name its task in evaluate, use a file from "
             "`bflnode model get --described`, or give its schema or architecture"
@@ -39,7 +43,7 @@ def with_evaluated_model(settings: TaskSettings, folder: Path) -> TaskSettings:
     return settings.model_copy(update=changes)
 
 
-def _described_settings(path: Path) -> dict[str, Any]:
+def _described_settings(path: Path, metric: object) -> dict[str, Any]:
     try:
         with path.open("rb") as file:
             _, description = read_model(file.read(min(path.stat().st_size, MAX_FILE_SIZE)))
@@ -47,6 +51,8 @@ def _described_settings(path: Path) -> dict[str, Any]:
             return {}
         schema = Schema.from_bytes(description.schema.encode()) if description.schema else None
         manifest = TaskManifest.from_bytes(description.manifest.encode()) if description.manifest else TaskManifest()
+        if not defines_inputs(description.architecture):
+            task_model(description.architecture, description.manifest.encode())
     except OSError as error:
         raise OrderError(f"cannot read the model {path}: {error.strerror}: correct `evaluate`") from error
     except ModelFileError as error:
@@ -54,7 +60,10 @@ def _described_settings(path: Path) -> dict[str, Any]:
     except ValueError as error:
         raise OrderError(f"{path}: {error}") from error
     if not defines_inputs(description.architecture):
-        raise OrderError("a recipe's model cannot be evaluated, because its metrics stay at each site: ask the sites")
+        if not metric:
+            raise OrderError('a recipe\'s model is evaluated by one of its own metrics: name it, as in select = "loss"')
+        assert manifest.recipe is not None, "`task_model` has checked the manifest"
+        return {"recipe": manifest.recipe.digest}
     names, encoder = description.class_names, manifest.preprocessing.encoder
     settings = {
         "architecture": description.architecture,

@@ -52,6 +52,15 @@ def publishing_notes(specification: TaskSpecification, terms: Terms) -> Iterator
             f"The rounds and the escrow include {stages} for the stages of disclosure checks, on top of rounds = "
             f"{specification.rounds - stages}. Unused rounds are refunded."
         )
+    if terms.selection is not None:
+        yield (
+            "Each site must consent to reporting its metric, with `bflnode task approve --share-metrics`. "
+            + (
+                "An unpaid evaluation round follows the last round."
+                if terms.selection.trains
+                else "Evaluation is not paid, so the reward is refunded."
+            )
+        )
     if 0 < terms.valued_rounds < specification.rounds:
         yield (
             f"Warning: valued = {terms.valued_rounds} of {specification.rounds} rounds. The first rounds decide the "

@@ -25,6 +25,7 @@ from pydantic import (
 
 from bflnode.consensus.chain.genesis import default_task
 from bflnode.consensus.chain.optimiser_terms import MAX_ETA, NANO, PICO
+from bflnode.consensus.chain.selection_terms import MAX_METRIC_NAME
 from bflnode.consensus.chain.specification import (
     MAX_CLIP_PERMILLE,
     MAX_CLUSTERS,
@@ -203,6 +204,10 @@ FOR_OPTIMISERS: Mapping[str, object] = {"rule": "paa", "similarity": "updates"}
 """Defaults with a server optimiser, which follows FedAvg and needs no probe."""
 
 
+FOR_SCORING: Mapping[str, object] = {**FOR_RECIPES, "rounds": 1, "wait_for_all": True}
+"""Defaults with `evaluate` and `select`: a recipe's model gets one evaluation round, and no training."""
+
+
 def _training_defaults(values: Mapping[str, Any]) -> Mapping[str, object]:
     if not values.get("epsilon"):
         return ENCODER_TRAINING if values.get("encoder") else {}
@@ -210,7 +215,10 @@ def _training_defaults(values: Mapping[str, Any]) -> Mapping[str, object]:
 
 
 def _with_defaults(values: Mapping[str, Any]) -> dict[str, Any]:
-    said = {**(FOR_TABLES if "schema" in values else {}), **implied_settings(values), **values}
+    implied = implied_settings(values)
+    if values.get("evaluate") and values.get("select"):
+        implied = {**FOR_SCORING, "initial": values["evaluate"]}
+    said = {**(FOR_TABLES if "schema" in values else {}), **implied, **values}
     if said.get("server_optimiser"):
         said = {**FOR_OPTIMISERS, **said}
     if said.get("recipe"):
@@ -261,6 +269,12 @@ class TaskSettings(Section):
     """Newton's method on sums, or local gradient steps; `sums.resolve_method` chooses the default."""
     compression: Literal["none", "int8"] = "none"
     """With int8, clients send 8-bit differences from their base model, a quarter of its size."""
+
+    select: Annotated[Text, Field(max_length=MAX_METRIC_NAME)] = ""
+    """The test metric that sites report for each global model, and by which the best model is chosen."""
+    direction: Annotated[Literal["max", "min"] | None, _ANY_CASE] = None
+    patience: Rounds | None = None
+    """Training stops early once this many rounds after the best have brought no better model."""
 
     secure_aggregation: bool = False
     colluders: Annotated[int, Field(ge=1, le=MAX_COHORT - 2)] = 1

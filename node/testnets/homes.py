@@ -170,7 +170,7 @@ def _write(directory: Path, options: TestnetOptions, data: "_Data") -> Testnet:
         approve_recipe(home, options, index, len(homes))
         if profile_of(genesis.tasks[0]).needs_exact_consent:
             consent_to_sums(home, exact=True)
-            give_named_consents(home, genesis)
+        give_named_consents(home, genesis)
     log_notes(homes[0])
     for index, shard in enumerate(data.shards[options.validators :]):
         datasets.save_shard(directory / "spare" / f"shard{index}.npz", shard)

@@ -390,10 +390,11 @@ class _Reporter:
         chain_id = self._genesis.chain_id
         # A masked vector depends on the whole cohort, so its client commits to a key instead.
         promised = revealed.model if client.committed.key is None else BlobId(client.committed.key)
+        report = revealed.report if client.committed.key is None else b""
         # A contract's later attempts go on with the commitments of the one that revealed the models.
         slots = (replace(record.slot, attempt=attempt) for attempt in range(record.slot.attempt, -1, -1))
         if client.committed.commitment not in (
-            model_commitment(chain_id, slot, client.account, promised, revealed.salt) for slot in slots
+            model_commitment(chain_id, slot, client.account, promised, revealed.salt, report) for slot in slots
         ):
             return f"{_short(revealed.model)} does not match the commitment"
         # A client from outside the testnet keeps its own disk: then the committee's copies speak for it.
@@ -576,7 +577,7 @@ def _unfinished(state: StateReader, task: Task) -> str:
     """What a task lacks; nothing when it is done. A task on sums may end early, or outlast a failed round."""
     settled = [record for _, record in SETTLED.scan(state, task.id)]
     done = sum(record.aggregation is not None for record in settled)
-    may_end_early = task.is_converged or not profile_of(task).has_clusters
+    may_end_early = task.is_converged or task.best is not None or not profile_of(task).has_clusters
     if task.status is TaskStatus.DONE and (done == task.specification.rounds or may_end_early):
         return ""
     return f"is {task.status.name.lower()} with {done} of {task.specification.rounds} rounds aggregated"

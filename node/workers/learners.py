@@ -25,6 +25,7 @@ from bflnode.fl.recipes.runner.apps import split_received
 from bflnode.fl.recipes.validation import unpack_validation, validation_arrays
 from bflnode.fl.scoring.evaluation import MICRONATS
 from bflnode.fl.scoring.metrics import Metrics, metrics_of
+from bflnode.fl.scoring.site_metric import bounded_metric, exact_metric
 from bflnode.fl.serving.site_model import SiteModel
 from bflnode.fl.tensors.parts import ComputedModel, part_of, parts
 from bflnode.fl.tensors.weights import Tensors, parse
@@ -47,6 +48,8 @@ from .worker_protocol import (
     EvaluateResult,
     LookAhead,
     RecipeRun,
+    ScoreJob,
+    ScoreResult,
     TrainJob,
     TrainResult,
 )
@@ -98,6 +101,42 @@ def learner_for(job: TrainJob | EvaluateJob | CoalitionsJob) -> Learner:
     if job.recipe is None:
         raise ValueError(f"{model.label} is not approved here: see `bflnode recipe add --help`")
     return ExternalLearner(model, model.manifest.recipe, job.recipe)
+
+
+def run_score(job: ScoreJob, threads: int) -> ScoreResult:
+    """Do a `ScoreJob`."""
+    model = task_model(job.architecture_id, job.manifest)
+    if model.manifest.recipe is not None:
+        return _recipe_score(job, model, threads)
+    test = load_shard(Path(job.data_path), exact=False).test
+    if not len(test):
+        return ScoreResult()
+    function = SiteModel(model.network, job.is_newton, is_fitted=False).function(Path(job.model_path).read_bytes())
+    if job.is_private:
+        return ScoreResult(*bounded_metric(job.metric, function(test.inputs), test))
+    value = exact_metric(job.metric, function(test.inputs), test)
+    if value is None:
+        return ScoreResult(obstacle=f"the {job.metric} is not defined for its test data")
+    return ScoreResult(len(test), value)
+
+
+def _recipe_score(job: ScoreJob, model: TaskModel, threads: int) -> ScoreResult:
+    run, recipe = job.recipe, model.manifest.recipe
+    if run is None or recipe is None or job.is_private:
+        raise ValueError(f"{model.label} is not approved here, or cannot be scored with differential privacy")
+    config = RecipeConfig(
+        round=run.round, seed=0, device=job.device, threads=threads, timeout_s=run.timeout_s, rounds=run.rounds
+    )
+    with mapped_models([job.model_path], model) as (weights,):
+        tensors = parse(weights, model.table)
+        metrics, samples = recipe_learner(run.installation, recipe).score(tensors, Path(job.data_path), config)
+    if job.metric not in metrics:
+        return ScoreResult(
+            obstacle=f"the recipe's evaluation has no {job.metric}, but {', '.join(metrics) or 'nothing'}"
+        )
+    if not samples:
+        return ScoreResult(obstacle="the recipe does not tell its number of test samples")
+    return ScoreResult(samples, metrics[job.metric])
 
 
 def site_model_for(job: CompareJob) -> SiteModel:

@@ -20,6 +20,7 @@ from .worker_protocol import (
     EvaluateJob,
     Job,
     Result,
+    ScoreJob,
     StatisticJob,
     TrainJob,
     WarmUpJob,
@@ -46,6 +47,7 @@ class Lane(Enum):
 
 _LANES: dict[type, Lane] = {
     TrainJob: Lane.TRAINING,
+    ScoreJob: Lane.TRAINING,  # shares a recipe's process
     CompressJob: Lane.STATISTICS,
     StatisticJob: Lane.STATISTICS,
     CompareJob: Lane.STATISTICS,

@@ -47,6 +47,8 @@ from .worker_protocol import (
     RefusalReason,
     Result,
     RunJob,
+    ScoreJob,
+    ScoreResult,
     StatisticJob,
     StatisticResult,
     SumJob,
@@ -152,6 +154,8 @@ class _LiveWorker:
 class JobRunner(ABC):
     """Runs jobs outside the node's process: one trainer, or a pool of them."""
 
+    @overload
+    async def run(self, job: ScoreJob, on_progress: OnProgress | None = None) -> ScoreResult: ...
     @overload
     async def run(self, job: TrainJob, on_progress: OnProgress | None = None) -> TrainResult: ...
     @overload

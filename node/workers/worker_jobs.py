@@ -33,7 +33,7 @@ from .job_files import (
     write_models,
     write_result,
 )
-from .learners import Report, learner_for
+from .learners import Report, learner_for, run_score
 from .optimiser_jobs import take_step
 from .scoring_jobs import run_comparison
 from .sum_jobs import run_statistic, run_sum, run_sum_coalitions
@@ -60,6 +60,7 @@ from .worker_protocol import (
     PublicProbe,
     Result,
     RuleSettings,
+    ScoreJob,
     StatisticJob,
     SumJob,
     SumRound,
@@ -110,6 +111,8 @@ def run_job(job: Job, report: Report, threads: int) -> Result:
             return _own_probe(job)
         case EvaluateJob():
             return learner_for(job).evaluate(job)
+        case ScoreJob():
+            return run_score(job, threads)
         case CompareJob():
             return run_comparison(job)
         case PredictJob():

@@ -394,6 +394,34 @@ class EvaluateResult:
 
 
 @dataclass(frozen=True, slots=True)
+class ScoreJob:
+    """Measure one metric of a global model on the site's test data, without personalisation.
+
+    Attributes:
+        is_private: noise will be added, so the job bounds each privacy unit's contribution.
+    """
+
+    architecture_id: str
+    model_path: str
+    data_path: str
+    metric: str
+    is_newton: bool = False
+    is_private: bool = False
+    device: str = "cpu"
+    manifest: bytes = field(default=b"", repr=False)
+    recipe: RecipeRun | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class ScoreResult:
+    """The number of test samples, or of privacy units, and the metric's mean over them; or else why there is none."""
+
+    samples: int = 0
+    value: float = 0.0
+    obstacle: str = ""
+
+
+@dataclass(frozen=True, slots=True)
 class CompareJob:
     """Evaluate a tabular model, its personalised form and the local-only baseline; see `fl.serving.site_model`."""
 
@@ -514,6 +542,7 @@ class WarmUpResult:
 
 Job = (
     TrainJob
+    | ScoreJob
     | AggregateJob
     | MatrixJob
     | UpdateMatrixJob
@@ -531,6 +560,7 @@ Job = (
 )
 Result = (
     TrainResult
+    | ScoreResult
     | AggregateResult
     | MatrixResult
     | UnsettledResult
@@ -607,7 +637,7 @@ class JobRefused:
 WorkerMessage = Hello | RunJob | Progress | JobDone | JobRefused
 
 WORKER_MESSAGES: ProcessMessages[WorkerMessage] = ProcessMessages(
-    *(OptimiserStep, ServerOptimiser),
+    *(OptimiserStep, ServerOptimiser, ScoreJob, ScoreResult),
     *(LookAhead, Memory, TrainJob, RuleSettings, AggregateJob, PublicProbe, ProbeSamples, MatrixJob, UpdateMatrixJob),
     *(Noise, UnsettledJob, UnsettledResult, OwnProbeJob, EvaluateJob, PredictJob),
     *(InitialModelJob, TrainResult, AggregateResult, MatrixResult, OwnProbeResult, EvaluateResult, PredictResult),

@@ -7,9 +7,8 @@ import time
 from pathlib import Path
 
 import models
-import torch
-
 import nvflare.client as flare
+import torch
 
 name, output, *shards = sys.argv[1:]
 torch.set_num_threads(1)

@@ -1,7 +1,6 @@
 """An NVFlare job: multinomial logistic regression on the 8 x 8 digits, with NumPy."""
 
 import numpy as np
-
 from nvflare.app_common.np.recipes.fedavg import NumpyFedAvgRecipe
 from nvflare.recipe import SimEnv
 

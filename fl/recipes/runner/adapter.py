@@ -31,6 +31,9 @@ class Config:
 class Adapter(Protocol):
     """A loaded recipe."""
 
+    test_samples: int
+    """The number of samples in the last call of `evaluate`; 0 if it is not known."""
+
     def describe(self, data: Path | None, config: Config) -> tuple[Arrays, list[str]]:
         """The initial tensors, and the names of those that are not learned."""
 

@@ -11,7 +11,6 @@ from pathlib import Path
 from typing import Any
 
 import numpy as np
-
 from nvflare.apis.job_def import ALL_SITES
 from nvflare.client import FLModel
 

@@ -15,7 +15,6 @@ from typing import Any, NoReturn
 from unittest.mock import patch
 
 import numpy as np
-
 from nvflare.apis.fl_component import FLComponent
 from nvflare.apis.job_def import SERVER_SITE_NAME
 from nvflare.app_common.np.constants import NPConstants

@@ -13,7 +13,6 @@ from dataclasses import dataclass, field
 from typing import Any
 
 import numpy as np
-
 from nvflare.apis.analytix import AnalyticsDataType
 from nvflare.client import api
 from nvflare.client.api_context import APIContext

@@ -2,7 +2,7 @@
 
 import sys
 from collections.abc import Mapping
-from contextlib import nullcontext
+from contextlib import nullcontext, suppress
 from pathlib import Path
 from typing import Any
 
@@ -17,6 +17,8 @@ _FUNCTIONS = ("build_model", "load_data", "train")
 
 class NativeRecipe:
     """A recipe whose model is a `torch.nn.Module`, a dict of arrays, or anything with its own weight functions."""
+
+    test_samples = 0
 
     def __init__(self, code: Any) -> None:
         self._code = code
@@ -43,13 +45,7 @@ class NativeRecipe:
 
     def count(self, data: Path, config: Config) -> int:
         """The length of the training split, or of a DataLoader's dataset."""
-        samples = self._samples(data, "train", config)
-        if hasattr(samples, "batch_sampler"):
-            samples = samples.dataset
-        parts = list(samples.values()) if isinstance(samples, Mapping) else samples
-        if isinstance(samples, (tuple, Mapping)) and parts:  # columns, such as (inputs, targets)
-            samples = parts[0]
-        return len(samples)
+        return _length(self._samples(data, "train", config))
 
     def train(self, tensors: OwnedArrays, data: Path, config: Config) -> tuple[Arrays, dict[str, float]]:
         """Call the recipe's `train`."""
@@ -69,7 +65,10 @@ class NativeRecipe:
             raise Failure(Fault.INTERFACE, "recipe.py must define evaluate: see `bflnode recipe new`.")
         self._load(tensors, config, is_training=False)
         with sys.modules["torch"].no_grad() if self._is_module else nullcontext():
-            return _numbers(self._code.evaluate(self._model, self._samples(data, "test", config), config))
+            samples, self.test_samples = self._samples(data, "test", config), 0
+            with suppress(TypeError):  # a stream has no length
+                self.test_samples = _length(samples)
+            return _numbers(self._code.evaluate(self._model, samples, config))
 
     @property
     def _is_module(self) -> bool:
@@ -132,6 +131,15 @@ def _exchanged_names(module: Any) -> list[str]:
         if hasattr(value, "detach") and id(value) not in constants:
             names.setdefault(id(value), name)
     return list(names.values())
+
+
+def _length(samples: Any) -> int:
+    if hasattr(samples, "batch_sampler"):
+        samples = samples.dataset
+    parts = list(samples.values()) if isinstance(samples, Mapping) else samples
+    if isinstance(samples, (tuple, Mapping)) and parts:  # columns, such as (inputs, targets)
+        samples = parts[0]
+    return len(samples)
 
 
 def _numbers(metrics: Any) -> dict[str, float]:

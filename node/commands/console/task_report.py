@@ -6,11 +6,13 @@ from typing import Any, NotRequired
 import click
 
 from bflnode.node.api import chain_types, learning_types
+from bflnode.node.api.selection_types import selection_facts
 from bflnode.node.config.account_names import named_account
 from bflnode.node.formatting import duration, moment, plain_tokens, short, tokens_text
 
 from .measures import class_list
 from .output import facts, printable, size_text, table
+from .selection_text import print_pooled_rounds
 
 PARTS = {
     "value": "participants, by contribution (approximate Shapley value); paid at the end",
@@ -173,6 +175,7 @@ def render_task(
             *(("note", remark) for remark in answer.get("remarks", ())),
             *([("waiting for", awaited)] if awaited else []),
             *([("model", answer.get("model_label", answer["architecture"]))] if answer["has_model"] else []),
+            *(selection_facts(answer["selection"]) if "selection" in answer else ()),
             *query,
             *_method_facts(answer),
             ("requester", answer["requester"]),
@@ -206,6 +209,7 @@ def render_task(
         ],
         empty="no participant has registered yet",
     )
+    print_pooled_rounds(answer.get("selection"))
 
 
 def _method_facts(answer: learning_types.Task) -> list[tuple[str, object]]:

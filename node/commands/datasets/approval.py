@@ -72,6 +72,7 @@ def task_pending(home: "Home", as_json: bool) -> None:
         "bflnode task approve study --data consented",
         "bflnode task approve odds --exact",
         "bflnode task approve forest --exact --allow per-site",
+        "bflnode task approve digits --share-metrics",
     ),
 )
 @click.argument("reference", metavar="TASK")
@@ -93,6 +94,12 @@ def task_pending(home: "Home", as_json: bool) -> None:
     metavar="CONSENT",
     help="With --exact: accept a further risk that `task show` names, such as per-site. Repeatable.",
 )
+@click.option(
+    "--share-metrics",
+    is_flag=True,
+    help="Consent to reporting this site's test count and the task's metric for every global model. They are "
+    "published permanently: the site's own figures, or with secure aggregation only their sum over the sites.",
+)
 @click.option("--yes", is_flag=True, help="Skip the confirmation prompt that follows warnings at a terminal.")
 @local_options
 def task_approve(
@@ -105,12 +112,14 @@ def task_approve(
     allow_differencing: bool = False,
     allow: tuple[str, ...] = (),
     yes: bool = False,
+    share_metrics: bool = False,
 ) -> None:
     """Let a task use one dataset, and reserve its privacy cost.
 
     The node registers as soon as it runs and the task is open. Approval never overrides a dataset's policy or budget.
     `task show` shows the query of a task on tables beforehand.
     """
+    from bflnode.node.privacy.consent import METRICS_CONSENTS, NAMED_CONSENTS, needed_consents
     from bflnode.node.privacy.enrolment import Consent, approval_entry, approve, usable_datasets
     from bflnode.node.privacy.overview import offer
 
@@ -125,6 +134,12 @@ def task_approve(
             when = f"the node is stopped: {home.how_to_start}"
     if exact and not task.profile.needs_exact_consent:
         raise CommandError(f"task {printable(task.specification.name)} publishes no exact sums: omit --exact")
+    shared: list[str] = []
+    if share_metrics:
+        shared = [one for one in needed_consents(gate.store, task) if one in METRICS_CONSENTS]
+        if not shared:
+            raise CommandError(f"task {printable(task.specification.name)} pools no metrics: omit --share-metrics")
+        allow = tuple(dict.fromkeys((*allow, *shared)))
     with refusals(f"cannot approve task {task.specification.name}"), _with_named_consents(gate, task, allow):
         _require_room(context, task)
         binding = gate.ledger.binding(task.key)
@@ -147,6 +162,7 @@ def task_approve(
                 query = None
         approve(gate, context, task, usable[0], consent, named=allow)
     lines = [("approved", offer_text(home, answer)), *(query_facts(query) if query else ()), ("next", when)]
+    lines[1:1] = [("consent", NAMED_CONSENTS[one].risk) for one in shared]
     emit({**answer, "next": when}, as_json, lambda _: facts(lines))
 
 
@@ -291,7 +307,7 @@ def approval_facts(answer: dict[str, Any]) -> list[tuple[str, str]]:
 @contextmanager
 def _with_named_consents(gate: "Gate", task: "TaskView", given: tuple[str, ...]) -> Iterator[None]:
     """Refuse consents that the task does not need, and keep the given ones in the command that a refusal advises."""
-    from bflnode.node.privacy.consent import approve_command, needed_consents
+    from bflnode.node.privacy.consent import approve_command, needed_consents, with_consents
     from bflnode.node.privacy.policy import PolicyError
 
     needed = needed_consents(gate.store, task) if given else []
@@ -302,7 +318,7 @@ def _with_named_consents(gate: "Gate", task: "TaskView", given: tuple[str, ...])
         yield
     except PolicyError as error:
         override = f"{approve_command(task)} --allow-differencing"
-        raise PolicyError(str(error).replace(override, " --allow ".join((override, *given)))) from error
+        raise PolicyError(str(error).replace(override, with_consents(override, given))) from error
 
 
 def _absence_warnings(gate: "Gate", context: "Context", task: "TaskView", name: str) -> list[str]:

@@ -41,8 +41,10 @@ def _facts(query: Query) -> Iterator[tuple[str, str]]:
         size = " to ".join(map(str, dict.fromkeys((cohort["minimum"], cohort["maximum"]))))
         members = ", ".join(cohort["members"]) or "nobody"
         yield "sites", f"{size}, collusion threshold {cohort['colluders']}; registered: {members}"
+    from bflnode.node.privacy.consent import with_consents
+
     for name, risk in query["consents"].items():
-        yield "own consent", f"{risk} (--allow {name})"
+        yield "own consent", f"{risk} ({with_consents('', [name]).strip()})"
     for warning in query["warnings"]:
         yield "warning", warning
     if query["refusal"]:

@@ -462,12 +462,19 @@ def journal(home: "Home", as_json: bool, tensorboard: Path | None) -> None:
     training. The last columns are the training loss and time. A recipe task has a row for each of its own metrics.
 
     A tabular task also compares its global model, the fine-tuned model and the local-only baseline.
+    --tensorboard also writes the pooled metrics of all tasks that have them.
     """
+    from bflnode.node.commands.console.selection_text import event_rows
+
     with reading(home) as reader:
         answer = reader.journal()
+        tasks = [reader.task(reference=task["id"]) for task in reader.tasks()] if tensorboard else []
     with event_files(tensorboard) as update:
         for task in dict.fromkeys(entry["task"] for entry in answer):
             update(f"task-{short(task)}", [entry for entry in answer if entry["task"] == task])
+        for found in tasks:
+            if selection := found.get("selection"):
+                update(f"task-{short(found['id'])}-pooled", event_rows(selection))
     emit(answer, as_json, _render_journal)
 
 

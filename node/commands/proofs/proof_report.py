@@ -6,6 +6,9 @@ node.
 
 from typing import Any
 
+from bflnode.consensus.chain.selection_terms import MILLIONTHS
+from bflnode.consensus.chain.task import TaskStatus
+from bflnode.consensus.chain.terms import selection_of
 from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.codec.record_json import record_to_json
 from bflnode.consensus.codec.rejection import Reason, Rejection
@@ -148,7 +151,18 @@ def _result_json(proven: ProvenResult) -> dict[str, Any]:
         "members": proven.members,
         "reward": settled.reward,
         "approvals": proven.approvals,
+        **_best_json(proven),
     }
+
+
+def _best_json(proven: ProvenResult) -> dict[str, Any]:
+    """The task's record is part of the proof, and names the best model as of the proof's block."""
+    best, selection = proven.task.best, selection_of(proven.task.terms)
+    if best is None or selection is None or best.model != proven.output:
+        return {}
+    is_final = proven.task.status in (TaskStatus.DONE, TaskStatus.CANCELLED, TaskStatus.VALUING)
+    figures = {"value": best.value / MILLIONTHS, "samples": best.samples, "sites": best.sites}
+    return {"best": {"metric": selection.metric, **figures, "is_final": is_final}}
 
 
 def _transaction_json(proven: ProvenTransaction) -> dict[str, Any]:
@@ -212,8 +226,13 @@ def _analysis_facts(proven: dict[str, Any]) -> list[tuple[str, object]]:
 
 def _result_facts(proven: dict[str, Any]) -> list[tuple[str, object]]:
     approvals = f"{proven['approvals']} of the committee approved the aggregation"
+    selected = []
+    if best := proven.get("best"):
+        figure = f"{best['metric']} {best['value']:g} on {best['samples']} samples, as {best['sites']} sites report"
+        selected = [("best", f"it is the task's best model{'' if best['is_final'] else ' so far'}: {figure}")]
     return [
         ("proven", f"this is the global model of learning round {proven['round']} of {proven['rounds']}"),
+        *selected,
         ("model", f"{proven['output']}, aggregated from {proven['members']} clients"),
         ("task", f"{proven['task_name']} ({proven['architecture']}), {proven['task']}"),
         ("requester", proven["requester"]),

@@ -8,6 +8,7 @@ import click
 
 from bflnode.node.api.errors import QuestionError
 from bflnode.node.api.learning_types import ENDED
+from bflnode.node.api.selection_types import NO_REPORTS, Selection, selection_facts
 from bflnode.node.commands.console.options import (
     NOT_READY,
     VERIFICATION_FAILED,
@@ -39,6 +40,7 @@ POLL_S = 0.5
     "result",
     epilog=examples(
         "bflnode task result digits",
+        "bflnode task result digits --wait --best",
         "bflnode task result digits --wait --described -o model.safetensors --json",
         "bflnode task result aspirin --wait -o aspirin.proof",
         "bflnode task result colon --csv tables --figures figures --term rx --term age",
@@ -54,6 +56,7 @@ POLL_S = 0.5
 )
 @click.option("--force", is_flag=True, help="Overwrite existing files.")
 @click.option("--wait", is_flag=True, help="Wait until the task's last learning round is over.")
+@click.option("--best", is_flag=True, help="Fetch the model with the best pooled metric instead of the last one.")
 @click.option(
     "--described",
     is_flag=True,
@@ -91,6 +94,7 @@ def task_result(
     tables: Path | None = None,
     figures: Path | None = None,
     terms: tuple[str, ...] = (),
+    best: bool = False,
 ) -> None:
     """Fetch a task's global model, or an analysis' table, with a proof.
 
@@ -112,14 +116,23 @@ def task_result(
             raise CommandError("an analysis has no model to describe: leave out --described")
         if has_model and (tables or figures):
             raise CommandError("only an analysis has tables and figures: leave out --csv and --figures")
+        selection = reader.task(reference=reference).get("selection")
+        if best and not (selection and selection["trains"]):
+            raise CommandError("only a task that trains with `select` has a best model: leave out --best")
+        if selection and not selection["trains"] and (output or described):
+            raise CommandError("the task only evaluates a model, and has no file: leave out --output and --described")
         if wait:
             _wait_for_end(reader, reference)
+            selection = reader.task(reference=reference).get("selection")
+        if selection and not selection["trains"]:
+            _evaluation_result(reader.task(reference=reference), as_json)
+            return
         if not has_model:
             _show_own_objections(home, reference)
             request = FileRequest(tables, figures, terms, force)
             _analysis_result(reader, reference, output, request, start=start, as_json=as_json)
             return
-        found = wait_for_result(reader, reference)
+        found = wait_for_result(reader, reference, _chosen_round(selection, best))
         target = output or Path(f"{_file_name(found['task_name'])}.safetensors")
         proof = target.with_name(target.name + ".proof")
         for path in (target, proof):
@@ -132,6 +145,27 @@ def task_result(
             copy_model(found, target)
     answer = {**found, "output": str(target), "proof": str(proof), "proven": proven["proven"]}
     emit(answer | {key: proven[key] for key in ANCHOR_KEYS}, as_json, _render_result)
+
+
+def _chosen_round(selection: "Selection | None", wants_best: bool) -> str:
+    """The number of the best round if it is wanted; otherwise empty, for the last round."""
+    best = selection["best"] if selection else None
+    if wants_best and best is None:
+        raise CommandError(f"the task has {NO_REPORTS}. Wait, or leave out --best", NOT_READY)
+    if best is not None and not wants_best:
+        click.echo(f"fetching the last model; --best fetches the best one, that of round {best['round']}", err=True)
+    return str(best["round"]) if best is not None and wants_best else ""
+
+
+def _evaluation_result(task: "learning_types.Task", as_json: bool) -> None:
+    """Print the pooled metric of a task that only evaluates a recipe's model."""
+    selection = task["selection"]
+    if selection["best"] is None and task["status"] not in ENDED:
+        raise CommandError(f"task {task['name']} has no result yet: add --wait", NOT_READY)
+    if selection["best"] is None:
+        raise CommandError(f"task {task['name']} has ended with {NO_REPORTS}")
+    answer = {"task": task["id"], "task_name": task["name"], "metric": selection["metric"], **selection["best"]}
+    emit(answer, as_json, lambda _: facts([("model", answer["model"]), *selection_facts(selection)[1:]]))
 
 
 def _show_own_objections(home: "Home", task: str) -> None:
@@ -195,11 +229,11 @@ def _wait_for_end(reader: "Reader", reference: str) -> None:
         time.sleep(POLL_S)
 
 
-def wait_for_result(reader: "Reader", reference: str) -> "learning_types.Result":
+def wait_for_result(reader: "Reader", reference: str, number: str = "") -> "learning_types.Result":
     """The result with its file, once the node has found it among its peers."""
     deadline = time.monotonic() + RESULT_WAIT_S
     while True:
-        found = reader.result(task=reference)
+        found = reader.result(task=reference, number=number)
         if found["is_stored"]:
             return found
         if not reader.is_running:

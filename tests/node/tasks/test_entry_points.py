@@ -88,6 +88,11 @@ CASES: Mapping[str, Mapping[str, tuple[Any, str, Any]]] = {
         "hostile": (0.34, "specification.hostile_permille", 340),
     },
     "compression": {"compression": ("int8", "terms.compression", Compression.INT8)},
+    "selection": {
+        "select": ("loss", "terms.selection.metric", "loss"),
+        "direction": ("Max", "terms.selection.is_maximised", True),
+        "patience": (4, "terms.selection.patience", 4),
+    },
     "optimiser": {
         "server_optimiser": ("Yogi", "terms.optimiser.kind", Optimiser.YOGI),
         "eta": (0.0316, "terms.optimiser.eta_nano", 31_600_000),
@@ -212,6 +217,7 @@ ENTRY_POINTS = (task_file, network_file, partitioned, sites, experiment)
 
 REFUSED: Mapping[tuple[str, object], str] = {
     ("times", experiment): "never late",
+    ("selection", experiment): "metrics of every round",
     ("optimiser", experiment): "do not simulate server optimisers",
     ("table", experiment): 'set data.kind = "sites"',
     ("table", partitioned): "with --sites",

@@ -1,0 +1,77 @@
+"""The records of model selection: a task's metric, the sites' reports, and their pooled value.
+
+The rules are in `consensus.rounds.selection`.
+"""
+
+from dataclasses import dataclass
+from typing import Annotated
+
+from bflnode.consensus.codec.records import Record
+from bflnode.consensus.codec.types import MAX_CLIENTS, MAX_INTEGER, AtMost, Between, BlobId, Unsigned
+
+MILLIONTHS = 10**6
+"""Units of a metric per 1."""
+
+MAX_METRIC_NAME = 64
+"""Characters, as for a recipe's metrics."""
+
+MAX_SELECTION_BYTES = 128
+"""A name and three small fields."""
+
+WORD_BYTES = 16
+"""A report has two words. The sum of a squared error over many samples, in millionths, does not fit into 64 bits."""
+
+REPORT_BYTES = 2 * WORD_BYTES
+
+ReportBytes = Annotated[bytes, AtMost(REPORT_BYTES)]
+"""An encoded `Report`; empty if a site reports nothing."""
+
+_MODULUS = 1 << 8 * WORD_BYTES
+
+
+@dataclass(frozen=True, slots=True)
+class SelectionTerms(Record):
+    """The metric by which a task chooses its best model."""
+
+    metric: Annotated[str, AtMost(MAX_METRIC_NAME)]
+    is_maximised: bool
+    patience: Annotated[int, Between(0, 1_000_000)]
+    """Training stops once this many rounds after the best have brought no better model; 0 never stops it."""
+    trains: bool
+    """False for a task that only evaluates its initial model."""
+
+
+@dataclass(frozen=True, slots=True)
+class PooledMetric(Record):
+    """The metric of one global model over the sites that reported it."""
+
+    round: Annotated[int, Between(0, 1_000_000)]
+    """The round that made the model; 0 for the initial model."""
+    model: BlobId
+    value: Annotated[int, Between(-MAX_INTEGER, MAX_INTEGER)]
+    """In millionths."""
+    samples: Unsigned
+    sites: Annotated[int, Between(1, MAX_CLIENTS)]
+
+
+@dataclass(frozen=True, slots=True)
+class Report:
+    """A number of test samples, and that number times the metric in millionths. Noise can make both negative."""
+
+    samples: int
+    total: int
+
+    def __add__(self, other: "Report") -> "Report":
+        return Report.from_bytes(Report(self.samples + other.samples, self.total + other.total).to_bytes())
+
+    def __neg__(self) -> "Report":
+        return Report(-self.samples, -self.total)
+
+    def to_bytes(self) -> bytes:
+        """Two little-endian words modulo 2^128, in which masks cancel."""
+        return b"".join((word % _MODULUS).to_bytes(WORD_BYTES, "little") for word in (self.samples, self.total))
+
+    @staticmethod
+    def from_bytes(data: bytes) -> "Report":
+        """The signed words of `REPORT_BYTES` bytes."""
+        return Report(*(int.from_bytes(word, "little", signed=True) for word in (data[:WORD_BYTES], data[WORD_BYTES:])))

@@ -1,0 +1,95 @@
+"""Model selection: pools the sites' reports into a metric per global model, keeps the best, and decides when to stop.
+
+Sites score the global model of round r in round r + 1, and report in their REVEAL. After the last training round
+follows an evaluation round, which has only COMMIT and REVEAL, one attempt, no pay and no archive. Reports are the
+sites' own claims, so nothing here changes a payout or a reputation.
+"""
+
+from collections.abc import Sequence
+from dataclasses import replace
+
+from bflnode.consensus.chain.selection_terms import MILLIONTHS, REPORT_BYTES, PooledMetric, Report
+from bflnode.consensus.chain.specification import Combination
+from bflnode.consensus.chain.task import LearningRound, Task
+from bflnode.consensus.chain.terms import NO_BLOB, is_masked, selection_of
+from bflnode.consensus.codec.rejection import Reason, Rejection
+from bflnode.consensus.codec.types import MAX_INTEGER, BlobId
+from bflnode.consensus.store.tables import METRICS, settled_key
+from bflnode.consensus.store.tree import StateReader
+from bflnode.consensus.store.workspace import Workspace
+
+from .sums import has_failed, previous_round
+
+MAX_SAMPLES = 2**40
+"""A larger count is garbage, such as masks that have not cancelled."""
+
+
+def scored_model(reader: StateReader, task: Task) -> BlobId:
+    """The global model that sites score in the task's next round; `NO_BLOB` if there is none."""
+    selection = selection_of(task.terms)
+    if selection is None:
+        return NO_BLOB
+    if not selection.trains:
+        return task.specification.initial_model
+    last = previous_round(reader, task)
+    return NO_BLOB if last is None or last.aggregation is None or has_failed(last) else last.aggregation.outputs[-1]
+
+
+def check_report(current: LearningRound, report: bytes) -> None:
+    """Raise `Rejection` (WRONG_SIZE) for a report that is malformed, or that the round does not ask for."""
+    expected = 0 if current.scored == NO_BLOB else REPORT_BYTES
+    if report and len(report) != expected:
+        raise Rejection(Reason.WRONG_SIZE, report_bytes=len(report), expected=expected)
+
+
+def record_metric(work: Workspace, current: LearningRound, task: Task) -> Task:
+    """Store the pooled metric of a round's reports, and return the task with its best model. Ties keep the earlier."""
+    selection, pooled = selection_of(task.terms), _pooled(current, task)
+    if selection is None or pooled is None:
+        return task
+    METRICS.put(work.view, settled_key(task.id, pooled.round), pooled)
+    sign = 1 if selection.is_maximised else -1
+    return replace(task, best=pooled) if task.best is None or sign * pooled.value > sign * task.best.value else task
+
+
+def is_out_of_patience(reader: StateReader, task: Task) -> bool:
+    """Whether the round that has just been settled scored a model that is `patience` rounds or more after the best."""
+    selection, scored = selection_of(task.terms), task.round - 1
+    if selection is None or not selection.patience or task.best is None:
+        return False
+    is_scored = METRICS.get(reader, settled_key(task.id, scored)) is not None
+    return is_scored and scored - task.best.round >= selection.patience
+
+
+def _pooled(current: LearningRound, task: Task) -> PooledMetric | None:
+    reports = [
+        Report.from_bytes(client.revealed.report)
+        for client in current.clients
+        if client.is_candidate and client.revealed is not None and client.revealed.report
+    ]
+    if not reports or task.terms is None:
+        return None
+    if not is_masked(task.terms):
+        reports = [report for report in reports if _is_in_range(report)]
+    elif len(reports) != sum(client.committed is not None for client in current.clients):
+        return None  # the masks do not cancel
+    whole = sum(reports, Report(0, 0))
+    if whole.samples <= 0 or not _is_in_range(whole):
+        return None
+    is_mean = task.specification.combination is Combination.MEAN
+    value = whole.total // whole.samples if is_mean else _median(reports)
+    if task.terms.epsilon_milli:  # noise can take a ratio out of the metric's range
+        is_accuracy = task.terms.selection is not None and task.terms.selection.metric == "accuracy"
+        value = max(0, min(value, MILLIONTHS) if is_accuracy else value)
+    value = max(-MAX_INTEGER, min(value, MAX_INTEGER))
+    return PooledMetric(current.slot.number - 1, current.scored, value, whole.samples, len(reports))
+
+
+def _is_in_range(report: Report) -> bool:
+    return abs(report.samples) <= MAX_SAMPLES and abs(report.total) <= MAX_SAMPLES * MAX_INTEGER
+
+
+def _median(reports: Sequence[Report]) -> int:
+    """Robust aggregation cannot trust sample counts, so each site counts once."""
+    values = sorted(report.total // report.samples for report in reports if report.samples > 0)
+    return (values[(len(values) - 1) // 2] + values[len(values) // 2]) // 2

@@ -1,0 +1,29 @@
+"""A task's pooled metrics in the terminal and in TensorBoard."""
+
+from bflnode.node.api.named_metrics import format_metric
+from bflnode.node.api.selection_types import Selection
+
+from .output import printable, table
+
+
+def print_pooled_rounds(selection: Selection | None) -> None:
+    """One row for each global model that the sites have scored."""
+    if selection is None or not selection["trains"] or not selection["rounds"]:
+        return
+    metric = selection["metric"]
+    rows = [
+        (
+            one["round"],
+            format_metric(metric, one["value"]),
+            one["samples"],
+            one["sites"],
+            "best" if one == selection["best"] else "",
+        )
+        for one in selection["rounds"]
+    ]
+    table(["round", f"pooled {printable(metric)}", "test samples", "sites", ""], rows, empty="")
+
+
+def event_rows(selection: Selection) -> list[dict[str, object]]:
+    """The pooled metrics as rows for `event_files`."""
+    return [{"number": one["round"], "pooled": {selection["metric"]: one["value"]}} for one in selection["rounds"]]

@@ -1,0 +1,125 @@
+"""A site's reports for model selection: consent, the cut-off, noise and its charge, and masks."""
+
+import secrets
+from dataclasses import replace
+
+import numpy as np
+import pytest
+
+from bflnode.consensus.chain.selection_terms import MILLIONTHS, Report
+from bflnode.consensus.chain.transaction import Slot
+from bflnode.consensus.rounds.duties import CohortMember, MaskUpdate
+from bflnode.fl.data.samples import LabelledData
+from bflnode.fl.scoring.site_metric import bounded_metric, metric_bound
+from bflnode.node.privacy.masks import masked_report, public_key, view_of
+from bflnode.node.privacy.metric_reports import NoReportError, Reporter, noisy_report
+from bflnode.node.privacy.policy import PolicyError
+from bflnode.node.tasks.assembly import resolve
+from bflnode.node.tasks.builder import OrderError
+from bflnode.node.tasks.task_file import parse_settings
+from bflnode.node.tasks.venues import PUBLISHED
+from tests.node.privacy.sites import Site
+
+CHAIN, OWN = bytes(32), bytes([1]) * 32
+
+
+def consenting(folder, settings):
+    site = Site(folder, settings=f'rounds = 3\nselect = "accuracy"\n{settings}')
+    with pytest.raises(PolicyError, match=r"published permanently.*--share-metrics"):
+        site.register(0)
+    [pending] = site.command("task", "pending")
+    assert "--share-metrics" in pending["obstacle"]
+    site.command("task", "approve", 0, "--share-metrics")
+    site.register(0)
+    return site, Reporter(site.gate, CHAIN, OWN)
+
+
+def submit(site, reporter, number, samples=50, attempt=0):
+    slot = Slot(site.task(0).id, number, attempt)
+    planned = reporter.plan(site.context, site.task(0), slot)
+    reporter.submit(site.context, site.task(0), planned, samples, 0.5)
+    return planned, reporter.stored(slot)
+
+
+def test_a_report_without_noise_needs_consent_and_twenty_samples(tmp_path):
+    site, reporter = consenting(tmp_path, "epsilon = 0")
+    with pytest.raises(NoReportError, match="19 test samples"):
+        submit(site, reporter, 2, samples=19)
+    assert Report.from_bytes(submit(site, reporter, 2, samples=20)[1]) == Report(20, 10 * MILLIONTHS)
+
+
+def test_updates_and_reports_together_spend_the_tasks_epsilon_once(tmp_path):
+    site, reporter = consenting(tmp_path, "epsilon = 2")
+    with pytest.raises(NoReportError, match="did not train"):
+        submit(site, reporter, 2)
+    loss = 0.0
+    for number in (1, 2, 3):
+        loss += site.train(0, number).noise.size ** -2
+        with pytest.raises(NoReportError, match="being repeated"):
+            submit(site, reporter, number + 1, attempt=1)
+        planned, sent = submit(site, reporter, number + 1, samples=3)
+        loss += planned.cost
+        assert Report.from_bytes(sent).total != 1.5 * MILLIONTHS
+        with pytest.raises(NoReportError, match="second report"):
+            submit(site, reporter, number + 1)
+    assert loss == pytest.approx(site.task(0).cost(site.task(0).participant.samples).models, rel=1e-5)
+    assert site.budget()["epsilon"] == pytest.approx(2, abs=0.01)
+
+
+def test_the_noise_has_the_deviation_of_its_cost():
+    reports = [noisy_report(100, 1.0, 4.0, 0.01, bytes([n % 256, n // 256])) for n in range(2000)]
+    totals = np.array([one.total / MILLIONTHS / 4 for one in reports])
+    rests = np.array([one.samples for one in reports]) - totals
+    assert (totals.mean(), rests.mean()) == pytest.approx((25, 75), abs=1)
+    assert (totals.std(), rests.std()) == pytest.approx((10, 10), rel=0.06)
+
+
+def test_a_person_counts_once_however_many_and_however_wrong_the_rows():
+    units = np.array([7, 7, 7, 9], np.uint64)
+    test = LabelledData(np.zeros((4, 1, 1, 1), np.float32), np.array([0, 0, 0, 1]), ("a", "b"), units=units)
+    outputs = np.array([[0, 1e9], [np.nan, np.inf], [-np.inf, 0], [0, 1e9]])
+    assert bounded_metric("accuracy", outputs, test) == (2, 0.5)
+    assert bounded_metric("loss", outputs, test) == (2, pytest.approx(metric_bound("loss", 2) / 2))
+
+
+def test_masks_cancel_and_need_a_cohort_that_hides_the_report(tmp_path):
+    site, reporter = consenting(tmp_path, "epsilon = 2")
+    task = site.task(0)
+    site.change(0, terms=replace(task.terms, sums=replace(task.terms.sums, is_masked=True)))
+    with pytest.raises(PolicyError, match="go into sums"):  # another risk is another consent
+        site.train(0, 1)
+    with site.gate.ledger.locked():
+        site.gate.ledger.append(replace(site.gate.ledger.binding(task.key), consents=("pooled-metrics",)))
+    site.train(0, 1)
+    assert submit(site, reporter, 2)[1] == b""
+    keys = {bytes([n]) * 32: secrets.token_bytes(32) for n in (1, 2, 3)}
+    cohort = tuple(CohortMember(account, public_key(secret), 100) for account, secret in keys.items())
+    duty = MaskUpdate(Slot(task.id, 2, 0), CHAIN, CHAIN, cohort, task.specification, site.task(0).terms, 0)
+
+    def mask(**changes):
+        return reporter.mask(site.context, site.task(0), replace(duty, **changes), keys[OWN])
+
+    with pytest.raises(PolicyError, match="too few"):
+        mask(cohort=cohort[:2])
+    whole, view = Report.from_bytes(mask()), view_of(CHAIN, duty.slot, CHAIN, CHAIN, cohort)
+    assert abs(whole.samples) > 2**64
+    for account in list(keys)[1:]:
+        whole += masked_report(Report(0, 0), account, keys[account], cohort, view)
+    assert abs(whole.samples) < 1000
+    assert mask(slot=Slot(task.id, 2, 1)) == b""
+
+
+@pytest.mark.parametrize(
+    ("settings", "reason"),
+    [
+        ({"patience": 3}, "no effect without select"),
+        ({"select": "dice"}, "not a metric of this model"),
+        ({"select": "auc", "epsilon": 2}, "noise protects only"),
+        ({"select": "dice", "recipe": "code", "architecture": ""}, "needs a direction"),
+        ({"select": "loss", "evaluate": "model"}, "is for a recipe's model"),
+        ({"select": "loss", "evaluate": "model", "recipe": "code", "architecture": "", "rounds": 2}, "trains no model"),
+    ],
+)
+def test_unsupported_settings_are_refused_with_the_reason(settings, reason):
+    with pytest.raises(OrderError, match=reason):
+        resolve(parse_settings({"name": "t", "reward": 1, "architecture": "mlp/1x8x8/10", **settings}), PUBLISHED, True)

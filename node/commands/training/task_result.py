@@ -110,6 +110,9 @@ def task_result(
     if terms and figures is None:
         raise click.UsageError("--term chooses the rows of forest plots: add --figures DIR")
     with reading(home) as reader:
+        if tables and not reference and any(task["name"] == str(tables) for task in reader.tasks()):
+            name = printable(tables)
+            raise click.UsageError(f"{name} after --csv is read as a folder, but names a task: put TASK before --csv")
         reference = reader.task(reference=reference)["id"] if reference else _latest_own(reader)
         has_model = reader.task(reference=reference)["has_model"]
         if described and not has_model:

@@ -186,6 +186,7 @@ def test_a_file_in_the_way_or_an_unknown_term_stops_the_command_before_it_writes
 
     assert "forest.svg already exists" in complaint(run(*command), 1)
     assert "choose from age, arm" in complaint(run(*command, "--force", "--term", "weight"), 1)
+    assert "put TASK before --csv" in complaint(run(*command, "order"), 2)
     assert [path.name for path in Path().iterdir()] == ["forest.svg"]
     assert "wrote the tables into .: summary.csv" in run(*command, "--force", "--term", "arm").stdout
     assert "The model also has age" in Path("forest.svg").read_text()

@@ -13,6 +13,8 @@ from typing import Any, Self, TypeVar
 
 from bflnode.fl.tensors.weights import MAX_DIMENSIONS, MAX_FILE_SIZE, MAX_TENSORS, DType, TensorSpec, TensorTable
 
+from .recipe_settings import Values, setting_values
+
 MAX_MANIFEST_BYTES = 2**20
 """Room for 1,000 class names or 2,048 tensors."""
 
@@ -81,14 +83,21 @@ class RecipeSpec:
         digest: SHA-256 over the names and contents of its files.
         tensors: in the recipe's own order, which matters to code that takes them by position.
         statistics: names of tensors that are measured instead of learned, such as BatchNorm's, in ascending order.
+        settings: the task's values for settings that the recipe declares; `digest` does not cover them.
     """
 
     name: str
     digest: str
     tensors: tuple[TensorSpec, ...]
     statistics: tuple[str, ...] = ()
+    settings: Values = ()
 
     def __post_init__(self) -> None:
+        try:
+            is_sorted = setting_values(dict(self.settings)) == self.settings
+        except ValueError as error:
+            raise ManifestError(f"the recipe's settings are invalid: {error}") from error
+        _require(is_sorted, "the recipe's settings are not sorted by name")
         _require(_WORD.fullmatch(self.name), "the recipe's name is not 1 to 64 letters, digits, dots and hyphens")
         _require(_SHA256.fullmatch(self.digest), "the recipe's hash is not a SHA-256")
         names = tuple(spec.name for spec in self.tensors)
@@ -213,13 +222,15 @@ def is_recipe(architecture_id: str) -> bool:
 
 def _recipe_document(recipe: RecipeSpec) -> dict[str, Any]:
     tensors = [(spec.name, spec.dtype.value, spec.shape) for spec in recipe.tensors]
-    return {"name": recipe.name, "digest": recipe.digest, "tensors": tensors, "statistics": recipe.statistics}
+    document = {"name": recipe.name, "digest": recipe.digest, "tensors": tensors, "statistics": recipe.statistics}
+    return {**document, "settings": dict(recipe.settings)} if recipe.settings else document
 
 
 def _recipe(document: dict[str, Any]) -> RecipeSpec:
     tensors = tuple(TensorSpec(name, DType(dtype), tuple(shape)) for name, dtype, shape in document["tensors"])
     statistics = tuple(document["statistics"])
-    return RecipeSpec(name=document["name"], digest=document["digest"], tensors=tensors, statistics=statistics)
+    spec = RecipeSpec(name=document["name"], digest=document["digest"], tensors=tensors, statistics=statistics)
+    return replace(spec, settings=tuple(document["settings"].items())) if "settings" in document else spec
 
 
 Part = TypeVar("Part")

@@ -9,6 +9,7 @@ from functools import lru_cache
 from typing import Protocol
 
 from bflnode.fl.data.manifest import ManifestError, RecipeSpec, TaskManifest, is_recipe
+from bflnode.fl.data.recipe_settings import values_text
 from bflnode.fl.tensors.compression import UpdateFormat, update_format
 from bflnode.fl.tensors.weights import TensorTable, expected_size
 
@@ -123,8 +124,9 @@ class RecipeModel:
 
     @property
     def label(self) -> str:
-        """The recipe's name and the start of its hash."""
-        return f"recipe {self.recipe.name} ({self.recipe.digest[:12]})"
+        """The recipe's name, the start of its hash, and the task's settings for it."""
+        settings = f" with {values_text(self.recipe.settings)}" if self.recipe.settings else ""
+        return f"recipe {self.recipe.name} ({self.recipe.digest[:12]}){settings}"
 
     @property
     def size_bytes(self) -> int:

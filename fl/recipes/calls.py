@@ -14,6 +14,7 @@ from typing import Any, BinaryIO, TypeVar
 from .installation import Installation, RecipeConfig, RecipeError
 from .process import RecipeProcess
 from .runner.channel import Arrays, Failure, Fault
+from .settings import resolve_settings
 
 MAX_PROCESSES = 3
 """Kept at once, each with a model in memory: two tasks and a contribution evaluation."""
@@ -90,9 +91,11 @@ def _exchange(
         "config": asdict(config),
         "state": str(Path(installation.state).absolute()),
         "node_config": json.loads(installation.node_config),
+        "settings": resolve_settings(Path(installation.folder), tuple(json.loads(installation.settings).items())),
     }
     inode = os.fstat(log.fileno()).st_ino  # a process whose log was deleted would lose its tracebacks
-    key = (installation.log, inode, installation.digest, installation.python, config.device, config.threads)
+    code = (installation.digest, installation.python, installation.settings)  # a process keeps the model that it built
+    key = (installation.log, inode, *code, config.device, config.threads)
     process = _take(key) or RecipeProcess(installation, config, log)
     try:
         response, arrays = process.request(header, request.tensors, config.timeout_s)

@@ -1,18 +1,21 @@
 """A local trial of a recipe, with the calls that a node makes in a learning round."""
 
+import json
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 import numpy as np
 
+from bflnode.fl.data.recipe_settings import Value
 from bflnode.fl.scoring.metrics import Metrics
 from bflnode.fl.tensors.weights import expected_size
 
 from .declaration import Declaration, declare, logged_warnings
 from .installation import Installation, RecipeConfig
 from .learner import count_samples, describe, recipe_learner
+from .settings import resolve_settings
 
 LOSS_TOLERANCE = 1e-5
 """Validators accept this difference between two evaluations of one model."""
@@ -34,12 +37,14 @@ class CheckReport:
     training_s: float
     warnings: tuple[str, ...]
     declaration: Declaration = field(default_factory=Declaration)
+    settings: Mapping[str, Value] = field(default_factory=dict)
 
 
 def check_recipe(
     installation: Installation, data: Path, config: RecipeConfig, progress: Callable[[str], None]
 ) -> CheckReport:
     """Build the model, train and evaluate it, and see whether a second round changes it; raises `RecipeError`."""
+    settings = resolve_settings(Path(installation.folder), tuple(json.loads(installation.settings).items()))
     progress("building the model")
     spec, initial = describe(installation, config, data)
     declaration = declare(installation, config, data)
@@ -81,6 +86,5 @@ def check_recipe(
             "look for unseeded randomness, or trained tensors that are not exchanged"
         )
     sizes = (len(spec.tensors), spec.table.elements, expected_size(spec.table))
-    return CheckReport(
-        spec.name, spec.digest, *sizes, samples, before, training, after, training_s, tuple(warnings), declaration
-    )
+    measured = (samples, before, training, after, training_s)
+    return CheckReport(spec.name, spec.digest, *sizes, *measured, tuple(warnings), declaration, settings)

@@ -31,6 +31,7 @@ class Installation:
         state: a folder that the recipe keeps between rounds; created on first use.
         log: the file that receives the recipe's output and tracebacks.
         node_config: a JSON object with the site's own settings, such as Flower's `partition-id`.
+        settings: a JSON object with the task's values for the recipe's declared settings, which every call checks.
     """
 
     folder: str
@@ -39,6 +40,7 @@ class Installation:
     state: str
     log: str
     node_config: str = "{}"
+    settings: str = "{}"
 
 
 @dataclass(frozen=True, slots=True)

@@ -19,11 +19,13 @@ from pydantic import BaseModel, ConfigDict, Field, ValidationError
 from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.codec.types import AccountId
 from bflnode.fl.data.manifest import ID_DIGITS, RECIPE_PREFIX, recipe_architecture
+from bflnode.fl.data.recipe_settings import Values
 from bflnode.fl.data.samples import DatasetError
 from bflnode.fl.recipes.folder import is_flower, recipe_digest, recipe_name
 from bflnode.fl.recipes.installation import Installation, RecipeConfig, RecipeError
 from bflnode.fl.recipes.learner import count_samples, trial
 from bflnode.fl.recipes.process import interpreter
+from bflnode.fl.recipes.settings import declared_settings, resolve_settings
 from bflnode.node.config.dataset_names import FIRST
 from bflnode.node.config.home import Home
 from bflnode.node.config.settings import load_configuration, shard_path
@@ -115,6 +117,7 @@ class RecipeStore:
                 digest = recipe_digest(folder, code)
                 if not digest.startswith(expected):
                     raise RecipeError(f"{folder} has the hash {digest}, not {expected}: get the task's exact files")
+                declared_settings(folder)  # a faulty declaration would fail every task
                 earlier = self._earlier(digest)
                 python, node_config = python or earlier.python, {**earlier.node_config, **(node_config or {})}
                 accounts = earlier.requesters if requesters is None else map(account_text, requesters)
@@ -136,6 +139,11 @@ class RecipeStore:
         found = [self._approval(RECIPE_PREFIX + path.parent.name) for path in self._root.glob(f"*/{_APPROVAL}")]
         return sorted(found, key=lambda approval: (approval.name, approval.digest))
 
+    def earlier_versions(self, name: str, digest: str) -> list[Approval]:
+        """The approved recipes with this name and another hash; the most recently approved one first."""
+        found = (one for one in self.approvals() if one.name == name and one.digest != digest)
+        return sorted(found, key=lambda one: -(self.place(one.architecture_id) / _APPROVAL).stat().st_mtime_ns)
+
     def remove(self, architecture_id: str) -> None:
         """Withdraw the approval, and delete the recipe's copy, state and logs."""
         place = self.place(architecture_id)
@@ -145,7 +153,12 @@ class RecipeStore:
             shutil.rmtree(place)
 
     def installation(
-        self, architecture_id: str, task_id: bytes, requester: AccountId | None, dataset: str | None
+        self,
+        architecture_id: str,
+        task_id: bytes,
+        requester: AccountId | None,
+        dataset: str | None,
+        settings: Values = (),
     ) -> Installation:
         """The recipe for a task, if the owner has approved this use.
 
@@ -154,6 +167,7 @@ class RecipeStore:
             task_id: separates the state and logs of tasks.
             requester: None for the founding task.
             dataset: its name; None for contribution evaluation on the task's validation set.
+            settings: the task's, which the approved copy must allow.
         """
         option = "--validate" if dataset is None else f"--data {dataset}"
         approval = self._approval(architecture_id, option)
@@ -164,6 +178,10 @@ class RecipeStore:
             accounts = ",".join((*approval.requesters, account_text(requester)))
             raise _not_approved(architecture_id, f"{option} --requesters {accounts}", " for the requester")
         place, run = self.place(architecture_id), task_id.hex()[:32] + (f"-{dataset}" if dataset else ".validation")
+        try:
+            resolve_settings(place / "code", settings)
+        except RecipeError as error:
+            raise DatasetError(f"its settings are outside the approval, so ask its requester: {error}") from error
         return Installation(
             str(place / "code"),
             approval.digest,
@@ -171,6 +189,7 @@ class RecipeStore:
             str(place / "state" / run),
             str(place / "logs" / f"{run}.log"),
             json.dumps(dict(approval.node_config)),
+            json.dumps(dict(settings)),
         )
 
     def samples(self, architecture_id: str, dataset: str) -> int:
@@ -231,7 +250,8 @@ class RecipeStore:
         try:
             return Approval.model_validate_json(path.read_bytes())
         except FileNotFoundError:
-            raise _not_approved(architecture_id, option, "") from None
+            hint = " (`bflnode recipe diff FOLDER` compares it with an approved version)"
+            raise _not_approved(architecture_id, option, hint * any(self._root.glob(f"*/{_APPROVAL}"))) from None
         except (OSError, ValidationError) as error:
             raise DatasetError(f"{path} is damaged: delete it, then repeat `bflnode recipe add`") from error
 

@@ -150,8 +150,9 @@ async def approved_recipe(tools: Tools, task: Hash, model: TaskModel, dataset: s
     view = tools.context().task(task.hex())
     assert view is not None, "a duty's task is on the chain"
     store, requester = RecipeStore(tools.open_gate().store.home), None if view.is_founding else view.requester
+    find = partial(store.installation, model.id, task, requester, dataset, model.manifest.recipe.settings)
     try:
-        return RecipeRun(await trio.to_thread.run_sync(partial(store.installation, model.id, task, requester, dataset)))
+        return RecipeRun(await trio.to_thread.run_sync(find))
     except (DatasetError, HomeError) as error:
         raise DatasetUnusableError(f"task {view.specification.name!r} needs {model.label}: {error}") from error
 

@@ -1,9 +1,11 @@
 """Runs with a recipe: the clients' dataset files, and aggregation from tensors alone. Imports torch."""
 
+import json
 import logging
 import tempfile
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
+from dataclasses import replace
 from pathlib import Path
 
 from bflnode.consensus.chain.specification import PERMILLE
@@ -57,6 +59,8 @@ def recipe_cohort(
     config = RecipeConfig(seed=options.seed, device=experiment.training.device)
     with tempfile.TemporaryDirectory(prefix="bflnode-experiment-") as scratch:
         installation = Installation(str(folder.source / expanded(experiment.recipe)), digest, python, scratch, log)
+        if experiment.task is not None:
+            installation = replace(installation, settings=json.dumps(experiment.task_settings.settings))
         installations, clients = client_installations(installation, options.clients), range(options.clients)
         try:
             if data is not None:

@@ -31,6 +31,7 @@ from .context import NO_TASK, Context, TaskView
 from .exact import check_analysis
 from .guarantee import is_of_table, update_share
 from .policy import PolicyError
+from .preparation import manifest_model
 from .recovery import recover
 from .store import DatasetStore, budget_name, version_of
 from .withdrawal_checks import check_withdrawals
@@ -297,8 +298,11 @@ class Gate:
         if task.id == NO_TASK and entry.event is Event.COUNT:
             return  # the founder's member file, which precedes `recipe add`
         requester = None if task.is_founding else task.requester
+        home, model = self.store.home, manifest_model(self.store.home, task)
+        recipe = None if model is None else model.manifest.recipe  # training needs the manifest, and checks again
+        settings = () if recipe is None else recipe.settings
         try:
-            RecipeStore(self.store.home).installation(task.specification.architecture, task.id, requester, name)
+            RecipeStore(home).installation(task.specification.architecture, task.id, requester, name, settings)
         except DatasetError as error:
             raise PolicyError(str(error)) from error
 

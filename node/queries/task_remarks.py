@@ -52,9 +52,10 @@ def is_own_repeat(client: RoundClient | SettledClient, before: SettledRound | No
 
 def _repeats(state: StateReader, task: Task) -> Iterator[str]:
     if task.is_converged:
+        last_trained = task.round - task.has_trained  # a further round may only evaluate
         yield (
-            f"The task converged in round {task.round} of {task.specification.rounds}: for two rounds every client "
-            "revealed an unchanged model, and the global model stayed the same. Unpaid rewards were refunded."
+            f"The task converged in round {last_trained} of {task.specification.rounds}: for two rounds every client "
+            "revealed an unchanged model, and the global model stayed the same. Unpaid rewards are refunded."
         )
         return
     number = task.round if SETTLED.get(state, settled_key(task.id, task.round)) else task.round - 1

@@ -146,6 +146,7 @@ CONFLICTS: Mapping[Scope, tuple[Conflict, ...]] = {
             (_RECIPE,),
             "a recipe reads and prepares its own data",
         ),
+        Conflict(used("settings"), (without(_RECIPE),), "", "{setting} is only for {other}: leave it out"),
         Conflict(used("architecture"), (_RECIPE,), "a recipe defines its own model"),
         Conflict((_EPSILON,), (_RECIPE,), "the node cannot enforce differential privacy in a recipe's training code"),
         Conflict(

@@ -63,7 +63,8 @@ def _described_settings(path: Path, metric: object) -> dict[str, Any]:
         if not metric:
             raise OrderError('a recipe\'s model is evaluated by one of its own metrics: name it, as in select = "loss"')
         assert manifest.recipe is not None, "`task_model` has checked the manifest"
-        return {"recipe": manifest.recipe.digest}
+        trained_with = {"settings": dict(manifest.recipe.settings)} if manifest.recipe.settings else {}
+        return {"recipe": manifest.recipe.digest, **trained_with}
     names, encoder = description.class_names, manifest.preprocessing.encoder
     settings = {
         "architecture": description.architecture,

@@ -4,20 +4,23 @@ Only the recipe's code knows its tensors. A model file that carries the recipe's
 founders can agree on a task, with identical initial weights, without running anything.
 """
 
+import json
 import logging
 import re
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 from bflnode.consensus.codec.blob import manifest_of
 from bflnode.fl.data.manifest import ManifestError, RecipeSpec, TaskManifest
+from bflnode.fl.data.recipe_settings import Values, setting_values
 from bflnode.fl.models.model_file import ModelDescription, ModelFileError, described_header, header_size, read_model
 from bflnode.fl.recipes import RecipeConfig, RecipeError
 from bflnode.fl.recipes.declaration import Declaration, declare
 from bflnode.fl.recipes.folder import is_flower, recipe_digest
 from bflnode.fl.recipes.learner import describe, trial
+from bflnode.fl.recipes.settings import resolve_settings
 from bflnode.fl.recipes.validation import pack_validation
 from bflnode.fl.tensors.weights import MAX_FILE_SIZE, InvalidWeights, parse, serialize
 from bflnode.node.config.home import expanded
@@ -40,6 +43,12 @@ _NOT_RUN = (
 )
 
 
+_UNCHECKED = (
+    "the recipe is given by its hash, so only the sites check the settings: they refuse the task if the recipe does "
+    "not allow them, and fail if they change the model's tensors"
+)
+
+
 @contextmanager
 def recipe_errors(prefix: str = "") -> Iterator[None]:
     """Log a failed recipe's traceback for the user who ran it, and raise `OrderError`."""
@@ -54,17 +63,23 @@ def recipe_errors(prefix: str = "") -> Iterator[None]:
 def described_start(settings: TaskSettings, folder: Path) -> tuple[RecipeSpec, bytes] | None:
     """The description and weights in `initial`, if that file describes the task's recipe. Runs no code.
 
+    The description has the task's `[settings]`, never those of the task that produced the file.
+
     Raises:
-        OrderError: the file or the recipe's folder cannot be read.
+        OrderError: the file or the recipe's folder cannot be read, or the recipe does not allow the settings.
     """
+    values = setting_values(settings.settings)
     if not settings.initial:
         return None
     path, digest = folder / expanded(settings.initial), settings.recipe
     if not RECIPE_HASH.fullmatch(digest):
         with recipe_errors():
             digest = recipe_digest(folder / expanded(settings.recipe))
+            resolve_settings(folder / expanded(settings.recipe), values)
     weights, spec = _read_initial(path)
-    return None if spec is None or spec.digest != digest else (spec, _checked(weights, spec, path))
+    if spec is None or spec.digest != digest:
+        return None
+    return replace(spec, settings=values), _checked(weights, spec, path)
 
 
 @dataclass(frozen=True, slots=True)
@@ -99,21 +114,29 @@ def start_recipe(settings: TaskSettings, folder: Path, site: RecipeSite) -> Reci
         OrderError: the recipe fails, or `initial` does not have its tensors.
     """
     code, is_hash = folder / expanded(settings.recipe), RECIPE_HASH.fullmatch(settings.recipe)
-    if described := described_start(settings, folder):
-        is_unknown = (is_hash or is_flower(code)) and not any(map(settings.is_given, AGGREGATION_KEYS))
-        return RecipeStart(*described, Declaration(notes=(_NOT_RUN,) if is_unknown else ()))
+    values, described = setting_values(settings.settings), described_start(settings, folder)
+    # Other settings may give other tensors, or another strategy.
+    has_other_settings = bool(described) and _initial_settings(folder / expanded(settings.initial)) != values
+    if described and (is_hash or not has_other_settings):
+        is_unknown = bool(is_hash or is_flower(code)) and not any(map(settings.is_given, AGGREGATION_KEYS))
+        return RecipeStart(*described, Declaration(notes=(_NOT_RUN,) * is_unknown + (_UNCHECKED,) * has_other_settings))
     if is_hash:
         raise OrderError("recipe is a hash, and initial is not a model of that recipe: name the recipe's folder")
     with recipe_errors():
+        resolve_settings(code, values)
         _log.warning("running the recipe %s (%s) to build its model", code, recipe_digest(code)[:12])
-        with trial(code, site.python or None, site.node_config) as installation:
+        with trial(code, site.python or None, site.node_config) as plain:
+            installation = replace(plain, settings=json.dumps(dict(values)))
             config = RecipeConfig(seed=settings.seed, device="cpu")
             spec, tensors = describe(installation, config, site.data)
             declaration = declare(installation, config, site.data)
+    spec = replace(spec, settings=values)
     if not settings.initial:
         return RecipeStart(spec, serialize(tensors), declaration)
     path = folder / expanded(settings.initial)
     weights, other = _read_initial(path)
+    if described:
+        return RecipeStart(spec, _checked(weights, spec, path), declaration)
     origin = "names no recipe" if other is None else f"comes from another recipe ({other.name}, {other.digest[:12]})"
     warning = (
         f"Warning: the model in {path.name} {origin}, so only its tensors' names and shapes are checked: make sure "
@@ -139,6 +162,11 @@ def recipe_validation(settings: TaskSettings, folder: Path) -> bytes:
     if len(content) + SEAL_BYTES > MAX_SAMPLE_FILES_BYTES:
         raise OrderError(f"validators accept {MAX_SAMPLE_FILES_BYTES >> 20} MiB of samples: put fewer in {path}")
     return content
+
+
+def _initial_settings(path: Path) -> Values:
+    spec = _read_initial(path)[1]
+    return () if spec is None else spec.settings
 
 
 def _read_initial(path: Path) -> tuple[bytes, RecipeSpec | None]:

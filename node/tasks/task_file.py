@@ -40,6 +40,7 @@ from bflnode.consensus.codec.keys import account_text, parse_account
 from bflnode.consensus.codec.types import MAX_CLIENTS, MAX_SUPPLY, TOKEN
 from bflnode.fl.aggregate.registry import COMBINATIONS, SERVER_OPTIMISERS, STRATEGIES, ServerOptimiser
 from bflnode.fl.data.manifest import MAX_NAME, Preprocessing
+from bflnode.fl.data.recipe_settings import setting_values
 from bflnode.fl.formulas.plan import MAX_ANALYSES, MAX_IMPUTATIONS
 from bflnode.fl.models.architectures import MAX_CLASSES
 from bflnode.fl.sums.analysis_registry import ANALYSIS_KINDS, AnalysisKind
@@ -122,6 +123,18 @@ def _intensity(value: object) -> tuple[float, float] | None:
         with suppress(ValueError, OverflowError):
             return Preprocessing(intensity=(value[0], value[1])).intensity
     raise ValueError("give the values that become black and white, the lower one first, such as [-1000, 400]")
+
+
+def _recipe_settings(table: object) -> dict[str, Any]:
+    if not isinstance(table, Mapping):
+        raise ValueError("give a table of the recipe's settings, such as settings.lr = 0.1")
+    while any(isinstance(value, Mapping) and value for value in table.values()):  # Flower's names may have dots
+        flat: dict[str, Any] = {}
+        for key, value in table.items():
+            is_table = isinstance(value, Mapping) and value
+            flat |= {f"{key}.{name}": inner for name, inner in value.items()} if is_table else {key: value}
+        table = flat
+    return dict(setting_values(table))
 
 
 class Training(Section):
@@ -258,6 +271,8 @@ class TaskSettings(Section):
     """The values that become black and white in images of more than 8 bits."""
     recipe: str = ""
     """The folder of the model and training code, or its hash if `initial` describes the model."""
+    settings: Annotated[dict[str, Any], BeforeValidator(_recipe_settings)] = Field(default_factory=dict)
+    """Values for the settings that the recipe declares. They are in the task's manifest, outside the recipe's hash."""
     initial: str = ""
     """Path of pretrained weights; random weights when empty."""
     seed: Annotated[int, Field(ge=0, lt=2**63)] = 1

@@ -59,6 +59,7 @@ def _answer(request: dict[str, Any], tensors: OwnedArrays) -> tuple[dict[str, An
         state=Path(request["state"]),
         node_config=request["node_config"],
         entropy=settings["entropy"],
+        settings=request["settings"],
     )
     data = request["data"] and Path(request["data"])
     if request["action"] == "describe":

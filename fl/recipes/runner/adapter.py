@@ -26,6 +26,7 @@ class Config:
     entropy: str = field(default="", repr=False)
     rounds: int = 0
     is_published: bool = False
+    settings: dict[str, Any] = field(default_factory=dict)
 
 
 class Adapter(Protocol):

@@ -122,9 +122,11 @@ class FlowerRecipe:
             self._start(data, replace(config, seed=0, entropy=""))  # the same in every round, and after a restart
 
     def _run_config(self, config: Config) -> dict[str, Any]:
-        """The app's run config, with the task's number of rounds."""
+        """The app's run config, with the task's settings and number of rounds."""
+        if name := next(filter(_ROUNDS.fullmatch, config.settings), None):
+            raise Failure(Fault.INTERFACE, f"The task's rounds set {name}: remove that setting from bflnode.toml.")
         rounds = {key: config.rounds for key in self._app_config if config.rounds and _ROUNDS.fullmatch(key)}
-        return self._app_config | rounds
+        return self._app_config | config.settings | rounds
 
     def _server_context(self, config: Config) -> Any:
         return Context(1, 1, {}, RecordDict(), self._run_config(config))

@@ -1,5 +1,6 @@
 """Runs a recipe.py: builds its model once, and moves tensors into and out of it."""
 
+import inspect
 import sys
 from collections.abc import Mapping
 from contextlib import nullcontext, suppress
@@ -30,7 +31,7 @@ class NativeRecipe:
 
     def describe(self, data: Path | None, config: Config) -> tuple[Arrays, list[str]]:  # noqa: ARG002 - see Adapter
         """The initial tensors and the names of the buffers."""
-        self._build(config.seed)
+        self._build(config.seed, config)
         buffers = [name for name, _ in self._model.named_buffers()] if self._is_module else []
         tensors, self._model = exchanged(self._weights()), None
         return tensors, buffers
@@ -74,9 +75,9 @@ class NativeRecipe:
     def _is_module(self) -> bool:
         return "torch" in sys.modules and isinstance(self._model, sys.modules["torch"].nn.Module)
 
-    def _build(self, seed: int) -> None:
+    def _build(self, seed: int, config: Config) -> None:
         seed_all(seed)
-        self._model = self._code.build_model()
+        self._model = _with_settings(self._code.build_model, config)
         self._names = _exchanged_names(self._model) if self._is_module else []
 
     def _weights(self) -> Mapping[str, Any]:
@@ -92,7 +93,7 @@ class NativeRecipe:
 
     def _load(self, tensors: OwnedArrays, config: Config, *, is_training: bool) -> None:
         if self._model is None:
-            self._build(0)  # tensors that are not exchanged must be equal at all sites
+            self._build(0, config)  # tensors that are not exchanged must be equal at all sites
         if self._is_module:
             self._model.to(config.device)
             self._model.train(is_training)
@@ -118,9 +119,16 @@ class NativeRecipe:
 
     def _samples(self, data: Path, split: str, config: Config) -> Any:
         seed_all(0)  # a random train/test split must be the same in every call
-        samples = self._code.load_data(data, split)
+        samples = _with_settings(self._code.load_data, config, data, split)
         seed_call(config)
         return samples
+
+
+def _with_settings(function: Any, config: Config, *arguments: object) -> Any:
+    """Call a function that gets no `config`; with the settings, if there are any and it has such a parameter."""
+    if config.settings and "settings" in inspect.signature(function).parameters:
+        return function(*arguments, settings=config.settings)
+    return function(*arguments)
 
 
 def _exchanged_names(module: Any) -> list[str]:

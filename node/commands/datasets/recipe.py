@@ -1,11 +1,12 @@
-"""The commands `recipe new`, `check`, `add`, `list` and `remove`."""
+"""The commands `recipe new`, `check`, `diff`, `add`, `list` and `remove`."""
 
+import json
 import re
 import shlex
 import tempfile
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, suppress
-from dataclasses import asdict
+from dataclasses import asdict, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -23,6 +24,7 @@ from bflnode.node.commands.console.options import (
     reading,
 )
 from bflnode.node.commands.console.output import emit, facts, printable, size_text, table
+from bflnode.node.commands.console.recipe_settings import recipe_settings_option
 
 from .approval import open_gate
 from .data_policy import changed_policy
@@ -85,6 +87,7 @@ def recipe_new(folder: Path, as_json: bool) -> None:
     help="A registered dataset's name, a folder that the recipe reads, or an .npz or KIND[:PATH] as in `data add`.",
 )
 @_site_options
+@recipe_settings_option
 @click.option("--epochs", type=click.IntRange(1), default=1, help="Local epochs.")
 @click.option("--batch-size", type=click.IntRange(1), default=32, help="Samples per training step.")
 @click.option("--learning-rate", type=FiniteRange(0, min_open=True), default=0.001, help="Local learning rate.")
@@ -102,6 +105,7 @@ def recipe_check(
     source: str,
     python: Path | None,
     node_config: "NodeConfig",
+    recipe_settings: Mapping[str, Any] | None = None,
     verbose: bool,
     home: "Home",
     as_json: bool,
@@ -111,10 +115,12 @@ def recipe_check(
 
     This runs the folder's code with your rights, so review it first. It needs no node and approves nothing.
     """
+    from bflnode.fl.data.recipe_settings import values_text
     from bflnode.fl.recipes.check import check_recipe
     from bflnode.fl.recipes.learner import RecipeConfig, trial
 
-    with recipe_errors(), _trial_data(home, source) as data, trial(folder, python, node_config) as installation:
+    with recipe_errors(), _trial_data(home, source) as data, trial(folder, python, node_config) as plain:
+        installation = replace(plain, settings=json.dumps(recipe_settings or {}))
         report = check_recipe(installation, data, RecipeConfig(**settings), lambda step: click.echo(step, err=True))
         if verbose:
             _show_output(Path(installation.log).read_text(errors="replace"))
@@ -124,6 +130,7 @@ def recipe_check(
         ("model", f"{report.parameters:,} values in {report.tensors} tensors"),
         ("upload", f"{size_text(report.size_bytes)} per round"),
         ("training", f"{report.samples:,} samples, {report.training_s:.1f} s per round"),
+        *([("settings", values_text(tuple(report.settings.items())))] if report.settings else []),
         *_strategy_facts(report.declaration),
         ("before", _metrics_text(report.before)),
         ("after", _metrics_text(report.after)),
@@ -175,6 +182,7 @@ def recipe_add(
     needs no restart.
     """
     from bflnode.consensus.codec.keys import parse_account
+    from bflnode.fl.recipes.settings import declared_settings, settings_summary
     from bflnode.node.data.recipes import RecipeStore
 
     if not datasets and not options["validates"]:
@@ -192,10 +200,17 @@ def recipe_add(
             _require_no_privacy(home, name)
         approval = store.add(folder, datasets, accounts, expected=(expected or "").lower(), **options)
         answer = _approval_json(store, approval)
+        allowed = settings_summary(declared_settings(Path(answer["folder"])))
+        earlier = [one.digest[:12] for one in store.earlier_versions(approval.name, approval.digest)[:1]]
     lines = [
         ("approved", approval.name),
         ("hash", approval.digest),
         *zip(("datasets", "requesters", "validates"), _uses(home, approval), strict=True),
+        *(("tasks may set", line) for line in allowed),
+        *(
+            ("changes", f"`bflnode recipe diff {shlex.quote(str(folder))} {one}` compares it with the earlier version")
+            for one in earlier
+        ),
         ("logs", answer["logs"]),
         ("note", "the recipe runs with the node's rights and without differential privacy"),
     ]
@@ -229,16 +244,61 @@ def recipe_remove(reference: str, home: "Home", as_json: bool) -> None:
 
     store = RecipeStore(home)
     with recipe_errors():
-        approvals = store.approvals()
-        found = [one for one in approvals if one.name == reference]
-        found = found or [one for one in approvals if len(reference) >= 4 and one.digest.startswith(reference)]
-        if not found:
-            raise CommandError(f"there is no recipe {reference!r}: `bflnode recipe list` shows them")
-        if len(found) > 1:
-            raise CommandError(f"several recipes match: give one of {', '.join(one.digest[:12] for one in found)}")
-        store.remove(found[0].architecture_id)
-    name, digest = found[0].name, found[0].digest
+        found = _find_approval(store, reference)
+        store.remove(found.architecture_id)
+    name, digest = found.name, found.digest
     emit({"name": name, "digest": digest}, as_json, lambda _: click.echo(f"removed recipe {name} ({digest[:12]})"))
+
+
+@recipe.command("diff", epilog=examples("bflnode recipe diff my-recipe", "bflnode recipe diff my-recipe 5d41402abc4b"))
+@_folder_argument
+@click.argument("reference", metavar="[NAME|HASH]", required=False)
+@local_options
+def recipe_diff(folder: Path, reference: str | None, home: "Home", as_json: bool) -> None:
+    """Show how a folder differs from an approved recipe, without running it.
+
+    By default this compares with the most recently approved other version that has the same name. Control and
+    invisible characters appear as <U+001B>.
+    """
+    from bflnode.fl.recipes.difference import recipe_changes
+    from bflnode.fl.recipes.folder import recipe_digest, recipe_name
+    from bflnode.node.data.recipes import RecipeStore
+    from bflnode.storage.errors import disk_errors
+
+    store = RecipeStore(home if home.network_file.is_file() else home.require())
+    with recipe_errors(), tempfile.TemporaryDirectory(prefix="bflnode-diff-") as copy:
+        digest, name = recipe_digest(folder, Path(copy)), recipe_name(folder)  # the hash is of the bytes that are shown
+        same = [one for one in store.approvals() if one.digest == digest]
+        found = [_find_approval(store, reference)] if reference else store.earlier_versions(name, digest) or same
+        if not found:
+            raise CommandError(f"no approved recipe is named {name}: add a name or hash from `bflnode recipe list`")
+        approved = _approval_json(store, found[0])
+        if not approved["is_intact"]:
+            raise CommandError(f"the approved copy in {approved['folder']} has changed: review the whole folder")
+        with disk_errors(folder, "comparing recipes"):
+            changes = recipe_changes(Path(approved["folder"]), Path(copy))
+
+    def render(_: object) -> None:
+        facts([("approved", f"{found[0].name} {found[0].digest}"), ("folder", f"{name} {digest}")])
+        for change in changes:
+            click.echo("\n".join(["", f"=== {change.change}: {change.name}", *change.lines]))
+        hidden = sum(not change.is_shown for change in changes)
+        click.echo(
+            f"\nFiles that differ: {len(changes)}." + f" Review the {hidden} not shown separately." * bool(hidden)
+        )
+
+    emit({"approved": found[0].digest, "digest": digest, "files": list(map(asdict, changes))}, as_json, render)
+
+
+def _find_approval(store: "RecipeStore", reference: str) -> "Approval":
+    approvals = store.approvals()
+    found = [one for one in approvals if one.name == reference]
+    found = found or [one for one in approvals if len(reference) >= 4 and one.digest.startswith(reference)]
+    if not found:
+        raise CommandError(f"there is no recipe {reference!r}: `bflnode recipe list` shows them")
+    if len(found) > 1:
+        raise CommandError(f"several recipes match: give one of {', '.join(one.digest[:12] for one in found)}")
+    return found[0]
 
 
 @contextmanager

@@ -175,7 +175,7 @@ def _model_options() -> list[click.Option]:
 
 
 def _task_options(max_nodes: int) -> list[click.Option]:
-    assignment = "Any task-file setting, such as reward=5 or times.training=60; repeatable. Overrides other options."
+    assignment = "Any task-file setting, such as reward=5 or settings.lr=0.1; repeatable. Overrides other options."
     minimum = "Minimum number of clients in a round. Default: more than two thirds of the nodes."
     return [
         _option("--task", "task", OwnPath(), "Task file with settings; other options override it.", metavar="FILE"),
@@ -329,10 +329,10 @@ def _parse_assignment(text: str) -> tuple[str, Any]:
     """The key and the TOML value in KEY=VALUE; text needs no quotes."""
     key, separator, value = (part.strip() for part in text.partition("="))
     schemas = setting_schemas()
-    if not separator or key not in schemas:
+    if not separator or not (key in schemas or key.startswith("settings.")):
         raise click.UsageError(f"--set {text!r}: write KEY=VALUE with one of the keys {', '.join(schemas)}.")
     try:
         parsed = parse_toml_text(f"value = {value}")["value"]
     except (ValueError, RecursionError):
         return key, value
-    return key, value if schemas[key].get("type") == "string" and not isinstance(parsed, str) else parsed
+    return key, value if schemas.get(key, {}).get("type") == "string" and not isinstance(parsed, str) else parsed

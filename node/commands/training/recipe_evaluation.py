@@ -38,7 +38,9 @@ def evaluate_recipe(home: Home, found: Model) -> tuple[str, Metrics]:
     approved = (name for one in store.approvals() if one.digest == recipe.digest for name in one.datasets)
     name = bound_dataset(home, found["task"]) or next(approved, FIRST)
     requester = None if task["number"] < len(home.load_genesis().tasks) else parse_account(task["requester"])
-    installation = store.installation(recipe.architecture_id, bytes.fromhex(task["id"]), requester, name)
+    installation = store.installation(
+        recipe.architecture_id, bytes.fromhex(task["id"]), requester, name, recipe.settings
+    )
     tensors = parse(Path(path_of(found)).read_bytes(), recipe.table)
     training, settings = load_configuration(home).training, task["specification"]
     config = RecipeConfig(

@@ -18,6 +18,7 @@ from bflnode.node.commands.console.options import (
     require_terminal,
 )
 from bflnode.node.commands.console.output import emit, table
+from bflnode.node.commands.console.recipe_settings import recipe_settings_option
 from bflnode.node.commands.console.sending import emit_sent, require_running, send, sending_options
 from bflnode.node.formatting import moment, short
 
@@ -153,6 +154,7 @@ def task_show(reference: str, home: "Home", as_json: bool) -> None:
     help="Local .npz or folder, for a Flower client that reads its data before it builds its model. Not published.",
 )
 @node_config_option
+@recipe_settings_option
 @sending_options
 def task_publish(
     file: Path, dry_run: bool, yes: bool, wait: bool, home: "Home", as_json: bool, **for_recipe: Any
@@ -171,7 +173,10 @@ def task_publish(
 
     if as_json and not (yes or dry_run):
         raise click.UsageError("--json cannot prompt for confirmation: give --yes, or --dry-run.")
-    order = draft_for_chain(read_order(file), file.parent, home, dry_run, for_recipe)
+    settings = read_order(file)
+    if assigned := for_recipe.pop("recipe_settings", None):
+        settings = settings.model_copy(update={"settings": settings.settings | assigned})
+    order = draft_for_chain(settings, file.parent, home, dry_run, for_recipe)
     with reading(home) as reader:
         plan = review_draft(reader, home, order)
         if dry_run:

@@ -228,6 +228,7 @@ REFUSED: Mapping[tuple[str, object], str] = {
 
 def test_the_cases_cover_the_model() -> None:
     in_test_models = {"encoder", "text", "target", "recipe"}
+    in_test_models |= {"settings"}  # in test_recipe_sweeps
     in_test_sums = {"solver", "secure_aggregation", "colluders", "shared_noise"}
     in_test_sums |= {"analysis", "columns", "site_effects", "report_times", "evaluate"}
     in_test_sums |= {*PLAN_KEYS, "analyses"}  # in test_plans

@@ -1,0 +1,69 @@
+"""The difference between two versions of a recipe, as text that cannot hide anything on a terminal."""
+
+import difflib
+import hashlib
+import os
+from dataclasses import dataclass
+from pathlib import Path
+
+from .folder import recipe_files
+
+MAX_LINES = 5000
+"""In a file that is compared by lines, which takes quadratic time at worst."""
+
+MAX_TEXT_BYTES = 2**20
+"""Nobody reviews a larger file on a terminal."""
+
+
+@dataclass(frozen=True, slots=True)
+class FileChange:
+    """One file that differs. Invisible characters in `name` and `lines` are escaped.
+
+    Attributes:
+        name: the relative path.
+        change: `added`, `removed` or `changed`.
+        lines: the hunks of a unified diff, or else one line that says why there are none.
+        is_shown: whether `lines` has all changes.
+    """
+
+    name: str
+    change: str
+    lines: tuple[str, ...]
+    is_shown: bool
+
+
+def recipe_changes(old: Path, new: Path) -> list[FileChange]:
+    """The changes in the files that the hash covers; raises `RecipeError` or `OSError`."""
+    before, after = set(recipe_files(old)), set(recipe_files(new))
+    changes = []
+    for name in sorted(before | after, key=os.fsencode):
+        first = (old / name).read_bytes() if name in before else b""
+        second = (new / name).read_bytes() if name in after else b""
+        change = "added" if name not in before else "removed" if name not in after else "changed"
+        if first != second or change != "changed":
+            changes.append(_file_change(visible(name), change, first, second))
+    return changes
+
+
+def visible(text: str) -> str:
+    """Text with escapes for control, format and line-breaking characters. Tabs stay."""
+    return "".join(one if one.isprintable() or one == "\t" else f"<U+{ord(one):04X}>" for one in text)
+
+
+def _file_change(name: str, change: str, first: bytes, second: bytes) -> FileChange:
+    old, new = _lines(first), _lines(second)
+    if old is None or new is None:
+        digest = hashlib.sha256(second).hexdigest()[:12]
+        summary = f"binary or too long to show: {len(first):,} bytes before, {len(second):,} now (SHA-256 {digest})"
+        return FileChange(name, change, (summary,), is_shown=False)
+    hunks = list(difflib.unified_diff(old, new, lineterm=""))[2:]
+    lines = (visible(line.removesuffix("\n")) for line in hunks)
+    return FileChange(name, change, tuple(lines), is_shown=True)
+
+
+def _lines(content: bytes) -> list[str] | None:
+    """Only a line feed ends a line, so that a carriage return, which Python also takes for one, is shown."""
+    if len(content) > MAX_TEXT_BYTES or b"\0" in content or content.count(b"\n") > MAX_LINES:
+        return None
+    *whole, rest = content.decode(errors="surrogateescape").split("\n")
+    return [f"{line}\n" for line in whole] + [rest] * bool(rest)

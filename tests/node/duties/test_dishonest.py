@@ -130,7 +130,7 @@ async def test_clients_that_send_no_model_of_their_own_are_not_aggregated_and_no
 ) -> None:
     monkeypatch.setattr(validator_work, "QUIET_S", 2.0)
     cheats = (LazyClient, CopyingClient, GarbageClient, Withholder)
-    net = small_network(tmp_path, validators=6, rounds=2, min_clients=2)
+    net = small_network(tmp_path, validators=6, rounds=2, min_clients=2, edition=4)
     async with opened(net.homes) as nodes:
         for cheat, node in zip(cheats, nodes, strict=False):
             cheat(node)

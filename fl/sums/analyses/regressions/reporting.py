@@ -82,7 +82,7 @@ def _add_coefficients(found: Findings, design: Design, family: Family, state: St
                 reference=None if term.level is None else terms[references[term.column]].level,
                 unit=term.unit,
                 rows=int(counts[fitted[position]]),
-                **estimate(found, value, error, between),
+                **estimate(found, value, error, between),  # type: ignore[typeddict-item]  # the optional keys follow
             )
         )
         if "imputation" in found:

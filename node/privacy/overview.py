@@ -163,5 +163,7 @@ def offer(gate: Gate, context: Context, task: TaskView, name: str, obstacle: str
 def net_pay(task: TaskView) -> int:
     """Micro-tokens for the remaining rounds after fees, if all expected participants get equal shares."""
     specification, terms = task.specification, task.terms
+    if (selection := selection_of(terms)) is not None and not selection.trains:
+        return 0
     per_round = net_round_pay(specification, terms, task.clients + (not task.takes_part))
     return per_round * (specification.rounds - task.round + 1)

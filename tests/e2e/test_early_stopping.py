@@ -14,10 +14,12 @@ from bflnode.fl.loaders.datasets import save_shard
 from bflnode.fl.models.task_model import task_model
 from bflnode.fl.serving.site_model import SiteModel
 from bflnode.node import daemon
+from bflnode.node.config.settings import change_settings
 from bflnode.node.duties.runner import DutyRunner
 from bflnode.node.testnets import processes
 from bflnode.node.testnets.folder import TestnetOptions as Options
 from bflnode.node.testnets.homes import make_testnet
+from bflnode.storage.blob_store import BlobStore
 from tests.e2e.network import eventually
 from tests.fork_server import fork_node, fork_server
 from tests.node.command_line import read, run
@@ -88,3 +90,9 @@ def test_a_task_stops_early_and_delivers_the_best_model(tmp_path):
     checked = read("proof", "check", result["proof"], "--genesis", victim.genesis_file, "--model", output)
     assert (checked["proven"]["best"]["value"], checked["proven"]["best"]["is_final"]) == (best["value"], True)
     assert read("chain", "verify", *place)
+
+    change_settings(victim, {"storage": {"keep_rounds": 1}})
+    read("chain", "prune", *place)
+    stored = [one["round"] for one in rounds if BlobStore(victim.blobs).has(bytes.fromhex(one["model"]))]
+    assert best["round"] in stored
+    assert best["round"] + 1 not in stored

@@ -76,7 +76,7 @@ def _answer(request: dict[str, Any], tensors: OwnedArrays) -> tuple[dict[str, An
         return {"metrics": adapter.evaluate(tensors, data, config)}, {}
     with suppress(NoEvaluation):
         if adapter.evaluates(data, config):
-            return {"metrics": adapter.evaluate(tensors, data, config)}, {}
+            return {"metrics": adapter.evaluate(tensors, data, config), "samples": adapter.test_samples}, {}
     return {"metrics": {}}, {}
 
 

@@ -34,6 +34,8 @@ _ROUNDS = re.compile(r"(num[-_])?(server[-_])?rounds")
 class FlowerRecipe:
     """A Flower app, or a script with a client."""
 
+    test_samples = 0
+
     def __init__(self) -> None:
         TaskIdentity.task_id = TaskIdentity.run_id = TaskIdentity.node_id = 1
         forbid_private_strategies()
@@ -101,7 +103,10 @@ class FlowerRecipe:
 
     def evaluate(self, tensors: OwnedArrays, data: Path, config: Config) -> dict[str, float]:
         """Send the round's evaluation message."""
-        return _metrics(self._instruct("evaluate", tensors, data, config))
+        reply = self._instruct("evaluate", tensors, data, config)
+        count = next((value for name, value in _numbers(reply).items() if _COUNT.fullmatch(name)), 0.0)
+        self.test_samples = int(count) if count.is_integer() else 0
+        return _metrics(reply)
 
     def _start(self, data: Path | None, config: Config) -> None:
         """Run the ServerApp up to its strategy, and note the order, types and shapes of the model's arrays."""

@@ -26,4 +26,5 @@ def print_pooled_rounds(selection: Selection | None) -> None:
 
 def event_rows(selection: Selection) -> list[dict[str, object]]:
     """The pooled metrics as rows for `event_files`."""
-    return [{"number": one["round"], "pooled": {selection["metric"]: one["value"]}} for one in selection["rounds"]]
+    metric = selection["metric"]  # steps start at 1, also for the model of a task that only evaluates
+    return [{"number": max(1, one["round"]), "pooled": {metric: one["value"]}} for one in selection["rounds"]]

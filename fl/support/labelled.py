@@ -1,9 +1,8 @@
 """Vectors and matrices with labels: the part of pandas' `Series` and `DataFrame` that results of a regression need.
 
-pandas is not a dependency. `to_pandas` converts where it is installed.
+pandas is not a dependency. Its `Series` and `DataFrame` accept the result of `to_dict`.
 """
 
-import importlib
 from collections.abc import Hashable, Iterable, Iterator, Sequence
 from html import escape
 from typing import Any, Self
@@ -118,10 +117,6 @@ class Series(_Labelled):
         """The values by label."""
         return dict(self.items())
 
-    def to_pandas(self) -> Any:
-        """A `pandas.Series`; raises `ImportError` without pandas."""
-        return _pandas().Series(self.to_numpy(), index=self.index)
-
 
 class Frame(_Labelled):
     """A matrix with labels. As in pandas, `[]` selects columns, and `loc[row]` or `loc[row, column]` selects rows."""
@@ -152,10 +147,6 @@ class Frame(_Labelled):
     def to_dict(self) -> dict[Any, dict[Any, Any]]:
         """The values by column and row."""
         return {column: self[column].to_dict() for column in self.columns}
-
-    def to_pandas(self) -> Any:
-        """A `pandas.DataFrame`; raises `ImportError` without pandas."""
-        return _pandas().DataFrame(self.to_numpy(), index=self.index, columns=self.columns)
 
 
 class _Locator:
@@ -190,10 +181,3 @@ def _unlabelled(value: Any) -> Any:
 def _text(value: object) -> str:
     text = f"{value:.6g}" if isinstance(value, float) else str(value)
     return "".join(character if character.isprintable() else "?" for character in text)
-
-
-def _pandas() -> Any:
-    try:
-        return importlib.import_module("pandas")
-    except ImportError as error:
-        raise ImportError("to_pandas() needs pandas: install it with `pip install pandas`, or use to_dict()") from error

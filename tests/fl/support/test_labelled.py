@@ -1,5 +1,3 @@
-import sys
-
 import numpy as np
 import pytest
 
@@ -41,10 +39,8 @@ def test_text_is_aligned():
         (lambda: Series([1, 2], "aa")["a"], KeyError, "several entries"),
         (lambda: SERIES + SERIES[["sex", "age"]], ValueError, "different labels"),
         (lambda: bool(SERIES < 0), ValueError, "ambiguous"),
-        (FRAME.to_pandas, ImportError, "pip install pandas"),
     ],
 )
-def test_a_mistake_is_refused(call, error, message, monkeypatch):
-    monkeypatch.setitem(sys.modules, "pandas", None)
+def test_a_mistake_is_refused(call, error, message):
     with pytest.raises(error, match=message):
         call()

@@ -18,9 +18,11 @@ from bflnode.fl.tensors.weights import Tensors, serialize, table_of
 from .calls import Request, call, stop_processes
 from .folder import recipe_digest, recipe_name
 from .installation import Installation, RecipeConfig, RecipeError
-from .runner.channel import Arrays, Failure, Fault, require_like
+from .runner.channel import MAX_METRIC_NAME, MAX_METRICS, Arrays, Failure, Fault, require_like
 
 __all__ = [
+    "MAX_METRICS",
+    "MAX_METRIC_NAME",
     "RecipeConfig",
     "RecipeError",
     "RecipeLearner",
@@ -31,12 +33,6 @@ __all__ = [
     "stop_processes",
     "trial",
 ]
-
-MAX_METRICS = 32
-"""Per call: each is stored in the journal for every round."""
-
-MAX_METRIC_NAME = 64
-"""Characters; the name is a column heading."""
 
 MAX_SAMPLES = 2**31 - 1
 """A larger count is a mistake."""

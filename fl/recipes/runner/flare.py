@@ -149,7 +149,7 @@ class FlareRecipe:
         site, script = self._site(config)
         arguments = [word.replace("{data}", str(data)) for word in script.arguments]
         arguments += shlex.split(site_settings(data, config).get("args", ""))
-        session = Session(script, arguments, site, str(data))
+        session = Session(script, _with_settings(arguments, config.settings), site, str(data))
         seed_all(0)  # the script's start may split the data
         session.start()
         return session
@@ -218,6 +218,13 @@ class FlareRecipe:
                 tensor = sys.modules["torch"].from_numpy(tensors[name]).to(dtype, copy=True)
                 params[name] = tensor if is_torch else tensor.numpy()
         return params
+
+
+def _with_settings(arguments: list[str], settings: Mapping[str, Any]) -> list[str]:
+    """A command line with the task's settings last, where argparse prefers them. A boolean is a flag."""
+    flags = {f"--{name}": value for name, value in settings.items() if isinstance(value, bool)}
+    options = [f"--{name}={value}" for name, value in settings.items() if not isinstance(value, bool)]
+    return [word for word in arguments if word not in flags] + [flag for flag in flags if flags[flag]] + options
 
 
 def _trained(base: Arrays, reply: Reply) -> Arrays:

@@ -211,7 +211,7 @@ def _read_model(job: Job, controller: Any, components: Mapping[str, Any]) -> Non
     if (given := getattr(controller, "model", None)) is not None:
         job.initial = getattr(given, "params", given)
         return
-    persistor = components.get(_attribute(controller, "persistor_id"))
+    persistor: Any = components.get(_attribute(controller, "persistor_id"))
     if _kind(persistor) not in _PERSISTORS:
         subject = "a job without an initial model" if persistor is None else f"the persistor {_names([persistor])}"
         _refuse(subject, "give the recipe a PyTorch or NumPy `model`")
@@ -245,10 +245,10 @@ def _read_model(job: Job, controller: Any, components: Mapping[str, Any]) -> Non
 def _warn_of_server(controller: Any, components: Iterable[Any]) -> None:
     warn("min_clients and the job's environment are ignored: the task's participants train in every round")
     if getattr(controller, "stop_cond", None):
-        warn(f"stop_cond ({controller.stop_cond}) and patience are ignored: only the task's settings end it")
+        warn(f"stop_cond ({controller.stop_cond}) and patience are ignored: use the task's `select` and `patience`")
     for component in components:
         if _kind(component) == "IntimeModelSelector":
-            warn(f"key_metric ({component.key_metric}) selects no best model: only the task's settings do")
+            warn(f"key_metric ({component.key_metric}) selects no best model: use the task's `select`")
         elif _kind(component) == "JobLogReceiver":
             warn("logs are not streamed: they stay at each site")
 

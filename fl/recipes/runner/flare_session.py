@@ -76,11 +76,7 @@ class Session(APISpec):  # type: ignore[misc]  # nvflare has no types
         self._task_name, self._model, self._reply, self._logged = task_name, model, None, {}
         if not self.has_ended:
             self._resume()
-        reply, self._reply = self._reply, None
-        if reply is None:
-            raise Failure(Fault.INTERFACE, f"{self._script.path.name} ended without calling flare.send.")
-        reply.logged = self._logged
-        return reply
+        return self._take_reply()
 
     def stop(self) -> None:
         """End the script where it waits."""
@@ -88,6 +84,13 @@ class Session(APISpec):  # type: ignore[misc]  # nvflare has no types
             self._is_stopped = True
             self._script_turn.release()
             self._thread.join(STOP_S)
+
+    def _take_reply(self) -> Reply:
+        reply, self._reply = self._reply, None
+        if reply is None:
+            raise Failure(Fault.INTERFACE, f"{self._script.path.name} ended without calling flare.send.")
+        reply.logged = self._logged
+        return reply
 
     def _resume(self) -> None:
         sys.argv, os.environ["RECIPE_DATA"] = self._argv, self._data

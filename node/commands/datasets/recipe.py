@@ -39,7 +39,7 @@ _folder_argument = click.argument("folder", type=OwnPath(exists=True, file_okay=
 
 @click.group(epilog=examples("bflnode recipe new my-recipe", "bflnode recipe add my-recipe --data shard"))
 def recipe() -> None:
-    """Train with your own PyTorch code or a Flower app.
+    """Train with your own PyTorch code, a Flower app or an NVFlare job.
 
     A recipe is a folder of training code. It never travels over the network: each data owner reviews a copy and
     approves it by its hash.

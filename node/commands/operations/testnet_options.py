@@ -155,8 +155,8 @@ def _model_options() -> list[click.Option]:
         f"missing. The nodes train a linear head, by default at learning rate {ENCODER_TRAINING['learning_rate']}."
     )
     recipe = (
-        "Folder with your PyTorch code or Flower app. Every node approves it and runs it as your user. Aggregation "
-        "defaults to FedAvg."
+        "Folder with your PyTorch code, Flower app or NVFlare job. Every node approves it and runs it as your user. "
+        "Aggregation defaults to FedAvg."
     )
     return [
         _option("--encoder", "encoder", str, encoder, metavar="NAME"),

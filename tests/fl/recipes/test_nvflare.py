@@ -155,6 +155,22 @@ def test_the_example_learns(tmp_path):
     assert report.before["loss"] == pytest.approx(np.log(10)) == report.training["received/loss"]
 
 
+def test_the_tasks_settings_end_the_command_line_and_an_evaluation_counts_its_samples(tmp_path):
+    client = """
+    import sys
+    import nvflare.client as flare
+    flare.init()
+    flare.receive()
+    assert flare.is_evaluate() and sys.argv[1:] == ["--steps", "20", "--on", "--steps=3"], sys.argv
+    flare.send(flare.FLModel(metrics={"dice": 0.5, "num_examples": 30}))
+    """
+    declared = "[settings]\nsteps = { min = 1, max = 9 }\non = { default = true }\noff = { default = false }"
+    job = (EXAMPLE / "job.py").read_text().replace("--steps 20", "--off --steps 20")
+    folder = write_files(tmp_path / "job", {"job.py": job, "client.py": client, "bflnode.toml": declared})
+    learner, model = started(replace(installed(folder, PYTHON), settings='{"steps": 3}'))
+    assert learner.score(model, tmp_path, RecipeConfig()) == ({"dice": 0.5}, 30)
+
+
 def test_a_script_keeps_running_between_rounds_and_evaluations(site, tmp_path):
     learner, model = started(site())
     initial = dict(model)

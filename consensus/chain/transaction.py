@@ -84,6 +84,7 @@ class Kind(IntEnum):
     SUM_AGGREGATE = 23
     DECIDE = 24
     TASK_ABSTAIN = 25
+    REPORT_REVEAL = 26
 
 
 class Fault(IntEnum):
@@ -368,7 +369,13 @@ class Reveal(Record):
     model: BlobId
     size: Unsigned
     salt: Hash
-    report: ReportBytes = b""
+
+
+@dataclass(frozen=True, slots=True)
+class ReportReveal(Reveal):
+    """A REVEAL with a report for model selection."""
+
+    report: ReportBytes
     """The site's metric of the round's scored model, masked if its update is; see `consensus.rounds.selection`."""
 
 
@@ -467,6 +474,7 @@ BODIES: dict[Kind, type[Body]] = {
     Kind.SUM_AGGREGATE: SumAggregate,
     Kind.DECIDE: Decide,
     Kind.TASK_ABSTAIN: TaskAbstain,
+    Kind.REPORT_REVEAL: ReportReveal,
 }
 KINDS = {body: kind for kind, body in BODIES.items()}
 ROUND_KINDS = frozenset(
@@ -479,6 +487,7 @@ ROUND_KINDS = frozenset(
         Kind.ATTEST,
         Kind.MASKED_COMMIT,
         Kind.SUM_AGGREGATE,
+        Kind.REPORT_REVEAL,
     }
 )
 """Kinds that belong to a learning round."""
@@ -595,6 +604,11 @@ def sign_transaction(
     """Make and sign a transaction of `key`'s account."""
     unsigned = Transaction(key.account, nonce, fee, valid_until_ms, body, Signature(bytes(64)))
     return replace(unsigned, signature=key.sign("tx", chain_id, unsigned.payload))
+
+
+def reveal_body(slot: Slot, model: BlobId, size: int, salt: Hash, report: bytes) -> Reveal:
+    """A REPORT_REVEAL, or a REVEAL if the report is empty."""
+    return ReportReveal(slot, model, size, salt, report) if report else Reveal(slot, model, size, salt)
 
 
 def model_commitment(

@@ -36,6 +36,7 @@ from bflnode.consensus.chain.transaction import (
     Commit,
     MaskedCommit,
     Probe,
+    ReportReveal,
     Reveal,
     RoundBody,
     Slot,
@@ -64,7 +65,7 @@ from .availability import available_models, has_quorum_voted, is_availability_kn
 from .copies import ordering_height, remember_revealed
 from .registration import expire_registrations, open_next, tick
 from .replacement import give_up_place, has_places, has_probe, next_aggregator, replace_aggregator
-from .selection import check_report
+from .selection import checked_report
 from .settlement import end_evaluation, salts_hash, settle, void
 from .stragglers import extend, fewest_clients, have_enough_committed, have_most_acted, restart, shorten, step_ms
 from .sums import masking_key, pin_cohort
@@ -114,8 +115,8 @@ def apply(work: Workspace, transaction: Transaction, body: RoundBody) -> None:
     sender = transaction.sender
     if isinstance(body, (MaskedCommit, SumAggregate)) and not work.rules.has_sums:  # never premature, so never relayed
         raise Rejection(Reason.UNSUPPORTED, kind=transaction.kind.name, advice="see `bflnode chain upgrade`")
-    if isinstance(body, Reveal) and body.report and not work.rules.has_selection:
-        raise Rejection(Reason.UNSUPPORTED, field="report", advice="see `bflnode chain upgrade`")
+    if isinstance(body, ReportReveal) and not work.rules.has_selection:
+        raise Rejection(Reason.UNSUPPORTED, kind=transaction.kind.name, advice="see `bflnode chain upgrade`")
     match body:
         case Probe():
             _probe(work, sender, body)
@@ -238,9 +239,9 @@ def _reveal(work: Workspace, sender: AccountId, body: Reveal, transaction: Trans
     if client.revealed is not None:
         raise Rejection(Reason.DUPLICATE, sender=sender)
     key = None if client.committed is None else client.committed.key
-    check_report(current, body.report)
-    promised, report = (body.model, body.report) if key is None else (BlobId(key), b"")  # masks need the other keys
-    commitment = model_commitment(work.genesis.chain_id, body.slot, sender, promised, body.salt, report)
+    report = checked_report(current, body)
+    promised, bound = (body.model, report) if key is None else (BlobId(key), b"")  # masks need the other keys
+    commitment = model_commitment(work.genesis.chain_id, body.slot, sender, promised, body.salt, bound)
     if client.committed is None or client.committed.commitment != commitment:
         raise Rejection(Reason.COMMITMENT_MISMATCH, sender=sender, model=body.model)
     task = work.task(body.slot.task)
@@ -249,7 +250,7 @@ def _reveal(work: Workspace, sender: AccountId, body: Reveal, transaction: Trans
         expected_bytes = task.specification.model_bytes  # it stands for a zero update, which no id identifies
     if body.size != expected_bytes or (task.only_evaluates and body.model != NO_BLOB):
         raise Rejection(Reason.WRONG_SIZE, size_bytes=body.size, expected=expected_bytes)
-    revealed = Revealed(body.model, body.size, body.salt, transaction, body.report)
+    revealed = Revealed(body.model, body.size, body.salt, transaction, report)
     _put_client(work, current, position, replace(client, revealed=revealed))
 
 

@@ -12,6 +12,7 @@ from bflnode.consensus.chain.selection_terms import MILLIONTHS, REPORT_BYTES, Po
 from bflnode.consensus.chain.specification import Combination
 from bflnode.consensus.chain.task import LearningRound, Task
 from bflnode.consensus.chain.terms import NO_BLOB, is_masked, selection_of
+from bflnode.consensus.chain.transaction import ReportReveal, Reveal
 from bflnode.consensus.codec.rejection import Reason, Rejection
 from bflnode.consensus.codec.types import MAX_INTEGER, BlobId
 from bflnode.consensus.store.tables import METRICS, settled_key
@@ -35,11 +36,19 @@ def scored_model(reader: StateReader, task: Task) -> BlobId:
     return NO_BLOB if last is None or last.aggregation is None or has_failed(last) else last.aggregation.outputs[-1]
 
 
-def check_report(current: LearningRound, report: bytes) -> None:
-    """Raise `Rejection` (WRONG_SIZE) for a report that is malformed, or that the round does not ask for."""
-    expected = 0 if current.scored == NO_BLOB else REPORT_BYTES
-    if report and len(report) != expected:
-        raise Rejection(Reason.WRONG_SIZE, report_bytes=len(report), expected=expected)
+def checked_report(current: LearningRound, body: Reveal) -> bytes:
+    """The report of a REVEAL; empty if it has none.
+
+    Raises:
+        Rejection: UNSUPPORTED (the round scores no model), WRONG_SIZE.
+    """
+    if not isinstance(body, ReportReveal):
+        return b""
+    if current.scored == NO_BLOB:
+        raise Rejection(Reason.UNSUPPORTED, fault="the round scores no model")
+    if len(body.report) != REPORT_BYTES:
+        raise Rejection(Reason.WRONG_SIZE, report_bytes=len(body.report), expected=REPORT_BYTES)
+    return body.report
 
 
 def record_metric(work: Workspace, current: LearningRound, task: Task) -> Task:

@@ -15,7 +15,15 @@ import trio
 from bflnode.consensus.chain.specification import PERMILLE, TaskSpecification
 from bflnode.consensus.chain.task import SettledClient
 from bflnode.consensus.chain.terms import NO_BLOB, Terms, update_bytes
-from bflnode.consensus.chain.transaction import Commit, MaskedCommit, Reveal, Slot, TaskRegister, model_commitment
+from bflnode.consensus.chain.transaction import (
+    Commit,
+    MaskedCommit,
+    Reveal,
+    Slot,
+    TaskRegister,
+    model_commitment,
+    reveal_body,
+)
 from bflnode.consensus.codec.hashing import tagged_hash
 from bflnode.consensus.codec.rejection import Rejection
 from bflnode.consensus.codec.types import BlobId, Hash
@@ -141,8 +149,8 @@ class ClientWork(Work):
         """Mask the held update, and reveal its id without serving it."""
         report, salt = await self._reporting.masked(duty), await self.derive_salt("commit", duty.slot)
         if duty.only_evaluates:
-            return Reveal(duty.slot, NO_BLOB, 0, salt, report)
-        return Reveal(
+            return reveal_body(duty.slot, NO_BLOB, 0, salt, report)
+        return reveal_body(
             duty.slot, await self._steps.mask(duty), update_bytes(duty.specification, duty.terms), salt, report
         )
 
@@ -335,11 +343,11 @@ class ClientWork(Work):
         if commit(report) != duty.commitment:
             raise CannotFulfilError(f"the commitment of learning round {duty.slot.number} is to another model")
         if duty.only_evaluates:
-            return Reveal(duty.slot, model, 0, salt, report)
+            return reveal_body(duty.slot, model, 0, salt, report)
         if not await self._is_released(duty.slot, model):
             await self._release_foreign(duty.slot, model)
         await self._tools.exchange.bundles.offer(model)
-        return Reveal(duty.slot, model, self._tools.blobs.size(model), salt, report)
+        return reveal_body(duty.slot, model, self._tools.blobs.size(model), salt, report)
 
 
 def training_job(

@@ -119,6 +119,7 @@ def start_recipe(settings: TaskSettings, folder: Path, site: RecipeSite) -> Reci
     has_other_settings = bool(described) and _initial_settings(folder / expanded(settings.initial)) != values
     if described and (is_hash or not has_other_settings):
         is_unknown = bool(is_hash or is_flower(code)) and not any(map(settings.is_given, AGGREGATION_KEYS))
+        is_unknown = is_unknown and not settings.evaluate  # which aggregates nothing
         return RecipeStart(*described, Declaration(notes=(_NOT_RUN,) * is_unknown + (_UNCHECKED,) * has_other_settings))
     if is_hash:
         raise OrderError("recipe is a hash, and initial is not a model of that recipe: name the recipe's folder")

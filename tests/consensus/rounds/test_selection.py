@@ -8,11 +8,11 @@ from bflnode.consensus.chain.selection_terms import MILLIONTHS, Report, Selectio
 from bflnode.consensus.chain.specification import Combination, Weighting
 from bflnode.consensus.chain.task import TaskStatus
 from bflnode.consensus.chain.terms import NO_BLOB
-from bflnode.consensus.chain.transaction import Commit, Reveal, model_commitment
+from bflnode.consensus.chain.transaction import Commit, model_commitment, reveal_body
 from bflnode.consensus.codec.rejection import Reason, Rejection
 from bflnode.consensus.store.tables import METRICS, SETTLED
 from tests.consensus.economy.contract_harness import ORDER, REQUESTER, TERMS, ordered
-from tests.consensus.harness import MODEL_BYTES, at_phase
+from tests.consensus.harness import MODEL_BYTES, at_phase, blob
 from tests.consensus.rounds import test_sums as sums
 
 CLIENTS = (0, 1, 2)
@@ -36,7 +36,7 @@ def commit(harness, actor, reported):
 
 def reveal(harness, actor, reported):
     model = (NO_BLOB, 0) if harness.task.only_evaluates else (harness.model(actor, harness.slot), MODEL_BYTES)
-    return harness.sign(actor, Reveal(harness.slot, *model, harness.salt(actor), reported))
+    return harness.sign(actor, reveal_body(harness.slot, *model, harness.salt(actor), reported))
 
 
 def play(harness, reports):
@@ -128,7 +128,7 @@ def test_the_commitment_binds_the_report():
 def test_a_task_without_selection_takes_no_report():
     harness = ordered(TERMS, CLIENTS)
     harness.block(*(commit(harness, actor, report(0.5)) for actor in CLIENTS))
-    assert harness.refusal(reveal(harness, 0, report(0.5))) == (Rejection, Reason.WRONG_SIZE)
+    assert harness.refusal(reveal(harness, 0, report(0.5))) == (Rejection, Reason.UNSUPPORTED)
 
 
 def test_an_earlier_edition_refuses_a_report_at_once():
@@ -143,7 +143,8 @@ def test_masked_reports_count_only_if_the_whole_cohort_reports(reporting, expect
     sums.play(harness, sums.commit, sums.ALL)
     mask, own = Report(2**127 + 5, 2**126 + 7), Report.from_bytes(report(0.5))
     sent = [one.to_bytes() for one in (own + mask, own + -mask, own, own)[:reporting]] + [b""]
-    harness.block(*(harness.sign(n, replace(sums.reveal(harness, n).body, report=sent[n])) for n in sums.ALL))
+    bodies = [reveal_body(harness.slot, blob(n), sums.SIZE, harness.salt(n), sent[n]) for n in sums.ALL]
+    harness.block(*map(harness.sign, sums.ALL, bodies))
     sums.vote(harness)
     harness.block(sums.aggregate(harness))
     harness.block(*(harness.attest(actor) for actor in sums.ALL))

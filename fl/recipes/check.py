@@ -86,5 +86,5 @@ def check_recipe(
             "look for unseeded randomness, or trained tensors that are not exchanged"
         )
     sizes = (len(spec.tensors), spec.table.elements, expected_size(spec.table))
-    measured = (samples, before, training, after, training_s)
-    return CheckReport(spec.name, spec.digest, *sizes, *measured, tuple(warnings), declaration, settings)
+    report = CheckReport(spec.name, spec.digest, *sizes, samples, before, training, after, training_s, tuple(warnings))
+    return replace(report, declaration=declaration, settings=settings)

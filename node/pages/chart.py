@@ -149,7 +149,7 @@ def pooled_chart(selection: Selection | None) -> Chart | None:
 
     points = tuple(
         Point(
-            round(left + (WIDTH - left - 8) * (one["round"] - first) / (last - first), 1),
+            round(left + (WIDTH - left - 8) * (one["round"] - first) / max(1, last - first), 1),
             height(one["value"]),
             f"round {one['round']}: {format_metric(metric, one['value'])}",
         )

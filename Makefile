@@ -137,7 +137,7 @@ $(VENV)/.installed-nvflare: | $(BIN)/python
 	packages='import sysconfig; print(sysconfig.get_path("purelib"))'; \
 	$(BIN)/python -c "$$packages" > "$$($(VENV)/nvflare/bin/python -c "$$packages")/bflnode.pth"
 	$(BIN)/python -m pip --python $(VENV)/nvflare/bin/python install --quiet --no-compile --no-deps \
-	  nvflare==2.8.1 pytorch-lightning==2.6.6 torchmetrics==1.9.0 lightning-utilities==0.15.3
+	  nvflare==2.8.1 pyhocon==0.3.63 pytorch-lightning==2.6.6 torchmetrics==1.9.0 lightning-utilities==0.15.3
 	@touch $@
 
 $(BIN)/python: | system-check

@@ -1,6 +1,6 @@
 """The query of a task on tables, as its data owner sees it. Figures about a site's rows are never served over RPC."""
 
-from typing import TypedDict
+from typing import NotRequired, TypedDict
 
 
 class QueryRows(TypedDict):
@@ -38,6 +38,8 @@ class QueryFilter(TypedDict):
     text: str
     kept: int
     excluded: int
+    both: NotRequired[int]
+    """The people who have rows on both sides, if there are any."""
 
 
 class QueryCohort(TypedDict):

@@ -8,14 +8,17 @@ chain.
 from collections.abc import Iterator, Sequence
 
 from bflnode.consensus.codec.keys import account_text
+from bflnode.fl.tables.views.derivation import listed
 from bflnode.node.state.privacy_ledger import Entry, Event
 
 from .cohorts import names_text, released_cohort, strangers
 from .consent import approve_command, is_overridden, latest_approval
 from .context import Context, TaskView
 from .policy import PolicyError
+from .requests import RequestedAnalysis, request_of
 from .site_intercepts import check_site_intercepts
 from .store import DatasetStore
+from .table_content import empty_columns, has_rows
 
 
 def check_cohort_policy(store: DatasetStore, task: TaskView, entry: Entry) -> None:
@@ -32,6 +35,32 @@ def check_cohort_policy(store: DatasetStore, task: TaskView, entry: Entry) -> No
         raise PolicyError(
             f"the peers of dataset {name} do not include {names_text(store.home, unknown)}: see "
             f"`bflnode data policy {name} --peers`"
+        )
+
+
+def check_empty_columns(store: DatasetStore, task: TaskView, entry: Entry) -> None:
+    """Raise `PolicyError` if a column without values leaves an analysis none of this site's rows.
+
+    The site would count as one of the cohort and be absent from the sums, so it must give the consent of an absent one.
+    """
+    if not empty_columns(store.path(entry.dataset)):
+        return
+    analyses, lacking = request_of(store, task).analyses, list[tuple[str, ...]]()
+    for analysis in analyses:
+        lacking += filter(None, [_emptying_columns(store, task, entry.dataset, analysis)])
+    if not lacking:
+        return
+    names = listed(list(dict.fromkeys(name for names in lacking for name in names)))
+    reason, approval = f"dataset {entry.dataset} has no values of {names}", latest_approval(store, task, entry)
+    if len(lacking) == len(analyses):
+        raise PolicyError(
+            f"{reason}, so this site has no rows for the task: stay out with `bflnode task reject {task.key[:12]}`"
+        )
+    if approval is None or not approval.allows_differencing:
+        raise PolicyError(
+            f"{reason}, so this site has no rows for {len(lacking)} of the task's {len(analyses)} analyses. "
+            "Subtracting them from other results can give this site's totals (a differencing attack): to accept that "
+            f"risk, run `{approve_command(task)} --allow-differencing`"
         )
 
 
@@ -88,6 +117,15 @@ def absent_sites(store: DatasetStore, task: TaskView, others: Sequence[TaskView]
 def abstain_command(task: TaskView) -> str:
     """The command by which a site consents to being left out of a task."""
     return f"bflnode task reject {task.key[:12]} --allow-differencing"
+
+
+def _emptying_columns(store: DatasetStore, task: TaskView, name: str, analysis: RequestedAnalysis) -> tuple[str, ...]:
+    """The empty columns of an analysis that has no rows at this site; otherwise none."""
+    used = {analysis.time, *analysis.summed_columns, *(analysis.task.planned.columns if analysis.task.planned else ())}
+    empty = tuple(column for column in empty_columns(store.path(name)) if column in used)
+    if not empty or analysis.task.analysis.evaluates_model:
+        return ()
+    return () if has_rows(store.view(name, task.terms), analysis.task) else empty
 
 
 def _check_same_sites(store: DatasetStore, task: TaskView, other: TaskView, entry: Entry) -> None:

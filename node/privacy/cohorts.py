@@ -52,10 +52,10 @@ def check_pins(store: DatasetStore, task: TaskView, entry: Entry) -> None:
 
 def check_unmasked_sums(store: DatasetStore, task: TaskView, entry: Entry) -> None:
     """Exact sums without masks are the site's own, so two of them differ by exactly the rows that have changed."""
-    released = {one.version for one in store.ledger.entries(task.key) if one.event is Event.MODEL} - {""}
+    released = (one for one in store.ledger.entries(task.key) if one.event is Event.MODEL and one.version)
     # A restored ledger lacks rounds, so the registration on the chain pins the data as well.
     is_bound = task.participant is not None and (task.takes_part or task.participant.included > 0)
-    if released - {entry.version} or (is_bound and not has_registered_content(store, task, entry)):
+    if not all(map(entry.has_data_of, released)) or (is_bound and not has_registered_content(store, task, entry)):
         raise _changed_data(entry)
 
 
@@ -67,13 +67,13 @@ def _changed_data(entry: Entry) -> PolicyError:
 
 
 def has_registered_content(store: DatasetStore, task: TaskView, entry: Entry) -> bool:
-    """Whether an entry's dataset version is the one that the registration on the chain commits to."""
+    """Whether an entry is about the data that the registration on the chain commits to."""
     if task.participant is None:
         return False
     commitment, known = task.participant.data_commitment, store.ledger.entries(task.key)
-    if any(one.event is Event.MASKED and one.version != entry.version for one in known):
+    if any(one.event is Event.MASKED and not one.has_data_of(entry) for one in known):
         return False
-    is_recorded = any((one.commitment, one.version) == (commitment.hex(), entry.version) for one in known)
+    is_recorded = any(one.commitment == commitment.hex() and one.has_data_of(entry) for one in known)
     return is_recorded or store.commits_to(task.id, commitment, entry.version)
 
 

@@ -156,7 +156,7 @@ def latest_approval(store: DatasetStore, task: TaskView, entry: Entry) -> Entry 
 def is_overridden(store: DatasetStore, task: TaskView, other: TaskView, entry: Entry) -> bool:
     """Whether the owner has accepted the differencing of two analyses, in the approval of either."""
     approval = latest_approval(store, task, entry)
-    if approval is not None and approval.version == entry.version and other.key in approval.overrides:
+    if approval is not None and approval.has_data_of(entry) and other.key in approval.overrides:
         return True
     return task.takes_part and any(task.key in one.overrides for one in store.ledger.entries(other.key))
 

@@ -17,7 +17,7 @@ from dataclasses import dataclass, field, replace
 from pydantic import TypeAdapter
 
 from bflnode.consensus.chain.task import TaskStatus
-from bflnode.fl.sums.analyses.differencing.history import Earlier, empty_cell_rows, history_of
+from bflnode.fl.sums.analyses.differencing.history import Earlier, history_of, newly_isolated
 from bflnode.fl.sums.analyses.differencing.overlaps import SiteRows, omitted_tasks
 from bflnode.fl.sums.analyses.differencing.pins import Pin
 from bflnode.fl.sums.analyses.differencing.use import Use
@@ -26,6 +26,7 @@ from bflnode.fl.sums.analyses.staged.members import Stage
 from bflnode.fl.sums.analyses.staged.site_rules import SiteRules
 from bflnode.fl.sums.analyses.state import State, Status
 from bflnode.fl.sums.ring import Vector
+from bflnode.fl.tables.views.derivation import listed
 from bflnode.node.state.privacy_ledger import PIN, Entry, Event
 
 from .cohorts import released_cohort
@@ -106,13 +107,24 @@ def warnings(store: DatasetStore, context: Context, task: TaskView, entry: Entry
         return []
     check = _Check(store, context, task, entry)
     others = {other.key: sets for other in check.others if (sets := check.possible_sets(other))}
-    people = empty_cell_rows(check.use.pin, check.use.columns, check.use.persons, check.earlier(others), check.min_cell)
-    if not people:
-        return []
-    return [
-        f"empty cells set {people} of this site's people apart from the rows of other analyses. Unless other sites "
-        "have such people too, members can compute their values by subtraction. The node does not refuse this"
-    ]
+    use, earlier = check.use, list(check.earlier(others))
+    people, found = newly_isolated(use.pin, use.columns, use.persons, earlier, check.min_cell), []
+    if people.by_overlap:
+        found.append(
+            f"its subset, levels and filters, with those of other analyses, single out {people.by_overlap} of this "
+            "site's people. Unless other sites have such people too, the node will object, but only after the counts "
+            "have left. To send nothing, reject the task"
+        )
+    if people.by_empty_cells:
+        with_gaps = {one.task for one in earlier if one.pin.has_empty_cells}
+        places = [f"the analysis {one.specification.name!r}" for one in check.others if one.id in with_gaps][::-1]
+        found.append(
+            f"empty cells set {people.by_empty_cells} of this site's people apart, in groups of fewer than "
+            f"{check.min_cell} (in {listed([*use.columns_with_empty_cells] or places) or 'the outcome'}). Unless other "
+            "sites have such people too, members can compute their values by subtraction. The node does not refuse "
+            "this: to prevent it, reject the task"
+        )
+    return found
 
 
 class _Check:
@@ -262,7 +274,7 @@ class _Check:
     def _is_overridden(self) -> bool:
         """The sets of all tasks are mixed in the matrix, so an override must cover each of them."""
         approval = latest_approval(self._store, self._task, self._entry)
-        if approval is None or approval.version != self._entry.version or not approval.allows_differencing:
+        if approval is None or not approval.has_data_of(self._entry) or not approval.allows_differencing:
             return False
         others = (one for one in self.others if self._accepted_sets(one))
         return all(is_overridden(self._store, self._task, one, self._entry) for one in others)

@@ -13,6 +13,7 @@ from bflnode.consensus.chain.terms import NO_BLOB, manifest_id
 from bflnode.consensus.chain.transaction import TaskRegister
 from bflnode.consensus.codec.types import Hash
 from bflnode.fl.data.samples import DatasetError
+from bflnode.fl.tables.views.derivation import NotOfferedError
 from bflnode.node.config.dataset_names import FIRST
 from bflnode.node.data.datasets import data_commitment, summary, uniform_histogram
 from bflnode.node.data.recipes import RecipeStore
@@ -28,6 +29,7 @@ from .guarantee import has_fixed_delta
 from .policy import PolicyError, load_policies
 from .preparation import missing_dataset_text
 from .recovery import recover
+from .table_content import with_view_digest
 
 
 class Consent(IntEnum):
@@ -67,7 +69,7 @@ def usable_datasets(
         try:
             gate.store.fitting(task.specification, task.terms)  # explains why nothing fits
         except DatasetError as error:
-            raise DatasetError(_with_import_advice(str(error), task)) from error
+            raise DatasetError(_with_import_advice(str(error), gate, task, gate.store.table_names())) from error
         raise PolicyError("; ".join(dict.fromkeys(found.values())))
     return usable
 
@@ -89,6 +91,7 @@ def approval_entry(
     _require_fit(gate, task, name)
     entry = replace(gate.store.describe_view(Event.APPROVED, name, task.terms), task=task.key, approval=Approval.MANUAL)
     entry = replace(entry, consents=tuple(named))
+    entry = with_view_digest(gate.store, task, entry)
     if task.profile.needs_exact_consent and consent:
         entry = replace(entry, is_exact=True)
         if consent is not Consent.DIFFERENCING:
@@ -277,12 +280,22 @@ def _require_fit(gate: Gate, task: TaskView, name: str) -> None:
     path = gate.store.path(name)
     if misfit := gate.store.misfit(name, task.specification, task.terms, is_named=True):
         place = f"dataset {name}" if summary(path).is_table else path
-        raise DatasetError(_with_import_advice(f"{place} {misfit}", task))
+        raise DatasetError(_with_import_advice(f"{place} {misfit}", gate, task, [name]))
 
 
-def _with_import_advice(reason: str, task: TaskView) -> str:
+def _with_import_advice(reason: str, gate: Gate, task: TaskView, names: Sequence[str]) -> str:
     """The reason why data does not fit a task, with the command that imports it unless the reason has one."""
     command = "bflnode data add"
+    for name in names:
+        try:
+            gate.store.derivation(name, task.terms)
+        except NotOfferedError:  # an import for the task would undo the owner's choice
+            return (
+                f"{reason}: stay out with `bflnode task reject {short(task.key)}`, or to offer more, name all columns "
+                f"in `{command} {name} FILE --schema DICTIONARY --columns NAME,NAME --force`"
+            )
+        except DatasetError:
+            continue
     if command in reason:
         return reason
     return f"{reason}: import your data for this task with `{command} NAME SOURCE --task {short(task.key)}`"

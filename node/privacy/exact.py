@@ -22,13 +22,14 @@ from bflnode.node.workers.sum_jobs import sum_task
 
 from .analysed_rows import analysed_rows
 from .budget import last_registration
-from .cohort_rules import check_cohort_policy, check_site_totals
+from .cohort_rules import check_cohort_policy, check_empty_columns, check_site_totals
 from .cohorts import has_registered_content, released_cohort
 from .consent import approve_command, check_consent, is_overridden
 from .context import Context, TaskView
 from .policy import PolicyError
 from .requests import request_of
 from .store import DatasetStore, version_of
+from .withdrawal_list import load_withdrawals
 
 COUNTING_ROUNDS = 1
 """Rounds in which an analysis of version 1 only counts; later versions take one more."""
@@ -37,11 +38,21 @@ _UNKNOWN = "the data is not known to be the same"
 
 _SECOND_EVALUATION = "it scores the same test rows again, and two similar models can differ in one person's prediction"
 
+_DIFFERENCING = "Subtracting their exact sums can expose single records (a differencing attack): to accept that risk"
+
+_WITHDRAWAL = (
+    "People have withdrawn since that analysis, and they are the difference: subtracting the exact sums would show "
+    "members the values of the very people who withdrew (a differencing attack). Other columns or a subset are refused "
+    "too. To protect them, ask the requester for a task with an epsilon (describe, evaluate or a prediction model), or "
+    "stay out with `bflnode task reject {task}`. To expose them nonetheless"
+)
+
 
 def check_analysis(store: DatasetStore, context: Context, task: TaskView, entry: Entry) -> None:
     """Raise `PolicyError` unless a dataset may take this step of an exact analysis."""
     check_consent(store, task, entry)
     check_cohort_policy(store, task, entry)
+    check_empty_columns(store, task, entry)
     footprint_of(store, task, entry.dataset)
     others = [
         other
@@ -50,10 +61,10 @@ def check_analysis(store: DatasetStore, context: Context, task: TaskView, entry:
     ]
     for other, found in _differences(store, task, others, entry):
         if found:
+            risk = _WITHDRAWAL if _has_lost_people(store, other) else _DIFFERENCING
             raise PolicyError(
                 f"compared with the analysis {other.specification.name!r} ({other.key[:12]}), {'; '.join(found)}. "
-                "Subtracting their exact sums can expose single records (a differencing "
-                f"attack): to accept that risk, run `{approve_command(task)} --allow-differencing`"
+                f"{risk.format(task=task.key[:12])}, run `{approve_command(task)} --allow-differencing`"
             )
     check_site_totals(store, context, task, entry, others)
 
@@ -73,7 +84,8 @@ def other_analyses(store: DatasetStore, context: Context, task: TaskView, budget
 def with_footprint(store: DatasetStore, task: TaskView, registration: Entry) -> Entry:
     """A registration's entry, with the footprint that later analyses are checked against if the task is one."""
     if not task.is_analysis:
-        return registration
+        is_counted = not task.profile.has_model  # an analysis with an epsilon
+        return replace(registration, analysed_rows=analysed_rows(store, task, registration) if is_counted else 0)
     footprint = tuple(footprint_of(store, task, registration.dataset).items())
     if has_row_sets(task):
         from .pin_files import save_pin
@@ -109,6 +121,12 @@ def footprint_of(store: DatasetStore, task: TaskView, name: str) -> Mapping[str,
     if isinstance(found, str):
         raise PolicyError(f"dataset {name} cannot be analysed: {found}")
     return found
+
+
+def _has_lost_people(store: DatasetStore, other: TaskView) -> bool:
+    """Whether another analysis was registered with data that held somebody who has withdrawn since."""
+    listed = load_withdrawals(store.home)
+    return any(one.version and listed.forbids(one.version) for one in store.ledger.entries(other.key))
 
 
 def _is_staged(task: TaskView) -> bool:
@@ -167,7 +185,8 @@ def _footprint_differences(store: DatasetStore, task: TaskView, other: TaskView,
 
     registration = last_registration(store.ledger.entries(other.key))
     pinned = {key: digest for key, digest in (registration.footprint if registration else ()) if key != PIN}
-    if not pinned and has_registered_content(store, other, entry):  # the ledger was restored from a backup
+    # The ledger was restored from a backup. The entry's view is that of another task.
+    if not pinned and has_registered_content(store, other, replace(entry, view="")):
         with suppress(PolicyError):
             pinned = dict(footprint_of(store, other, entry.dataset))
     own = footprint_of(store, task, entry.dataset)

@@ -72,7 +72,7 @@ def _changed_data(gate: Gate, context: Context) -> Iterator[Finding]:
     for task in context.tasks:
         sums = [one for one in gate.ledger.entries(task.key) if one.event is Event.MODEL and one.version]
         is_readable = task.profile.colluders is None
-        if task.profile.pins_data and is_readable and len({one.version for one in sums}) > 1:
+        if task.profile.pins_data and is_readable and not all(one.has_data_of(sums[0]) for one in sums):
             yield Finding(
                 "changed-data",
                 sums[-1].dataset,

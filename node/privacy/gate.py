@@ -34,6 +34,7 @@ from .policy import PolicyError
 from .preparation import manifest_model
 from .recovery import recover
 from .store import DatasetStore, budget_name, version_of
+from .table_content import with_view_digest
 from .withdrawal_checks import check_withdrawals
 
 MIN_ROUND_SHARE = 0.01
@@ -186,7 +187,7 @@ class Gate:
         rows = sum(summary(view).histogram)
         if not rows and not task.is_private:
             raise PolicyError(f"dataset {name} cannot be used for this task: see `bflnode task show {task.key[:12]}`")
-        return Plan(view, replace(entry, rows=rows), source=path)
+        return Plan(view, with_view_digest(self.store, task, replace(entry, rows=rows)), source=path)
 
     def release_count(self, context: Context, task: TaskView, name: str) -> int:
         """The number of training units with noise, which is drawn and charged once per dataset version."""

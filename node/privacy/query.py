@@ -6,6 +6,7 @@ other machines can get.
 
 from contextlib import suppress
 
+from bflnode.consensus.chain.genesis import Genesis
 from bflnode.consensus.codec.keys import account_text
 from bflnode.fl.data.samples import DatasetError, load_shard
 from bflnode.fl.formulas.terms import number_text, quoted
@@ -15,11 +16,12 @@ from bflnode.fl.sums.site_counts.rows import analysis_rows, people_text, trainin
 from bflnode.fl.tables.schemas.columns import TargetClass, text_of
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.node.api.query_types import Query, QueryPart
+from bflnode.node.workers.sum_jobs import sum_task
 
 from .cohort_rules import newcomer_warning
 from .cohorts import member_names
 from .consent import NAMED_CONSENTS, UNSTAGED, is_unstaged, needed_consents
-from .context import Context, TaskView
+from .context import NO_TASK, Context, TaskView
 from .differencing import warnings as row_set_warnings
 from .enrolment import Consent, approval_entry, candidates
 from .exact import other_analyses
@@ -27,7 +29,7 @@ from .filters import filter_effects
 from .gate import Gate
 from .guarantee import is_of_table
 from .policy import PolicyError
-from .requests import Request, RequestedAnalysis, request_of
+from .requests import Request, RequestedAnalysis, request_for, request_of
 from .site_intercepts import site_intercept_warnings
 
 
@@ -73,6 +75,19 @@ def task_query(gate: Gate, context: Context, task: TaskView, dataset: str = "") 
     return query
 
 
+def founding_parts(genesis: Genesis, schema: bytes, plan: bytes) -> list[QueryPart]:
+    """The public part of the founding task's query, before its files are in a home; empty unless it is on tables."""
+    first = genesis.tasks[0]
+    task = TaskView(NO_TASK, first.specification, first.terms, is_founding=True)
+    if not schema or first.terms is None:
+        return []
+    if task.profile.has_model:
+        return _model_parts(task, Schema.from_bytes(schema))
+    files = {first.terms.schema: schema, **({task.sums.plan: plan} if task.sums else {})}
+    request = request_for(sum_task(first.specification, first.terms, lambda blob: files.get(blob, b"")))
+    return [_analysis_part(one) for one in request.analyses]
+
+
 def _likely_dataset(gate: Gate, context: Context, task: TaskView, named: list[str]) -> str:
     binding = gate.ledger.binding(task.key)
     if binding is not None and binding.dataset in gate.store.names():
@@ -94,6 +109,8 @@ def _add_site_figures(query: Query, gate: Gate, task: TaskView, request: Request
     for effect in filter_effects(store, task, name):
         if effect.is_stated:
             query["filters"].append({"text": effect.text, "kept": effect.kept, "excluded": effect.excluded})
+        if effect.is_stated and effect.both:
+            query["filters"][-1]["both"] = effect.both
         if effect.is_stated and effect.singles_out(min_cell):
             few = people_text(min(filter(None, (effect.kept, effect.excluded))))
             warnings.append(f"at this site the filter {effect.text} singles out {few}")

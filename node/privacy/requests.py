@@ -62,7 +62,7 @@ def request_of(store: DatasetStore, task: TaskView) -> Request:
     try:
         if task.profile.has_model:
             return Request(_schema(_file(store, task.terms.schema)))
-        return _request(analysis_task(store, task))
+        return request_for(analysis_task(store, task))
     except ValueError as error:
         raise PolicyError(f"its schema or plan is invalid: {error}") from error
 
@@ -96,7 +96,8 @@ def _schema(data: bytes) -> Schema | None:
 
 
 @lru_cache(maxsize=MAX_REMEMBERED)
-def _request(task: SumTask) -> Request:
+def request_for(task: SumTask) -> Request:
+    """The request of an analysis as `fl.sums` takes it; raises `ValueError`."""
     schema = _schema(task.schema)
     return Request(schema, tuple(_analysis(one, schema) for one in task.analyses()))
 

@@ -84,6 +84,7 @@ def task_json(state: StateReader, task: Task, blobs: BlobStore | None = None) ->
     participants = [entry for _, entry in PARTICIPANTS.scan(state, task.id)]
     told = epsilons_told(state, task)
     is_waiting = task.status in (TaskStatus.PROPOSED, TaskStatus.REGISTRATION)
+    last = replace(task, is_extended=True) if task.approval_ms else task  # the first deadline only extends the wait
     valuation = VALUATIONS.get(state, task.id)
     found: learning_types.TaskDetails = {  # type: ignore[typeddict-item]  # mypy asks for the optional `selection` here
         **task_line(task, blobs),
@@ -91,7 +92,7 @@ def task_json(state: StateReader, task: Task, blobs: BlobStore | None = None) ->
         "participants": [_participant_json(state, task, entry, told.get(entry.account)) for entry in participants],
         "terms": None if task.terms is None else record_to_json(task.terms),
         "acceptance": None if task.terms is None else _acceptance(state, task),
-        "closes_ms": task.header_ms + task.registration_deadline_ms - task.clock_ms if is_waiting else None,
+        "closes_ms": task.header_ms + last.registration_deadline_ms - task.clock_ms if is_waiting else None,
         "colluders": profile_of(task).colluders,
         "cohort": [account_text(account) for account in task.cohort],
         "is_cancelled": task.is_cancelled,

@@ -93,6 +93,7 @@ class Entry:
         allows_differencing: an approval that accepts differencing, also within the task.
         footprint: digests of the rows and values that an analysis uses, the id of its pin, or a step of `ROW_SETS`.
         analysed_rows: exact number of rows that an analysis uses, in its registration; otherwise 0.
+        view: digest of the task's view of a registered table, if the task pins its data.
     """
 
     event: Event
@@ -121,6 +122,11 @@ class Entry:
     analysed_rows: int = 0
     consents: tuple[str, ...] = ()
     allows_differencing: bool = False
+    view: str = ""
+
+    def has_data_of(self, other: "Entry") -> bool:
+        """Whether two entries of a task are about the same data. Columns that it does not read may differ."""
+        return self.version == other.version or (bool(self.view) and self.view == other.view)
 
 
 _ENTRY = TypeAdapter(Entry)

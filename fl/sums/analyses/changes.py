@@ -62,11 +62,15 @@ class ChangeCounts:
         for index, code in self._other_codes.items():
             values = np.concatenate([exact[:, self._positions[index]] for _, exact in records])
             listed[index] = min(MIN_CELL, int((values[is_used] == code).sum() - merged[index]))
+        repeated = np.count_nonzero(changes[is_used, -1] == REPEATED)
+        if units := [part.units for part in parts if part.units is not None]:  # a subset may keep one row of each
+            sizes = np.unique(np.concatenate(units)[is_used], return_counts=True)[1]
+            repeated = sizes[sizes > 1].sum()
         return {
             "merged": merged,
             "listed_as_other": listed,
             "made_missing": np.count_nonzero(changes == MADE_MISSING, axis=0)[self._positions],
-            "repeated": np.count_nonzero(changes[is_used, -1] == REPEATED),
+            "repeated": repeated,
         }
 
     def published(self, counted: State, final: State) -> Parts:

@@ -72,7 +72,7 @@ _MESSAGES = {
     Status.OBJECTED: "disclosure check: a site objected before {withheld}. The usual cause is a row that stands alone, "
     "through an extreme value or a rare combination of levels: transform or remove such columns. Or its subset, levels "
     "and cuts single out a few people, perhaps with those of other analyses: use larger groups. The site stays "
-    "anonymous, and its owner sees the reason in `bflnode task result`",
+    "anonymous, and only its own node shows the reason, in `task result`",
     Status.DEPENDENCY_FAILED: "it needs the result of an analysis that failed: correct that one",
     Status.CONTRADICTORY: "its sums contradict each other, or overflow: check the columns' scales in the schema, and "
     "publish it again",

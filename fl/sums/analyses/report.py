@@ -90,6 +90,9 @@ def analysis_findings(engine: SingleAnalysis, state: State, withheld: str = "") 
     found["status"] = "finished"
     found["events"] = int(state.number("events")) if "events" in state.arrays else None
     found["metrics"] = {shown: state.number(name) for name, shown in _METRICS.items() if name in state.arrays}
+    if "sites_with_rows" in state.arrays and (sites := int(state.number("sites_with_rows"))) < state.sites:
+        found["sites"] = sites
+        found["notes"].append(f"Only {sites} of the task's {state.sites} sites have rows in this analysis.")
     if engine.changes is not None:
         add_changes(found, engine.changes, state)
     load(task.analysis.reporter)(found, analysis, state)

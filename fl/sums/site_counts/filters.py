@@ -23,12 +23,14 @@ class FilterEffect:
         kept: people with a value that passes it.
         excluded: people with a value that does not. An empty cell counts on neither side.
         is_stated: whether the task states it. Otherwise it stands for the rows that remain of an analysis.
+        both: people who count on both sides.
     """
 
     text: str
     kept: int
     excluded: int
     is_stated: bool = True
+    both: int = 0
 
     def singles_out(self, min_cell: int) -> bool:
         """Whether it keeps or excludes some people, but fewer than `min_cell`."""
@@ -45,10 +47,7 @@ def view_effects(table: Shard, derived: Derivation) -> tuple[FilterEffect, ...]:
     if len(sets) > 1:
         texts, known, discarded = zip(*sets, strict=True)
         sets.append((", and ".join(texts), np.logical_and.reduce(known), np.logical_or.reduce(discarded)))
-    return tuple(
-        FilterEffect(text, count_people(table, is_known & ~is_discarded), count_people(table, is_discarded))
-        for text, is_known, is_discarded in sets
-    )
+    return tuple(_effect(text, table, is_known & ~is_discarded, is_discarded) for text, is_known, is_discarded in sets)
 
 
 def analysis_effects(shard: Shard, task: SumTask) -> tuple[FilterEffect, ...]:
@@ -64,7 +63,7 @@ def analysis_effects(shard: Shard, task: SumTask) -> tuple[FilterEffect, ...]:
         text = " and ".join(one.text for one in conditions)
         known = [_has_value(shard, selection.variables.position(one.column)) for one in conditions]
         is_excluded = np.logical_and.reduce(known) & ~sets[text]
-        effects.append(FilterEffect(text, count_people(shard, sets[text]), count_people(shard, is_excluded)))
+        effects.append(_effect(text, shard, sets[text], is_excluded))
     if not is_used.all() or shard.is_view:
         text = f"for complete rows in the analysis {task.name}"
         effects.append(FilterEffect(text, count_people(shard, is_used), 0, is_stated=False))
@@ -81,6 +80,11 @@ def stored_values(shard: Shard, position: int) -> NDArray[np.float64]:
     """A column of `LabelledData.exact`; training rows come before test rows."""
     parts = [part.exact for part in (shard.train, held_out(shard)) if part.exact is not None]
     return np.concatenate([part[:, position] for part in parts])
+
+
+def _effect(text: str, shard: Shard, is_kept: Mask, is_excluded: Mask) -> FilterEffect:
+    kept, excluded = count_people(shard, is_kept), count_people(shard, is_excluded)
+    return FilterEffect(text, kept, excluded, both=kept + excluded - count_people(shard, is_kept | is_excluded))
 
 
 def _has_value(shard: Shard, position: int) -> Mask:

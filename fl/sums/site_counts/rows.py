@@ -52,6 +52,8 @@ def analysis_rows(task: SumTask, shard: Shard, min_cell: int) -> tuple[RowCounts
         "outside_subset": rows.excluded,
         "are_test_rows": False,
     }
+    if not len(rows):
+        return counts, ["has no rows, so subtracting its result from others can give this site's totals"]
     if 0 < (people := count_people(shard, rows.is_used)) < min_cell:
         return counts, [f"uses only {people_text(people)}"]
     clauses = []

@@ -15,6 +15,7 @@ from bflnode.fl.tables.schemas.columns import CategoryColumn, NumberColumn, Sche
 from bflnode.fl.tables.schemas.derived import operands
 from bflnode.fl.tables.schemas.findings import Finding, counts_text, mapping_line, rows_text
 from bflnode.fl.tables.schemas.mapping import NOTHING_ANSWERED, Answers
+from bflnode.fl.tables.schemas.persons import is_identifier
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tables.schemas.schema_text import toml_key, toml_value
 from bflnode.fl.tables.schemas.translation import NOTHING, Translated, own_column, translated, translated_labels
@@ -149,7 +150,10 @@ def _lost_columns(table: Table, schema: Schema, answers: Answers) -> tuple[dict[
             lost.append(column)
         else:
             used |= {own.name, *operands(own.name)} if own is not None else set()
-    found = guessing.columns(lost, [own for own in table.columns if own.name not in used])
+    free = [own for own in table.columns if own.name not in used and own.name != table.unit]
+    wanted = {guessing.name_meaning(column.name) for column in lost}
+    free = [own for own in free if not is_identifier(own) or guessing.name_meaning(own.name) in wanted]
+    found = guessing.columns(lost, free)
     names = {column.name: found[column.name].name if column.name in found else "" for column in lost}
     used |= set(names.values())
     return names, tuple(own.name for own in table.columns if own.name not in used)

@@ -29,6 +29,10 @@ class NotDerivableError(DatasetError):
     """A task's schema needs values that a registered table does not have. The text follows the table's name."""
 
 
+class NotOfferedError(NotDerivableError):
+    """A task's schema has a column that a registered table does not offer."""
+
+
 @dataclass(frozen=True, slots=True)
 class Filter:
     """A way in which a task's schema discards values that the dictionary keeps.
@@ -70,7 +74,7 @@ def derivation(dictionary: Schema, schema: Schema) -> Derivation:
     columns = (*schema.columns, *schema.outcome_columns)
     names = [*(column.name for column in columns), *([schema.target] if schema.classes else [])]
     if absent := [name for name in names if name not in offered]:
-        raise NotDerivableError(f"does not offer the column{'s' * (len(absent) > 1)} {listed(absent)}")
+        raise NotOfferedError(f"does not offer the column{'s' * (len(absent) > 1)} {listed(absent)}")
     if schema.version != dictionary.version:
         raise NotDerivableError(
             f"was read with schema version {dictionary.version}, but the task's schema has version {schema.version}"

@@ -249,14 +249,14 @@ def _contract_facts(answer: learning_types.Task) -> list[tuple[str, object]]:
         found.append(("waits until", moment(answer["closes_ms"])))
     if answer["is_cancelled"] and answer["status"] != "cancelled":
         found.append(("cancelled", "the current learning round is the last"))
-    is_valued = terms["pay"] == "shapley"
+    is_valued, classes = terms["pay"] == "shapley", answer.get("class_names") or terms.get("class_names", ())
     found += [
         ("pay", "by contribution (approximate Shapley value)" if is_valued else BY_CLUSTERS),
         *((f"  {terms[name] / 100:g} %", who) for name, who in PARTS.items() if terms[name]),
         *([("contribution evaluation", _valuation_deadlines(terms))] if is_valued else []),
         *_prospect_facts(answer),
         ("election", ELECTIONS[terms["election"]]),
-        ("class names", class_list(answer.get("class_names") or terms.get("class_names", ())) or "-"),
+        *([] if answer.get("analysis") and len(classes) == 1 else [("class names", class_list(classes) or "-")]),
         *([("privacy", answer["privacy"])] if answer["privacy"] else []),
         *(("caution", text) for text in CAUTIONS[: 2 + is_valued] if answer["status"] in learning_types.OPEN),
     ]

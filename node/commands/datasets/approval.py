@@ -151,6 +151,8 @@ def task_approve(
             raise CommandError(f"the datasets {', '.join(usable)} all fit the task: choose one with --data NAME")
         require_dataset(gate, usable[0])
         answer = offer(gate, context, task, usable[0])
+        if when == NEXT_ROUND and exact and not allow_differencing:
+            when = _awaited_sites(gate, context, task, usable[0]) or when
         if query := queries_of(gate, context, {task.key: usable[0]}).get(task.key):
             answer["query"] = query
             query["refusal"] = ""  # `approve` decides, with the owner's overrides
@@ -334,6 +336,25 @@ def _absence_warnings(gate: "Gate", context: "Context", task: "TaskView", name: 
         f"sites of earlier analyses have not registered so far: {names_text(gate.store.home, absent)}. If one stays "
         "out, your override lets members compute its totals by subtraction, without its consent"
     ]
+
+
+def _awaited_sites(gate: "Gate", context: "Context", task: "TaskView", name: str) -> str:
+    """The next step if an analysis can start without sites of earlier ones, which the node does not allow."""
+    from bflnode.node.privacy.cohort_rules import absent_sites, abstain_command
+    from bflnode.node.privacy.cohorts import names_text, released_cohort
+    from bflnode.node.privacy.exact import other_analyses
+
+    if not (task.is_analysis and task.takes_abstentions):
+        return ""
+    others = list(other_analyses(gate.store, context, task, gate.store.policy(name).budget))
+    earlier = {account for other in others for account in released_cohort(gate.store, other)}
+    absent = absent_sites(gate.store, task, others)
+    if not absent or task.specification.clients_min >= len(earlier) - len(task.abstained):
+        return ""
+    return (
+        f"the node registers, but sends nothing until each site of earlier analyses has registered too, or has "
+        f"consented to stay out with `{abstain_command(task)}`. Missing so far: {names_text(gate.store.home, absent)}"
+    )
 
 
 def _abstain(home: "Home", task: "TaskView") -> None:

@@ -19,7 +19,14 @@ from bflnode.node.commands.console.output import emit, facts, printable, size_te
 from bflnode.node.config.dataset_names import FIRST, NAME_PATTERN
 
 from .approval import open_gate
-from .data_inheritance import ask_same_people, exact_sums_warnings, has_terminal, source_people, with_inherited_unit
+from .data_inheritance import (
+    ask_same_people,
+    exact_sums_warnings,
+    has_terminal,
+    pinned_table,
+    source_people,
+    with_inherited_unit,
+)
 from .data_policy import (
     POLICY_OPTIONS,
     changed_policy,
@@ -87,7 +94,7 @@ def _list_data(home: "Home", as_json: bool) -> None:
         row["policy"] = opened and policy_json(*opened, row["name"])
         row["privacy"] = status.get("separate_budgets", {}).get(_budget_of(row), status["privacy"])
         try:
-            rows.append({**row, **_summary_json(summary(path)), "fault": None})
+            rows.append({**row, **_summary_json(summary(path), path), "fault": None})
         except DatasetError as error:
             unknown = dict.fromkeys(("input_shape", "encoder", "intensity", "folder", "table"))
             rows.append({**row, **unknown, "class_names": [], "train": 0, "test": 0, "fault": str(error)})
@@ -109,9 +116,11 @@ def _content_cells(row: dict[str, Any]) -> tuple[object, ...]:
 
 def _preparation_facts(row: dict[str, Any]) -> list[tuple[str, str]]:
     encoder, intensity = row["encoder"], row["intensity"]
+    empty = row["table"]["empty_columns"] if row["table"] else []
     texts = {
         "folder": row["folder"] and f"{row['folder']}, read only by recipes",
-        "offers": row["table"] and class_list(row["table"]["columns"]),
+        "offers": row["table"] and class_list([one for one in row["table"]["columns"] if one not in empty]),
+        "lacks": empty and f"{class_list(empty)} (empty in all rows)",
         "encoder": encoder and f"{encoder['name']} ({encoder['digest'][:12]})",
         "intensity": intensity and f"{intensity[0]:g} to {intensity[1]:g}",
     }
@@ -225,7 +234,7 @@ def data_add(
     policy = changed_policy(home, name, **given)
     store, context = open_store(home)
     relatives, ask = Relatives(Gate(store), context), ask_same_people if has_terminal() and not as_json else None
-    is_stored, shard = source.startswith(STORED), None
+    is_stored, shard, before = source.startswith(STORED), None, pinned_table(store, context, name)
     if is_stored and (classes or task or encoder or any(table.values())):
         raise click.UsageError(f"{STORED}NAME is already mapped: give only --columns, --exclude and policy options.")
     try:
@@ -269,7 +278,7 @@ def data_add(
             withdrawn_rows = stored.rows
             result.warnings += filter(None, [stored.warning])
             _warn_of_lost_rules(replaced.answers if replaced and place[0] == TABLE else b"", shard.answers, target)
-        found = _summary_json(summary(target))
+        found = _summary_json(summary(target), target)
         weaker = Relatives(Gate(store), context).weaker_datasets(name, people)
     except (DatasetError, UnknownArchitecture) as error:
         raise CommandError(str(error)) from error
@@ -277,7 +286,7 @@ def data_add(
     answer["withdrawn_rows"] = withdrawn_rows
     answer["policy"] = policy_json(Gate(store), context, name)
     answer["inherited"] = inherited | {one: [*inherited.get(one, ()), *own] for one, own in result.inherited.items()}
-    answer["warnings"] = [*result.warnings, *weaker, *exact_sums_warnings(Gate(store), context, name)]
+    answer["warnings"] = [*result.warnings, *weaker, *exact_sums_warnings(Gate(store), context, name, before)]
     answer["warnings"] += key_warnings(shard)
     print_warnings(answer["warnings"])
     answer["text_warnings"] = stored_text_warnings(target)
@@ -442,7 +451,7 @@ def _name_of(home: "Home", path: Path) -> str:
     return path.stem if path.parent == home.data_sets else FIRST
 
 
-def _summary_json(found: "Summary") -> dict[str, Any]:
+def _summary_json(found: "Summary", path: Path) -> dict[str, Any]:
     encoder, intensity = found.preprocessing.encoder, found.preprocessing.intensity
     return {
         "input_shape": None if found.folder or found.is_table else list(found.input_shape),
@@ -452,5 +461,5 @@ def _summary_json(found: "Summary") -> dict[str, Any]:
         "encoder": encoder and {"name": encoder.name, "digest": encoder.digest},
         "intensity": intensity and list(intensity),
         "folder": found.folder and str(found.folder),
-        "table": table_json(found),
+        "table": table_json(found, path),
     }

@@ -1,17 +1,20 @@
 """The steps of `data add` that give a dataset the restrictions of others with the same people, and their messages."""
 
 import sys
+from contextlib import suppress
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
 import click
 
 if TYPE_CHECKING:
+    from bflnode.fl.data.samples import Shard
     from bflnode.fl.dp.people import People
     from bflnode.node.data.ingest import Source
     from bflnode.node.privacy.context import Context
     from bflnode.node.privacy.gate import Gate
     from bflnode.node.privacy.inheritance import Relatives
+    from bflnode.node.privacy.store import DatasetStore
 
 
 def source_people(relatives: "Relatives", name: str, source: "Source") -> "People":
@@ -51,22 +54,45 @@ def ask_same_people(other: str) -> bool:
     return click.confirm(question, default=True, err=True)
 
 
-def exact_sums_warnings(gate: "Gate", context: "Context", name: str) -> list[str]:
-    """After a replacement: the tasks that have exact sums of the earlier content, which show any change."""
+def pinned_table(store: "DatasetStore", context: "Context", name: str) -> "Shard | None":
+    """Before a replacement: the registered table of that name, if any task pins its data."""
+    from bflnode.fl.data.samples import DatasetError, load_shard
+    from bflnode.node.data.datasets import summary
+
+    with suppress(DatasetError):
+        if any(task.profile.pins_data for task in context.tasks) and summary(store.path(name)).is_table:
+            return load_shard(store.path(name))
+    return None
+
+
+def exact_sums_warnings(gate: "Gate", context: "Context", name: str, before: "Shard | None" = None) -> list[str]:
+    """After a replacement: the tasks that have exact sums of the earlier content, which show any change.
+
+    `before` is the `pinned_table`. If only its offered columns have changed, no finished task is affected.
+    """
+    from bflnode.fl.data.samples import DatasetError
+    from bflnode.fl.tables.views.content import has_same_rows
     from bflnode.node.privacy.store import version_of
+    from bflnode.node.privacy.table_content import with_view_digest
     from bflnode.node.state.privacy_ledger import Event
 
     version, warnings = version_of(gate.store.path(name)), []
+    now = None if before is None else pinned_table(gate.store, context, name)
+    is_unchanged = before is not None and now is not None and has_same_rows(before, now)
     for task in context.tasks:
-        uses = (one for one in gate.ledger.entries(task.key) if one.event in (Event.REGISTRATION, Event.MODEL))
+        uses = [one for one in gate.ledger.entries(task.key) if one.event in (Event.REGISTRATION, Event.MODEL)]
         if not task.profile.pins_data or all(one.dataset != name or one.version in ("", version) for one in uses):
             continue
         text = f"task {task.specification.name!r} ({task.key[:12]}) has sums without noise of the earlier data"
         if task.is_open:
+            with suppress(DatasetError):
+                entry = with_view_digest(gate.store, task, gate.store.describe(Event.MODEL, name))
+                if all(map(entry.has_data_of, uses)):
+                    continue
             warnings.append(
                 f"{text}, and their difference from new sums would expose the changed rows. This node sends it no "
                 f"more: run `bflnode task leave {task.key[:12]}`"
             )
-        else:
+        elif not is_unchanged:
             warnings.append(f"{text}: a later task without noise can expose the changed rows by the difference")
     return warnings

@@ -105,7 +105,8 @@ def _render(home: "Home", remark: str, document: dict[str, Any], *, is_own: bool
     facts([("account", report["account"]), ("chain", report["chain_id"]), ("issued", moment(report["time_ms"]))])
     for dataset in report["datasets"]:
         click.echo()
-        facts([("dataset", dataset["name"]), *((key, advised(str(text))) for key, text in policy_facts(home, dataset))])
+        lines = ((key, str(text).replace(" (`bflnode data report`)", "")) for key, text in policy_facts(home, dataset))
+        facts([("dataset", dataset["name"]), *((key, advised(text)) for key, text in lines)])
     table(
         ["task", "task id", "requester", "dataset", "approval", "rows", "models", "privacy loss", "first", "last"],
         [

@@ -105,11 +105,16 @@ def key_warnings(shard: "Shard | None") -> list[str]:
     return [NO_IDENTIFIER_WARNING] if shard is not None and shard.is_table and not shard.unit else []
 
 
-def table_json(found: "Summary") -> dict[str, Any] | None:
+def table_json(found: "Summary", path: Path) -> dict[str, Any] | None:
     """A registered table's offered columns and their definitions; None for other datasets."""
     from bflnode.fl.tables.schemas.schema import Schema
+    from bflnode.node.privacy.table_content import empty_columns
 
     if not found.is_table:
         return None
     dictionary = Schema.from_bytes(found.dictionary)
-    return {"columns": [column.name for column in dictionary.columns], "dictionary": dictionary.to_document()}
+    return {
+        "columns": [column.name for column in dictionary.columns],
+        "empty_columns": list(empty_columns(path)),
+        "dictionary": dictionary.to_document(),
+    }

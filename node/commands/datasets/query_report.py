@@ -26,16 +26,22 @@ def query_facts(query: Query, indent: str = "") -> list[tuple[str, object]]:
     return [(indent + name, value) for name, value in _facts(query)]
 
 
+def part_facts(parts: list[QueryPart]) -> list[tuple[str, str]]:
+    """One line for each analysis of a task, or for its model."""
+    texts = (part["text"] if len(parts) == 1 else f"{part['name']}: {part['text']}" for part in parts)
+    return [("query", _shortened(text)) for text in texts]
+
+
 def _facts(query: Query) -> Iterator[tuple[str, str]]:
-    for part in query["parts"]:
-        text = part["text"] if len(query["parts"]) == 1 else f"{part['name']}: {part['text']}"
-        yield "query", _shortened(text)
+    for part, line in zip(query["parts"], part_facts(query["parts"]), strict=True):
+        yield line
         if part["rows"] is not None:
             yield "  rows here", _rows_text(part, query["dataset"])
     if query["classes"]:
         yield "classes", _shortened("; ".join(f"{name}: {values}" for name, values in query["classes"].items()))
     for one in query["filters"]:
-        yield "filter", f"{one['text']}: keeps {one['kept']:,} and excludes {one['excluded']:,} of this site's people"
+        text = f"{one['text']}: keeps {one['kept']:,} and excludes {one['excluded']:,} of this site's people"
+        yield "filter", f"{text}; {one['both']:,} have rows on both sides" if "both" in one else text
     cohort = query["cohort"]
     if cohort["colluders"] is not None:
         size = " to ".join(map(str, dict.fromkeys((cohort["minimum"], cohort["maximum"]))))
@@ -56,7 +62,8 @@ def _rows_text(part: QueryPart, dataset: str) -> str:
     assert rows is not None, "the caller has checked"
     if rows["are_test_rows"]:
         return f"the {rows['kept']:,} test rows of dataset {dataset}"
-    reasons = {"outside the subset": rows["outside_subset"], "incomplete": rows["dropped"] - rows["outside_subset"]}
+    lack = "without the outcome" if part["kind"] in ("newton", "gradient") else "incomplete"
+    reasons = {"outside the subset": rows["outside_subset"], lack: rows["dropped"] - rows["outside_subset"]}
     why = ", ".join(f"{count:,} {reason}" for reason, count in reasons.items() if count)
     return f"{rows['kept']:,} kept and {rows['dropped']:,} dropped{f' ({why})' if why else ''} in dataset {dataset}"
 

@@ -338,6 +338,7 @@ def _terms(joining: "Joining") -> dict[str, Any]:
     """What a founder gets into, beside who the others are."""
     from bflnode.fl.tables.schemas.schema import Schema
     from bflnode.node.config.dataset_names import FIRST
+    from bflnode.node.privacy.query import founding_parts
     from bflnode.node.tasks.notes import approval_command
 
     manifest = joining.agreement.task.model.manifest
@@ -352,6 +353,7 @@ def _terms(joining: "Joining") -> dict[str, Any]:
         "columns": schema and len(network.selected_columns or schema.columns),
         "class_names": list(manifest.class_names or joining.agreement.task.body.terms.class_names),
         "recipe_command": approval_command(manifest.recipe, f"--data {FIRST}") if manifest.recipe else "",
+        "query": founding_parts(genesis, joining.founded.schema, joining.founded.plan),
         "initial_model": joining.agreement.initial_model,
         "rounds": task.rounds,
         "reward": task.reward,
@@ -364,6 +366,7 @@ def _terms(joining: "Joining") -> dict[str, Any]:
 
 def _show_network(answer: dict[str, Any]) -> None:
     from bflnode.node.commands.console.measures import class_list
+    from bflnode.node.commands.datasets.query_report import part_facts
     from bflnode.node.formatting import tokens_text
 
     _show_founders(answer["founders"])
@@ -375,6 +378,9 @@ def _show_network(answer: dict[str, Any]) -> None:
     learnt = f"{printable(answer['target'])} from {answer['columns']} columns, " if answer["target"] else ""
     newcomers = f"{answer['admits']} can admit {answer['newcomers']}" if answer["newcomers"] else "none"
     start = f", starting from model {short(answer['initial_model'])}" if answer["initial_model"] else ""
+    task = f"{learnt}{answer['model_label']}: {classes}; {answer['rounds']} learning rounds{start}"
+    if answer.get("analysis") and answer["query"] and not answer["target"]:
+        task = f"analysis of the founders' tables; rounds: at most {answer['rounds']}"
     seen = "only nodes with the pre-shared network key can connect" if answer["private"] else "anybody can connect"
     facts(
         [
@@ -383,7 +389,8 @@ def _show_network(answer: dict[str, Any]) -> None:
             ("compare", f"{answer['code']}: the other founders must see the same code, ask them by phone"),
             ("edition", answer["edition"]),
             ("you are", answer["own"]),
-            ("task", f"{learnt}{answer['model_label']}: {classes}; {answer['rounds']} learning rounds{start}"),
+            ("task", task),
+            *part_facts(answer["query"]),
             ("method", answer["method"]),
             ("reward", f"{tokens_text(answer['reward'])} per learning round, shared among all participants"),
             ("votes", f"one of {len(answer['founders'])}: each founder stakes {tokens_text(answer['stake'])}"),

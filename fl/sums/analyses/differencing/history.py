@@ -8,11 +8,14 @@ import numpy as np
 from bflnode.fl.sums.ring import Vector
 
 from .columns import Columns, Keys, Positions, positions_in
-from .leverage import HISTORY_WIDTH, History, Membership, isolates, per_person, projection
+from .leverage import HISTORY_WIDTH, Bits, History, Membership, isolates, per_person, projection
 from .pins import Pin
 
 MIN_RISE = 0.1
 """The rise of a person's leverage from which a warning blames empty cells."""
+
+ALONE = 1 - 1e-6
+"""The leverage of a person whom a combination of sets has alone, less rounding error."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -43,19 +46,43 @@ def history_of(own: Pin, present: Columns, earlier: Iterable[Earlier], min_cell:
     return History(history.bits, history.weights, history.gone, omitted[omitted >= 0])
 
 
-def empty_cell_rows(own: Pin, present: Columns, persons: Keys | None, earlier: Iterable[Earlier], min_cell: int) -> int:
-    """The number of people whom the sets isolate within this site only because of empty cells."""
+@dataclass(frozen=True, slots=True)
+class Isolated:
+    """The people whom a task's sets isolate within one site, and whom the earlier sets did not.
+
+    Attributes:
+        by_overlap: people who stand alone only when the task's sets are combined with earlier ones.
+        by_empty_cells: people who are isolated only because of empty cells.
+    """
+
+    by_overlap: int
+    by_empty_cells: int
+
+
+def newly_isolated(
+    own: Pin, present: Columns, persons: Keys | None, earlier: Iterable[Earlier], min_cell: int
+) -> Isolated:
+    """What the leverage rule would find if this site were alone. Other sites' people may hide these."""
     earlier = list(earlier)
-    histories = history_of(own, present, earlier, min_cell), _combined(len(present), earlier, "actual")[0]
-    found = []
-    for bits, history in zip((own.chosen, own.actual), histories, strict=True):
+
+    def leverages(bits: Bits, history: History) -> tuple[Vector, Vector, Vector]:
+        """In all sets, in the earlier ones, and in the task's."""
         sets = np.empty((len(bits), len(present)), np.bool_)
         sets[:, present.order] = np.unpackbits(bits, axis=1, count=len(present))
         weights = projection(b"", len(sets)) if len(sets) > HISTORY_WIDTH else None
         membership = Membership(history, sets, weights)
-        found.append(per_person(membership.leverages(membership.intersections(), range(membership.width)), persons))
-    chosen, actual = found
-    return int(np.count_nonzero(isolates(actual, min_cell) & (actual >= chosen + MIN_RISE)))
+        matrix, columns = membership.intersections(), range(membership.width)
+        both, before, alone = (
+            per_person(membership.leverages(matrix, part), persons)
+            for part in (columns, columns[:HISTORY_WIDTH], columns[HISTORY_WIDTH:])
+        )
+        return both, before, alone
+
+    chosen, chosen_before, alone = leverages(own.chosen, history_of(own, present, earlier, min_cell))
+    actual, actual_before, _ = leverages(own.actual, _combined(len(present), earlier, "actual")[0])
+    by_overlap = (chosen >= ALONE) & (np.maximum(chosen_before, alone) < ALONE)
+    by_empty_cells = isolates(actual, min_cell) & (actual >= np.maximum(chosen, actual_before) + MIN_RISE)
+    return Isolated(int(np.count_nonzero(by_overlap)), int(np.count_nonzero(by_empty_cells)))
 
 
 def _combined(rows: int, earlier: Sequence[Earlier], field: str) -> tuple[History, Keys]:

@@ -44,6 +44,11 @@ class Pin:
     actual: Bits
     report_times: Mapping[str, tuple[float, ...]]
 
+    @property
+    def has_empty_cells(self) -> bool:
+        """Whether empty cells change any of the row sets."""
+        return not np.array_equal(self.chosen, self.actual)
+
 
 @dataclass(frozen=True, slots=True)
 class Comparison:

@@ -38,6 +38,18 @@ class Use:
         """The person of each row; None without identifiers."""
         return persons_of(self.shard)
 
+    @property
+    def columns_with_empty_cells(self) -> list[str]:
+        """The task's columns that have an empty cell in a row which it would otherwise use."""
+        is_moved = (self.sets != self.actual).any(axis=0)
+        tables = [part.exact for part in (self.shard.train, held_out(self.shard)) if part.exact is not None]
+        return [
+            column.name
+            for position, column in enumerate(Schema.from_bytes(self.shard.schema).columns)
+            if column.name in self.overlaps.columns
+            and np.isnan(np.concatenate([table[:, position] for table in tables])[is_moved]).any()
+        ]
+
     @cached_property
     def pin(self) -> Pin:
         """The record that later tasks are compared with."""

@@ -169,6 +169,8 @@ class Member:
             return self.failed(stage, replace(state, arrays={**arrays, **state.arrays}), state.status)
         if self._site_terms:
             state = state.updated({name: before[name] for name in (site_estimates.ROWS, site_estimates.ESTIMATES)})
+        if "sites_with_rows" in before.arrays and before.number("sites_with_rows") < before.sites:
+            state = state.updated({"sites_with_rows": before["sites_with_rows"]})
         if not self._has_subset:
             return state
         excluded = before.number("excluded")

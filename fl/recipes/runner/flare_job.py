@@ -15,6 +15,7 @@ from typing import Any, NoReturn
 from unittest.mock import patch
 
 import numpy as np
+import nvflare.recipe  # noqa: F401 - `patch` would hide which of its dependencies is missing
 from nvflare.apis.fl_component import FLComponent
 from nvflare.apis.job_def import SERVER_SITE_NAME
 from nvflare.app_common.np.constants import NPConstants

@@ -86,8 +86,8 @@ def task_json(state: StateReader, task: Task, blobs: BlobStore | None = None) ->
     is_waiting = task.status in (TaskStatus.PROPOSED, TaskStatus.REGISTRATION)
     last = replace(task, is_extended=True) if task.approval_ms else task  # the first deadline only extends the wait
     valuation = VALUATIONS.get(state, task.id)
-    found: learning_types.TaskDetails = {  # type: ignore[typeddict-item]  # mypy asks for the optional `selection` here
-        **task_line(task, blobs),
+    found: learning_types.TaskDetails = {
+        **task_line(task, blobs),  # type: ignore[typeddict-item]  # mypy asks for the optional `selection` here
         "specification": record_to_json(task.specification),
         "participants": [_participant_json(state, task, entry, told.get(entry.account)) for entry in participants],
         "terms": None if task.terms is None else record_to_json(task.terms),

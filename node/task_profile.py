@@ -111,6 +111,11 @@ class TaskProfile:
     valuation_needs_approval: bool
     """Contribution evaluation runs code that a validator's owner must have approved."""
 
+    @property
+    def counts_in_pins(self) -> bool:
+        """The result is a table of exact statistics, which the differencing rules compare with those of other tasks."""
+        return self.needs_exact_consent and not self.has_model
+
 
 def task_profile(specification: TaskSpecification, terms: Terms | None) -> TaskProfile:
     """The profile of a task, from a draft, a genesis or the state."""

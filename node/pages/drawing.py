@@ -53,7 +53,7 @@ class Drawing:
         self._parts: list[str] = []
         self._bottom = 0.0
 
-    def add(self, tag: str, content: str = "", **attributes: str | float) -> None:
+    def add(self, tag: str, content: str = "", /, **attributes: str | float) -> None:
         """Add an element. `content` is markup; underscores in the names of attributes become hyphens."""
         self._parts.append(_element(tag, content, attributes))
 

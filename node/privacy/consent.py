@@ -8,7 +8,6 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from types import MappingProxyType
 
-from bflnode.consensus.chain.sum_terms import FIRST_VERSION
 from bflnode.consensus.chain.terms import selection_of
 from bflnode.fl.formulas.plan import Analysis
 from bflnode.node.state.privacy_ledger import Approval, Entry, Event
@@ -131,16 +130,11 @@ def beyond_blanket_consent(store: DatasetStore, task: TaskView, name: str) -> li
     found = [f"the filter {text}" for text in filter_texts(store, task, name)]
     policy, default = store.policy(name), Policy()
     is_stricter = (policy.min_cell, policy.max_leverage) != (default.min_cell, default.max_leverage)
-    if is_unstaged(task) and (is_stricter or name in store.table_names()):  # earlier consent was given to version 1
+    if task.is_unstaged and (is_stricter or name in store.table_names()):  # earlier consent was given to version 1
         found.append(UNSTAGED)
     request = Request() if task.profile.has_model else request_of(store, task)
     found += [f"a {one.task.analysis.label}" for one in request.analyses if one.task.method not in BLANKET_KINDS]
     return list(dict.fromkeys((*found, *(part for analysis in request.planned for part in _new_parts(analysis)))))
-
-
-def is_unstaged(task: TaskView) -> bool:
-    """Whether an exact analysis lacks the staged release: on an older edition, or by its requester's choice."""
-    return not task.profile.has_model and task.sums is not None and task.sums.version == FIRST_VERSION
 
 
 def approve_command(task: TaskView) -> str:

@@ -11,7 +11,7 @@ from typing import Annotated, Any, Self
 from bflnode.consensus.chain.edition import rules_of
 from bflnode.consensus.chain.genesis import Genesis
 from bflnode.consensus.chain.specification import TaskSpecification
-from bflnode.consensus.chain.sum_terms import SumTerms
+from bflnode.consensus.chain.sum_terms import FIRST_VERSION, SumTerms
 from bflnode.consensus.chain.task import LearningRound, Participant, SettledRound, Task, TaskStatus
 from bflnode.consensus.chain.terms import NO_BLOB, Terms, is_analysis, is_masked, sums_of
 from bflnode.consensus.codec.record_json import parse_record, record_to_json
@@ -107,6 +107,11 @@ class TaskView(Record):
     def is_analysis(self) -> bool:
         """Whether the task computes exact statistics. An analysis with an epsilon is a private task like any other."""
         return is_analysis(self.terms) and not self.is_private
+
+    @property
+    def is_unstaged(self) -> bool:
+        """Whether an exact analysis lacks the staged release: on an older edition, or by its requester's choice."""
+        return self.is_analysis and self.sums is not None and self.sums.version == FIRST_VERSION
 
     @property
     def has_exact_sums(self) -> bool:

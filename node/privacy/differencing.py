@@ -228,7 +228,7 @@ class _Check:
         return self._pins[key]
 
     def _is_open_analysis(self, other: TaskView) -> bool:
-        return other.is_open and other.is_analysis and other.id != self._task.id
+        return other.is_open and other.profile.counts_in_pins and other.id != self._task.id
 
     def _included(self, other: TaskView) -> tuple[int, ...] | None:
         """An open task is included once it has reached its own matrix; before that, its matrix includes this task."""
@@ -242,7 +242,7 @@ class _Check:
         return [
             other
             for other in self._context.tasks[: sent.tasks]
-            if other.is_analysis and other.id != self._task.id and sent.open.get(other.key, ()) is not None
+            if other.profile.counts_in_pins and other.id != self._task.id and sent.open.get(other.key, ()) is not None
             if other.key in sent.open or released_cohort(self._store, other)
         ]
 

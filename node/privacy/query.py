@@ -7,6 +7,7 @@ other machines can get.
 from contextlib import suppress
 
 from bflnode.consensus.chain.genesis import Genesis
+from bflnode.consensus.chain.terms import plan_id
 from bflnode.consensus.codec.keys import account_text
 from bflnode.fl.data.samples import DatasetError, load_shard
 from bflnode.fl.formulas.terms import number_text, quoted
@@ -20,7 +21,7 @@ from bflnode.node.workers.sum_jobs import sum_task
 
 from .cohort_rules import newcomer_warning
 from .cohorts import member_names
-from .consent import NAMED_CONSENTS, UNSTAGED, is_unstaged, needed_consents
+from .consent import NAMED_CONSENTS, UNSTAGED, needed_consents
 from .context import NO_TASK, Context, TaskView
 from .differencing import warnings as row_set_warnings
 from .enrolment import Consent, approval_entry, candidates
@@ -83,7 +84,7 @@ def founding_parts(genesis: Genesis, schema: bytes, plan: bytes) -> list[QueryPa
         return []
     if task.profile.has_model:
         return _model_parts(task, Schema.from_bytes(schema))
-    files = {first.terms.schema: schema, **({task.sums.plan: plan} if task.sums else {})}
+    files = {first.terms.schema: schema, plan_id(first.terms): plan}
     request = request_for(sum_task(first.specification, first.terms, lambda blob: files.get(blob, b"")))
     return [_analysis_part(one) for one in request.analyses]
 
@@ -121,9 +122,9 @@ def _add_verdict(query: Query, gate: Gate, context: Context, task: TaskView) -> 
     """Add the warnings that involve other tasks, and raise the gate's refusal of an approval."""
     store = gate.store
     entry = approval_entry(gate, context, task, query["dataset"], Consent.EXACT, named=list(query["consents"]))
-    if task.profile.needs_exact_consent and not task.profile.has_model:
+    if task.profile.counts_in_pins:
         others = list(other_analyses(store, context, task, entry.budget))
-        query["warnings"] += [f"it has {UNSTAGED}"] * is_unstaged(task)
+        query["warnings"] += [f"it has {UNSTAGED}"] * task.is_unstaged
         query["warnings"] += filter(None, [newcomer_warning(store, context, task)])
         query["warnings"] += site_intercept_warnings(store, task, others)
         with suppress(PolicyError):  # the check below gives the reason

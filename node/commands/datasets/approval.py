@@ -344,7 +344,7 @@ def _awaited_sites(gate: "Gate", context: "Context", task: "TaskView", name: str
     from bflnode.node.privacy.cohorts import names_text, released_cohort
     from bflnode.node.privacy.exact import other_analyses
 
-    if not (task.is_analysis and task.takes_abstentions):
+    if not (task.profile.counts_in_pins and task.takes_abstentions):
         return ""
     others = list(other_analyses(gate.store, context, task, gate.store.policy(name).budget))
     earlier = {account for other in others for account in released_cohort(gate.store, other)}

@@ -3,6 +3,7 @@
 from collections.abc import Iterator, Mapping
 from typing import TYPE_CHECKING
 
+from bflnode.fl.sums.analysis_registry import ANALYSIS_KINDS
 from bflnode.node.api.query_types import Query, QueryPart
 
 if TYPE_CHECKING:
@@ -62,7 +63,7 @@ def _rows_text(part: QueryPart, dataset: str) -> str:
     assert rows is not None, "the caller has checked"
     if rows["are_test_rows"]:
         return f"the {rows['kept']:,} test rows of dataset {dataset}"
-    lack = "without the outcome" if part["kind"] in ("newton", "gradient") else "incomplete"
+    lack = "incomplete" if part["kind"] in ANALYSIS_KINDS else "without the outcome"
     reasons = {"outside the subset": rows["outside_subset"], lack: rows["dropped"] - rows["outside_subset"]}
     why = ", ".join(f"{count:,} {reason}" for reason, count in reasons.items() if count)
     return f"{rows['kept']:,} kept and {rows['dropped']:,} dropped{f' ({why})' if why else ''} in dataset {dataset}"

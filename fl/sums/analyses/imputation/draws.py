@@ -29,7 +29,7 @@ class RandomStream:
         self._calls += 1
         stream = hashlib.shake_256(b"bflnode imputation" + self._calls.to_bytes(4, "big") + self._key)
         words = np.frombuffer(stream.digest(8 * int(np.prod(shape))), "<u8")
-        return (((words >> np.uint64(12)) + 0.5) / 2.0**52).reshape(shape)
+        return np.asarray(((words >> np.uint64(12)) + 0.5) / 2.0**52, np.float64).reshape(shape)
 
     def normal(self, *shape: int) -> Vector:
         """Standard normal numbers."""

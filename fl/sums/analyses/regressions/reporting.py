@@ -7,13 +7,13 @@ import numpy as np
 from bflnode.fl.formulas.terms import quoted, value_text
 from bflnode.fl.formulas.text import formula_text, subset_text
 from bflnode.fl.sums.analyses.design import Design, reference_levels
-from bflnode.fl.sums.analyses.imputation.reporting import imputation, imputation_notes
 from bflnode.fl.sums.analyses.results import ALL_TERMS, Coefficient, Findings, ModelOptions, ReferenceLevel, TermGroup
 from bflnode.fl.sums.analyses.state import State
 from bflnode.fl.sums.linalg import symmetric
 
 from .diagnostics import term_groups
 from .families import Family
+from .imputation_report import imputation, imputation_notes
 from .inference import InferenceError, barnard_rubin, chi_squared_test, estimate, wald_test
 
 EVENTS_PER_TERM = 10

@@ -9,7 +9,6 @@ from bflnode.fl.data.samples import Shard
 from bflnode.fl.sums.analyses.cells import SUPPRESSED
 from bflnode.fl.sums.analyses.comparisons import site_estimates
 from bflnode.fl.sums.analyses.engine import LAYOUTS, SingleAnalysis
-from bflnode.fl.sums.analyses.imputation.cross_products import ImputedCrossProducts
 from bflnode.fl.sums.analyses.imputation.regression import ImputedRegression
 from bflnode.fl.sums.analyses.layout import Layout, Parts, Sums, as_counts, packed_length
 from bflnode.fl.sums.analyses.limits import MAX_LEVERAGE, MIN_CELL
@@ -22,6 +21,7 @@ from bflnode.fl.tensors.weights import Tensors
 
 from .cross_products import PRODUCTS, CrossProducts
 from .expansion import MemberTask
+from .imputed_products import ImputedCrossProducts
 from .margins import Margins
 from .site_rules import SiteRules
 from .thresholds import small_groups

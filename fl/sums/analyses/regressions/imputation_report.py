@@ -3,10 +3,11 @@
 import math
 from collections.abc import Iterator
 
-from bflnode.fl.sums.analyses.regressions.families import Family
 from bflnode.fl.sums.analyses.results import Findings, Imputation
 from bflnode.fl.sums.analyses.state import State
 from bflnode.fl.sums.analysis_registry import IMPUTATION_SWEEPS
+
+from .families import Family
 
 SLOW_SHARE = 0.75
 """A chain's error shrinks by about the missing share in each sweep. Above this, more than 1 % of it remains."""

@@ -5,13 +5,13 @@ from collections.abc import Sequence
 import numpy as np
 
 from bflnode.fl.data.samples import Shard
+from bflnode.fl.sums.analyses.imputation.regression import ImputedRegression
 from bflnode.fl.sums.analyses.layout import as_counts
 from bflnode.fl.sums.analyses.rows import Rows
-from bflnode.fl.sums.analyses.staged.cross_products import PRODUCTS, CrossProducts, Leverage
 from bflnode.fl.sums.analyses.state import State
 from bflnode.fl.sums.ring import Vector
 
-from .regression import ImputedRegression
+from .cross_products import PRODUCTS, CrossProducts, Leverage
 
 
 class ImputedCrossProducts(CrossProducts):

@@ -118,10 +118,13 @@ def _run_job_script(arguments: str) -> tuple[str, dict[str, Any]]:
     def of_job(job: Any, *_: Any, **__: Any) -> NoReturn:
         raise _Intercepted("", job)
 
-    replacements = {
+    def of_environment(_: Any, job: Any) -> NoReturn:
+        of_job(job)
+
+    replacements: dict[str, Any] = {
         **dict.fromkeys(("recipe.spec.Recipe.run", "recipe.spec.Recipe.export"), of_recipe),
         **dict.fromkeys(("FedJob.simulator_run", "FedJob.export_job"), of_job),
-        **dict.fromkeys(("recipe.PocEnv.deploy", "recipe.ProdEnv.deploy"), lambda _, job: of_job(job)),
+        **dict.fromkeys(("recipe.PocEnv.deploy", "recipe.ProdEnv.deploy"), of_environment),
         **dict.fromkeys(
             ("recipe.add_experiment_tracking", "recipe.utils.add_experiment_tracking"), lambda *_, **__: warn(_TRACKING)
         ),
@@ -195,7 +198,7 @@ def _aggregation(controller: Any, components: Mapping[str, Any]) -> tuple[dict[s
         if any(value.values()) if isinstance(value, dict) and averaging is not controller else value:
             return {}, f"it sets {option}"
     settings = {} if getattr(averaging, "_weigh_by_local_iter", True) else {"weighting": "uniform"}
-    if _kind(generator) != _FEDOPT:
+    if generator is None or _kind(generator) != _FEDOPT:
         return settings, ""
     if generator.lr_scheduler_args is not None:
         return {}, "its server has a learning rate scheduler"

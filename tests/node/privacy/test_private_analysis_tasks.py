@@ -56,6 +56,9 @@ async def test_repeated_counts_of_changing_rows_are_allowed_until_the_budget_is_
         await world.play()
         assert world.chain.task.status is TaskStatus.DONE
         world.sites[0].withdraw_patient()
+    first = world.sites[0]
+    uses = signed_report(first.gate, first.context(), world.chain.keys[0], world.chain.chain_id)["report"]["uses"]
+    assert [use["rows"] for use in uses] == [ROWS, ROWS - 1]
     publish(world, Method.DESCRIBE, 3)
     await world.step()
     assert all("training.epsilon is 4" in site.refusal for site in world.sites)

@@ -31,6 +31,15 @@ def inspector(root: Path, harness: Harness, actor: int = 0) -> Iterator[Inspecto
         )
 
 
+def test_a_task_without_participants_closes_when_the_time_for_approvals_ends(tmp_path: Path) -> None:
+    harness = network()
+    publish(harness)
+    accept(harness)
+    with inspector(tmp_path, harness) as asked:
+        found = asked.task("order")
+    assert found["closes_ms"] == harness.task.opened_ms + 7 * 24 * 3600 * 1000
+
+
 def test_a_proposed_task_says_for_whose_acceptance_it_waits_and_how_long(tmp_path: Path) -> None:
     harness = network()
     publish(harness)

@@ -47,7 +47,9 @@ _INSTEAD: Mapping[str, str] = {
     **dict.fromkeys(("ns", "bs", "rcs", "cr", "s", "pspline"), _SPLINE),
     **dict.fromkeys(("I", "poly", "^", "**"), _POWER),
     **dict.fromkeys(("factor", "as.factor", "C"), _CATEGORY),
-    **{key: f"use the setting `{key}`" for key in ("offset", "strata")},
+    "offset": "use the setting `offset`",
+    "strata": "sites are already strata, so remove strata(site); for a column, use the setting `strata`",
+    "Surv": "put ~ between the outcome and the terms, as in Surv(TIME, OUTCOME == EVENT) ~ TERMS",
     **dict.fromkeys(("/", "%in%"), "write a nested term as a + a:b, and another unit as per(age, 10)"),
     "sqrt": "write power(COLUMN, 0.5)",
     "relevel": "write reference(COLUMN, LEVEL)",
@@ -128,11 +130,15 @@ class _Parser:
                 times.append(self._column().name)
                 tokens.take()
             if not times:
-                tokens.fail(start, "write Surv(TIME, OUTCOME) or Surv(ENTRY, TIME, OUTCOME)")
+                tokens.fail(start, "write Surv(TIME, OUTCOME == EVENT) or Surv(ENTRY, TIME, OUTCOME == EVENT)")
             roles = dict(zip(("time", "entry"), reversed(times), strict=False))
         if tokens.peek(1).is_one_of("("):
+            if not is_survival and tokens.peek().text.casefold() == "surv":
+                tokens.fail(tokens.peek(), "write Surv, with a capital S")
             tokens.fail(tokens.peek(), "the outcome cannot be transformed: name a column of the schema")
         roles["outcome"] = (column := self._column()).name
+        if tokens.peek().is_one_of("="):
+            tokens.fail(tokens.peek(), "write == between the outcome and its event")
         if tokens.accept("=="):
             roles["event"] = str(self._value(column))
         if is_survival:
@@ -211,7 +217,8 @@ class _Parser:
             return Factor("column", self._column().name)
         if start.text not in FUNCTIONS:
             advice = _INSTEAD.get(start.text, f"choose from {', '.join(FUNCTIONS)}")
-            tokens.fail(start, f"this function is not available: {advice}")
+            problem = "the ~ is missing or misplaced" if start.text == "Surv" else "this function is not available"
+            tokens.fail(start, f"{problem}: {advice}")
         tokens.take()
         tokens.take()
         column, level, numbers = self._column(), "", list[float]()

@@ -82,7 +82,9 @@ class Factor:
         fewest, most = NUMBER_COUNTS[self.kind]
         if not fewest <= len(self.numbers) <= most:
             wanted = f"{fewest} to {most} numbers" if fewest < most else "one number" if most else "no number"
-            raise PlanError(f"{self.kind}() has {len(self.numbers)} numbers after its column: give {wanted}")
+            given = "1 number" if len(self.numbers) == 1 else f"{len(self.numbers)} numbers"
+            meaning = ", the positions of the knots, as in spline(age, 40, 55, 70)" * (self.kind == "spline")
+            raise PlanError(f"{self.kind}() has {given} after its column: give {wanted}{meaning}")
         check_ascending(self.numbers, f"the points of {self.kind}()")
         if self.kind == "power" and self.numbers[0] not in POWERS:
             raise PlanError(f"power() has another exponent: use one of {', '.join(map(number_text, POWERS))}")

@@ -18,6 +18,8 @@ from .result_text import p_text as p_text
 from .study_tables import plan_tables as plan_tables
 from .study_tables import study_tables
 
+_SINGULAR_UNITS = {"date": "day"} | {f"{unit}s": unit for unit in ("minute", "hour", "day", "week", "month", "year")}
+
 RATIOS = {name: kind.ratio for name, kind in ANALYSIS_KINDS.items() if kind.ratio}
 
 _METRICS = {
@@ -185,7 +187,7 @@ def term_label(term: Coefficient) -> str:
     """Such as "sex = M" or "weight (per kg)"."""
     if term["level"] is not None:
         return f"{term['column']} = {term['level']}"
-    unit = "day" if term["unit"] == "date" else term["unit"]
+    unit = _SINGULAR_UNITS.get(term["unit"], term["unit"])
     return f"{term['column']} (per {unit})" if unit else term["column"]
 
 

@@ -52,7 +52,8 @@ def _table_one(found: Findings, table: GroupTable) -> ResultTable:
 
 def _variable_rows(cells: Sequence[Variable]) -> Iterator[list[str]]:
     overall = cells[0]
-    name = f"{overall['name']} ({overall['unit']})" if overall["unit"] else overall["name"]
+    has_unit = overall["unit"] and overall["unit"].casefold() != overall["name"].casefold()
+    name = f"{overall['name']} ({overall['unit']})" if has_unit else overall["name"]
     if overall["mean"] is None:
         yield [f"{name}, n (%)" if overall["levels"] else name, *("withheld" * one["is_withheld"] for one in cells)]
     else:

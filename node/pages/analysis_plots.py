@@ -14,7 +14,7 @@ from bflnode.node.api.analysis_tables import RATIOS, p_text, term_label, title
 from bflnode.node.api.noisy_tables import is_noisy
 from bflnode.storage.durable import atomic_file
 
-from .curve_figures import draw_calibration, draw_histogram, draw_spline, draw_survival
+from .curve_figures import draw_calibration, draw_histogram, draw_spline, draw_survival, numbers_at_risk
 from .drawing import Drawing
 from .forest_figure import ForestRow, draw_forest
 
@@ -24,6 +24,7 @@ SPLINE_POINTS = 60
 MAX_LISTED = 40
 """Terms that an error message offers."""
 
+_CURVE_GAPS = ("No survival curve for", "Survival is not reported", "Survival curves end early")
 _NOISE = "Differentially private. Error bars are 95 % noise intervals, without sampling error."
 
 
@@ -308,17 +309,28 @@ def _survival(found: Findings) -> Iterator[_Sketch]:
             continue
         remark = f"Log-rank {_p_clause(test['p'])}" if test and test["term"] == column else ""
         drawing = draw_survival(curves, _with_unit(found, found["time"] or "Time"), remark)
-        absent = any(note.startswith("No survival curve for") and f" {column} = " in note for note in found["notes"])
+        named = " for all rows" if column is None else f" {column} = "
+        gaps = [note for note in found["notes"] if note.startswith(_CURVE_GAPS) and named in note]
+        has_dash = any(
+            time not in numbers_at_risk(curve) and time <= max(one["points"][-1]["time"] for one in curves)
+            for curve in curves
+            for time in curve.get("ticks", ())
+        )
         notes = [
             f"Event: {found['target'] or 'class'} = {found['event']}. Unadjusted estimates from binned times, with "
             "95 % confidence bands; lines join the reported points."
             + " The log-rank test is stratified by site."
             * bool(remark),
-            "A number at risk counts those without an event who were followed until at least its time.",
-            f"Levels of {column} with too few events have no curve." * absent,
+            "A number at risk counts those without an event who were followed until at least its time."
+            + " A dash marks a number that is not reported." * has_dash,
+            *gaps,
             *warnings(found, has_curves=True),
         ]
-        heading = "Kaplan-Meier survival" + ("" if column is None else f" by {column}")
+        heading = (
+            ("Unadjusted " if found["coefficients"] else "")
+            + "Kaplan-Meier survival"
+            + ("" if column is None else f" by {column}")
+        )
         yield _Sketch("survival", column or "", heading, drawing, notes)
 
 
@@ -350,7 +362,8 @@ def _with_unit(found: Findings, column: str) -> str:
 
 
 def _labelled(column: str, unit: str) -> str:
-    return f"{column} ({'days since 1970-01-01' if unit == 'date' else unit})" if unit else column
+    label = f"{column} ({'days since 1970-01-01' if unit == 'date' else unit})"
+    return column if unit.casefold() in ("", column.casefold()) and unit != "date" else label
 
 
 def _p_clause(p_value: float) -> str:

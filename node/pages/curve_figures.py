@@ -71,6 +71,9 @@ def draw_survival(curves: Sequence[Curve], time_title: str, remark: str) -> Draw
     end = max(point["time"] for curve in curves for point in curve["points"]) or 1.0
     across = Axis(0, end, left, left + PLOT_WIDTH, linear_ticks(0, end))
     times, is_regular = _risk_times(at_risk, across, count_width)
+    if ticks := curves[0].get("ticks"):
+        widest = {time: max(f"{time:.10g}", f"{max(one[0] for one in at_risk):,}", key=text_width) for time in ticks}
+        times, is_regular = [time for time in spaced(across, widest, 12) if time <= end], True
     if is_regular:
         across = replace(across, ticks={time: f"{time:.10g}" for time in times})
     down = Axis(0, 1, top + PLOT_HEIGHT, top, linear_ticks(0, 1, 5))
@@ -92,6 +95,8 @@ def draw_survival(curves: Sequence[Curve], time_title: str, remark: str) -> Draw
         _draw_sample(drawing, MARGIN, y - MIDDLE, style)
         drawing.text(MARGIN + SAMPLE_WIDTH, y, shortened(label, arm_width))
         numbers = {time: f"{counts[time]:,}" for time in (*times, max(counts)) if time in counts}
+        if ticks:
+            numbers = {time: numbers.get(time, "\N{EN DASH}") for time in times}
         for time, text in spaced(across, numbers, 12).items():
             drawing.text(across(time), y, text, "middle")
     return drawing

@@ -10,6 +10,7 @@ from bflnode.node.commands.console.options import UNREACHABLE, CommandError
 from bflnode.node.config.home import HomeError
 from bflnode.node.config.toml_file import TomlFileError
 from bflnode.node.keys.signer_messages import SignerError
+from bflnode.node.pages.analysis_plots import FigureError
 from bflnode.node.tasks.builder import OrderError
 from bflnode.storage.errors import StorageError
 
@@ -19,7 +20,7 @@ class StudyError(Exception):
 
 
 class SettingsError(StudyError, ValueError):
-    """An invalid formula, setting or data dictionary. Nothing was published."""
+    """An invalid formula, setting, data dictionary or term of a figure. Nothing was published."""
 
 
 class PublicationError(StudyError):
@@ -39,7 +40,7 @@ def translated(kind: type[StudyError] = StudyError) -> Iterator[None]:
     """Turn the errors that the command line prints into public exceptions; `kind` is for those without their own."""
     try:
         yield
-    except (OrderError, PlanError, TomlFileError, DatasetError) as error:
+    except (OrderError, PlanError, TomlFileError, DatasetError, FigureError) as error:
         raise SettingsError(str(error)) from None
     except UnreachableError:
         raise

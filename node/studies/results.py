@@ -18,7 +18,7 @@ from bflnode.node.pages import analysis_plots
 from bflnode.node.pages.analysis_files import result_files, write_files
 from bflnode.node.pages.analysis_plots import Figure
 
-from .errors import AnalysisFailed, StudyError
+from .errors import AnalysisFailed, StudyError, translated
 from .summary import Summary
 
 _ESTIMATE_KEYS = ("coef", "se", "coef_low", "coef_high", "p")
@@ -217,7 +217,8 @@ class Results:
 
     def figures(self, terms: Sequence[str] = ()) -> dict[str, Figure]:
         """All figures, by the names of their SVG files. `terms` chooses the rows of forest plots."""
-        return analysis_plots.figures(self.findings, terms)
+        with translated():
+            return analysis_plots.figures(self.findings, terms)
 
     def plot(self, kind: str, subject: str | None = None, *, terms: Sequence[str] = ()) -> Figure:
         """One figure, such as `plot("forest")`, `plot("survival", "arm")` or `plot("spline", "age")`.
@@ -233,7 +234,11 @@ class Results:
             return chosen[0]
         if len({one.analysis for one in chosen}) > 1:
             raise StudyError(f"several analyses have such a figure: select one, such as {self._example}")
-        calls = dict.fromkeys(f"plot({one.kind!r}, {one.subject!r})" for one in chosen or figures)
+        with_subjects = {one.kind for one in figures if one.subject}
+        calls = dict.fromkeys(
+            f"plot({one.kind!r}, {one.subject!r})" if one.kind in with_subjects else f"plot({one.kind!r})"
+            for one in chosen or figures
+        )
         advice = f"choose from {', '.join(calls)}" if calls else "it has none at all"
         raise StudyError(f"{self.name} has {'several such figures' if chosen else 'no such figure'}: {advice}")
 
@@ -245,7 +250,8 @@ class Results:
         Raises:
             FileExistsError: a file exists with other content, and `force` is false. Nothing was written.
         """
-        files = result_files(self.findings, figures=figures, terms=terms)
+        with translated():
+            files = result_files(self.findings, figures=figures, terms=terms)
         return write_files(expanded(Path(folder)), files, force=force)
 
     def __repr__(self) -> str:
@@ -288,8 +294,7 @@ class Results:
 
     def _restrictions(self, hypothesis: Any) -> list[Mapping[str, float]]:
         if isinstance(hypothesis, str):
-            groups = {one["term"]: one["coefficients"] for one in self.findings["term_groups"]}
-            return [{name: 1.0} for name in groups.get(hypothesis, [hypothesis])]
+            return [{name: 1.0} for name in inference.coefficient_names(self.findings, hypothesis)]
         if hasattr(hypothesis, "keys"):
             return [dict(hypothesis)]
         rows, names = hypothesis.tolist() if hasattr(hypothesis, "tolist") else hypothesis, self.params.index

@@ -5,7 +5,7 @@ from html import escape
 
 from bflnode.fl.sums.analyses.results import Findings
 from bflnode.node.api.analysis_export import members
-from bflnode.node.api.analysis_tables import result_tables, summary, survival_table, title
+from bflnode.node.api.analysis_tables import plan_tables, result_tables, summary, survival_table, title
 from bflnode.node.api.result_table import ResultTable, visible_text
 
 
@@ -48,5 +48,5 @@ def _parts(found: Findings) -> Iterator[ResultTable | str]:
             yield from (survival_table(one, curve) for curve in one["curves"][:1])
         yield from one["notes"]
     if found.get("analyses"):
-        yield from result_tables(found)
+        yield from plan_tables(found)
         yield from found["notes"]

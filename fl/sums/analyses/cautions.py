@@ -7,9 +7,10 @@ from bflnode.fl.tables.schemas.columns import CategoryColumn, SchemaColumn
 
 from .cells import SUPPRESSED
 from .changes import ChangeCounts, other_codes
-from .curves.kaplan_meier import MAX_LEVELS, MIN_POINTS, SurvivalCurves
+from .curves.gaps import Gap
+from .curves.kaplan_meier import MAX_BINNING_ERROR, MAX_LEVELS, MIN_POINTS, SurvivalCurves
 from .limits import MIN_CELL, ROWS_PER_BIN
-from .results import Change, Curve, CurvePoint, Findings
+from .results import Change, CurvePoint, Findings
 from .state import State
 from .survival import MAX_GROUPINGS
 
@@ -55,40 +56,54 @@ def _accounts_for_repeats(state: State) -> bool:
     return "sites_without_unit" in state.arrays and not state.number("sites_without_unit")
 
 
-def curve_notes(found: Findings, survival: SurvivalCurves, columns: Sequence[SchemaColumn]) -> Iterator[str]:
-    """Name the curves and the report times that the result lacks."""
-    events = ROWS_PER_BIN * (1 if survival.report_times else MIN_POINTS)
-    needs = f"A curve needs about {events} events, and enough patients who are followed past its points"
-    if not found["curves"]:
-        yield f"There are no survival curves. {needs}."
+def curve_notes(state: State, survival: SurvivalCurves, columns: Sequence[SchemaColumn]) -> Iterator[str]:
+    """Name the curves, ends of curves and report times that the result lacks, each with its reason."""
+    if "curve gaps" not in state.arrays:
+        yield "There are no survival curves. The disclosure checks withheld the outcome or the follow-up time."
         return
-    shown = {(curve["column"], curve["level"]) for curve in found["curves"]}
-    absent, ungrouped = [] if (None, None) in shown else ["all rows"], []
-    for position, column in enumerate(columns):
-        if isinstance(column, CategoryColumn) and position not in survival.groupings:
-            ungrouped.append(column.name)
-        elif isinstance(column, CategoryColumn):
-            absent += [f"{column.name} = {level}" for level in column.levels if (column.name, level) not in shown]
-    if absent:
-        yield (
-            f"No survival curve for {', '.join(absent)}. {needs}; it is also withheld if subtracting it from the "
-            "overall curve would expose a small group."
-        )
-    if ungrouped:
+    gaps, reasons = [Gap(int(gap)) for gap in state["curve gaps"]], _gap_reasons(bool(survival.report_times))
+    if not any(f"curve {index}" in state.arrays for index in range(len(gaps))):
+        yield f"There are no survival curves. {reasons[gaps[0]]}"
+        return
+    absent, unreported, short = (dict[Gap, list[str]]() for _ in range(3))
+    for index, (group, gap) in enumerate(zip(survival.groups, gaps, strict=True)):
+        label = "all rows"
+        if group is not None and isinstance(column := columns[group[0]], CategoryColumn):
+            label = f"{column.name} = {column.levels[group[1]]}"
+        if f"curve {index}" not in state.arrays:
+            absent.setdefault(gap, []).append(label)
+        elif gap:
+            short.setdefault(gap, []).append(f"at {state[f'curve {index}'].reshape(-1, 5)[-1, 0]:g} for {label}")
+        own = state.arrays.get(f"curve {index} gaps", ())
+        for reason in sorted({Gap(int(one)) for one in own if one}):
+            times = (f"{time:g}" for time, one in zip(survival.report_times, own, strict=True) if one == reason)
+            unreported.setdefault(reason, []).append(f"at {', '.join(times)} for {label}")
+    yield from (f"No survival curve for {', '.join(labels)}. {reasons[gap]}" for gap, labels in absent.items())
+    categories = (at for at, column in enumerate(columns) if isinstance(column, CategoryColumn))
+    if ungrouped := [columns[at].name for at in categories if at not in survival.groupings]:
         limit = f"the first {MAX_GROUPINGS} columns with 2 to {MAX_LEVELS} levels"
         yield f"No survival curves by {', '.join(ungrouped)}: only {limit} get them."
-    if gaps := [text for curve in found["curves"] if (text := _unreported(curve, survival.report_times))]:
-        yield (
-            f"Survival is not reported {'; '.join(gaps)}. Each report time needs about {ROWS_PER_BIN} events, "
-            f"{MIN_CELL} or none since the previous one, and enough patients who are still followed."
-        )
+    yield from (f"Survival is not reported {'; '.join(texts)}. {reasons[gap]}" for gap, texts in unreported.items())
+    yield from (f"Survival curves end early {'; '.join(texts)}. {reasons[gap]}" for gap, texts in short.items())
 
 
-def _unreported(curve: Curve, report_times: Sequence[float]) -> str:
-    reported = {point["time"] for point in curve["points"]}
-    times = ", ".join(f"{time:g}" for time in report_times if time not in reported)
-    group = "all rows" if curve["column"] is None else f"{curve['column']} = {curve['level']}"
-    return f"at {times} for {group}" if times else ""
+def _gap_reasons(has_report_times: bool) -> dict[Gap, str]:
+    fewer = f"with report_times, {ROWS_PER_BIN} give one point"
+    few_new = f"An estimate would reveal a count of fewer than {MIN_CELL} events since the previous point."
+    return {
+        Gap.FEW_EVENTS: f"A curve needs {ROWS_PER_BIN} events."
+        if has_report_times
+        else f"A curve needs {ROWS_PER_BIN * MIN_POINTS} events; {fewer}.",
+        Gap.WITHHELD: "Such a curve would expose a small group, by itself or subtracted from the other results.",
+        Gap.FEW_AT_RISK: "Too few rows are followed for longer.",
+        Gap.BINNING: "So many rows are censored in the next interval that binning could move the estimate by more than "
+        f"{MAX_BINNING_ERROR:g}.",
+        Gap.FEW_POINTS: few_new
+        if has_report_times
+        else f"The events fall into too few intervals for {MIN_POINTS} points: choose the times with report_times.",
+        Gap.FEW_NEW_EVENTS: few_new,
+        Gap.MANY_TIMES: f"A curve has at most one report time per {ROWS_PER_BIN} events.",
+    }
 
 
 def uncounted_merges(columns: Sequence[SchemaColumn]) -> Iterator[str]:

@@ -123,7 +123,7 @@ def _add_curves_and_cautions(found: Findings, analysis: Regression | Description
         found["notes"] += uncounted_merges(analysis.selection.columns)
     if isinstance(analysis.survival, SurvivalCurves):
         columns = analysis.selection.columns
-        found["notes"] += curve_notes(found, analysis.survival, columns[:1] if "table_one" in found else columns)
+        found["notes"] += curve_notes(state, analysis.survival, columns[:1] if "table_one" in found else columns)
         drawn = (f"curve {at}" for at in range(len(analysis.survival.groups)) if f"curve {at}" in state.arrays)
         medians = [state.number(f"{name} median") if f"{name} median" in state.arrays else None for name in drawn]
         add_medians(found, medians, has_report_times=bool(analysis.survival.report_times))
@@ -140,7 +140,13 @@ def _curves(analysis: Regression | Description, state: State) -> list[Curve]:
             if f"curve {index} remaining" in state.arrays:
                 counts = [*(point["at_risk"] for point in points), int(state.number(f"curve {index} remaining"))]
                 times = [0.0, *(point["time"] for point in points)]
-                curve["at_risk"] = [[time, count] for time, count in zip(times, counts, strict=True)]
+                between = state.arrays.get(f"curve {index} at_risk")
+                pairs = [
+                    *zip(times, counts, strict=True),
+                    *(() if between is None else between.reshape(-1, 2).tolist()),
+                ]
+                curve["at_risk"] = sorted([time, int(count)] for time, count in pairs)
+                curve["ticks"] = [0.0, *state["curve ticks"].tolist()]
             if group is not None and isinstance(column := analysis.selection.columns[group[0]], CategoryColumn):
                 curve["column"], curve["level"] = column.name, column.levels[group[1]]
             curves.append(curve)

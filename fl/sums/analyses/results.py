@@ -210,13 +210,15 @@ class CurvePoint(TypedDict):
 class Curve(TypedDict):
     """A Kaplan-Meier curve; `column` and `level` are None for all rows.
 
-    `at_risk` pairs time 0 and the time of each point with the number of rows that are still at risk after it.
+    `at_risk` pairs time 0, the time of each point and the `ticks` with the number of rows that are still at risk after
+    it. The `ticks` are the same for all curves of an analysis; one is skipped if its number would expose a few rows.
     """
 
     column: str | None
     level: str | None
     points: list[CurvePoint]
     at_risk: NotRequired[list[list[float]]]
+    ticks: NotRequired[list[float]]
     median: NotRequired[MedianSurvival]
 
 

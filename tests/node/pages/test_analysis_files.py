@@ -198,7 +198,8 @@ def test_the_numbers_at_risk_are_those_of_the_rows_at_the_times_of_the_axis():
     for arm in ("Obs", "Lev", "Lev+5FU"):
         time, died = (table[name][table["rx"] == arm] for name in ("time", "status"))
         shown = {ticks[x]: int(text) for x, text in picture.line(arm).items() if x in ticks}
-        assert shown == {at: ((time > at) | ((time == at) & (died == 0))).sum() for at in (0, 600, 1200, 1800)}
+        assert shown == {at: ((time > at) | ((time == at) & (died == 0))).sum() for at in ticks.values()}
+        assert list(shown)[:6] == list(range(0, 3000, 500))
     assert f"Log-rank p = {analysis('baseline')['log_rank']['p']:.3f}" in picture.words
     assert "time (days)" in picture.words
 

@@ -153,7 +153,8 @@ def test_the_dashboard_has_a_forest_plot_and_survival_curves(cox):
     assert drug.low < drug.estimate.x < drug.high < forest.null < age.low
     assert forest.ticks[forest.null] == "1"
     assert ("arm = drug vs control" in page, page.count("<polygon")) == (True, len(found["curves"]))
-    assert [escape(note) in page for note in found["notes"]] == [True]
+    assert [escape(note) in page for note in found["notes"]] == [True, True]
+    assert any(note.startswith("Survival curves end early") for note in found["notes"])
     assert len(set(CURVE_STYLES)) == MAX_LEVELS
 
 

@@ -75,6 +75,8 @@ def test_hypotheses_can_be_terms_weights_or_both(results):
         (lambda results: results["cox"].wald_test("sex", {"sex": 2}), InferenceError, "perfectly correlated"),
         (lambda results: results["cox"].table_one(), StudyError, "no Table 1"),
         (lambda results: results.plot("forest"), StudyError, "several analyses have such a figure"),
+        (lambda results: results["cox"].plot("forest", terms=["xr"]), StudyError, "no finished analysis has the term"),
+        (lambda results: results["linear"].plot("survival"), StudyError, r"choose from plot\('forest'\)"),
         (lambda results: results["cox"].plot("spline"), StudyError, r"choose from plot\('forest'"),
     ],
 )
@@ -116,3 +118,11 @@ def test_files_have_full_precision_and_replace_nothing_unasked(results, tmp_path
     assert (tmp_path / "forest.svg").read_text() == fit.plot("forest")._repr_svg_()
     with pytest.raises(FileExistsError):
         results["logistic"].save(tmp_path)
+
+
+def test_the_summary_compares_the_subgroups(results):
+    assert all("Heterogeneity by rx" in one.summary().as_text() for one in (results, results["by-arm"]))
+
+
+def test_an_interaction_is_tested_with_its_factors_in_any_order(results):
+    assert results["cox"].wald_test("sex:rx") == results["cox"].wald_test("rx:sex")

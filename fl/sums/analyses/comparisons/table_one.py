@@ -15,6 +15,7 @@ import numpy as np
 
 from bflnode.fl.data.samples import Shard
 from bflnode.fl.sums.analyses.cells import SUPPRESSED, mean_and_deviation, power_sums
+from bflnode.fl.sums.analyses.curves.gaps import Gap
 from bflnode.fl.sums.analyses.curves.kaplan_meier import SurvivalCurves
 from bflnode.fl.sums.analyses.description import Description, bin_edges
 from bflnode.fl.sums.analyses.layout import Layout, Parts, Sums, as_counts
@@ -63,7 +64,7 @@ class TableOne(Description):
                 f"with `by`, the analysis {task.name} needs at least {ROUNDS} rounds: remove `rounds`, since it ends "
                 "as soon as it has a result"
             )
-        self.survival = SurvivalCurves([column], task.report_times, shares_times=True) if self.survival else None
+        self.survival = SurvivalCurves([column], task.report_times) if self.survival else None
 
     def layout(self, rounds: int) -> Layout:
         """What is summed after this many rounds."""
@@ -239,10 +240,14 @@ class TableOne(Description):
         is_shown = passed_groups(state, self.task.min_sites) | (state["by_rows"] == 0)
         arrays["shown sizes"] = np.where(is_shown, state["by_rows"], SUPPRESSED)
         outcome = len(self.variables) - 2
+        is_withheld = ~is_shown
         for group in range(len(self.levels)) if self.survival and outcome in self.released(state) else ():
             if SUPPRESSED in state.arrays.get(f"shown levels {outcome} {group}", [SUPPRESSED]):
-                for part in ("", " remaining", " median"):
+                is_withheld[group] = True
+                for part in ("", " remaining", " median", " at_risk", " gaps"):
                     arrays.pop(f"curve {group + 1}{part}", None)  # the curve would give the suppressed number of events
+        if len(gaps := state.arrays.get("curve gaps", ())) > 1:
+            arrays["curve gaps"] = np.where([False, *is_withheld], int(Gap.WITHHELD), gaps)
         return arrays
 
 

@@ -1,7 +1,7 @@
 """Kaplan-Meier curves from binned times, overall and by categorical columns.
 
     counting round   the rows of each level, up to `MIN_CELL` per site
-    second round     the events of each group, and where follow-up ends; these set the intervals
+    second round     the events of each group, how early they are, and where follow-up ends; these set the intervals
     third round      per interval: rows at risk, events, censored rows, and how long those were observed
 
 This is a life-table estimate in which a row that is censored inside an interval is at risk by the fraction for which it
@@ -11,6 +11,7 @@ was observed. A curve ends before the first point that could differ noticeably f
 import math
 from collections.abc import Iterator, Sequence
 from itertools import pairwise
+from typing import NamedTuple
 
 import numpy as np
 from numpy.typing import NDArray
@@ -26,14 +27,15 @@ from bflnode.fl.sums.ring import SpoiltSumError, Vector
 from bflnode.fl.sums.task import SumTask
 from bflnode.fl.tables.schemas.columns import CategoryColumn, NumberColumn, SchemaColumn
 
+from .gaps import Gap
 from .median import half_time
-from .time_grid import even_edges, follow_up_end, refined_edges, thinned
+from .time_grid import EventSpread, even_edges, follow_up_end, refined_edges, thinned
 
 MAX_LEVELS = 6
 """Columns with more levels get no curves: a plot could not tell them apart."""
 
-SHARED_TIMES = 5
-"""The most evenly spaced times that the curves of a Table 1 have in common."""
+MAX_TICKS = 6
+"""The most evenly spaced times at which all curves report their numbers at risk."""
 
 MIN_POINTS = 3
 """Fewer points show no shape, so they are reported only at times that the task chose."""
@@ -52,7 +54,17 @@ UNEVEN_HAZARD, RANDOM_ORDER = 0.1, 1.0
 chance moves their mean by at most 3.5 standard errors of a uniform distribution, 3.5 / sqrt(12)."""
 
 MIN_TIME_DISTANCE = 1 / 200
-"""Between report times, as a part of the last one. Closer times would date single events."""
+"""Between report times or edges, as a part of the last one. Closer times would date single events."""
+
+
+class _Estimate(NamedTuple):
+    """A curve at the end of one interval."""
+
+    time: float
+    events: float
+    remaining: float
+    survival: float
+    greenwood: float
 
 
 class SurvivalCurves:
@@ -61,14 +73,10 @@ class SurvivalCurves:
     Attributes:
         groups: for each curve, a column's position and a level's index; None for all rows.
         groupings: the indices of each column's curves, by the column's position.
-
-    With `shares_times`, all curves have points at a few common times, for a table of the numbers at risk.
     """
 
-    def __init__(
-        self, columns: Sequence[SchemaColumn], report_times: Sequence[float] = (), *, shares_times: bool = False
-    ) -> None:
-        self.report_times, self._shares_times = report_times, shares_times
+    def __init__(self, columns: Sequence[SchemaColumn], report_times: Sequence[float] = ()) -> None:
+        self.report_times = report_times
         self.groups: list[tuple[int, int] | None] = [None]
         self.groupings: dict[int, range] = {}
         for position, column in enumerate(columns):
@@ -82,7 +90,7 @@ class SurvivalCurves:
         if rounds == 0:
             return {"group_rows": len(self.groups)}
         if rounds == 1:
-            return {"follow_up": 1, "sites_with_fractions": 1, "group_events": len(self.groups)}
+            return {"follow_up": 1, "sites_with_fractions": 1, "event_exponents": 1, "group_events": len(self.groups)}
         return {f"intervals {index}": 4 * MAX_INTERVALS for index in range(len(self.groups)) if rounds == 2}
 
     def counts(self, rows: Rows) -> Parts:
@@ -99,7 +107,9 @@ class SurvivalCurves:
             allowed.update(index for index, count in zip(curves, counts, strict=False) if count != SUPPRESSED)
         if state.rounds == 1:
             longest = np.sort(rows.time)[-max(2, len(rows) // LONGEST_FOLLOWED) :]
+            event_times = np.maximum(rows.time[rows.target == 1], MIN_TIME_DISTANCE * longest.mean())
             return {
+                "event_exponents": np.frexp(event_times)[1].sum(),  # dates an event only within a factor of two
                 "follow_up": len(rows) * longest.mean(),
                 "sites_with_fractions": (rows.time % 1).any(),
                 "group_events": [
@@ -118,51 +128,96 @@ class SurvivalCurves:
         """The state with the numbers that set the intervals, or with the curves."""
         if state.rounds == 1:
             counts = {name: as_counts(sums[name]) for name in ("sites_with_fractions", "group_events")}
-            return state.updated({"follow_up": sums["follow_up"], **counts})
-        grids = dict(self._grids(state)) if state.rounds == 2 else {}
-        for index, edges in grids.items():
+            return state.updated({name: sums[name] for name in ("follow_up", "event_exponents")} | counts)
+        if state.rounds != 2:
+            return state
+        gaps = [self._absence(state, index) for index in range(len(self.groups))]
+        arrays: Parts = {}
+        for index, edges in self._grids(state):
             table = as_counts(sums[f"intervals {index}"])[: 4 * len(edges)].reshape(4, -1)
-            points = _points(edges, table, self.report_times, self._shared(grids[0]))
-            if len(points) >= (1 if self.report_times else MIN_POINTS):
-                last = edges.index(points[-1][0])
-                remaining = table[0, last] - table[1, last] - table[2, last]
-                state = state.updated({f"curve {index}": points, f"curve {index} remaining": remaining})
-                # Unmerged intervals place the median better than the points do. Rounding hides their counts.
-                fine = [
-                    (time, survival) for time, _, _, survival, _ in _estimates(edges[: last + 1], table[:, : last + 1])
-                ]
-                if not self.report_times and (median := half_time(fine)) is not None:
-                    state = state.updated({f"curve {index} median": float(f"{median:.3g}")})
-        return state
+            ticks = self._ticks(state)
+            parts, gaps[index] = self._curve(edges, table, ticks)
+            arrays |= {f"curve {index}{name}": values for name, values in parts.items()}
+            arrays |= {"curve ticks": ticks} if parts else {}
+        return state.updated({**arrays, "curve gaps": [int(gap) for gap in gaps]})
 
-    def _shared(self, edges: Sequence[float]) -> list[float]:
-        """The edges of the overall curve at which every curve should have a point."""
-        stride = math.ceil(len(edges) / SHARED_TIMES)
-        return [*edges[stride - 1 :: stride], edges[-1]] if self._shares_times and not self.report_times else []
+    def _curve(self, edges: Sequence[float], table: Vector, ticks: Sequence[float]) -> tuple[Parts, Gap]:
+        """A curve's arrays by the ends of their names, and the reason for which it is absent or ends early."""
+        estimates, stop = _estimates(edges, table)
+        rows = float(table[0, 0])
+        ends = _report_ends(estimates, ticks) if self.report_times else _point_ends(estimates, ticks, rows)
+        if len(ends) < self._fewest:
+            return {}, stop or Gap.FEW_POINTS
+        points, at_risk = [], rows
+        for previous, end in pairwise([-1, *ends]):
+            one, events = estimates[end], _events(estimates[previous + 1 : end + 1])
+            points.append((one.time, at_risk, events, one.survival, one.greenwood))
+            at_risk = one.remaining
+        parts: Parts = {"": points, " remaining": at_risk}
+        if self.report_times:
+            # Each line replaces the reasons of the times that got one step further.
+            gaps = dict.fromkeys(self.report_times, Gap.FEW_AT_RISK) | dict.fromkeys(ticks, Gap.MANY_TIMES)
+            gaps |= dict.fromkeys(edges, stop) | {one.time: Gap.FEW_NEW_EVENTS for one in estimates}
+            gaps |= {estimates[end].time: Gap.NONE for end in ends}
+            return parts | {" gaps": [int(gaps[time]) for time in self.report_times]}, Gap.NONE
+        if counts := _counts_between(estimates, ends, ticks, rows):
+            parts[" at_risk"] = counts
+        # Unmerged intervals place the median better than the points do. Rounding hides their counts.
+        if (median := half_time([(one.time, one.survival) for one in estimates[: ends[-1] + 1]])) is not None:
+            parts[" median"] = float(f"{median:.3g}")
+        return parts, stop
+
+    @property
+    def _fewest(self) -> int:
+        return 1 if self.report_times else MIN_POINTS
+
+    def _absence(self, state: State, index: int) -> Gap:
+        """The reason for which a group gets no grid, if it gets none."""
+        events = state["group_events"]
+        if not state.number("follow_up"):  # sites send nothing for a withheld outcome or follow-up time
+            return Gap.WITHHELD
+        if _intervals(events[0]) < self._fewest:
+            return Gap.FEW_EVENTS
+        if not self._ticks(state):
+            return Gap.FEW_AT_RISK
+        for curves in (curves for curves in self.groupings.values() if index in curves):
+            if not events[curves].any() or suppressed(state["group_rows"][curves])[index - curves[0]] == SUPPRESSED:
+                return Gap.WITHHELD
+        return Gap.FEW_EVENTS if _intervals(events[index]) < self._fewest else Gap.WITHHELD
+
+    def _ticks(self, state: State) -> list[float]:
+        """The times that all curves should share. They do not depend on the columns."""
+        is_whole, intervals = _is_whole(state), _intervals(state["group_events"][0])
+        end = follow_up_end(state.number("follow_up") / state.number("rows"), is_whole=is_whole)
+        if intervals < self._fewest or end <= 0:
+            return []
+        if self.report_times:
+            # Some sites follow their patients beyond the mean end. Times far beyond it would only use up intervals.
+            return [time for time in self.report_times if time <= 2 * end]
+        return even_edges(end, min(MAX_TICKS, intervals), is_whole=is_whole)
 
     def _grids(self, state: State) -> Iterator[tuple[int, list[float]]]:
         """Each curve's index and upper edges. Groups use edges of the overall curve, so subtraction gives no finer."""
-        events, is_whole = state["group_events"], not state.number("sites_with_fractions")
-        intervals = [min(MAX_INTERVALS, int(count) // ROWS_PER_BIN) for count in events]
-        fewest = 1 if self.report_times else MIN_POINTS
-        end = follow_up_end(state.number("follow_up") / state.number("rows"), is_whole=is_whole)
-        if intervals[0] < fewest or end <= 0:
+        if not (ticks := self._ticks(state)):
             return
+        events, is_whole = state["group_events"], _is_whole(state)
+        intervals = [_intervals(count) for count in events]
+        spread = EventSpread.fitted(ticks[-1], state.number("event_exponents") / float(events[0]))
         if self.report_times:
-            # Some sites follow their patients beyond the mean end. Times far beyond it would only use up intervals.
-            times = [time for time in self.report_times if time <= 2 * end]
-            edges = refined_edges(times, intervals[0], is_whole=is_whole) if times else []
+            edges = refined_edges(ticks, intervals[0], is_whole=is_whole)
         else:
-            times, edges = [], even_edges(end, intervals[0], is_whole=is_whole)
-            times = self._shared(edges)
-        if not edges:
-            return
+            fine = even_edges(ticks[-1], round(1 / MIN_TIME_DISTANCE), is_whole=is_whole)
+            fine = [edge for edge in fine if all(abs(edge - tick) >= MIN_TIME_DISTANCE * ticks[-1] for tick in ticks)]
+            edges = spread.edges(ticks, fine, intervals[0], MAX_INTERVALS)
         yield 0, edges
-        chosen, others = [edge for edge in edges if edge in times], [edge for edge in edges if edge not in times]
+        chosen, others = [edge for edge in edges if edge in ticks], [edge for edge in edges if edge not in ticks]
         for curves in self.groupings.values():
-            for index in _separable(state, curves, [index for index in curves if intervals[index] >= fewest]):
-                spare = intervals[index] - len(chosen)
-                yield index, sorted(thinned(chosen, intervals[index]) + _spread(others, spare, bool(chosen)))
+            for index in _separable(state, curves, [index for index in curves if intervals[index] >= self._fewest]):
+                if self.report_times:
+                    between = thinned([*others, math.inf], max(0, intervals[index] - len(chosen)) + 1)[:-1]
+                    yield index, sorted(thinned(chosen, intervals[index]) + between)
+                else:
+                    yield index, spread.edges(ticks, others, intervals[index], MAX_INTERVALS)
 
 
 def survival_curves(task: SumTask, time: NumberColumn, columns: Sequence[SchemaColumn]) -> KaplanMeier | SurvivalCurves:
@@ -190,9 +245,12 @@ def _members(rows: Rows, group: tuple[int, int] | None) -> NDArray[np.bool_]:
     return np.ones(len(rows), np.bool_) if group is None else np.asarray(rows.values[group[0]] == group[1])
 
 
-def _spread(edges: Sequence[float], count: int, is_between: bool) -> list[float]:
-    """At most `count` edges, evenly chosen: with the last one, or strictly between the report times."""
-    return thinned([*edges, math.inf], max(0, count) + 1)[:-1] if is_between else thinned(edges, count)
+def _intervals(events: float) -> int:
+    return min(MAX_INTERVALS, int(events) // ROWS_PER_BIN)
+
+
+def _is_whole(state: State) -> bool:
+    return not state.number("sites_with_fractions")
 
 
 def _separable(state: State, curves: range, wanted: list[int]) -> list[int]:
@@ -221,36 +279,63 @@ def _binned(times: Vector, is_event: NDArray[np.bool_], edges: Sequence[float]) 
     return np.array([at_risk, events[:count], censored, np.bincount(cells, observed, count)], np.float64)
 
 
-def _points(
-    edges: Sequence[float], table: Vector, report_times: Sequence[float], shared: Sequence[float]
-) -> list[tuple[float, ...]]:
-    """Time, rows at risk, events, survival and Greenwood's sum. Each point has at least `MIN_CELL` new events."""
-    points: list[tuple[float, ...]] = []
-    at_risk, pending, estimates = float(table[0, 0]), 0.0, list(_estimates(edges, table))
-    for time, events, remaining, survival, greenwood in estimates:
-        pending += events
-        if report_times and time not in report_times:
+def _events(estimates: Sequence[_Estimate]) -> float:
+    return math.fsum(one.events for one in estimates)
+
+
+def _is_small(count: float) -> bool:
+    return 0 < count < MIN_CELL
+
+
+def _report_ends(estimates: Sequence[_Estimate], times: Sequence[float]) -> list[int]:
+    """The intervals that end at a report time, with no new events or at least `MIN_CELL`."""
+    ends = [-1]
+    for at, one in enumerate(estimates):
+        if one.time in times and not _is_small(_events(estimates[ends[-1] + 1 : at + 1])):
+            ends.append(at)
+    return ends[1:]
+
+
+def _point_ends(estimates: Sequence[_Estimate], ticks: Sequence[float], rows: float) -> list[int]:
+    """The intervals that end in a point: with at least `MIN_CELL` new events, or at a tick or the end with none.
+
+    A point too close to a tick is skipped, because the tick's number at risk could not be reported beside it.
+    """
+    ends, counts = [-1], [rows, *(one.remaining for one in estimates if one.time in ticks)]
+    for at, one in enumerate(estimates):
+        new, later = _events(estimates[ends[-1] + 1 : at + 1]), _events(estimates[at + 1 :])
+        if _is_small(new) or _is_small(later):
             continue
-        if pending >= MIN_CELL or (report_times and not pending):
-            points.append((time, at_risk, pending, survival, greenwood))
-            at_risk, pending = remaining, 0.0
-        elif points and not report_times and time == estimates[-1][0]:  # a remainder joins the last point
-            points[-1] = (time, points[-1][1], points[-1][2] + pending, survival, greenwood)
-        elif points and time in shared and points[-1][0] not in shared:  # the last point moves to the shared time
-            points[-1] = (time, points[-1][1], points[-1][2] + pending, survival, greenwood)
-            at_risk, pending = remaining, 0.0
-    return points
+        is_close = any(_is_small(abs(count - one.remaining)) for count in counts)
+        if one.time in ticks or at == len(estimates) - 1 or (new and not is_close):
+            ends.append(at)
+    return ends[1:]
 
 
-def _estimates(edges: Sequence[float], table: Vector) -> Iterator[tuple[float, float, float, float, float]]:
-    """Time, events, remaining rows, survival and Greenwood's sum, as long as rows remain and binning matters little."""
+def _counts_between(
+    estimates: Sequence[_Estimate], ends: Sequence[int], ticks: Sequence[float], rows: float
+) -> list[tuple[float, float]]:
+    """The numbers at risk at ticks between points, unless few rows separate one from a reported neighbour."""
+    counts = []
+    for previous, end in pairwise([-1, *ends]):
+        for one in (one for one in estimates[previous + 1 : end] if one.time in ticks):
+            if not (_is_small(rows - one.remaining) or _is_small(one.remaining - estimates[end].remaining)):
+                counts.append((one.time, one.remaining))
+                rows = one.remaining
+        rows = estimates[end].remaining
+    return counts
+
+
+def _estimates(edges: Sequence[float], table: Vector) -> tuple[list[_Estimate], Gap]:
+    """The estimates as long as rows remain and binning matters little, and the reason if they end early."""
+    estimates: list[_Estimate] = []
     survival, greenwood, bias, variance = 1.0, 0.0, 0.0, 0.0
     for time, (rows, events, censored, fractions) in zip(edges, table.T.tolist(), strict=True):
         remaining, observed = rows - events - censored, fractions / FRACTIONS
         if remaining < 0 or observed > censored:
             raise SpoiltSumError("an interval has more events and censored rows than rows at risk")
         if remaining < MIN_CELL:
-            return
+            return estimates, Gap.FEW_AT_RISK
         exposed = rows - censored + observed
         survival *= 1 - events / exposed
         greenwood += events / exposed / (exposed - events)
@@ -260,5 +345,6 @@ def _estimates(edges: Sequence[float], table: Vector) -> Iterator[tuple[float, f
         variance += shift * shift / max(1.0, events)
         late_event = 1 / (remaining + 1) - 1 / exposed if events else 0.0  # one event after all censoring
         if survival * max(bias + RANDOM_ORDER * math.sqrt(variance), late_event) > MAX_BINNING_ERROR:
-            return
-        yield time, events, remaining, survival, greenwood
+            return estimates, Gap.BINNING
+        estimates.append(_Estimate(time, events, remaining, survival, greenwood))
+    return estimates, Gap.NONE

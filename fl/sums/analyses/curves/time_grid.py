@@ -2,11 +2,65 @@
 
 import math
 from collections.abc import Sequence
+from dataclasses import dataclass
 from itertools import pairwise
 
 _STEP_DIGITS = ("1", "1.2", "1.5", "2", "2.5", "3", "4", "5", "6", "8")
 _STEPS = tuple(float(f"{digits}e{power}") for power in range(-15, 20) for digits in _STEP_DIGITS)
 """Each is at most a third above the previous one, so that rounding a step up loses few intervals."""
+
+EVEN_PART = 0.15
+"""The part of the events that a grid expects to be evenly spread, so that late intervals stay short enough."""
+
+MAX_DECAY = 64
+"""At this decay, half of the events are expected in the first hundredth of the follow-up."""
+
+
+@dataclass(frozen=True, slots=True)
+class EventSpread:
+    """The expected distribution of event times up to `end`: beta(1, `decay`), which is uniform for a decay of 1."""
+
+    end: float
+    decay: int
+
+    @classmethod
+    def fitted(cls, end: float, mean_exponent: float) -> "EventSpread":
+        """From the mean binary exponent of the event times. The geometric mean is about 0.56 end / (decay + 0.5)."""
+        logarithm = min(64.0, max(-64.0, mean_exponent - 0.5))
+        whole = math.floor(logarithm)
+        geometric_mean = math.ldexp(1 + logarithm - whole, whole)
+        return cls(end, max(1, math.floor(min(MAX_DECAY, 0.56 * end / geometric_mean - 0.25))))
+
+    def share(self, time: float) -> float:
+        """The expected part of the events up to this time."""
+        part = time / self.end
+        return EVEN_PART * part + (1 - EVEN_PART) * (1 - math.prod([1 - part] * self.decay))
+
+    def edges(self, ticks: Sequence[float], candidates: Sequence[float], intervals: int, most: int) -> list[float]:
+        """The ticks, and candidates between them that give the intervals similar numbers of events.
+
+        A span between ticks with less than half of an even share of the events does not count towards `intervals`,
+        or a long follow-up would leave none for the early events. It counts towards `most`.
+        """
+        quiet = sum(2 * len(ticks) * share < 1 for share in self._shares(ticks))
+        if len(ticks) - quiet > intervals:
+            return thinned(ticks, intervals)
+        spans, shares = list(pairwise([0.0, *ticks])), self._shares(ticks)
+        inner = [{edge: self.share(edge) for edge in candidates if start < edge < stop} for start, stop in spans]
+        pieces = [1] * len(spans)
+        for _ in range(min(most, intervals + quiet) - len(spans)):
+            if open_spans := [at for at in range(len(spans)) if pieces[at] <= len(inner[at])]:
+                pieces[max(open_spans, key=lambda at: shares[at] / pieces[at])] += 1
+        edges = list(ticks)
+        for (start, _), share, own, count in zip(spans, shares, inner, pieces, strict=True):
+            for piece in range(1, count):
+                wanted = self.share(start) + share * piece / count
+                edges.append(min((abs(reached - wanted), edge) for edge, reached in own.items())[1])
+                del own[edges[-1]]
+        return sorted(edges)
+
+    def _shares(self, ticks: Sequence[float]) -> list[float]:
+        return [self.share(stop) - self.share(start) for start, stop in pairwise([0.0, *ticks])]
 
 
 def follow_up_end(mean_end: float, *, is_whole: bool) -> float:

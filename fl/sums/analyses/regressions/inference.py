@@ -126,13 +126,20 @@ def spline_curve(found: Findings, column: str, values: Iterable[float], referenc
     return [contrast(found, dict(zip(group["coefficients"], row, strict=True))) for row in basis.T[1:] - basis.T[0]]
 
 
+def coefficient_names(found: Findings, term: str) -> list[str]:
+    """The coefficients of a formula term, whose factors may be in any order. Any other name stands for itself."""
+    groups = {group["term"]: group["coefficients"] for group in found["term_groups"]}
+    reordered = (names for name, names in groups.items() if sorted(name.split(":")) == sorted(term.split(":")))
+    return groups.get(term) or next(reordered, [term])
+
+
 def wald_test(found: Findings, *terms: str) -> JointTest:
     """The joint test that all coefficients of these formula terms, such as "arm:sex", or single coefficients are 0."""
     if not terms:
         raise InferenceError("a joint test needs a term: name one or more")
-    groups = {group["term"]: group["coefficients"] for group in found["term_groups"]}
-    names = list(dict.fromkeys(name for term in terms for name in groups.get(term, [term])))
-    return _joint_test(found, ", ".join(terms), *_moments(found, names, also=list(groups)), _between(found, names))
+    groups = [group["term"] for group in found["term_groups"]]
+    names = list(dict.fromkeys(name for term in terms for name in coefficient_names(found, term)))
+    return _joint_test(found, ", ".join(terms), *_moments(found, names, also=groups), _between(found, names))
 
 
 def restriction_test(found: Findings, restrictions: Sequence[Mapping[str, float]]) -> JointTest:

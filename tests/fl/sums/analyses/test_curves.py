@@ -7,6 +7,7 @@ from scipy.stats import CensoredData, ecdf
 from bflnode.fl.sums.analyses import analysis_engine
 from bflnode.fl.sums.analyses.footprint import conflicts, footprint
 from bflnode.fl.sums.engine import UnsupportedTaskError
+from bflnode.node.pages.analysis_plots import figures
 from tests.fl.sums.analyses.sites import Study
 from tests.fl.sums.analyses.trials import ENDS, Trial, trial
 
@@ -15,6 +16,14 @@ def fixed_follow_up(end, sizes=(300, 300), hazards=0.36):
     draw, arm = np.random.default_rng(0), np.repeat(np.arange(len(sizes)), sizes)
     death = np.ceil(end * draw.exponential(size=len(arm)) / np.broadcast_to(hazards, len(sizes))[arm])
     return Trial(end, arm.astype(str), death <= end, np.arange(len(arm)) % 3, np.minimum(death, end))
+
+
+def early_events(seed, sizes=(3000, 450), risks=(0.1, 0.25)):
+    """Relapses in the first two of sixteen years, as in children's cancers."""
+    draw, arm = np.random.default_rng(seed), np.repeat(np.arange(len(sizes)), sizes)
+    relapse = np.where(draw.random(len(arm)) < np.take(risks, arm), draw.lognormal(5.6, 0.8, len(arm)), np.inf)
+    closing = draw.uniform(100, 5900, len(arm))
+    return Trial(5900, arm.astype(str), relapse <= closing, np.arange(len(arm)) % 4, np.ceil(np.fmin(relapse, closing)))
 
 
 def column(curve, key):
@@ -58,6 +67,56 @@ def test_with_fixed_follow_up_curves_and_intervals_are_exact_and_end_with_it(end
         interval = estimate.confidence_interval(method="log-log")
         for key, expected in (("survival", estimate), ("low", interval.low), ("high", interval.high)):
             assert column(curve, key) == pytest.approx(expected.evaluate(times))
+
+
+@pytest.mark.parametrize("seed", range(5))
+def test_the_grid_follows_early_events_and_has_numbers_at_risk_at_every_tick(seed):
+    case = early_events(seed)
+
+    curves = case.study().run("describe")["curves"]
+
+    assert len(curves) == 3
+    for curve in curves:
+        times, survival, estimate = column(curve, "time"), column(curve, "survival"), pooled(case, curve)
+        days, own = np.arange(times[-1]), case.members(curve)
+        assert np.count_nonzero(column(curve, "events")) >= 7
+        assert survival == pytest.approx(estimate.evaluate(times), abs=0.005)
+        assert np.abs(np.interp(days, [0, *times], [1, *survival]) - estimate.evaluate(days)).max() < 0.025
+        assert not set(column(curve, "events")) & {1, 2, 3, 4}
+        at_risk = dict(curve["at_risk"])
+        for tick in range(0, 6000, 1000):
+            assert at_risk[tick] == np.sum(own & ((case.time > tick) | ((case.time == tick) & ~case.died)))
+
+
+@pytest.mark.parametrize("seed", range(5))
+def test_no_number_at_risk_gives_away_a_few_events(seed):
+    case = early_events(seed, (800, 300))
+    case.time[~case.died] = 5900
+
+    for curve in case.study().run("describe")["curves"]:
+        assert not set(-np.diff([rows for _, rows in curve["at_risk"]])) & {1, 2, 3, 4}
+
+
+def test_each_missing_or_shortened_curve_has_its_own_reason():
+    case = early_events(0, (1500, 450, 100), (0.1, 0.25, 0.2))
+    case.time[case.arm == "1"] = np.minimum(case.time[case.arm == "1"], 3000)
+    notes = " ".join(case.study().run("describe")["notes"])
+    withheld = fixed_follow_up(365, (300, 200, 300), (0.5, 0.5, 0.01)).study().run("describe")["notes"]
+
+    assert "No survival curve for arm = 2. A curve needs 30 events" in notes
+    assert "end early at 3000 for arm = 1. Too few rows are followed" in notes
+    assert "No survival curve for arm = 1. Such a curve would expose a small group" in withheld[0]
+
+
+def test_a_report_time_after_few_events_is_explained_under_the_figure():
+    case = fixed_follow_up(365)
+    late = np.flatnonzero(case.died & (case.arm == "1") & (case.time > 200))[3:]
+    case.died[late], case.time[late] = False, 365
+
+    found = case.study().run("describe", report_times=(100.0, 200.0, 365.0))
+
+    assert "at 365 for arm = 1. An estimate would reveal a count of fewer than 5" in found["notes"][0]
+    assert "Survival is not reported at 365" in figures(found)["survival-arm"].svg
 
 
 def test_an_arm_with_few_events_does_not_coarsen_the_other():

@@ -69,7 +69,7 @@ def check_recipe(
         )
     has_loss = all("loss" in metrics for metrics in (before, after, again))
     if not has_loss:
-        lacking = "reports no metric named loss" if before else "does not evaluate"
+        lacking = "reports no metric named loss" if before else "does not evaluate, or reports no single number"
         warnings.append(f"the recipe {lacking}: it can train, but not with Shapley pay")
     if all(np.array_equal(trained[name], initial[name]) for name in initial):
         warnings.append("training changed no exchanged tensor: train the given model in place")

@@ -64,7 +64,7 @@ def declared_settings(
         if (value := own.pop(key)) != getattr(settings, key) and key != "rounds":  # the app is told the task's rounds
             notes.append(f"the task's {spell(key, '')} replaces the app's, which is {json.dumps(value)}")
     if own:
-        notes.insert(0, f"the task takes {settings_text(own)} from {name or 'the app'}")
+        notes.insert(0, f"the task takes {settings_text(own)} from the app{f' ({name})' if name else ''}")
     return Declared(own, tuple(f"Note: {note}." for note in notes))
 
 

@@ -73,9 +73,10 @@ def test_every_dashboard_route_is_served(http, network):
     blocks = (http.get(f"/blocks/{height}").raise_for_status().text for height in range(1, status["height"] + 1))
     transaction = next(link for page in blocks for link in re.findall(r'href="\.\./tx/(\w+)"', page))
     values = {"number": 1, "task": 0, "account": status["account"], "block": 1, "transaction": transaction}
-    paths = [route.format(**values) for route in Pages(call=None).routes()]
+    paths = [route.format(name="absent.csv", **values) for route in Pages(call=None).routes()]
 
-    assert {path: http.get(path, follow_redirects=True).status_code for path in paths} == dict.fromkeys(paths, 200)
+    expected = dict.fromkeys(paths, 200) | {"/tasks/0/files/absent.csv": 404}  # only an analysis has files
+    assert {path: http.get(path, follow_redirects=True).status_code for path in paths} == expected
 
 
 def test_an_unknown_record_gets_the_error_page(http):

@@ -57,12 +57,13 @@ def validators_and_requesters_act(random: Random, harness: Harness) -> None:
 
 
 def unpaid(settled: SettledRound, found: set[tuple[Hash, int, AccountId]]) -> list[int]:
-    """Positions of clients whose models were there, in any attempt, and that got nothing."""
+    """Positions of clients whose new models were there, in any attempt, and that got nothing."""
     slot = settled.slot
     return [
         position
         for position, client in enumerate(settled.clients)
         if client.gross == 0
+        and not client.is_unchanged
         and (
             (slot.task, slot.number, client.account) in found
             if settled.aggregation is None

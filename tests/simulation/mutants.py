@@ -16,6 +16,7 @@ from bflnode.consensus.chain.block import NIL, Proposal, Vote, VoteKind
 from bflnode.consensus.chain.quorum import ValidatorSet
 from bflnode.consensus.codec.rejection import Reason, Rejection
 from bflnode.consensus.rounds import phases as learning_round
+from bflnode.consensus.rounds.copies import Repeats
 from bflnode.consensus.store.workspace import Workspace
 from bflnode.consensus.tendermint.machine import Machine
 from bflnode.consensus.tendermint.votes import Added, VoteBook
@@ -378,6 +379,6 @@ MUTANTS = (
     ),
     Mutant("ATTEST closed by a third", replaced(learning_round, "verdict_on", _judged_by_a_third), seeds=(10,)),
     Mutant("AVAILABLE closed by a third", lambda: _early_availability(), seeds=(10,)),
-    Mutant("copied models paid", replaced(learning_round, "remember_models", does_nothing(frozenset())), seeds=(2,)),
+    Mutant("copied models paid", replaced(learning_round, "remember_revealed", does_nothing(Repeats())), seeds=(2,)),
 )
 """Every defect, in the order of the table."""

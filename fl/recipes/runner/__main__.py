@@ -41,6 +41,8 @@ def main(idle_s: float) -> None:
             response = {"fault": failure.fault.name}, {}
         except (Exception, SystemExit) as error:  # noqa: BLE001 - the recipe may raise anything
             traceback.print_exc()
+            if isinstance(error, ImportError) and (error.name or "").startswith("flwr.") and "flwr" in sys.modules:
+                print("The app imports a name that flwr 1.42 lacks: update the app's imports.", file=sys.stderr)
             response = {"fault": _fault(error).name}, {}
         faulthandler.unregister(signal.SIGUSR1)
         channel.send(*response)

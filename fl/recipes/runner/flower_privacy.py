@@ -32,7 +32,8 @@ _STRATEGIES = {
 
 def refusal(name: str, place: str = "on the server") -> Failure:
     """The failure for a strategy's class name."""
-    return Failure(Fault.INTERFACE, f"{name} adds its noise {place}, which does not run here: remove it.")
+    remedy = "add the noise at the clients with LocalDpMod, or remove the strategy and with it the privacy guarantee"
+    return Failure(Fault.INTERFACE, f"{name} adds its noise {place}, which does not run here: {remedy}.")
 
 
 def forbid_private_strategies() -> None:

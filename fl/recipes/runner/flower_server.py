@@ -207,7 +207,10 @@ def _instructions(messages: Iterable[Any]) -> Instructions:
 
 def _instruction(message_type: str, content: Any) -> Instruction:
     if len(content.array_records) != 1:
-        raise Failure(Fault.INTERFACE, "The ServerApp's messages must hold exactly one ArrayRecord: the model.")
+        raise Failure(
+            Fault.INTERFACE,
+            "The ServerApp's messages must hold exactly one ArrayRecord: the model. Queries do not run.",
+        )
     records = {key: record for key, record in content.items() if not isinstance(record, ArrayRecord)}
     return Instruction(message_type, next(iter(content.array_records)), copy.deepcopy(records))
 

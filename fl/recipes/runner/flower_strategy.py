@@ -18,6 +18,7 @@ import flwr.serverapp.strategy
 import numpy as np
 from flwr.app import Array, ArrayRecord, ConfigRecord, Message, MetricRecord, RecordDict
 from flwr.common import Code, FitRes, Status, ndarrays_to_parameters, parameters_to_ndarrays
+from flwr.server.workflow import SecAggPlusWorkflow
 
 from .channel import Arrays, warn
 from .flower_app import Intercepted
@@ -37,6 +38,11 @@ MAX_MISSING_METRICS = 16
 
 TOLERANCE = 1e-4
 """Far above rounding, and far below the made-up updates of about 0.1."""
+
+_METRIC_FUNCTIONS = (
+    *("train_metrics_aggr_fn", "evaluate_metrics_aggr_fn"),
+    *("fit_metrics_aggregation_fn", "evaluate_metrics_aggregation_fn"),
+)
 
 
 def _adaptive(name: str) -> Callable[[Any], Settings]:
@@ -107,6 +113,11 @@ def _note_differences(name: str, plan: Plan) -> None:
     for key in ("fraction_train", "fraction_fit", "fraction_evaluate"):
         if 0 < getattr(plan.strategy, key, 1) < 1:
             warn(f"{name}'s {key} is ignored: every site takes part in every round")
+    for key in _METRIC_FUNCTIONS:
+        if (function := getattr(plan.strategy, key, None)) and not getattr(function, "__module__", "").startswith(
+            "flwr."
+        ):
+            warn(f"{key} does not run: each site's journal has its metrics, and the task setting select pools one")
     if key := weight_key(plan):
         warn(f"weighted_by_key: a site's weight is the {key} that it reports once, when its owner approves the app")
     instructions = list((plan.instructions("train", 1) or {}).values())
@@ -119,8 +130,8 @@ def _note_differences(name: str, plan: Plan) -> None:
 
 def _workflow_settings(workflow: Any) -> Settings:
     name = getattr(workflow, "__name__", type(workflow).__name__)
-    if name in ("SecAggPlusWorkflow", "SecAggWorkflow"):
-        warn(f"{name} becomes secure_aggregation, which has its own masks: its parameters are ignored")
+    if isinstance(workflow, SecAggPlusWorkflow):
+        warn(f"{name} becomes secure_aggregation, which has its own masks: its parameters and code are ignored")
         return {"secure_aggregation": True}
     if workflow is None or name == "default_fit_workflow":
         return {}

@@ -174,7 +174,7 @@ NOISE = "arrays['0'] = Array(arrays['0'].numpy() + np.random.normal(0, 0.01 * (n
         (subclass("FedAvg", "np.save('checkpoint', arrays['0'].numpy())"), {"rounds": 3}),
         (LOOP.format(rate=1, function="mean"), {"weighting": "uniform"}),
         (
-            "run(legacy.FedAvg(initial_parameters=parameters), workflow.SecAggPlusWorkflow(3, 2))",
+            "run(legacy.FedAvg(initial_parameters=parameters), type('Own', (workflow.SecAggWorkflow,), {})(2))",
             {"rounds": 7, "secure_aggregation": True},
         ),
         (subclass("FedAvg", NOISE), "its model of round 3 differs from FedAvg's"),
@@ -201,11 +201,14 @@ def test_other_aggregation_code_is_probed(serve, code, expected):
 
 
 def test_what_is_ignored_is_said(serve):
-    code = subclass("FedAvg", "open('/missing')").replace("Own()", "Own(fraction_train=0.5)")
+    code = subclass("FedAvg", "open('/missing')").replace(
+        "Own()", "Own(fraction_train=0.5, evaluate_metrics_aggr_fn=max)"
+    )
     notes = declare(serve(code.replace("model)", "model, evaluate_fn=print)")), RecipeConfig()).notes
     assert [note.partition(":")[0] for note in notes] == [
         "evaluate_fn does not run, because there is no server",
         "Own's fraction_train is ignored",
+        "evaluate_metrics_aggr_fn does not run",
         "Own failed on made-up replies, so it was not checked",
     ]
 

@@ -151,6 +151,8 @@ class TaskLine(Consequences):
     pay: str | None
     obstacle: str
     """The reason why the queried node cannot accept or join the task; otherwise empty."""
+    best_label: NotRequired[str]
+    """The best pooled metric and its round, for people; only if a task with `select` has one."""
 
 
 class TaskParticipant(TypedDict):

@@ -1,13 +1,15 @@
 """The JSON of a task's model selection, and the sentences that the CLI and the dashboard make of it."""
 
-from typing import TypedDict
+from typing import NotRequired, TypedDict
 
 from .named_metrics import format_metric
 
-NO_REPORTS = (
-    "no pooled metric. A site reports if its evaluation has this metric and, without noise, at least 20 test "
-    "samples; with secure aggregation, all sites must report. Each site's log has its reason"
+REPORTING_RULE = (
+    "A site reports if its evaluation has this metric and, without noise, at least 20 test samples; with secure "
+    "aggregation, all sites must report. Each site's log has its reason"
 )
+
+NO_REPORTS = f"no pooled metric. {REPORTING_RULE}"
 
 
 class PooledRound(TypedDict):
@@ -31,6 +33,8 @@ class Selection(TypedDict):
     is_noisy: bool
     is_evaluating: bool
     """Whether the evaluation round runs, which follows the last training round."""
+    is_pending: NotRequired[bool]
+    """Whether the first reports are still to come."""
     stopped_early: bool
     best: PooledRound | None
     rounds: list[PooledRound]
@@ -43,7 +47,7 @@ def selection_facts(selection: Selection) -> list[tuple[str, str]]:
     rule = f"the {'highest' if selection['direction'] == 'max' else 'lowest'} pooled {metric}"
     rule += f", with a patience of {selection['patience']} rounds" if selection["patience"] else ""
     lines = [("selection", rule if selection["trains"] else f"none: the task only evaluates a model's {metric}")]
-    found = NO_REPORTS
+    found = "none yet: the sites have not scored a model" if selection.get("is_pending") else NO_REPORTS
     if best is not None:
         found = (
             f"{metric} {format_metric(metric, best['value'])} on {best['samples']} test samples at {best['sites']} "

@@ -31,7 +31,7 @@ from bflnode.node.task_profile import profile_of
 from bflnode.storage.blob_store import BlobStore
 
 from .manifests import known_model, model_label, task_class_names
-from .selection import selection_json
+from .selection import best_text, selection_json
 from .sum_tasks import strategy_text
 from .task_remarks import task_remarks
 
@@ -51,7 +51,7 @@ def rounds_ended(state: StateReader, task: Task) -> int:
 def task_line(task: Task, blobs: BlobStore | None = None) -> learning_types.TaskLine:
     """A task in a list."""
     specification, profile = task.specification, profile_of(task)
-    return {
+    line: learning_types.TaskLine = {
         "id": task.id.hex(),
         "number": task.number,
         "name": specification.name,
@@ -73,6 +73,9 @@ def task_line(task: Task, blobs: BlobStore | None = None) -> learning_types.Task
         "pay": None if task.terms is None else task.terms.pay.name.lower(),
         "obstacle": "",
     }
+    if best := best_text(task):
+        line["best_label"] = best
+    return line
 
 
 def task_json(state: StateReader, task: Task, blobs: BlobStore | None = None) -> learning_types.TaskDetails:

@@ -48,6 +48,7 @@ from bflnode.node.privacy.guarantee import founding_privacy_text
 from bflnode.node.queries.analyses import analysis
 from bflnode.node.queries.inspector import Inspector, Sources
 from bflnode.node.queries.manifests import known_model
+from bflnode.node.queries.selection import selection_json
 from bflnode.node.queries.sum_tasks import strategy_text
 from bflnode.node.queries.task_remarks import task_remarks
 from bflnode.node.state.journal import EVALUATIONS, Journal, RoundEntry
@@ -447,6 +448,7 @@ class _Reporter:
         return {
             "model": first.specification.architecture if model is None else model.label,
             **report_keys(first),
+            "selection": selection_json(self._state, first),
             "remarks": task_remarks(self._state, first),
             "strategy": "" if profile_of(first).has_clusters else strategy_text(first),
             "privacy_note": "" if model is None else privacy_note(first.terms, model.manifest),

@@ -19,6 +19,7 @@ from bflnode.node.duties.runner import DutyRunner
 from bflnode.node.testnets import processes
 from bflnode.node.testnets.folder import TestnetOptions as Options
 from bflnode.node.testnets.homes import make_testnet
+from bflnode.node.testnets.report import make_report
 from bflnode.storage.blob_store import BlobStore
 from tests.e2e.network import eventually
 from tests.fork_server import fork_node, fork_server
@@ -78,6 +79,8 @@ def test_a_task_stops_early_and_delivers_the_best_model(tmp_path):
     best, rounds = selection["best"], selection["rounds"]
     assert selection["stopped_early"]
     assert task["escrow"] == 0
+    assert f"in round {best['round']}" in run("task", "list", *place).output
+    assert make_report(testnet).chain["selection"] == selection
     assert [(one["round"], one["sites"]) for one in rounds] == [(number + 1, 3) for number in range(task["round"])]
     assert best == max(rounds, key=lambda one: one["value"])
     assert (result["id"], result["round"]) == (best["model"], best["round"])

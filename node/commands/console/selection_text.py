@@ -1,13 +1,15 @@
 """A task's pooled metrics in the terminal and in TensorBoard."""
 
+import click
+
 from bflnode.node.api.named_metrics import format_metric
-from bflnode.node.api.selection_types import Selection
+from bflnode.node.api.selection_types import REPORTING_RULE, Selection
 
 from .output import printable, table
 
 
-def print_pooled_rounds(selection: Selection | None) -> None:
-    """One row for each global model that the sites have scored."""
+def print_pooled_rounds(selection: Selection | None, sites: int = 0) -> None:
+    """One row for each global model that was scored, and a note if the best lacks some of the task's `sites`."""
     if selection is None or not selection["trains"] or not selection["rounds"]:
         return
     metric = selection["metric"]
@@ -22,6 +24,8 @@ def print_pooled_rounds(selection: Selection | None) -> None:
         for one in selection["rounds"]
     ]
     table(["round", f"pooled {printable(metric)}", "test samples", "sites", ""], rows, empty="")
+    if (best := selection["best"]) and best["sites"] < sites:
+        click.echo(f"Only {best['sites']} of {sites} sites scored the best model. {REPORTING_RULE}.")
 
 
 def event_rows(selection: Selection) -> list[dict[str, object]]:

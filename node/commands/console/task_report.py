@@ -209,7 +209,7 @@ def render_task(
         ],
         empty="no participant has registered yet",
     )
-    print_pooled_rounds(answer.get("selection"))
+    print_pooled_rounds(answer.get("selection"), answer["clients"])
 
 
 def _method_facts(answer: learning_types.Task) -> list[tuple[str, object]]:

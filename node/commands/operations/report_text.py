@@ -7,10 +7,12 @@ import click
 
 from bflnode.node.api.comparison_text import METRICS, main_metrics, metric_text
 from bflnode.node.api.named_metrics import metric_names, stage_values
+from bflnode.node.api.selection_types import selection_facts
 from bflnode.node.commands.console.analysis_text import show_analysis
 from bflnode.node.commands.console.comparison import print_sites
 from bflnode.node.commands.console.measures import MEASURES, baseline, measures
-from bflnode.node.commands.console.output import printable, table
+from bflnode.node.commands.console.output import facts, printable, table
+from bflnode.node.commands.console.selection_text import print_pooled_rounds
 from bflnode.node.formatting import percent, plain_tokens, short
 
 _ROUND_HEADINGS = ("round", "aggregator", "packer", "clients", "clusters")
@@ -35,6 +37,9 @@ def print_report(report: dict[str, Any]) -> None:
     if privacy := chain.get("privacy") or chain.get("privacy_note"):
         click.echo(f"Privacy: {privacy.removesuffix('.')}.")
     _print_learning(report)
+    if selection := chain.get("selection"):
+        print_pooled_rounds(selection, chain["nodes"])
+        facts(selection_facts(selection))
     for remark in chain.get("remarks", ()):
         click.echo(remark)
     _print_balances(report["balances"])

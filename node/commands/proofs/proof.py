@@ -412,7 +412,8 @@ def _render_check(answer: dict[str, Any]) -> None:
         )
         lines.append(("caution", caution))
     if answer["model_file"] is not None:
-        lines.append(("model file", f"is the {answer['model_file']}"))
+        kind = answer["model_file"].replace("common", "global")  # the JSON keeps its released value
+        lines.append(("model file", f"is the {kind}"))
     facts(lines)
 
 

@@ -153,8 +153,10 @@ def task_result(
 def _chosen_round(selection: "Selection | None", wants_best: bool) -> str:
     """The number of the best round if it is wanted; otherwise empty, for the last round."""
     best = selection["best"] if selection else None
+    if wants_best and selection and selection.get("is_pending"):
+        raise CommandError("the sites have not scored a model yet: add --wait", NOT_READY)
     if wants_best and best is None:
-        raise CommandError(f"the task has {NO_REPORTS}. Wait, or leave out --best", NOT_READY)
+        raise CommandError(f"the task has {NO_REPORTS}. Leave out --best for the last model", NOT_READY)
     if best is not None and not wants_best:
         click.echo(f"fetching the last model; --best fetches the best one, that of round {best['round']}", err=True)
     return str(best["round"]) if best is not None and wants_best else ""

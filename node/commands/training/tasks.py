@@ -76,6 +76,7 @@ def _list_tasks(home: "Home", as_json: bool) -> None:
 def _render_tasks(tasks: "list[learning_types.TaskLine]") -> None:
     from bflnode.node.formatting import plain_tokens
 
+    best_heading = ["best model"] * any("best_label" in entry for entry in tasks)
     table(
         [
             "number",
@@ -89,6 +90,7 @@ def _render_tasks(tasks: "list[learning_types.TaskLine]") -> None:
             "round",
             "reward",
             "escrow",
+            *best_heading,
         ],
         [
             (
@@ -103,6 +105,7 @@ def _render_tasks(tasks: "list[learning_types.TaskLine]") -> None:
                 f"{entry['round']} of {entry['rounds']}",
                 plain_tokens(entry["reward"]),
                 plain_tokens(entry["escrow"]),
+                *(entry.get("best_label") for _ in best_heading),
             )
             for entry in tasks
         ],
@@ -138,6 +141,7 @@ def task_show(reference: str, home: "Home", as_json: bool) -> None:
         "bflnode task publish examples/orders/digits.toml --dry-run",
         "bflnode task publish task.toml",
         "bflnode task publish task.toml --yes --json",
+        "bflnode task publish task.toml --name lr-0.01 --set settings.lr=0.01",
     ),
 )
 @click.argument("file", metavar="FILE.toml", type=OwnPath())
@@ -147,6 +151,7 @@ def task_show(reference: str, home: "Home", as_json: bool) -> None:
     help="Show the cost, the reward split, the candidate participants and what members will see, without publishing.",
 )
 @click.option("--yes", is_flag=True, help="Skip the confirmation prompt.")
+@click.option("--name", metavar="NAME", help="Task name, instead of the file's; tells the tasks of a sweep apart.")
 @click.option("--python", metavar="PATH", default="", help="Interpreter for the task's recipe; default: bflnode's.")
 @click.option(
     "--recipe-data",
@@ -167,13 +172,17 @@ def task_publish(
     If the file names a recipe's folder, this command runs that code to build the initial model, also with --dry-run.
     """
     from bflnode.node.commands.console.task_report import render_plan, unprotected_text
-    from bflnode.node.tasks.task_file import read_order
+    from bflnode.node.tasks.task_file import Order, read_order, value_faults
 
     from .task_plan import draft_for_chain
 
     if as_json and not (yes or dry_run):
         raise click.UsageError("--json cannot prompt for confirmation: give --yes, or --dry-run.")
     settings = read_order(file)
+    if (name := for_recipe.pop("name", None)) is not None:
+        for _, fault in value_faults(Order, {"name": name}):
+            raise click.BadParameter(fault, param_hint="--name")
+        settings = settings.model_copy(update={"name": name})
     if assigned := for_recipe.pop("recipe_settings", None):
         settings = settings.model_copy(update={"settings": settings.settings | assigned})
     order = draft_for_chain(settings, file.parent, home, dry_run, for_recipe)

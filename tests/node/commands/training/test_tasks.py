@@ -137,3 +137,10 @@ def test_a_result_that_is_not_here_needs_the_running_node(tmp_path: Path) -> Non
     assert "start the node, which will fetch it" in complaint(run("task", "result", "--home", home.root), 1)
     stranger = home_of(tmp_path / "stranger", harness, 0)
     assert "you have published no task" in complaint(run("task", "result", "--home", stranger.root), 1)
+
+
+def test_the_name_option_replaces_the_name_in_the_file(tmp_path: Path, order: Path) -> None:
+    publish = ("task", "publish", order, "--dry-run", "--home", requesters_home(tmp_path, idle()).root)
+    assert read(*publish, "--name", "lr-0.01")["name"] == "lr-0.01"
+    for name in ("", "x" * 65, "é"):
+        assert "--name" in complaint(run(*publish, "--name", name), 2)

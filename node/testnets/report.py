@@ -15,7 +15,7 @@ from typing import Any
 
 from bflnode.consensus.chain.specification import TaskSpecification
 from bflnode.consensus.chain.task import SettledClient, SettledRound, Task, TaskStatus
-from bflnode.consensus.chain.terms import Terms
+from bflnode.consensus.chain.terms import Terms, optimiser_of
 from bflnode.consensus.chain.transaction import model_commitment
 from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.codec.rejection import Rejection
@@ -445,12 +445,13 @@ class _Reporter:
     def _model_facts(self) -> dict[str, Any]:
         first = all_tasks(self._state)[0]
         model = next(filter(None, (known_model(node.blobs, first) for node in self._nodes)), None)
+        options_suffice = profile_of(first).has_clusters and optimiser_of(first.terms) is None
         return {
             "model": first.specification.architecture if model is None else model.label,
             **report_keys(first),
             "selection": selection_json(self._state, first),
             "remarks": task_remarks(self._state, first),
-            "strategy": "" if profile_of(first).has_clusters else strategy_text(first),
+            "strategy": "" if options_suffice else strategy_text(first),
             "privacy_note": "" if model is None else privacy_note(first.terms, model.manifest),
         }
 

@@ -113,7 +113,7 @@ def _print_recipe_rounds(rounds: list[dict[str, Any]]) -> None:
     main = next(iter(metric_names(rounds)), "loss")
     stages = ("received", "post")
     table(
-        (*_ROUND_HEADINGS, "metric", *stages, "seconds", "reward"),
+        (*_ROUND_HEADINGS[:-1], "cluster sizes", "metric", *stages, "seconds", "reward"),
         (
             (
                 *_round_cells(line),

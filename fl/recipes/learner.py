@@ -62,7 +62,7 @@ class RecipeLearner:
     def measure(self, tensors: Tensors, data: Path, config: RecipeConfig, *, is_optional: bool = True) -> Metrics:
         """Like `evaluate`, with any metrics. If it is optional, there are none where the recipe does not evaluate."""
         request = Request("evaluate", data, config, tensors, is_optional)
-        return call(self.installation, request, lambda response, _: _metrics(response, needs_loss=False))
+        return call(self.installation, request, lambda response, _: _defined_metrics(response))
 
     def score(self, tensors: Tensors, data: Path, config: RecipeConfig) -> tuple[Metrics, int]:
         """`measure`, with the number of test samples; that is 0 if the recipe does not tell."""
@@ -165,6 +165,14 @@ def _finite(tensors: Arrays) -> Tensors:
         if not np.isfinite(tensor).all():
             raise Failure(Fault.NOT_FINITE, f"Tensor {name} has a NaN or an infinity: try a lower learning rate.")
     return tensors
+
+
+def _defined_metrics(response: dict[str, Any]) -> Metrics:
+    """Where nothing depends on the loss, an undefined one is left out like any other metric."""
+    metrics = response.get("metrics")
+    if isinstance(metrics, dict) and isinstance(loss := metrics.get("loss"), float) and not math.isfinite(loss):
+        del metrics["loss"]
+    return _metrics(response, needs_loss=False)
 
 
 def _metrics(response: dict[str, Any], *, needs_loss: bool) -> Metrics:

@@ -44,7 +44,7 @@ def test_who_trains_on_wrong_labels_is_paid_for_reputation_alone(outcome: Outcom
 
 
 def test_who_copies_a_model_is_paid_nothing(outcome: Outcome) -> None:
-    assert outcome.excluded[COPIER] == ROUNDS
+    assert outcome.excluded[COPIER] == ROUNDS - 1, "in the first round it can only send back the base model"
     assert outcome.incomes[COPIER].models == 0
 
 

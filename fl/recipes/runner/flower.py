@@ -19,7 +19,7 @@ from numpy.typing import NDArray
 from .adapter import Config, exchanged, placeholders, seed_all, seed_call
 from .apps import note_weight, replace_file, site_settings, with_standard_names
 from .channel import Arrays, Failure, Fault, NoEvaluation, OwnedArrays, require_like
-from .flower_app import app_settings, component, script_app
+from .flower_app import RepeatableServer, app_settings, component, script_app
 from .flower_privacy import SecureAggregationMod, check_unused_servers, forbid_private_strategies
 from .flower_server import NODES, Instruction, Plan, server_plan, weight_key
 from .flower_strategy import declaration
@@ -41,9 +41,10 @@ class FlowerRecipe:
         forbid_private_strategies()
         self._masking = SecureAggregationMod()
         references, self._app_config = app_settings()
-        self._client, self._server = (
+        self._client, server = (
             component(references[role]) if role in references else None for role in ("clientapp", "serverapp")
         )
+        self._server = None if server is None else RepeatableServer(server)
         check_unused_servers(self._server is not None)
         self._scripts: dict[str, Any] = {}
         self._plan = Plan()

@@ -4,6 +4,7 @@ import importlib
 import importlib.util
 import os
 import shlex
+import shutil
 import sys
 import tomllib
 from functools import reduce
@@ -35,6 +36,28 @@ def component(reference: str) -> Any:
     if not Path(module.__file__ or "").is_relative_to(Path.cwd()):
         raise Failure(Fault.INTERFACE, f"{name} is imported from {module.__file__}, outside the recipe's folder.")
     return reduce(getattr, attributes.split("."), module)
+
+
+class RepeatableServer:
+    """A ServerApp that can run again. Flower runs it once, so it may refuse to overwrite its own output folder."""
+
+    def __init__(self, app: Any) -> None:
+        self._app = app
+        self._created: set[Path] = set()
+
+    def __call__(self, grid: Any, context: Any) -> None:
+        """Run it, after deleting what its last run created in this process's private copy of the recipe."""
+        for path in self._created:
+            if path.is_dir() and not path.is_symlink():
+                shutil.rmtree(path, ignore_errors=True)
+            else:
+                path.unlink(missing_ok=True)
+        folder = Path.cwd()
+        before = set(folder.rglob("*"))
+        try:
+            self._app(grid, context)
+        finally:
+            self._created = set(folder.rglob("*")) - before
 
 
 def script_app(node_config: dict[str, Any]) -> Any:

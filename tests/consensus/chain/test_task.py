@@ -11,8 +11,8 @@ from bflnode.consensus.store.tables import MODELS, PARTICIPANTS, participant_key
 from tests.consensus.harness import Harness
 
 
-def opened(histograms: tuple[tuple[int, int], ...] = ((5, 5),) * 4, rule: Rule = Rule.PRIOR_ROWS) -> Harness:
-    harness = Harness(rule=rule, rounds=6, clients_start=len(histograms))
+def opened(histograms: tuple[tuple[int, int], ...] = ((5, 5),) * 4, rule: Rule = Rule.PRIOR_ROWS, **changes) -> Harness:
+    harness = Harness(rule=rule, rounds=6, clients_start=len(histograms), **changes)
     harness.block(*(harness.register(actor, histogram=held) for actor, held in enumerate(histograms)))
     return harness
 

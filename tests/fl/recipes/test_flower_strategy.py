@@ -247,3 +247,20 @@ def test_a_client_with_secure_aggregation_does_not_train_for_a_task_without(tmp_
     assert learner.train(tensors, tmp_path, RecipeConfig())[1]["events"] == 3
     with pytest.raises(RecipeError, match="needs secure aggregation, which the task lacks"):
         learner.train(tensors, tmp_path, RecipeConfig(is_published=True))
+
+
+def test_a_server_that_creates_its_output_folder_can_run_again(serve):
+    code = "os.makedirs('outputs/run')\n" + subclass("FedAvg", "open('outputs/run/best', 'w').close()")
+    assert declare(serve(code), RecipeConfig()) == Declaration("Own", {"rounds": 3})
+
+
+def test_an_undefined_loss_stops_only_what_needs_it(tmp_path, monkeypatch):
+    (tmp_path / "server").write_text("strategy.FedAvg().start(grid, model)")
+    monkeypatch.setenv("RECIPE_SERVER", str(tmp_path / "server"))
+    reply = "Message(RecordDict(dict(m=MetricRecord(dict(loss=float('nan'), seen=1)))), reply_to=message)"
+    installation = app(tmp_path, f"{APP}client.evaluate()(lambda message, context: {reply})")
+    spec, tensors = describe(installation, RecipeConfig())
+    learner = recipe_learner(installation, spec)
+    assert learner.measure(tensors, tmp_path, RecipeConfig()) == {"seen": 1}
+    with pytest.raises(RecipeError, match="NaN"):
+        learner.evaluate(tensors, tmp_path, RecipeConfig())

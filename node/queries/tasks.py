@@ -61,7 +61,7 @@ def task_line(task: Task, blobs: BlobStore | None = None) -> learning_types.Task
         "rule": strategy_text(task),
         "method": profile.method,
         **kind_keys(task.terms),
-        **consequences(profile),
+        **consequences(profile),  # type: ignore[typeddict-item]  # mypy asks for the optional `best_label` here
         "clients": task.clients,
         "round": task.round - task.has_trained,
         "rounds": specification.rounds,

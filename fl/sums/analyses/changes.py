@@ -63,7 +63,8 @@ class ChangeCounts:
             values = np.concatenate([exact[:, self._positions[index]] for _, exact in records])
             listed[index] = min(MIN_CELL, int((values[is_used] == code).sum() - merged[index]))
         repeated = np.count_nonzero(changes[is_used, -1] == REPEATED)
-        if units := [part.units for part in parts if part.units is not None]:  # a subset may keep one row of each
+        units = [] if self._is_of_test_rows else [part.units for part in parts if part.units is not None]
+        if units:  # a subset may keep one row of each person; an evaluation counts its persons itself
             sizes = np.unique(np.concatenate(units)[is_used], return_counts=True)[1]
             repeated = sizes[sizes > 1].sum()
         return {

@@ -120,9 +120,9 @@ SERVER_OPTIMISERS: Mapping[str, ServerOptimiser] = MappingProxyType(
         one.name: one
         for one in (
             ServerOptimiser("momentum", eta=1.0, beta1=0.9, beta2=0.0, tau=1e-3),
-            ServerOptimiser("adam", eta=0.01, beta1=0.9, beta2=0.99, tau=1e-3),
-            ServerOptimiser("yogi", eta=0.01, beta1=0.9, beta2=0.99, tau=1e-3),
-            ServerOptimiser("adagrad", eta=0.01, beta1=0.0, beta2=0.0, tau=1e-3),
+            ServerOptimiser("adam", eta=0.03, beta1=0.9, beta2=0.99, tau=1e-3),
+            ServerOptimiser("yogi", eta=0.03, beta1=0.9, beta2=0.99, tau=1e-3),
+            ServerOptimiser("adagrad", eta=0.03, beta1=0.0, beta2=0.0, tau=1e-3),
         )
     }
 )

@@ -33,9 +33,9 @@ CASES = {
     "FedAvgM(server_learning_rate=1.5)": replace(SERVER_OPTIMISERS["momentum"], eta=1.5, beta1=0),
     "FedAdam()": replace(SERVER_OPTIMISERS["adam"], eta=0.1),
     "FedAdam(eta=0.01, beta_1=0.5, beta_2=0.999, tau=1e-9)": replace(
-        SERVER_OPTIMISERS["adam"], beta1=0.5, beta2=0.999, tau=1e-9
+        SERVER_OPTIMISERS["adam"], eta=0.01, beta1=0.5, beta2=0.999, tau=1e-9
     ),
-    "FedYogi()": SERVER_OPTIMISERS["yogi"],
+    "FedYogi()": replace(SERVER_OPTIMISERS["yogi"], eta=0.01),
     "FedAdagrad()": replace(SERVER_OPTIMISERS["adagrad"], eta=0.1),
 }
 

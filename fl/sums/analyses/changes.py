@@ -14,7 +14,7 @@ from bflnode.fl.tables.schemas.translation import OTHER
 from .cells import SUPPRESSED
 from .layout import Layout, Parts
 from .limits import MIN_CELL
-from .rows import Selection
+from .rows import Selection, persons_of
 from .state import State
 
 
@@ -63,9 +63,9 @@ class ChangeCounts:
             values = np.concatenate([exact[:, self._positions[index]] for _, exact in records])
             listed[index] = min(MIN_CELL, int((values[is_used] == code).sum() - merged[index]))
         repeated = np.count_nonzero(changes[is_used, -1] == REPEATED)
-        units = [] if self._is_of_test_rows else [part.units for part in parts if part.units is not None]
-        if units:  # a subset may keep one row of each person; an evaluation counts its persons itself
-            sizes = np.unique(np.concatenate(units)[is_used], return_counts=True)[1]
+        # A subset may keep one row of each person. An evaluation counts its persons itself.
+        if not self._is_of_test_rows and (persons := persons_of(shard)) is not None:
+            sizes = np.unique(persons[is_used], return_counts=True)[1]
             repeated = sizes[sizes > 1].sum()
         return {
             "merged": merged,

@@ -201,7 +201,7 @@ class Selection:
         def used(name: str) -> Vector:
             return self._stored(shard, name)[rows.indices]
 
-        persons, strata = _persons(shard), None
+        persons, strata = persons_of(shard), None
         if persons is not None:
             persons = persons[rows.indices]
             if len(np.unique(persons)) == len(persons):
@@ -242,13 +242,14 @@ def varying_rows(values: Vector) -> int:
     return min(int(np.count_nonzero(values != median)), (len(values) + 1) // 2)
 
 
-def _persons(shard: Shard) -> NDArray[np.uint64] | None:
+def persons_of(shard: Shard) -> NDArray[np.uint64] | None:
+    """The person of each stored row; None without identifiers."""
     units = [part.units for part in (shard.train, held_out(shard)) if part.units is not None]
     return np.concatenate(units) if units else None
 
 
 def _refuse_repeated_units(shard: Shard) -> None:
-    if (persons := _persons(shard)) is not None and not np.diff(np.sort(persons)).all():
+    if (persons := persons_of(shard)) is not None and not np.diff(np.sort(persons)).all():
         raise DatasetError(
             f"several rows have the same {printable(shard.unit) or 'person'}, but standard errors and disclosure "
             "checks assume independent rows: keep one row per person, and add the dataset again"

@@ -166,6 +166,8 @@ def _unknown_text(plan: "WithdrawalPlan", given: Sequence[str], unit: str) -> st
 
 
 def _consequences(answer: dict[str, Any]) -> list[str]:
+    from bflnode.fl.tables.schemas.findings import rows_text
+
     lines = [f"Withdrawing {_people(answer['people'])}."] if answer["people"] else []
     if answer["already_withdrawn"]:
         lines.append(f"Already on the withdrawal list: {_people(answer['already_withdrawn'])}.")
@@ -173,7 +175,7 @@ def _consequences(answer: dict[str, Any]) -> list[str]:
         lines.append(f"In no dataset, and kept out of later imports: {_people(answer['unknown'])}.")
     for one in answer["datasets"]:
         evidence = one["unit"] if one["found_by"] == "identifier" else "equal records"
-        lines.append(f"Dataset {one['name']} loses {_rows(one['rows'])}, found by {evidence}.")
+        lines.append(f"Dataset {one['name']} loses {rows_text(one['rows'])}, found by {evidence}.")
     if answer["datasets"]:
         lines.append("Their cached views, unsent updates, local-only baselines and own masked models are deleted.")
     if answer["clears_embedding_cache"]:
@@ -208,7 +210,3 @@ def _outcome(home: "Home", answer: dict[str, Any], has_work: bool) -> str:
 
 def _people(count: int) -> str:
     return "1 person" if count == 1 else f"{count} people"
-
-
-def _rows(count: int) -> str:
-    return "1 row" if count == 1 else f"{count} rows"

@@ -14,8 +14,8 @@ import numpy as np
 from numpy.typing import NDArray
 
 from bflnode.fl.data.samples import Shard
-from bflnode.fl.data.splitting import held_out
 from bflnode.fl.sums.analyses.limits import MIN_CELL
+from bflnode.fl.sums.analyses.rows import persons_of
 from bflnode.fl.sums.analyses.state import State
 from bflnode.fl.sums.ring import Vector
 from bflnode.fl.sums.task import SumTask
@@ -166,12 +166,6 @@ class Overlaps:
     def _alone(self, shard: Shard, states: Sequence[State]) -> SiteRows:
         sets = self.masks(without_empty_cells(shard, self.columns))
         return SiteRows(sets, persons_of(shard), self.summed(states), History())
-
-
-def persons_of(shard: Shard) -> NDArray[np.uint64] | None:
-    """The person of each stored row; None without identifiers."""
-    units = [part.units for part in (shard.train, held_out(shard)) if part.units is not None]
-    return np.concatenate(units) if units else None
 
 
 def tally_slot(task: bytes) -> int:

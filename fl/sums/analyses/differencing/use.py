@@ -8,12 +8,13 @@ import numpy as np
 
 from bflnode.fl.data.samples import Shard
 from bflnode.fl.data.splitting import held_out
+from bflnode.fl.sums.analyses.rows import persons_of
 from bflnode.fl.sums.task import SumTask
 from bflnode.fl.tables.schemas.schema import Schema
 
 from .columns import Columns, Keys, numbered, positions_in
 from .leverage import Mask
-from .overlaps import Overlaps, persons_of
+from .overlaps import Overlaps
 from .pins import Pin
 from .row_sets import without_empty_cells
 

@@ -614,7 +614,7 @@ def reveal_body(slot: Slot, model: BlobId, size: int, salt: Hash, report: bytes)
 def model_commitment(
     chain_id: ChainId, slot: Slot, sender: AccountId, model: BlobId, salt: Hash, report: bytes = b""
 ) -> Hash:
-    """What a COMMIT carries: binds the model, and any report, to chain, task, learning round, attempt and sender."""
+    """The commitment in a COMMIT. It binds the model and any report to the chain, task, round, attempt and sender."""
     committed = (chain_id, slot.to_value(), sender, model, salt)
     return tagged_hash("commit", encode((*committed, report) if report else committed))
 

@@ -38,7 +38,7 @@ MAX_STRATA_COLUMNS = 3
 """Their levels are crossed, like those of an interaction."""
 
 MAX_IMPUTATIONS = 100
-"""More no longer change a standard error noticeably."""
+"""Further imputations would hardly change a standard error."""
 
 SITE_EFFECTS = ("fixed", "none", "random")
 ERRORS = ("model", "robust", "clustered")

@@ -23,7 +23,7 @@ MAX_TEXT = 200
 """Characters of a name or a level, as in a schema."""
 
 MAX_MAGNITUDE = 1e15
-"""Of a stated number, so that products and cubes of such numbers stay finite."""
+"""The bound on numeric constants in a formula, so that their products and cubes stay finite."""
 
 POWERS = (-2.0, -1.0, -0.5, 0.5, 2.0, 3.0)
 """The exponents of fractional polynomials (Royston and Altman, 1994), without the logarithm and the identity."""

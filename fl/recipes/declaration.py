@@ -1,4 +1,4 @@
-"""What another framework's app says about its rounds and its aggregation, in the terms of a task file."""
+"""The rounds and aggregation strategy of a Flower app or NVFlare job, as task settings."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace

@@ -1,4 +1,4 @@
-"""What the adapters for other frameworks' apps share: the site's settings, metric names and the client's weight."""
+"""Site settings, metric names and client weights for the Flower and NVFlare adapters."""
 
 import os
 import re

@@ -71,7 +71,7 @@ class Regression:
             )
 
     def layout(self, rounds: int) -> Layout:
-        """What is summed after this many rounds."""
+        """The layout of a site's sums after this many rounds."""
         own = self._solver.layout if rounds else self.disclosure.layout
         if rounds == 1 and self.family.needs_totals:
             own = {"underflows": 1, **dict.fromkeys(("observed", "exposure"), max(1, self.family.intervals))}

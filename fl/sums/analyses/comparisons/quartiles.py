@@ -19,7 +19,7 @@ MIN_VALUES = 4 * MIN_CELL
 """Each quarter of the values reaches the minimum cell size."""
 
 MAX_CELLS = MAX_BINS + 6 * (MAX_BINS + 2)
-"""Of the second histogram. Each quartile lies between two order statistics, whose bins may differ."""
+"""The second histogram's size. Each quartile lies between two order statistics, whose bins may differ."""
 
 ABOVE_ZERO = 1e-300
 """An edge that gives the value 0 its own bin, since many doses and costs are exactly 0."""

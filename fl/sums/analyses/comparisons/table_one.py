@@ -67,7 +67,7 @@ class TableOne(Description):
         self.survival = SurvivalCurves([column], task.report_times) if self.survival else None
 
     def layout(self, rounds: int) -> Layout:
-        """What is summed after this many rounds."""
+        """The layout of a site's sums after this many rounds."""
         groups, variables = len(self.levels), len(self.variables)
         layout = dict(super().layout(rounds)) if rounds < ROUNDS - 1 else {}
         if rounds == 0:

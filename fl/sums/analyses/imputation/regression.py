@@ -77,7 +77,7 @@ class ImputedRegression(Regression):
             )
 
     def layout(self, rounds: int) -> Layout:
-        """What is summed after this many rounds. Sweeps and fits have the same layout."""
+        """The layout of a site's sums after this many rounds. Sweeps and fits have the same layout."""
         if not rounds:
             return {**super().layout(0), **self.missingness.layout}
         own = {CHAINS: self.imputations * self._width, "underflows": 1, "observed": 1, "exposure": 1}

@@ -16,7 +16,7 @@ from hypothesis import HealthCheck, settings
 from tests import fork_server
 from tests.installation import Installation, build_wheel, install_wheel
 
-pytest_plugins = ["tests.required_tools"]
+pytest_plugins = ["tests.required_tools", "tests.seeded_keys"]
 
 if os.environ.get("https_proxy") or os.environ.get("HTTPS_PROXY"):
     os.environ["BFLNODE_P2P__PROXY"] = "none"  # tests dial made-up peers, which must not reach the machine's proxy

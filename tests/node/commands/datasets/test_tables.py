@@ -8,6 +8,7 @@ import pytest
 
 from bflnode.consensus.chain.edition import LATEST_EDITION
 from bflnode.fl.data.samples import load_shard
+from bflnode.fl.data.splitting import held_out
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tables.schemas.schema_text import read_schema
 from bflnode.node.data.datasets import schema_blob
@@ -111,7 +112,7 @@ def test_unit_reaches_the_draft_the_check_and_a_testnet(tmp_path: Path) -> None:
     made = run("testnet", "init", "--sites", site.parent, "--target", "ill", "--unit", "who", "-o", tmp_path / "net")
     assert made.exit_code == 0, made.output
     shard = load_shard(tmp_path / "net" / "south" / "data" / "shard.npz")
-    assert len(set(shard.train.units)) + len(set(shard.test.units)) == ROWS // 3
+    assert len(set(shard.train.units)) + len(set(held_out(shard).units)) == ROWS // 3
     assert b"who" not in shard.schema
 
 

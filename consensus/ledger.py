@@ -37,6 +37,7 @@ from .economy.treasury import sweep_treasury
 from .rounds import registration
 from .rounds.aggregators import next_end_ms
 from .rounds.phases import advance, close_early
+from .store.membership import genesis_members
 from .store.supply import assert_supply, money_under
 from .store.tables import (
     ACCOUNTS,
@@ -102,6 +103,7 @@ def genesis_state(genesis: Genesis) -> StateTree:
     VALIDATORS.put(view, Validators(genesis.validators))
     PREVIOUS_VALIDATORS.put(view, Validators(genesis.validators))
     genesis_stakes(view, genesis)
+    genesis_members(view, genesis)
     QUEUE.put(view, Queue(genesis.queue))
     BEACON.put(view, Beacon(genesis.beacon))
     ADMISSION_POOL.put(view, Tokens(genesis.admission_pool))

@@ -150,6 +150,10 @@ class Rules:
     has_selection: bool = False
     """A task may pool its sites' test metrics, keep the best model and stop early. Else metrics stay at each site."""
 
+    has_member_votes: bool = False
+    """Members may have one vote each without validating, and decisions alone may choose the validators. Else stake
+    votes, and any account may bond until admission is retired."""
+
 
 _SECOND = Rules(
     waits_by_heads=True,
@@ -199,6 +203,7 @@ _FIFTH = replace(
     has_private_analyses=True,
     accepts_unchanged_models=True,
     has_selection=True,
+    has_member_votes=True,
 )
 
 _RULES: Mapping[int, Rules] = MappingProxyType({FIRST_EDITION: Rules(), 2: _SECOND, 3: _THIRD, 4: _FOURTH, 5: _FIFTH})

@@ -56,6 +56,9 @@ MAX_GENESIS_BYTES = 1024 * 1024
 MAX_GENESIS_ACCOUNTS = 4096
 """Most accounts: the longest canonical array."""
 
+MAX_MEMBERS = MAX_VALIDATORS
+"""Most members with a vote: an UPGRADE holds this many approvals."""
+
 MAX_GENESIS_TASKS = 16
 """Most treasury tasks: they run one after the other, and later ones can be published."""
 
@@ -198,6 +201,10 @@ class Genesis(Record):
     origin: Origin | None = None
     """Set by `found --continue`, as is the next."""
     past_tasks: Annotated[tuple[PastTask, ...], AtMost(MAX_ITEMS)] = ()
+    members: Annotated[tuple[AccountId, ...], AtMost(MAX_MEMBERS)] = ()
+    """The accounts with one vote each in decisions and upgrades, ascending. If empty, bonded stake votes."""
+    has_fixed_validators: bool = False
+    """Whether BOND is refused, so that only a decision adds a validator."""
 
     @cached_property
     def chain_id(self) -> ChainId:
@@ -277,6 +284,7 @@ def validate_genesis(genesis: Genesis) -> None:
         f"is not supported by edition {genesis.edition}",
         "make the file again with `bflnode found --continue`",
     )
+    _validate_members(genesis)
     _require(
         parameters.missed_to_jail <= parameters.attendance_window,
         "parameters.missed_to_jail",
@@ -390,6 +398,19 @@ def default_task(
         batch_size=64,
         learning_rate_micro=1_000,
     )
+
+
+def _validate_members(genesis: Genesis) -> None:
+    for name in ("members", "has_fixed_validators"):
+        is_allowed = rules_of(genesis.edition).has_member_votes or not getattr(genesis, name)
+        fault = f"is not supported by edition {genesis.edition}"
+        _require(is_allowed, name, fault, "remove it, or name a later edition")
+    known = {entry.account for entry in genesis.accounts} | {entry.account for entry in genesis.validators}
+    for index, member in enumerate(genesis.members):
+        path = f"members[{index}]"
+        _require(member in known, path, "has no account", "remove it or add it to the accounts")
+        is_ascending = index == 0 or member > genesis.members[index - 1]
+        _require(is_ascending, path, "is out of order or listed twice", "sort the members, and list each once")
 
 
 def _validate_task(path: str, task: GenesisTask) -> None:

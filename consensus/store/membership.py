@@ -1,6 +1,7 @@
 """The state that decisions keep, and the questions that it answers: who is a member, and who inherits from whom.
 
     cell/governance            counters, and whether admission and bonding are retired
+    cell/members               the accounts with one vote each; absent while stake votes
     decision/<number>          applied decisions
     removed/<account>          removed and replaced keys; their accounts are deleted
     predecessor/<account>      the key that an heir replaced
@@ -8,10 +9,10 @@
 The rules that change this state are in `decisions` and `succession`.
 """
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Annotated
 
-from bflnode.consensus.chain.genesis import Genesis
+from bflnode.consensus.chain.genesis import MAX_MEMBERS, Genesis
 from bflnode.consensus.chain.transaction import MAX_ACTIONS, Action
 from bflnode.consensus.codec.keys import admission_payload, is_signed, signed_message
 from bflnode.consensus.codec.records import Record
@@ -33,6 +34,15 @@ class Governance(Record):
     is_retired: bool = False
     """Whether ADMIT and BOND are refused."""
     removed: Unsigned = 0
+    has_fixed_validators: bool = False
+    """Whether BOND is refused although admission may go on."""
+
+
+@dataclass(frozen=True, slots=True)
+class Members(Record):
+    """The accounts with one vote each in decisions and upgrades, ascending."""
+
+    accounts: Annotated[tuple[AccountId, ...], AtMost(MAX_MEMBERS)]
 
 
 @dataclass(frozen=True, slots=True)
@@ -63,6 +73,7 @@ class Predecessor(Record):
 
 
 GOVERNANCE = Cell(b"cell/governance", Governance)
+MEMBERS = Cell(b"cell/members", Members)
 DECISIONS = Table(b"decision/", AppliedDecision)
 REMOVED = Table(b"removed/", Removal)
 PREDECESSORS = Table(b"predecessor/", Predecessor)
@@ -71,6 +82,26 @@ PREDECESSORS = Table(b"predecessor/", Predecessor)
 def governance(reader: StateReader) -> Governance:
     """The totals; all zero before the first decision."""
     return GOVERNANCE.get(reader) or Governance()
+
+
+def genesis_members(view: StateView, genesis: Genesis) -> None:
+    """Put the first votes into a state, and close bonding if the genesis fixes the validators."""
+    if genesis.members:
+        MEMBERS.put(view, Members(genesis.members))
+    if genesis.has_fixed_validators:
+        GOVERNANCE.put(view, replace(governance(view), has_fixed_validators=True))
+
+
+def voting_members(reader: StateReader) -> tuple[AccountId, ...] | None:
+    """The accounts with one vote each; None on a chain that votes by stake."""
+    members = MEMBERS.get(reader)
+    return None if members is None else members.accounts
+
+
+def is_bonding_closed(reader: StateReader) -> bool:
+    """Whether only a decision can add a validator or raise a stake."""
+    totals = governance(reader)
+    return totals.is_retired or totals.has_fixed_validators
 
 
 def is_removed(reader: StateReader, account: AccountId) -> bool:

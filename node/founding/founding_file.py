@@ -56,9 +56,14 @@ class FoundingFile:
         )
 
     def peers_of(self, account: AccountId) -> tuple[str, ...]:
-        """Addresses of all founders that have one, but for the account's own."""
-        others = (signed.member for signed in self.members if signed.member.account != account)
-        return tuple(other.multiaddr for other in others if other.multiaddr is not None)
+        """The addresses of the founders that an account's node dials: the validators, where they are reachable.
+
+        A validator without an address dials all founders, and so does every node if no validator has an address.
+        """
+        addresses = {one.member.account: address for one in self.members if (address := one.member.multiaddr)}
+        validators = {validator.account for validator in self.genesis.validators}
+        dials_all = validators.isdisjoint(addresses) or (account in validators and account not in addresses)
+        return tuple(addresses[other] for other in addresses if other != account and (dials_all or other in validators))
 
     def network_key_of(self, founder: AccountKey) -> bytes | None:
         """The key of a private network, for one of its founders; None for anybody else.

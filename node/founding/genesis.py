@@ -31,8 +31,8 @@ POCKET = TOKEN
 """Free tokens of a founder at the start, to pay for transfers."""
 
 STAKE_FACTOR = 10
-"""A founder's stake is so many times all tokens that can ever be earned or bought: votes stay with the founders, and
-one of four that gets hold of everything else still has less than a third."""
+"""A validator's stake is so many times all tokens that can ever be earned or bought: consensus stays with the founders,
+and one of four that gets hold of everything else still has less than a third."""
 
 
 class FoundingError(HomeError):
@@ -104,6 +104,9 @@ def _founded(agreement: Agreement, members: tuple[SignedMember, ...], beacon: Ha
     if setting := unsupported_setting(task.body.terms, rules):
         setting = manifest_setting(network) or setting
         raise FoundingError(f"edition {edition} does not support {setting}: use the latest edition")
+    if network.validators and not rules.has_member_votes:
+        raise FoundingError(f"edition {edition} does not support validators: use the latest edition")
+    validating = [signed.member.account for signed in members if signed.member.name in network.validating]
     specification = task.body.specification
     escrow = specification.rounds * specification.reward
     parameters = default_parameters()
@@ -117,13 +120,15 @@ def _founded(agreement: Agreement, members: tuple[SignedMember, ...], beacon: Ha
         mode=Mode.CACC,
         parameters=parameters,
         accounts=tuple(GenesisAccount(account, POCKET) for account in accounts),
-        validators=tuple(Validator(account, stake) for account in accounts),
+        validators=tuple(Validator(account, stake) for account in validating),
         queue=(),
         admission_key=admitting,
         admission_pool=pool,
         tasks=(GenesisTask(specification, treasury, escrow, task.body.terms),),
         beacon=beacon,
         edition=edition,
+        members=tuple(accounts) if rules.has_member_votes else (),
+        has_fixed_validators=bool(network.validators),
     )
     if genesis.supply > MAX_SUPPLY:
         raise FoundingError(

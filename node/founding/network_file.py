@@ -20,6 +20,7 @@ from typing import Annotated, Any, Self
 import tomli_w
 from pydantic import AfterValidator, Field, model_validator
 
+from bflnode.consensus.chain.genesis import MAX_MEMBERS
 from bflnode.consensus.codec.hashing import tagged_hash
 from bflnode.consensus.codec.types import MAX_CLIENTS, Hash
 from bflnode.fl.aggregate.prototypes import SampleLimits, parse_samples
@@ -69,8 +70,11 @@ _log = logging.getLogger(__name__)
 MAX_NAME = 40
 """Characters of an organisation's name: it is a file's name as well."""
 
-MOST_FOUNDERS = 64
-"""Each of them is sent to each of the others by hand."""
+MOST_FOUNDERS = MAX_MEMBERS
+"""Each founder has a vote, and all can be clients of one task."""
+
+MAX_NEWCOMERS = 192
+"""Places of the admission key; decisions add further members."""
 
 SMALLEST_PICTURE = 16
 """Pixels of a side from which on convolutions have something to see."""
@@ -94,6 +98,7 @@ reward = {DEFAULTS.reward:g}  # tokens per round, for all participants together
 # election = "{DEFAULTS.election}"   # aggregator election: cluster centroids, or all validators with "race" or "stake"
 # private = true      # only nodes with the network's pre-shared key can connect
 # admits = "{{first}}"    # the founder who admits new members
+# validators = []     # founders that validate; empty for all. Above about ten founders, name four to seven
 # newcomers = 4       # new members that the admission pool funds
 # wait_for_all = false  # true: each round waits for slow sites until the deadline
 # compression = "none"  # "int8": sites send 8-bit updates, a quarter of the model's size
@@ -153,8 +158,10 @@ class NetworkFile(TaskSettings):
     """Whether strangers are kept out by a key of the network."""
     admits: str = ""
     """The founder that lets newcomers in; the first one when empty."""
-    newcomers: Annotated[int, Field(ge=0, le=MAX_CLIENTS - MOST_FOUNDERS)] = 4
+    newcomers: Annotated[int, Field(ge=0, le=MAX_NEWCOMERS)] = 4
     """How many may be let in."""
+    validators: Annotated[tuple[FounderName, ...], Field(strict=False, max_length=MOST_FOUNDERS)] = ()
+    """The founders that validate; only a decision then changes them. If empty, all do, and any account may bond."""
 
     @model_validator(mode="after")
     def _names(self) -> Self:
@@ -164,6 +171,11 @@ class NetworkFile(TaskSettings):
             raise ValueError(f"founders names {twice} twice: give each organisation a name of its own")
         if self.admits and self.admits not in self.founders:
             raise ValueError(f"admits is {shown(self.admits)}, which is not a founder: name one of them")
+        for index, name in enumerate(self.validators):
+            if name not in self.founders:
+                raise ValueError(f"validators names {shown(name)}, which is not a founder: add it to `founders`")
+            if name in self.validators[:index]:
+                raise ValueError(f"validators names {name} twice: list each founder once")
         return self
 
     @model_validator(mode="after")
@@ -180,6 +192,11 @@ class NetworkFile(TaskSettings):
     def admitting(self) -> str:
         """The founder that lets newcomers in."""
         return self.admits or self.founders[0]
+
+    @property
+    def validating(self) -> tuple[str, ...]:
+        """The founders that validate."""
+        return self.validators or self.founders
 
 
 @dataclass(frozen=True, slots=True)

@@ -8,7 +8,7 @@ from dataclasses import fields
 
 from bflnode.consensus.chain.edition import FIRST_EDITION
 from bflnode.consensus.chain.genesis import Genesis
-from bflnode.consensus.codec.encoding import encode
+from bflnode.consensus.codec.encoding import Value, encode
 from bflnode.consensus.codec.hashing import tagged_hash
 
 from .messages import MAX_GENESIS_PARTS, OLDEST_PROTOCOL_VERSION, About
@@ -33,10 +33,16 @@ def genesis_digests(genesis: Genesis) -> tuple[bytes, ...]:
     names = genesis_parts()
     values = genesis.to_value()
     assert isinstance(values, tuple), "a record is an array"
-    return tuple(
-        tagged_hash("genesis-part", name.encode() + encode(value))[:DIGEST_BYTES]
-        for name, value in zip(names, values, strict=False)
-    )
+    return tuple(_digest(name, value) for name, value in zip(names, values, strict=False))
+
+
+def _digest(name: str, value: Value) -> bytes:
+    return tagged_hash("genesis-part", name.encode() + encode(value))[:DIGEST_BYTES]
+
+
+def _is_continued(about: About) -> bool:
+    """Whether the genesis has an origin. An empty one is encoded if later fields are set."""
+    return about.genesis[genesis_parts().index("origin") :][:1] not in ((), (_digest("origin", ()),))
 
 
 def differing_parts(ours: About, theirs: About) -> tuple[str, ...]:
@@ -67,7 +73,7 @@ def chain_fault(ours: About, theirs: About) -> str | None:
     """How the other node's chain differs, and what to do; None where it is the same."""
     if ours.chain_id == theirs.chain_id:
         return None
-    if len(ours.genesis) <= genesis_parts().index("origin") < len(theirs.genesis):
+    if _is_continued(theirs) and not _is_continued(ours):
         return (
             f"it is on chain {theirs.chain_id.hex()[:16]}, which continues a halted network: if that is this node's, "
             "keep this home and run `bflnode join` with the new genesis"

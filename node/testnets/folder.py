@@ -18,6 +18,7 @@ from typing import Any
 from bflnode.consensus.chain.edition import FIRST_EDITION, LATEST_EDITION
 from bflnode.fl.support.text_file import read_text
 from bflnode.node.config.home import Home, HomeError
+from bflnode.node.founding.joining import peer_limit
 from bflnode.node.tasks.builder import default_minimum
 from bflnode.node.tasks.task_file import DEFAULTS, STANDARD_TASK
 from bflnode.node.tasks.venues import TESTNET
@@ -49,14 +50,17 @@ class TestnetOptions:
     """What a testnet shall be. Defaults are the demo's: five nodes, BFLN's settings but for the rule, digits.
 
     Attributes:
+        validators: the number of nodes that train and validate.
+        clients: the number of further nodes that train and vote in decisions without validating. With `sites`, these
+            are the last sites by name.
         dataset: a kind of `fl.loaders.datasets`.
         dataset_path: where it is, for kinds that need it.
         alpha: Dirichlet concentration of the labels over nodes; 0 spreads them evenly (IID).
         architecture: id of a built-in model; chosen by the data when empty.
         initial: file of the model to start from; drawn when empty.
         samples: training samples to use at most; 0 uses all.
-        min_clients: clients that a learning round needs; 0 for more than two thirds of the validators, as many as
-            the chain itself needs, so that a node that is gone doesn't stop the learning.
+        min_clients: clients that a learning round needs; 0 for more than two thirds of the nodes, so
+            that a node that is gone doesn't stop the learning.
         seed: of everything that is drawn but keys.
         learning_rate_micro: learning rate in millionths.
         rule: what becomes of models: a `task.Rule` in small letters with dashes, as are the other choices.
@@ -124,11 +128,17 @@ class TestnetOptions:
     python: str = ""
     drafting: Mapping[str, Any] = field(default_factory=dict)
     node_config: Mapping[str, Any] = field(default_factory=dict)
+    clients: int = 0
+
+    @property
+    def nodes(self) -> int:
+        """The number of nodes at the start; all of them train."""
+        return self.validators + self.clients
 
     @property
     def clients_min(self) -> int:
-        """Clients that a learning round needs: > 2/3 of the validators unless said otherwise."""
-        return self.min_clients or default_minimum(self.validators)
+        """Clients that a learning round needs: > 2/3 of the nodes unless said otherwise."""
+        return self.min_clients or default_minimum(self.nodes)
 
 
 @dataclass(frozen=True, slots=True)
@@ -188,6 +198,12 @@ def load_testnet(directory: Path) -> Testnet:
 def settings_to_look_at(options: TestnetOptions) -> dict[str, dict[str, Any]]:
     """A testnet is there to be looked at, and its report executes every round again."""
     return {"training": {"control": options.control}, "storage": {"keep_rounds": 0}}
+
+
+def connection_limits(nodes: int) -> dict[str, int]:
+    """The `p2p` settings for a testnet too large for the defaults. All its nodes share one address."""
+    limit = peer_limit(nodes)
+    return limit and limit | {"max_connections_per_address": 2 * limit["max_peers"]}
 
 
 @contextmanager
@@ -275,7 +291,7 @@ def _reserve(port: int) -> bool:
 def save_testnet(testnet: Testnet) -> None:
     """Write down what was asked for, and which nodes there are."""
     # These are omitted if unused, because earlier versions refuse unknown keys.
-    optional = ("encoder", "recipe", "python", "drafting", "node_config")
+    optional = ("encoder", "recipe", "python", "drafting", "node_config", "clients")
     options = {key: value for key, value in asdict(testnet.options).items() if value or key not in optional}
     content = {"options": options, "nodes": list(testnet.nodes)}
     path = testnet.directory / "testnet.json"

@@ -87,6 +87,7 @@ from .folder import (
     PRIVATE_FOLDERS,
     Testnet,
     TestnetOptions,
+    connection_limits,
     free_ports,
     nothing_half_made,
     require_unused,
@@ -108,7 +109,7 @@ STAKE = 5 * TOKEN
 """Initial stake of a client (Li et al., table 1): bonded for validators, free for newcomers."""
 
 POCKET = 1 * TOKEN
-"""Free tokens of a validator at the start, to pay for transfers."""
+"""Free tokens of a founder at the start, to pay for transfers."""
 
 SPARE_SHARDS = 3
 """Shards kept for nodes that come later."""
@@ -157,14 +158,15 @@ def _write(directory: Path, options: TestnetOptions, data: "_Data") -> Testnet:
     """Fill a testnet's folder."""
     for name in PRIVATE_FOLDERS:
         make_private_folder(directory / name)
-    homes = [make_home(directory / f"node{index}") for index in range(options.validators)]
+    homes = [make_home(directory / f"node{index}") for index in range(options.nodes)]
     blobs = BlobStore(directory / "blobs")
     genesis = _make_genesis(directory, options, data, homes, blobs)
     (directory / "genesis.json").write_text(format_genesis(genesis), encoding="utf-8")
-    ports = free_ports(options.base_port, 2 * options.validators)
+    ports = free_ports(options.base_port, 2 * options.nodes)
     addresses = [peer_address(home, ports[2 * index]) for index, home in enumerate(homes)]
     for index, home in enumerate(homes):
-        earlier = addresses[:index]  # one side of each pair dials: all at once from both would double the work
+        # Nodes dial validators, and one side of each pair: all at once from both would double the work.
+        earlier = addresses[: min(index, options.validators)]
         _fill_home(directory, home, earlier, (ports[2 * index], ports[2 * index + 1]), options)
         datasets.save_shard(home.shard, data.shards[index])
         approve_recipe(home, options, index, len(homes))
@@ -172,7 +174,7 @@ def _write(directory: Path, options: TestnetOptions, data: "_Data") -> Testnet:
             consent_to_sums(home, exact=True)
         give_named_consents(home, genesis)
     log_notes(homes[0])
-    for index, shard in enumerate(data.shards[options.validators :]):
+    for index, shard in enumerate(data.shards[options.nodes :]):
         datasets.save_shard(directory / "spare" / f"shard{index}.npz", shard)
     testnet = Testnet(directory, options, tuple(home.root.name for home in homes))
     _introduce(homes)
@@ -199,7 +201,8 @@ def add_node(testnet: Testnet) -> tuple[Testnet, Home]:
         with nothing_half_made(root):
             home = make_home(root)
             ports = free_ports(0, 2)
-            addresses = [peer_address(other, load_configuration(other).p2p.port) for other in testnet.homes]
+            peers = _validating(testnet.homes) if testnet.options.clients else testnet.homes
+            addresses = [peer_address(other, load_configuration(other).p2p.port) for other in peers]
             _fill_home(directory, home, addresses, (ports[0], ports[1]), testnet.options)
             account = home.load_account()
             credential = sign_credential(directory / "admission.key", home.load_genesis(), account)
@@ -213,6 +216,12 @@ def add_node(testnet: Testnet) -> tuple[Testnet, Home]:
     _introduce(grown.homes)
     save_testnet(grown)
     return grown, home
+
+
+def _validating(homes: Sequence[Home]) -> list[Home]:
+    """The homes of the genesis validators."""
+    accounts = {validator.account for validator in homes[0].load_genesis().validators}
+    return [home for home in homes if home.load_account() in accounts]
 
 
 def _introduce(homes: Sequence[Home]) -> None:
@@ -328,7 +337,7 @@ def _partition(
     if options.dataset in OWN_DATA:
         sizes |= {name: 0 for name, is_needed in _needed(settings, options.edition).items() if not is_needed}
     held = partition.hold_out(whole, **sizes, seed=options.seed)
-    clients = options.validators + SPARE_SHARDS
+    clients = options.nodes + SPARE_SHARDS
     spread = partition.Spread(clients=clients, seed=options.seed, min_train=MIN_SHARD_TRAIN)
     try:
         if options.alpha > 0:
@@ -336,7 +345,8 @@ def _partition(
         else:
             parts = partition.iid(held.rest, spread)
     except DatasetError as error:
-        whose = f"{options.validators} --validators and {SPARE_SHARDS} later nodes"
+        further = f", {options.clients} --clients" if options.clients else ""
+        whose = f"{options.validators} --validators{further} and {SPARE_SHARDS} later nodes"
         raise DatasetError(f"the dataset cannot be partitioned for {whose}: {error}") from error
     shards = partition.shards_of(held.rest, parts)
     return tuple(replace(shard, preprocessing=whole.preprocessing, unit=whole.unit) for shard in shards), held
@@ -347,7 +357,7 @@ def _completed(settings: TaskSettings, options: TestnetOptions, whole: Shard) ->
     # DP noise grows with the number of weights, and convolutions need pretrained ones.
     name = settings.architecture or ("linear" if settings.epsilon and not settings.initial else "")
     name = complete_architecture(name, population.default_architecture(options.dataset, whole))
-    most = max(MOST_PARTICIPANTS, options.validators + SPARE_SHARDS)
+    most = max(MOST_PARTICIPANTS, options.nodes + SPARE_SHARDS)
     defaults = {
         "architecture": name if settings.defines_inputs else "",
         "max_participants": settings.max_participants or min(most, settings.max_cohort),
@@ -364,6 +374,7 @@ def _make_genesis(
     write_seed(directory / "admission.key", secrets.token_bytes(32))
     admission = read_secret_key(directory / "admission.key").account
     accounts = sorted(home.load_account() for home in homes)
+    validators = sorted(home.load_account() for home in homes[: options.validators])
     settings, key = data.settings, Hash(secrets.token_bytes(32))
     validation = data.validation
     if settings.pay == "shapley":
@@ -371,7 +382,7 @@ def _make_genesis(
         requester = next(home for home in homes if home.load_account() == accounts[0])
         SealKeys(requester.seals).keep(key)
     inputs = task_inputs(settings, data.model, data.initial, data.probe, validation, key)
-    specification, terms = assemble(settings, inputs, _venue(options.validators, data.test.preprocessing.version))
+    specification, terms = assemble(settings, inputs, _venue(options.nodes, data.test.preprocessing.version))
     for _, content in inputs.files:
         blobs.put(content)
     _save_test_set(directory / "test.npz", data.test)
@@ -379,15 +390,17 @@ def _make_genesis(
         name=f"testnet-{_in_ascii(directory.name)}"[:64],
         time_ms=int(time.time() * 1000),
         mode=Mode.CACC,
-        parameters=_local_parameters(options.validators),
+        parameters=_local_parameters(options.nodes),
         accounts=tuple(GenesisAccount(account, POCKET) for account in accounts),
-        validators=tuple(Validator(account, STAKE) for account in accounts),
+        validators=tuple(Validator(account, STAKE) for account in validators),
         queue=(),
         admission_key=admission,
         admission_pool=ADMISSION_POOL,
         tasks=(GenesisTask(specification, accounts[0], specification.reward * specification.rounds, terms),),
         beacon=tagged_hash("first-beacon", options.seed.to_bytes(8, "big")),
         edition=options.edition,
+        members=tuple(accounts) if rules_of(options.edition).has_member_votes else (),
+        has_fixed_validators=options.clients > 0,
     )
     if genesis.supply > MAX_SUPPLY:
         raise HomeError(f"the rewards of {settings.rounds} rounds exceed the maximum token supply: lower the reward")
@@ -418,7 +431,7 @@ def _local_deadlines(nodes: int) -> Deadlines:
     return replace(TESTNET.deadlines, aggregate_ms=max(TESTNET.deadlines.aggregate_ms, 1_000 * nodes))
 
 
-def _local_parameters(validators: int) -> Parameters:
+def _local_parameters(nodes: int) -> Parameters:
     """Time-outs for nodes that share one machine: what each of them needs grows with their number.
 
     Bonds and jail end after minutes and not after weeks, so that one can see it happen. A chain of the first edition
@@ -431,9 +444,9 @@ def _local_parameters(validators: int) -> Parameters:
         jail_ms=60_000,
         attendance_window=1_000,
         missed_to_jail=950,
-        propose_timeout_ms=1_500 + 100 * validators,
-        vote_timeout_ms=500 + 100 * validators,
-        timeout_step_ms=500 + 50 * validators,
+        propose_timeout_ms=1_500 + 100 * nodes,
+        vote_timeout_ms=500 + 100 * nodes,
+        timeout_step_ms=500 + 50 * nodes,
     )
 
 
@@ -454,9 +467,10 @@ def _fill_home(
     shutil.copy(directory / "genesis.json", home.genesis_file)
     shutil.copy(directory / "test.npz", home.test_set)
     shutil.copytree(directory / "blobs", home.blobs)
+    limits = connection_limits(options.nodes)
     settings: dict[str, Any] = {
         "name": home.root.name,
-        "p2p": {"host": "127.0.0.1", "port": ports[0], "persistent_peers": list(peers)},
+        "p2p": {"host": "127.0.0.1", "port": ports[0], "persistent_peers": list(peers), **limits},
         "rpc": {"host": "127.0.0.1", "port": ports[1]},
         **settings_to_look_at(options),
     }

@@ -26,7 +26,7 @@ from bflnode.node.founding.genesis import found
 from bflnode.node.founding.introducing import NewFounder, introduce
 from bflnode.node.founding.joining import check_genesis, join, record_consent
 from bflnode.node.founding.member import SignedMember, read_members
-from bflnode.node.founding.network_file import NetworkFile, read_agreement
+from bflnode.node.founding.network_file import MOST_FOUNDERS, NetworkFile, read_agreement
 from bflnode.node.founding.sites import (
     NETWORK_FILE,
     Site,
@@ -52,6 +52,7 @@ from .folder import (
     RUN_FOLDER,
     Testnet,
     TestnetOptions,
+    connection_limits,
     free_ports,
     nothing_half_made,
     save_testnet,
@@ -80,6 +81,7 @@ def make_of_sites(directory: Path, options: TestnetOptions, progress: Progress) 
         target=options.target, cuts=options.cuts, settings=options.agreed, unit=options.unit, drafting=options.drafting
     )
     stated = stated_settings(folder, wish)
+    named = _named_validators(options.clients, sites, stated)
     require_approval(options, stated)
     settings = model_settings(stated, flag_spelling)
     _check_columns(options, settings, sites)
@@ -97,7 +99,7 @@ def make_of_sites(directory: Path, options: TestnetOptions, progress: Progress) 
             make_private_folder(directory / RUN_FOLDER)
             network = directory / NETWORK_FILE
             agreed, sites = agreed_by(folder, sites, wish, progress)
-            agreed = {**agreed, **drafted_intensity(site.read for site in sites if site.read is not None)}
+            agreed = {**agreed, **named, **drafted_intensity(site.read for site in sites if site.read is not None)}
             if settings.needs_code_approval:
                 sites = recipe_sites(folder, directory / SITE_FILES)
                 agreed = _with_recipe(agreed, directory, settings, options, sites)
@@ -112,16 +114,31 @@ def make_of_sites(directory: Path, options: TestnetOptions, progress: Progress) 
                 record_consent(joining, exact=settings.needs_exact_consent)
                 join(joining)
                 give_named_consents(home, joining.founded.genesis)
-                change_settings(home, settings_to_look_at(options))
+                change_settings(home, settings_to_look_at(options) | {"p2p": connection_limits(len(homes))})
                 approve_recipe(home, options, index, len(homes))
             log_notes(homes[0])
-            rounds = homes[0].load_genesis().tasks[0].specification.rounds
+            made = homes[0].load_genesis()
+            rounds, validators = made.tasks[0].specification.rounds, len(made.validators)
             names = tuple(site.name for site in sites)
-            testnet = Testnet(directory, replace(options, rounds=rounds, validators=len(sites)), names)
+            options = replace(options, rounds=rounds, validators=validators, clients=len(sites) - validators)
+            testnet = Testnet(directory, options, names)
             save_testnet(testnet)
             return testnet
     except OSError as error:
         raise HomeError(f"cannot make a testnet in {directory}: {error.strerror}: {error.filename}") from error
+
+
+def _named_validators(clients: int, sites: Sequence[Site], stated: Mapping[str, Any]) -> dict[str, list[str]]:
+    """The network file's `validators` that makes the last sites clients; empty without clients."""
+    if len(sites) > MOST_FOUNDERS:
+        raise HomeError(f"a network has at most {MOST_FOUNDERS} founders, not {len(sites)}: use fewer sites")
+    if not clients:
+        return {}
+    if stated.get("validators"):
+        raise HomeError(f"the sites' {NETWORK_FILE} already names the validators: leave out --clients")
+    if clients >= len(sites):
+        raise HomeError(f"--clients {clients} leaves no validator among {len(sites)} sites: lower it")
+    return {"validators": [site.name for site in sites[:-clients]]}
 
 
 def _check_method(settings: TaskSettings, sites: Sequence[Site]) -> None:

@@ -73,20 +73,24 @@ def task_settings(options: TestnetOptions) -> TaskSettings:
     Raises:
         HomeError: a setting is invalid, or cannot work here.
     """
+    if options.clients and options.nodes > MAX_CLIENTS:
+        raise OrderError(f"a task has at most {MAX_CLIENTS} sites, not {options.nodes}: lower --clients")
+    if options.clients and not rules_of(options.edition).has_member_votes:
+        raise OrderError(f"edition {options.edition} does not support --clients: leave out --edition")
     defaults = option_values(TestnetOptions())
     changed = nest({key: value for key, value in option_values(options).items() if value != defaults[key]})
     own = {
         "name": options.dataset[:64],
         "architecture": "",
         "rounds": options.rounds,
-        "participants": min(options.validators, MAX_CLIENTS),
+        "participants": min(options.nodes, MAX_CLIENTS),
     }
     base = nest({**TESTNET.defaults, **own})
     settings = parse_settings(merge_settings(base | changed, with_model_description(options.agreed)))
     needed = max(settings.min_participants or 0, settings.participants)
-    if needed > options.validators:
+    if needed > options.nodes:
         raise OrderError(
-            f"a round needs {needed} clients but there are {options.validators} nodes: "
+            f"a round needs {needed} clients but there are {options.nodes} nodes: "
             "lower --min-clients or participants, or raise -v"
         )
     return checked_settings(settings, options.edition)

@@ -59,7 +59,7 @@ def surface_changes(released: Description, present: Description) -> dict[str, st
     """What of the released surface is gone or has another type or default, by its path.
 
     Anything may be new but what an old call doesn't give: a required option, argument, setting or parameter. What was
-    required may be optional.
+    required may be optional, and an upper limit may rise.
     """
 
     def may_add(path: str, value: Any) -> bool:
@@ -74,7 +74,14 @@ def surface_changes(released: Description, present: Description) -> dict[str, st
         return any(present["commands"][command]["options"].get(name) is option for name in spellings)
 
     found = dict(changes({section: released[section] for section in SECTIONS}, present, may_add))
-    return {path: what for path, what in found.items() if not (path.endswith("/required") and what == "True is gone")}
+    return {path: what for path, what in found.items() if not _accepts_more(path, what)}
+
+
+def _accepts_more(path: str, change: str) -> bool:
+    """Whether every input that was valid still is: a value is no longer required, or its upper limit has risen."""
+    if path.endswith(("/max", "/maxItems")) and (limits := re.fullmatch(r"(\d+) is now (\d+)", change)):
+        return int(limits[2]) > int(limits[1])
+    return path.endswith("/required") and change == "True is gone"
 
 
 def _commands(command: click.Command, path: str) -> Iterator[tuple[str, Description]]:

@@ -21,7 +21,7 @@ from bflnode.node.commands.console.options import (
 )
 from bflnode.node.commands.console.output import emit, facts, printable, reading_bar, table
 from bflnode.node.commands.datasets.approval import approval_facts, approval_json, approval_option
-from bflnode.node.formatting import short
+from bflnode.node.formatting import listed, short
 
 from .continuation import continue_options, found_continued, join_continued
 
@@ -228,6 +228,7 @@ def _described(founded: "Founded", code: str) -> dict[str, Any]:
     from bflnode.node.tasks.notes import method_text, privacy_note, task_notes, visibility_text
 
     genesis, first = founded.genesis, founded.genesis.tasks[0]
+    validators = {validator.account for validator in genesis.validators}
     model = task_model(first.specification.architecture, founded.manifest)
     return {
         "name": genesis.name,
@@ -238,6 +239,7 @@ def _described(founded: "Founded", code: str) -> dict[str, Any]:
                 "name": signed.member.name,
                 "account": account_text(signed.member.account),
                 "address": signed.member.multiaddr,
+                "is_validator": signed.member.account in validators,
                 "rows": signed.member.rows if profile_of(first).publishes_count or not signed.member.rows else None,
             }
             for signed in sorted(founded.members, key=lambda signed: signed.member.name)
@@ -269,6 +271,10 @@ def _show_founders(founders: Sequence[dict[str, Any]]) -> None:
         ("founder", "rows", "account", "address"),
         ((row["name"], row["rows"], short(row["account"]), row["address"] or "outbound only") for row in founders),
     )
+    validators = [row["name"] for row in founders if row["is_validator"]]
+    if len(validators) < len(founders):
+        trust = "fewer than a third of them may be faulty, and they can censor a decision"
+        facts([("validators", f"{listed(validators)}: {trust}")])
 
 
 @click.command(
@@ -381,6 +387,7 @@ def _show_network(answer: dict[str, Any]) -> None:
     task = f"{learnt}{answer['model_label']}: {classes}; {answer['rounds']} learning rounds{start}"
     if answer.get("analysis") and answer["query"] and not answer["target"]:
         task = f"analysis of the founders' tables; rounds: at most {answer['rounds']}"
+    staking = "founder" if all(row["is_validator"] for row in answer["founders"]) else "validator"
     seen = "only nodes with the pre-shared network key can connect" if answer["private"] else "anybody can connect"
     facts(
         [
@@ -393,7 +400,7 @@ def _show_network(answer: dict[str, Any]) -> None:
             *part_facts(answer["query"]),
             ("method", answer["method"]),
             ("reward", f"{tokens_text(answer['reward'])} per learning round, shared among all participants"),
-            ("votes", f"one of {len(answer['founders'])}: each founder stakes {tokens_text(answer['stake'])}"),
+            ("votes", f"one of {len(answer['founders'])}: each {staking} stakes {tokens_text(answer['stake'])}"),
             ("new members", newcomers),
             ("visibility", f"{seen}; {answer['visibility']}"),
             *_privacy(answer),

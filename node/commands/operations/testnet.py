@@ -23,13 +23,13 @@ Function = TypeVar("Function", bound=Callable[..., Any])
 DATASETS = ("digits", "fashion-mnist", "mnist", "cifar10", "cifar100", "svhn", "imagefolder", "npz")
 
 COMMON_OPTIONS = (
-    *("validators", "rounds", "dataset", "dataset_path", "sites", "target"),
+    *("validators", "clients", "rounds", "dataset", "dataset_path", "sites", "target"),
     *("epsilon", "secure_aggregation", "encoder", "recipe", "task", "assignments"),
 )
-"""The dozen options in `--help`, by parameter name. A new task setting needs no option: `--set` takes every one."""
+"""The options in `--help`, by parameter name. A new task setting needs no option: `--set` takes every one."""
 
 MAX_NODES = 64
-"""Processes of one machine: each takes some 100 MiB of its own."""
+"""Validators on one machine: their traffic grows with the square of their number."""
 
 
 @click.group(epilog=examples("bflnode testnet run", "bflnode testnet init -v 4 -o net", "bflnode testnet up net"))
@@ -112,6 +112,8 @@ def init(output: Path, compose: bool, **values: Any) -> None:
     genesis = made.homes[0].load_genesis()
     task, model = genesis.tasks[0].specification, founding_model(made.homes[0])
     click.echo(f"made {output}: {len(made.nodes)} nodes ({made.nodes[0]} to {made.nodes[-1]}), chain {genesis.name}")
+    if made.options.clients:
+        click.echo(f"  validators: {made.options.validators}; the other {made.options.clients} train and follow")
     terms, profile = genesis.tasks[0].terms, profile_of(genesis.tasks[0])
     method = f"{rule_text(task)}, clusters {task.clusters}" if profile.has_clusters else profile.label
     method += (", compressed updates" if compresses(terms) else "") + optimiser_text(terms)
@@ -257,6 +259,7 @@ def add(directory: Path) -> None:
         "bflnode testnet run",
         "bflnode testnet run -v 10 --rounds 20 --alpha 0.1 --clusters 4 --keep net",
         "bflnode testnet run --dataset fashion-mnist --samples 3000 --json",
+        "bflnode testnet run -v 4 --clients 60",
         "bflnode testnet run --epsilon 2",
         "bflnode testnet run --task task.toml --set reward=5",
         "bflnode testnet run --sites clinics --target diagnosis",

@@ -10,7 +10,9 @@ from click.core import ParameterSource
 from bflnode.consensus.chain.edition import FIRST_EDITION, LATEST_EDITION
 from bflnode.consensus.chain.genesis import DEFAULTS_BY_RULE
 from bflnode.consensus.chain.specification import MAX_CLUSTERS, PERMILLE
+from bflnode.consensus.codec.types import MAX_CLIENTS
 from bflnode.fl.aggregate.registry import STRATEGIES, STRATEGY_HELP
+from bflnode.fl.data.samples import DatasetError
 from bflnode.fl.encoders import BUILT_IN
 from bflnode.fl.sums.analysis_registry import analyses_with
 from bflnode.fl.support.text_file import parse_toml_text
@@ -21,6 +23,7 @@ from bflnode.node.commands.datasets.tables import EVENT_HELP, REFERENCE_HELP
 from bflnode.node.config.home import HomeError
 from bflnode.node.config.toml_file import parse_table, read_bytes
 from bflnode.node.founding.network_file import NetworkFile
+from bflnode.node.founding.sites import sites_in
 from bflnode.node.tasks.publish import with_absolute_paths
 from bflnode.node.tasks.schema_file import with_inline_schema
 from bflnode.node.tasks.task_file import (
@@ -44,7 +47,7 @@ _DEFAULTS = TestnetOptions()
 
 _DRAFT_OPTIONS = ("time", "exclude", "numeric", "categorical", "regression", "event", "reference")
 _SITE_OPTIONS = ("target", "text", "cuts", "unit", "columns", *_DRAFT_OPTIONS)
-_PARTITION_OPTIONS = ("validators", "dataset", "dataset_path", "alpha", "samples", "edition")
+_PARTITION_OPTIONS = ("dataset", "dataset_path", "alpha", "samples", "edition")
 
 
 class _ClusterRange(click.IntRange):
@@ -90,7 +93,7 @@ def option_groups(datasets: Sequence[str], max_nodes: int) -> OptionGroups:
         "Data: one dataset, partitioned over the nodes": _partition_options(datasets),
         "Data: one dataset per site": _site_options(),
         "Model: a pretrained encoder, or your own code": _model_options(),
-        "Task": _task_options(max_nodes),
+        "Task": _task_options(),
         "Local training and privacy": _training_options(),
         "Secure aggregation": _masking_options(),
         "Statistical analysis": _analysis_options(),
@@ -101,8 +104,13 @@ def option_groups(datasets: Sequence[str], max_nodes: int) -> OptionGroups:
 
 def _network_options(max_nodes: int) -> list[click.Option]:
     editions, ports = click.IntRange(FIRST_EDITION, LATEST_EDITION), click.IntRange(0, MAX_PORT)
+    clients = (
+        "Number of further nodes that train and vote in decisions without validating. With --sites: the last N sites "
+        "by name."
+    )
     return [
-        _option("-v --validators", "validators", click.IntRange(1, max_nodes), "Number of nodes; all of them train."),
+        _option("-v --validators", "validators", click.IntRange(1, max_nodes), "Number of validators; they train too."),
+        _option("--clients", "clients", click.IntRange(0, MAX_CLIENTS - 1), clients),
         _option("--base-port", "base_port", ports, "First of the nodes' consecutive ports. Default: free ports."),
         _option("--edition", "edition", editions, "Consensus rules version; nodes of version 0.1 need edition 1."),
     ]
@@ -174,7 +182,7 @@ def _model_options() -> list[click.Option]:
     ]
 
 
-def _task_options(max_nodes: int) -> list[click.Option]:
+def _task_options() -> list[click.Option]:
     assignment = "Any task-file setting, such as reward=5 or settings.lr=0.1; repeatable. Overrides other options."
     minimum = "Minimum number of clients in a round. Default: more than two thirds of the nodes."
     return [
@@ -184,7 +192,7 @@ def _task_options(max_nodes: int) -> list[click.Option]:
         _setting("architecture", "Model architecture, such as mlp or mlp/1x8x8/10. Default: chosen by the data."),
         _option("--initial", "initial", OwnPath(), "Pretrained weights. Default: random weights.", metavar="FILE"),
         _setting("seed", "Random seed for the data partition and the initial weights.", maximum=2**31 - 1),
-        _setting("min_participants", minimum, minimum=0, maximum=max_nodes),
+        _setting("min_participants", minimum, minimum=0, maximum=MAX_CLIENTS),
         _setting("wait_for_all", "Wait for slow nodes until the deadline of each round."),
         _setting("compression", "int8: nodes send 8-bit updates, a quarter of the model's size."),
     ]
@@ -298,6 +306,8 @@ def parse_options(values: Mapping[str, Any]) -> TestnetOptions:
         if context.get_parameter_source(name) is not ParameterSource.DEFAULT and value != ""
     }
     has_sites = "sites" in given
+    if has_sites and "validators" in given:
+        _check_site_count(given.pop("validators"), given.get("clients"), Path(given["sites"]))
     for option in context.command.params:
         if option.name in given and option.name in (_PARTITION_OPTIONS if has_sites else _SITE_OPTIONS):
             reason = "cannot be used with --sites, which founds a new network with one node and dataset per site"
@@ -317,6 +327,20 @@ def parse_options(values: Mapping[str, Any]) -> TestnetOptions:
     if has_sites or from_file or assigned or flags.keys() & SETTING_FLAGS:
         return TestnetOptions(**given, agreed=nest(from_file | typed))
     return TestnetOptions(**given, **option_fields(flags))
+
+
+def _check_site_count(validators: int, clients: int | None, folder: Path) -> None:
+    """Each site is one node, so -v is redundant and must agree with the folder."""
+    if clients is None:
+        raise click.UsageError(
+            "--validators cannot be used with --sites alone, which makes every site a validator: add --clients N."
+        )
+    try:
+        count = len(sites_in(folder))
+    except DatasetError as error:
+        raise HomeError(str(error)) from error
+    if validators + clients != count:
+        raise click.UsageError(f"-v and --clients must add up to the {count} sites in {folder}: leave out -v.")
 
 
 def _read_task(path: Path, typed: Mapping[str, Any], has_sites: bool) -> dict[str, Any]:

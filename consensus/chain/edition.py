@@ -154,6 +154,10 @@ class Rules:
     """Members may have one vote each without validating, and decisions alone may choose the validators. Else stake
     votes, and any account may bond until admission is retired."""
 
+    jails_only_for_tolerance: bool = False
+    """An absent validator is jailed only if the chain then tolerates another outage. Else jailing one of four lets the
+    next outage halt the chain even after the jailed one has returned."""
+
 
 _SECOND = Rules(
     waits_by_heads=True,
@@ -203,6 +207,7 @@ _FIFTH = replace(
     has_private_analyses=True,
     accepts_unchanged_models=True,
     has_selection=True,
+    jails_only_for_tolerance=True,
     has_member_votes=True,
 )
 

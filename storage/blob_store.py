@@ -18,7 +18,7 @@ import math
 import os
 import tempfile
 import time
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Container, Iterable, Iterator
 from contextlib import contextmanager, nullcontext, suppress
 from dataclasses import dataclass
 from errno import ENOENT, EXDEV
@@ -359,16 +359,48 @@ class BlobStore:
         """Bytes of all blobs that are here, without downloads and what was moved aside."""
         return sum(blob.size_bytes for blob in self.stored())
 
-    def stored(self) -> tuple[StoredBlob, ...]:
-        """All blobs that are here with size and age, in no order."""
+    def stored(self, *, without: Container[bytes] = ()) -> tuple[StoredBlob, ...]:
+        """All blobs that are here with size and age, in no order. The files of the ids in `without` are not read."""
         with disk_errors(self.root, "listing the blobs"):
             return tuple(
                 StoredBlob(BlobId(bytes.fromhex(entry.name)), status.st_size, int(status.st_mtime * 1000))
                 for folder in _entries(self.root)
                 if len(folder.name) == 2 and folder.is_dir()
-                for entry, status in _statuses(_entries(folder))
-                if _is_blob_name(entry.name, folder.name)
+                for entry, status in _statuses(
+                    one
+                    for one in _entries(folder)
+                    if _is_blob_name(one.name, folder.name) and bytes.fromhex(one.name) not in without
+                )
             )
+
+    def abandoned_downloads(self) -> tuple[StoredBlob, ...]:
+        """The unfinished downloads that this process is not working on, with their full size and last write."""
+        with disk_errors(self.root, "listing the downloads"):
+            found = [
+                StoredBlob(BlobId(bytes.fromhex(entry.name)), status.st_size, int(status.st_mtime * 1000))
+                for entry, status in _statuses(_entries(self.root / PARTIAL))
+                if _is_blob_name(entry.name, "")
+            ]
+        with self._lock:
+            return tuple(download for download in found if not self._is_downloading(download.id))
+
+    def discard_download(self, blob: BlobId) -> bool:
+        """Remove an unfinished download, unless this process is working on it; says whether it did.
+
+        Raises:
+            StorageError: the disk is at fault.
+        """
+        with self._lock, disk_errors(self.root, "deleting a download"):
+            if self._is_downloading(blob):
+                return False
+            (self.root / PARTIAL / blob.hex()).unlink(missing_ok=True)
+        self.shortage = None
+        return True
+
+    def _is_downloading(self, blob: BlobId) -> bool:
+        """Whether a `Download` of a blob still exists; the caller holds `_lock`."""
+        file = self._partials.get(blob)
+        return file is not None and not file.is_gone
 
     def used_size(self) -> int:
         """Bytes that count for the quota: blobs and unfinished downloads, which take their room from the beginning."""
@@ -408,7 +440,7 @@ class BlobStore:
                 f"the quota of {limit_bytes} bytes is used up by models that are still needed: no room for "
                 f"{blob.hex()[:12]} of {size_bytes} bytes"
             )
-            remedy = "Raise storage.blob_quota, lower storage.keep_rounds, or unpin models with `bflnode model unpin`"
+            remedy = "Raise storage.blob_quota, or unpin models with `bflnode model unpin`"
             error = QuotaError(self.root, cause, remedy)
             self.shortage = str(error)
             raise error

@@ -166,6 +166,8 @@ class SnapshotStore:
             for blob in self.blobs.list():
                 if blob not in named:
                     self.blobs.delete(blob)
+            for download in self.blobs.abandoned_downloads():
+                self.blobs.discard_download(download.id)
 
     def _record(self, height: int) -> Path:
         return self.root / f"{height}{RECORD_SUFFIX}"

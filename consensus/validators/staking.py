@@ -18,15 +18,17 @@ and fees are in `transaction_effects`.
 """
 
 from collections import Counter
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 from enum import StrEnum
 from fractions import Fraction
+from itertools import accumulate
+from operator import sub
 
 from bflnode.consensus.chain.block import BlockCommit, Validator
 from bflnode.consensus.chain.edition import rules_of
 from bflnode.consensus.chain.genesis import Genesis, Parameters
-from bflnode.consensus.chain.quorum import ValidatorSet
+from bflnode.consensus.chain.quorum import ValidatorSet, is_quorum
 from bflnode.consensus.codec.rejection import Premature, Reason, Rejection
 from bflnode.consensus.codec.types import MAX_VALIDATORS, AccountId, TransactionId
 from bflnode.consensus.store.membership import GOVERNANCE, REMOVED, Governance, current_key, governance
@@ -299,7 +301,7 @@ def _require_presence(work: Workspace, account: AccountId, amount: int) -> None:
         Reason.VALIDATORS_AWAY,
         away=", ".join(away[:MAX_NAMED]) or "who has just bonded",
         spare=spare,
-        remedy="wait until they vote or are jailed, or reduce the amount to the spare stake",
+        remedy="wait until they vote or are jailed, remove them by a decision, or reduce the amount to the spare stake",
     )
 
 
@@ -392,6 +394,7 @@ def _jail_absent(work: Workspace, attendance: Attendance) -> None:
     """
     parameters = work.genesis.parameters
     validators = current_validators(work.view)
+    absent = []
     witnessed = min(parameters.missed_to_jail, parameters.attendance_window - parameters.missed_to_jail + 1)
     for member in attendance.members:
         is_away_long = member.away_ms >= parameters.jail_ms or not work.rules.jails_by_time
@@ -399,11 +402,35 @@ def _jail_absent(work: Workspace, attendance: Attendance) -> None:
             continue
         bits = int.from_bytes(member.missed, "big")
         recorded = Counter(proposer for age, proposer in enumerate(attendance.recorders) if bits >> age & 1)
-        stake = stake_of(work.view, member.account)
-        jailed = replace(stake, jailed_until_ms=work.context.time_ms + parameters.jail_ms)
-        if _beyond_doubt(recorded, validators) >= witnessed and _leaves_validators(work, member.account, jailed):
+        if _beyond_doubt(recorded, validators) >= witnessed:
+            absent.append(member)
+    for member in _worth_jailing(absent, validators) if work.rules.jails_only_for_tolerance else absent:
+        jailed = replace(stake_of(work.view, member.account), jailed_until_ms=work.context.time_ms + parameters.jail_ms)
+        if _leaves_validators(work, member.account, jailed):
             work.put_stake(member.account, jailed)
             work.note(EventKind.JAILED, detail=f"missed {member.count} commits", account=member.account)
+
+
+def _worth_jailing(absent: Sequence[Attended], validators: ValidatorSet) -> list[Attended]:
+    """The fewest absent validators, largest stake first, whose removal lets the chain tolerate the most outages.
+
+    A jailed validator needs a block to return, so it cannot end a halt. Going from four equal validators to three, or
+    from seven to six, gives that up and tolerates no further outage.
+    """
+    if not absent:
+        return []
+    ranked = sorted(absent, key=lambda member: (-validators.stake_of(member.account), member.account))
+    away = {member.account for member in absent}
+    present = sorted(validator.stake for validator in validators.validators if validator.account not in away)
+    totals = accumulate((validators.stake_of(member.account) for member in ranked), sub, initial=validators.total)
+    tolerances = [_tolerated_outages(present, total) + _tolerated_outages(present[::-1], total) for total in totals]
+    return ranked[: tolerances.index(max(tolerances))]
+
+
+def _tolerated_outages(present: Sequence[int], total: int) -> int:
+    """How many of the present stakes can go offline, in this order, before the rest is no quorum of the total."""
+    weight = sum(present)
+    return sum(is_quorum(weight - lost, total) for lost in accumulate(present))
 
 
 def _beyond_doubt(recorded: Mapping[AccountId, int], validators: ValidatorSet) -> int:

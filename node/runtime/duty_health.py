@@ -23,6 +23,7 @@ from bflnode.consensus.store.tables import (
     STAKES,
     TASKS,
     all_tasks,
+    current_attendance,
     participant_key,
     settled_key,
     stake_of,
@@ -32,7 +33,7 @@ from bflnode.consensus.validators.staking import Standing, standing
 from bflnode.node.config.account_names import named_account
 from bflnode.node.duties.failures import PERSISTENT_FAILURES, Failure, is_enrolled, is_learning
 from bflnode.node.duties.runner import late_training_remedy
-from bflnode.node.formatting import moment
+from bflnode.node.formatting import duration, moment
 from bflnode.node.state.participation import awaited_sites
 from bflnode.node.sync.peer_access import NOT_A_MEMBER, REMOVED
 from bflnode.node.task_profile import profile_of
@@ -136,7 +137,15 @@ def account_findings(
 
 
 def jail_findings(genesis: Genesis, state: StateReader, account: AccountId, obstacle: str) -> Iterator[Rated]:
-    """Jailed validators that have kept their stake. `obstacle` says why this node does not unjail itself."""
+    """Long absent validators, and jailed ones with stake. `obstacle` says why this node does not unjail itself."""
+    parameters = genesis.parameters
+    for member in current_attendance(state).members:
+        is_absent = member.away_ms >= parameters.jail_ms and member.count >= parameters.missed_to_jail
+        if is_absent and member.account != account and standing(state, member.account) is Standing.ACTIVE:
+            name = member.account.hex()[:12]
+            text = f"validator {name} is absent for {duration(member.away_ms)}, so the network tolerates fewer outages"
+            remedy = "its operator has to start it, or the members replace it with `bflnode decision draft`"
+            yield Rated(Finding(Cause.PEER_ABSENT, f"the operator of {name}", text, remedy))
     for key, stake in STAKES.scan(state):
         if stake.jailed_until_ms is None or stake.is_tombstoned or stake.bonded < genesis.parameters.minimum_stake:
             continue

@@ -51,6 +51,7 @@ class Cause(StrEnum):
     PEER_JAILED = "peer-jailed"
     SITE_MISSING = "site-missing"
     RESULT_EVICTED = "result-evicted"
+    PEER_ABSENT = "peer-absent"
 
 
 @dataclass(frozen=True, slots=True)

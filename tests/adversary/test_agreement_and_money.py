@@ -107,7 +107,7 @@ def test_a_model_whose_reveal_was_kept_out_is_safe_from_nobody_like_any_model_wi
 def test_a_hostile_queue_cannot_jail_by_one_honest_miss_in_each_window() -> None:
     """Three of ten lead round 0 of all heights and leave one out; once in a window an honest leader lacks its vote."""
     window = {"attendance_window": 20, "missed_to_jail": 19}
-    harness = Harness(actors=10, stakes=(10,) * 10, queue=(0, 1, 2), specifications=(), parameters=window)
+    harness = Harness(actors=10, stakes=(10,) * 10, queue=(0, 1, 2), specifications=(), parameters=window, edition=4)
     harness.absent = frozenset({9})
     for height in range(60):
         harness.block(round_=1 if height % 20 == 5 else 0, after_ms=1_000)
@@ -115,9 +115,8 @@ def test_a_hostile_queue_cannot_jail_by_one_honest_miss_in_each_window() -> None
 
 
 def test_whoever_is_really_gone_is_jailed_by_the_word_of_all() -> None:
-    harness = Harness(
-        actors=10, stakes=(10,) * 10, specifications=(), parameters={"attendance_window": 20, "missed_to_jail": 19}
-    )
+    window = {"attendance_window": 20, "missed_to_jail": 19}
+    harness = Harness(actors=10, stakes=(10,) * 10, specifications=(), parameters=window, edition=4)
     harness.absent = frozenset({9})
     for _ in range(20):
         harness.block(after_ms=1_000)

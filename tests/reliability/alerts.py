@@ -152,7 +152,7 @@ async def membership(folder, _):
 async def consensus(folder, patch):
     """One validator of four has a wrong clock, a hanging disk, lost votes, and no peers; another one double-signs."""
     *others, home = network(
-        folder, patch, attendance_window=8, missed_to_jail=7, jail_ms=75_000, heartbeat_ms=3000
+        folder, patch, edition=4, attendance_window=8, missed_to_jail=7, jail_ms=75_000, heartbeat_ms=3000
     ).homes
     found, muted, push = {}, [], Network.push
     patch.setattr(Network, "push", lambda self, *message: None if self in muted else push(self, *message))

@@ -14,7 +14,7 @@ import pytest
 from bflnode.consensus.chain.block import MAX_BLOCK_BYTES, ProposalMessage
 from bflnode.consensus.chain.genesis import default_parameters
 from bflnode.consensus.chain.transaction import Transaction, Transfer, sign_transaction
-from bflnode.consensus.store.tables import stake_of
+from bflnode.consensus.store.tables import current_attendance, stake_of
 
 from . import simulated_node
 from .network import Message
@@ -130,7 +130,7 @@ def test_a_full_block_on_slow_uplinks_is_followed_by_one_that_is_small_enough() 
 
 
 @pytest.mark.parametrize("is_there", [True, False])
-def test_a_validator_across_an_ocean_is_not_jailed_and_a_dead_one_is(is_there: bool) -> None:
+def test_a_validator_across_an_ocean_counts_as_present_and_a_dead_one_does_not(is_there: bool) -> None:
     """Its precommits come when the next blocks are made already, so now and then one waits for them."""
     far = 3
 
@@ -142,6 +142,8 @@ def test_a_validator_across_an_ocean_is_not_jailed_and_a_dead_one_is(is_there: b
             world.nodes[far].crash()
         transact_every(world, 100)
         world.run(30_000)
-        stake = stake_of(world.nodes[0].chain.tree, KEYS[far].account)
-        assert (stake.jailed_until_ms is None) is is_there
+        state = world.nodes[0].chain.tree
+        [member] = [one for one in current_attendance(state).members if one.account == KEYS[far].account]
+        assert (member.away_ms < 15_000) is is_there
+        assert stake_of(state, member.account).jailed_until_ms is None, "three validators tolerate no outage"
         assert heights(world)[0] > 110

@@ -260,7 +260,7 @@ def test_nobody_leaves_in_reliance_on_a_newcomer_that_has_not_voted() -> None:
 
 def test_a_jailing_leaves_a_quorum_and_lets_others_leave() -> None:
     """Only who is in no commit is jailed, so what those in commits hold grows by it."""
-    harness = with_one_off(parameters={"attendance_window": 10, "missed_to_jail": 8})
+    harness = with_one_off(edition=4, parameters={"attendance_window": 10, "missed_to_jail": 8})
     for _ in range(8):
         harness.wait(BLOCK_MS)
     assert harness.voting == (0, 1, 2)
@@ -374,8 +374,11 @@ def test_of_two_offenders_in_a_block_one_stays_where_nobody_else_is() -> None:
 
 
 def with_absent(absent: int, blocks: int, after_ms: int = BLOCK_MS, **changes: Any) -> Harness:
-    """A chain with some blocks that miss one actor in their commits; 8 of 10 are too many, in more than `JAIL_MS`."""
-    harness = chain(parameters={"attendance_window": 10, "missed_to_jail": 8}, **changes)
+    """A chain with some blocks that miss one actor in their commits; 8 of 10 are too many, in more than `JAIL_MS`.
+
+    By default it has edition 4, the last one that jails one of four validators.
+    """
+    harness = chain(parameters={"attendance_window": 10, "missed_to_jail": 8}, **{"edition": 4, **changes})
     harness.absent = frozenset({absent})
     for _ in range(blocks + 1):
         harness.wait(after_ms)
@@ -420,9 +423,31 @@ def test_who_is_in_a_commit_now_and_then_is_not_jailed(edition: int, is_jailed: 
     assert (1 not in harness.voting) == is_jailed
 
 
+@pytest.mark.parametrize(
+    ("stakes", "absent", "jailed"),
+    [
+        ((10,) * 4, 1, 0),
+        ((10,) * 5, 1, 1),
+        ((10,) * 6, 1, 1),
+        ((10,) * 7, 1, 0),
+        ((10,) * 7, 2, 2),
+        ((10,) * 8, 2, 1),
+        ((20, 10, 10, 10, 10, 10), 1, 0),
+        ((10, 10, 10, 10, 10, 24), 1, 1),
+        ((45, 10, 10, 10), 1, 1),
+    ],
+)
+def test_absent_validators_are_jailed_only_if_the_chain_then_tolerates_another_outage(stakes, absent, jailed) -> None:
+    harness = chain(actors=len(stakes), stakes=stakes, parameters={"attendance_window": 10, "missed_to_jail": 8})
+    harness.absent = frozenset(range(len(stakes))[-absent:])
+    for _ in range(14):
+        harness.wait(BLOCK_MS)
+    assert len(harness.voting) == len(stakes) - jailed
+
+
 def test_a_jump_of_the_clock_jails_nobody() -> None:
     """A block after a halt counts as at most `max_step_ms` away."""
-    harness = chain(parameters={"attendance_window": 10, "missed_to_jail": 1, "max_step_ms": JAIL_MS // 2})
+    harness = chain(edition=4, parameters={"attendance_window": 10, "missed_to_jail": 1, "max_step_ms": JAIL_MS // 2})
     harness.absent = frozenset({1})
     harness.wait(100)
     harness.wait(100 * JAIL_MS)
@@ -475,7 +500,7 @@ def test_a_jailed_account_can_be_tombstoned() -> None:
 
 def test_a_jailing_that_would_leave_no_validator_is_left_out() -> None:
     """Of two that were never there one stays. No real commit is empty, so the rule is called by itself."""
-    harness = chain(stakes=(10, 10), parameters={"attendance_window": 2, "missed_to_jail": 1})
+    harness = chain(edition=4, stakes=(10, 10), parameters={"attendance_window": 2, "missed_to_jail": 1})
     harness.wait(100)
     work = Workspace(harness.genesis, harness.context(JAIL_MS), harness.tree)
     staking.begin_block(work, replace(harness.last_commit, signatures=()))
@@ -494,7 +519,7 @@ def test_few_proposers_cannot_jail_anybody() -> None:
 
 def test_only_who_recorded_the_misses_is_a_witness() -> None:
     """The others' blocks say that it was there."""
-    harness = chain(parameters={"attendance_window": 10, "missed_to_jail": 5}, queue=(0, 2))
+    harness = chain(edition=4, parameters={"attendance_window": 10, "missed_to_jail": 5}, queue=(0, 2))
     harness.wait(BLOCK_MS)
     for _ in range(20):
         leader = harness.actor(harness.context().proposer)

@@ -27,7 +27,7 @@ async def signs(home: Home) -> dict[str, float]:
 
 def missing(blocks: int) -> Harness:
     """A chain of four validators, of which one was in none of the last commits; a block takes ten seconds."""
-    harness = Harness(actors=4, parameters=WINDOW)
+    harness = Harness(actors=4, parameters=WINDOW, edition=4)
     harness.absent = frozenset({ABSENT_VALIDATOR})
     for _ in range(blocks + 1):  # a commit is in the next block
         harness.wait(10_000)

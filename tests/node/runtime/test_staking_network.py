@@ -9,6 +9,7 @@ import pytest
 import trio
 
 from bflnode.consensus.chain.block import NIL, VoteKind, sign_vote
+from bflnode.consensus.chain.edition import LATEST_EDITION
 from bflnode.consensus.chain.genesis import Parameters
 from bflnode.consensus.chain.transaction import Bond, Transfer, Unjail
 from bflnode.consensus.codec.keys import account_text
@@ -31,10 +32,12 @@ IDLE = {"enabled": False}
 """Nodes that agree and don't train."""
 
 
-def network(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, **changes: int) -> testnet_homes.Testnet:
+def network(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, edition: int = LATEST_EDITION, **changes: int
+) -> testnet_homes.Testnet:
     original: Callable[[int], Parameters] = testnet_homes._local_parameters
     monkeypatch.setattr(testnet_homes, "_local_parameters", lambda count: replace(original(count), **changes))  # type: ignore[arg-type]  # by name
-    return small_network(tmp_path)
+    return small_network(tmp_path, edition=edition)
 
 
 def standing_at(node: Node, account: AccountId) -> Standing:
@@ -103,7 +106,10 @@ async def test_a_stopped_validator_is_jailed_comes_back_and_unjails(
 ) -> None:
     monkeypatch.setattr(unjailing, "STABLE_S", 0.5 if is_automatic else DEADLINE_S)
     monkeypatch.setattr(unjailing, "POLL_S", 0.1)
-    net = network(tmp_path, monkeypatch, attendance_window=6, missed_to_jail=5, jail_ms=1_000, heartbeat_ms=500)
+    # Later editions do not jail one of four validators.
+    net = network(
+        tmp_path, monkeypatch, edition=4, attendance_window=6, missed_to_jail=5, jail_ms=1_000, heartbeat_ms=500
+    )
     *staying, sleeper = net.homes
     account = sleeper.load_account_key().account
     async with AsyncExitStack() as stack:

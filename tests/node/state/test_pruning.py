@@ -28,7 +28,7 @@ from bflnode.consensus.store.tables import (
 )
 from bflnode.consensus.store.task_tables import MAX_REMEMBERED_TASKS
 from bflnode.node.audit.verify import verify_chain
-from bflnode.node.state import pruning
+from bflnode.node.state import retention as retention_rules
 from bflnode.node.state.chain import Chain
 from bflnode.node.state.journal import Journal, RoundEntry
 from bflnode.node.state.pruning import DOUBT_MS, Pruned, Pruner, Retention, Step, no_step
@@ -149,7 +149,7 @@ def play(mode: ProbeMode, keep_rounds: int, steps: Iterable[tuple[set[int], str]
     second = replace(SPECIFICATION, name="second", probe_mode=mode, rounds=2, initial_model=blob("second"))
     first = replace(SPECIFICATION, probe_mode=mode, rounds=4, clients_start=3)
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(pruning, "DOUBT_MS", 0)
+        patch.setattr(retention_rules, "DOUBT_MS", 0)
         harness = Harness(actors=5, specifications=(first, second), edition=1)
         disk = Disk(harness, keep_rounds)
         for actors, what in steps:
@@ -381,7 +381,7 @@ def test_a_quota_removes_the_oldest_first_and_no_more_than_it_must(learning: Lea
 
 
 def test_at_the_quota_with_nothing_to_remove_a_model_is_refused_and_the_store_says_why(learning: LearningChain) -> None:
-    pruner_of(learning, 1).prune()
+    pruner_of(learning, 1).make_room(10**9)
     before = learning.blobs.list()
     learning.blobs.quota = Quota(learning.blobs.used_size() + 100, pruner_of(learning, 1).make_room)
     with pytest.raises(QuotaError, match=r"used up by models that are still needed: no room for .* of 6000 bytes"):

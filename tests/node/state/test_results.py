@@ -8,6 +8,7 @@ from types import SimpleNamespace
 import pytest
 
 from bflnode.consensus.chain.task import TaskStatus
+from bflnode.consensus.codec.blob import manifest_of
 from bflnode.consensus.economy.scheduling import leave_task
 from bflnode.consensus.store.tables import (
     ATTENDANCE,
@@ -19,6 +20,7 @@ from bflnode.consensus.store.tables import (
     settled_key,
 )
 from bflnode.consensus.store.task_tables import MAX_REMEMBERED_TASKS
+from bflnode.node.state import pruning
 from bflnode.node.state.journal import Journal
 from bflnode.node.state.pruning import DOUBT_MS, Pruner
 from bflnode.node.state.served_task import write_choice
@@ -159,3 +161,41 @@ def test_pruning_after_a_round_reads_no_more_tasks_on_a_longer_chain(site, monke
 def test_a_requester_fetches_the_global_model_and_the_schema_of_its_ended_task(site):
     wanted = {blob for blob, _ in _own_results(site.work.view, site.account)}
     assert wanted == {site.files["own"]["global"], site.files["own"]["schema"]}
+
+
+def test_the_quota_takes_updates_of_recently_ended_tasks_then_foreign_results_and_never_an_own_one(site):
+    site.end("served", is_own=True)
+    site.pruner.make_room(SIZE)
+    assert sum(map(len, site.left("own", "older", "newer", "foreign"))) == 4 * len(EVERYTHING) - 1
+    site.pruner.make_room(9 * SIZE)
+    assert site.left("own", "newer", "foreign") == [
+        RESULT | {"validation"},
+        RESULT | PERSONAL | {"validation"},
+        RESULT | {"validation"},
+    ]
+    site.pruner.make_room(10**9)
+    assert site.left("own", "newer", "foreign", "served") == [RESULT, RESULT | PERSONAL, set(), EVERYTHING]
+    assert not site.pruner.evicted
+
+
+@pytest.mark.parametrize("keep_rounds", [0, 50])
+def test_unfinished_downloads_go_with_their_round_unless_they_are_in_progress(site, keep_rounds, monkeypatch):
+    def begin(content):
+        manifest = manifest_of([content.encode().ljust(SIZE)])
+        site.blobs.delete(manifest.id)
+        return site.blobs.begin_download(manifest.id, manifest)
+
+    site.pruner.keep_rounds = keep_rounds
+    site.end("served", is_own=True)
+    _, result, unknown = (begin(content).blob for content in ("foreign update", "own global", "not revealed yet"))
+    running = begin("foreign other update")
+    monkeypatch.setattr(pruning, "now_ms", lambda: site.work.genesis.time_ms)
+    for path in (site.blobs.root / "partial").iterdir():
+        os.utime(path, (site.work.genesis.time_ms / 1000,) * 2)
+    site.pruner.prune()
+    assert {one.id for one in site.blobs.abandoned_downloads()} == {result, unknown}
+    before = site.blobs.list()
+    site.pruner.make_room(SIZE)
+    assert ([one.id for one in site.blobs.abandoned_downloads()], site.blobs.list()) == ([result], before)
+    running.write_chunk(0, b"foreign other update".ljust(SIZE))
+    running.finish()

@@ -234,7 +234,8 @@ class ActionKind(IntEnum):
     """The changes that a decision can make, with the fields of `Action` that each uses."""
 
     ADD_MEMBER = 1
-    """Open `account` if necessary, call it `name`, and set its bonded stake to `amount`, which may be 0."""
+    """Open `account` if necessary, call it `name`, and set its bonded stake to `amount`, which may be 0. Where
+    members vote, it has a vote."""
     REMOVE_MEMBER = 2
     """Bar `account` permanently; its tokens go to the admission pool."""
     REPLACE_KEY = 3
@@ -245,6 +246,8 @@ class ActionKind(IntEnum):
     """Cancel `task`."""
     RETIRE_ADMISSION = 6
     """Refuse ADMIT and BOND from now on."""
+    MEMBER_VOTES = 7
+    """End voting by stake: founders and members that a decision added have one vote each from now on."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,4 +1,4 @@
-"""DECIDE: holders of more than two thirds of the bonded stake change the consortium.
+"""DECIDE: more than two thirds of the votes change the consortium; `votes` says who has them.
 
 All actions are checked against the state before the decision, and only then applied. So they apply together or not at
 all, and their order does not matter. The consequences of a removal are in `succession`, the tables in `membership`.
@@ -9,6 +9,7 @@ from dataclasses import replace
 from itertools import pairwise
 from typing import assert_never
 
+from bflnode.consensus.chain.genesis import MAX_MEMBERS
 from bflnode.consensus.chain.quorum import is_quorum
 from bflnode.consensus.chain.transaction import Action, ActionKind, Decide
 from bflnode.consensus.codec.keys import verify
@@ -17,11 +18,15 @@ from bflnode.consensus.codec.types import MAX_SUPPLY, AccountId, Amount, Transac
 from bflnode.consensus.store.membership import (
     DECISIONS,
     GOVERNANCE,
+    MEMBERS,
     AppliedDecision,
+    Members,
     add_to_pool,
     governance,
+    is_bonding_closed,
     is_removed,
     pool_amount,
+    voting_members,
 )
 from bflnode.consensus.store.tables import (
     ACCOUNTS,
@@ -40,6 +45,8 @@ from bflnode.consensus.store.workspace import EventKind, Workspace
 from bflnode.consensus.validators.staking import choose_validators, refresh_validators, set_stake
 
 from .succession import STOPPABLE, remove_account, stop_task
+from .votes import decision_votes, members_after, tally
+from .votes import electorate as electorate
 
 _FIELDS: Mapping[ActionKind, tuple[str, ...]] = {
     ActionKind.ADD_MEMBER: ("account", "amount", "name"),
@@ -48,6 +55,7 @@ _FIELDS: Mapping[ActionKind, tuple[str, ...]] = {
     ActionKind.GRANT: ("account", "amount"),
     ActionKind.STOP_TASK: ("task",),
     ActionKind.RETIRE_ADMISSION: (),
+    ActionKind.MEMBER_VOTES: (),
 }
 
 _REMOVALS = (ActionKind.REMOVE_MEMBER, ActionKind.REPLACE_KEY)
@@ -58,12 +66,6 @@ def decision_payload(body: Decide) -> bytes:
     return replace(body, approvals=()).to_bytes()
 
 
-def electorate(reader: StateReader) -> dict[AccountId, Amount]:
-    """The bonded stake that votes on decisions. Jailed stake counts, so an outage does not shrink the electorate."""
-    stakes = STAKES.scan(reader)
-    return {AccountId(key): stake.bonded for key, stake in stakes if stake.bonded and not stake.is_tombstoned}
-
-
 def decide(work: Workspace, body: Decide, transaction: TransactionId) -> None:
     """Apply a decision.
 
@@ -71,17 +73,21 @@ def decide(work: Workspace, body: Decide, transaction: TransactionId) -> None:
         Rejection: as `check_draft` and `check_presence`; MALFORMED (order of approvals), NO_QUORUM, BAD_SIGNATURE.
     """
     check_draft(work, body)
-    approvers, stakes = [approval.account for approval in body.approvals], electorate(work.view)
+    approvers = [approval.account for approval in body.approvals]
     if any(second <= first for first, second in pairwise(approvers)):
         raise Rejection(Reason.MALFORMED, fault="the accounts of approvals are not in ascending order")
-    weight = sum(stakes.get(account, 0) for account in approvers)
-    if not is_quorum(weight, sum(stakes.values())):
-        raise Rejection(Reason.NO_QUORUM, stake=weight, total=sum(stakes.values()))
+    weight, total = tally(decision_votes(work.view), approvers)
+    if not is_quorum(weight, total):
+        raise Rejection(Reason.NO_QUORUM, stake=weight, total=total)
     payload = decision_payload(body)
     for approval in body.approvals:
         verify(approval.account, "decide", work.genesis.chain_id, payload, approval.signature)
     check_presence(work, body, approvers)
 
+    if fixes_validators(work, body.actions):
+        GOVERNANCE.put(work.view, replace(governance(work.view), has_fixed_validators=True))
+    if (members := members_after(work.genesis, work.view, body.actions)) is not None:
+        MEMBERS.put(work.view, Members(members))
     _fund(work, body.actions)
     for action in sorted(body.actions, key=lambda action: action.kind):
         _apply(work, action)
@@ -103,12 +109,33 @@ def check_draft(work: Workspace, body: Decide) -> None:
     check_form(body.actions)
     for action in body.actions:
         _check_action(work, action, body.actions)
-    fault = "it changes the stake of several members: draft one decision for each"
-    _require(sum(_changes_seat(work.view, action) for action in body.actions) <= 1, Reason.LIMIT, fault)
+    _check_seats_and_votes(work, body.actions)
     fault = "it would exceed the maximum token supply: lower the amounts"
     _require(_supply(work.view) + minted_by(work.view, body.actions) <= MAX_SUPPLY, Reason.LIMIT, fault)
     left = choose_validators(stakes_after(work.view, body.actions).items(), work.genesis.parameters)
     _require(len(left) > 0, Reason.LAST_VALIDATOR, "it would leave no validator: add another member first")
+
+
+def _check_seats_and_votes(work: Workspace, actions: Sequence[Action]) -> None:
+    """Where members vote, one decision may set many stakes. Removals take effect one by one, so they stand alone."""
+    members = members_after(work.genesis, work.view, actions)
+    seats = [action.kind for action in actions if _changes_seat(work.view, action)]
+    if members is None:
+        _require(len(seats) <= 1, Reason.LIMIT, "it changes the stake of several members: draft one decision for each")
+        return
+    fault = "it removes or replaces a validator and changes another stake: draft one decision for each"
+    _require(len(seats) <= 1 or set(seats) == {ActionKind.ADD_MEMBER}, Reason.LIMIT, fault)
+    _require(bool(members), Reason.LIMIT, "it would leave no member with a vote: add another member first")
+    fault = f"{len(members)} members would have a vote, and the limit is {MAX_MEMBERS}: remove a member"
+    _require(len(members) <= MAX_MEMBERS, Reason.LIMIT, fault)
+
+
+def fixes_validators(work: Workspace, actions: Sequence[Action]) -> bool:
+    """Whether a decision closes bonding because it lowers a stake: BOND would undo that once the tokens are free."""
+    if is_bonding_closed(work.view) or members_after(work.genesis, work.view, actions) is None:
+        return False
+    stakes = (action for action in actions if action.kind is ActionKind.ADD_MEMBER)
+    return any(action.amount < stake_of(work.view, action.account).bonded for action in stakes)
 
 
 def check_form(actions: Sequence[Action]) -> None:
@@ -180,7 +207,7 @@ def _check_action(work: Workspace, action: Action, actions: Sequence[Action]) ->
             _require(action.kind is ActionKind.REMOVE_MEMBER or not is_used, Reason.ACCOUNT_EXISTS, fault)
         case ActionKind.GRANT:
             fault = "granted tokens could be bonded to buy votes: add --retire-admission"
-            _require(_is_retired(view, actions), Reason.UNSUPPORTED, fault)
+            _require(is_bonding_closed(view) or _is_retired(view, actions), Reason.UNSUPPORTED, fault)
             kinds = {other.kind for other in actions if other.account == action.account}
             is_opened = ActionKind.ADD_MEMBER in kinds or any(other.heir == action.account for other in actions)
             is_member = (exists or is_opened) and kinds.isdisjoint(_REMOVALS)
@@ -191,6 +218,11 @@ def _check_action(work: Workspace, action: Action, actions: Sequence[Action]) ->
             _require(task is not None and task.status in STOPPABLE, Reason.NOT_OPEN, f"{what} has ended: leave it out")
         case ActionKind.RETIRE_ADMISSION:
             pass
+        case ActionKind.MEMBER_VOTES:
+            fault = "one vote per member needs edition 5: run `bflnode chain upgrade`"
+            _require(work.rules.has_member_votes, Reason.UNSUPPORTED, fault)
+            fault = "members have one vote each already: leave out --member-votes"
+            _require(voting_members(view) is None, Reason.DUPLICATE, fault)
         case _:
             assert_never(action.kind)
 
@@ -219,6 +251,8 @@ def _apply(work: Workspace, action: Action) -> None:
             stop_task(work, action.task)
         case ActionKind.RETIRE_ADMISSION:
             GOVERNANCE.put(work.view, replace(governance(work.view), is_retired=True))
+        case ActionKind.MEMBER_VOTES:
+            pass  # `decide` has written the members
         case _:
             assert_never(action.kind)
 

@@ -1,4 +1,4 @@
-"""How a running chain comes to the corrected rules of a later edition: validators with more than 2/3 of the stake sign.
+"""How a running chain comes to the corrected rules of a later edition: more than 2/3 of the `votes` sign.
 
 What belongs here: when an UPGRADE is valid, and what it changes. Which edition has which rules is in `edition`; a block
 follows its parent's state, so the new rules hold from the next block on.
@@ -8,15 +8,18 @@ from collections.abc import Iterable
 from itertools import pairwise
 
 from bflnode.consensus.chain.edition import LATEST_EDITION, rules_of
+from bflnode.consensus.chain.quorum import is_quorum
 from bflnode.consensus.chain.transaction import Approval, Upgrade
 from bflnode.consensus.codec.encoding import encode
 from bflnode.consensus.codec.keys import verify
 from bflnode.consensus.codec.rejection import Reason, Rejection
 from bflnode.consensus.codec.types import ChainId
 from bflnode.consensus.economy.scheduling import index_tasks
-from bflnode.consensus.store.tables import EDITION, Edition, current_edition, current_validators
+from bflnode.consensus.store.tables import EDITION, Edition, current_edition
 from bflnode.consensus.store.tree import StateView
 from bflnode.consensus.store.workspace import EventKind, Workspace
+
+from .votes import tally, upgrade_votes
 
 _REINDEXING_EDITION = 3
 """An upgrade to exactly this edition rebuilds an existing task index, resetting its time and the order of ended tasks.
@@ -30,7 +33,7 @@ def upgrade(work: Workspace, body: Upgrade) -> None:
         Rejection: DUPLICATE (it has that edition, or a later one), UNSUPPORTED (this version doesn't know it), EXPIRED,
             MALFORMED (accounts don't ascend), NO_QUORUM, BAD_SIGNATURE.
     """
-    present, validators = current_edition(work.view), current_validators(work.view)
+    present = current_edition(work.view)
     if body.edition <= present:
         raise Rejection(Reason.DUPLICATE, edition=body.edition, present=present)
     if body.edition > LATEST_EDITION:
@@ -41,9 +44,9 @@ def upgrade(work: Workspace, body: Upgrade) -> None:
     accounts = [approval.account for approval in body.approvals]
     if any(second <= first for first, second in pairwise(accounts)):
         raise Rejection(Reason.MALFORMED, fault="the accounts of approvals are not in ascending order")
-    weight = validators.weight_of(accounts)
-    if not validators.is_quorum(weight):
-        raise Rejection(Reason.NO_QUORUM, stake=weight, total=validators.total)
+    weight, total = tally(upgrade_votes(work.view), accounts)
+    if not is_quorum(weight, total):
+        raise Rejection(Reason.NO_QUORUM, stake=weight, total=total)
     verify_approvals(work.genesis.chain_id, body.edition, body.last_height, body.approvals)
     EDITION.put(work.view, Edition(body.edition))
     _migrate(work.view, present, body.edition)
@@ -69,5 +72,5 @@ def verify_approvals(chain_id: ChainId, edition: int, last_height: int, approval
 
 
 def upgrade_payload(edition: int, last_height: int) -> bytes:
-    """What a validator signs (kind "upgrade") to approve."""
+    """What a voter signs (kind "upgrade") to approve."""
     return encode((edition, last_height))

@@ -138,9 +138,12 @@ def refresh_validators(work: Workspace) -> None:
 
 
 def check_bond(work: Workspace, sender: AccountId) -> None:
-    """Check that an account may bond; raises `Rejection`: BARRED (bonding is retired), TOMBSTONED."""
+    """Check that an account may bond; raises `Rejection`: BARRED (bonding is closed), TOMBSTONED."""
     if governance(work.view).is_retired:
         raise Rejection(Reason.BARRED, fault="bonding is retired: ask for `bflnode decision draft --add-member`")
+    if governance(work.view).has_fixed_validators:
+        fault = "only a decision changes this network's validators: ask for `bflnode decision draft --add-validator`"
+        raise Rejection(Reason.BARRED, fault=fault)
     if stake_of(work.view, sender).is_tombstoned:
         raise Rejection(Reason.TOMBSTONED, account=sender)
 

@@ -624,3 +624,5 @@ class Edition(TypedDict):
     chain_id: str
     stake: int
     validators: list[Voter]
+    members: list[Voter] | None
+    """The members with one vote each; None where the validators vote by stake."""

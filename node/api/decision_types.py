@@ -22,6 +22,8 @@ class Member(TypedDict):
     name: str
     stake: int
     earlier_keys: list[str]
+    votes: int
+    """The weight of its approval: 1 or 0 where members vote, otherwise its stake."""
 
 
 class Decisions(TypedDict):
@@ -31,6 +33,9 @@ class Decisions(TypedDict):
     height: int
     is_supported: bool
     is_retired: bool
+    is_bonding_closed: bool
+    has_member_votes: bool
+    """Whether members have one vote each; otherwise stake votes."""
     admission_obstacle: str | None
     minted: int
     pool: int

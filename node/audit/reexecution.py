@@ -107,6 +107,9 @@ class _Audit:
         paths: dict[BlobId, str] = {}
         missing: list[BlobId] = []
         for blob in needed:
+            if missing and not self.blobs.has(blob):  # one gap is enough: a fetching store need not ask for the rest
+                missing.append(blob)
+                continue
             try:
                 paths[blob] = str(self.blobs.path(blob).absolute())
             except CorruptBlobError as error:
@@ -149,7 +152,8 @@ class AggregationAudit(_Audit):
         paths, missing = self._find([*inputs.updates, *self.scheme.input_files(inputs)])
         if not missing:
             self._check_outputs(inputs, paths)
-        self._find(self.aggregation.outputs)  # a pruned output is no gap, but a changed one is a fault
+        # A pruned output is no gap, but a changed one is a fault.
+        self._find([output for output in self.aggregation.outputs if self.blobs.has(output)])
         probe = self.scheme.probe_file(inputs)
         probe_paths, missing_probes = self._find([] if probe is None else [probe])
         if not missing and not missing_probes:

@@ -6,14 +6,13 @@ from dataclasses import replace
 from bflnode.consensus.chain.block import Validator
 from bflnode.consensus.chain.edition import LATEST_EDITION
 from bflnode.consensus.chain.genesis import MAX_GENESIS_BYTES, Genesis, GenesisAccount, Origin, PastClient, PastTask
-from bflnode.consensus.chain.quorum import is_quorum
 from bflnode.consensus.codec.bitmaps import bitmap
 from bflnode.consensus.codec.encoding import MAX_ITEMS
 from bflnode.consensus.codec.types import AccountId, Hash
 from bflnode.consensus.economy.scheduling import open_tasks
 from bflnode.consensus.economy.treasury import treasury_account
 from bflnode.consensus.economy.valuation import due_payment
-from bflnode.consensus.governance.decisions import electorate
+from bflnode.consensus.governance.votes import can_decide, carried_members, electorate
 from bflnode.consensus.store.supply import money
 from bflnode.consensus.store.tables import ACCOUNTS, STAKES, current_validators
 from bflnode.consensus.store.tree import StateReader
@@ -26,7 +25,7 @@ from .genesis import FoundingError
 
 
 def continued_genesis(old: Genesis, tip: Tip, state: StateReader, founders: Collection[AccountId]) -> Genesis:
-    """Carry accounts, the supply and spent privacy over. Only founders keep their stake, and open tasks are refunded.
+    """Carry accounts, votes, the supply and spent privacy over. Only founders keep stake; open tasks are refunded.
 
     The beacon and the retired admission key stay, because they tie the genesis file to its first founders.
 
@@ -40,7 +39,7 @@ def continued_genesis(old: Genesis, tip: Tip, state: StateReader, founders: Coll
     require_third(state, founders)
     validators, voting = tuple(Validator(one, stakes[one]) for one in sorted(founders)), current_validators(state)
     bonded = sum(validator.stake for validator in validators)
-    if is_quorum(bonded, sum(stakes.values())) and voting.is_quorum(voting.weight_of(founders)):
+    if can_decide(state, founders) and voting.is_quorum(voting.weight_of(founders)):
         raise FoundingError(
             "these founders hold more than two thirds of the stake and need no new chain: start their nodes, and use "
             "`bflnode decision draft --remove`"
@@ -55,6 +54,7 @@ def continued_genesis(old: Genesis, tip: Tip, state: StateReader, founders: Coll
         parameters=parameters,
         accounts=accounts,
         validators=validators,
+        members=carried_members(state, founders),
         queue=(),
         admission_pool=sum(money(state).values()) - bonded - sum(entry.balance for entry in accounts),
         tasks=(),

@@ -15,7 +15,7 @@ from bflnode.consensus.chain.genesis import Genesis
 from bflnode.consensus.codec.keys import account_text
 from bflnode.node.config.account_names import add_names
 from bflnode.node.config.home import Home, HomeError, write_seed
-from bflnode.node.config.settings import PeerToPeer, change_settings
+from bflnode.node.config.settings import change_settings
 from bflnode.node.privacy.guarantee import limit_agreed
 from bflnode.node.privacy.setup import consent_to_sums
 from bflnode.node.task_profile import profile_of
@@ -26,7 +26,7 @@ from .founding_file import FoundingFile, read_founding_file
 from .genesis import Founded, found
 from .introducing import member_file
 from .member import Member, read_members
-from .network_file import MOST_FOUNDERS, Agreement, NetworkFile, read_agreement
+from .network_file import Agreement, NetworkFile, read_agreement
 
 
 @dataclass(frozen=True, slots=True)
@@ -95,7 +95,6 @@ def join(joining: Joining) -> None:
         ):
             blobs.put(file)
         p2p: dict[str, Any] = {"persistent_peers": list(joining.file.peers_of(joining.own.account))}
-        p2p |= peer_limit(len(founded.members) + joining.agreement.network.newcomers)
         if joining.network_key is not None:
             home.network_key_file.unlink(missing_ok=True)
             write_seed(home.network_key_file, joining.network_key)
@@ -106,11 +105,6 @@ def join(joining: Joining) -> None:
         write_durably(home.genesis_file, joining.path.read_bytes())
     except OSError as error:
         raise HomeError(f"cannot initialise the home {home.root}: {error.strerror}: {error.filename}") from error
-
-
-def peer_limit(nodes: int) -> dict[str, int]:
-    """The `p2p` setting that lets a validator serve a network of this size; empty if the default is enough."""
-    return {"max_peers": min(nodes, MOST_FOUNDERS)} if nodes > PeerToPeer().max_peers else {}
 
 
 def record_consent(joining: Joining, *, exact: bool) -> None:

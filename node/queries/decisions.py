@@ -9,7 +9,14 @@ from bflnode.consensus.codec.record_json import record_to_json
 from bflnode.consensus.codec.rejection import Reason, Rejection
 from bflnode.consensus.codec.types import AccountId
 from bflnode.consensus.economy.treasury import treasury_account
-from bflnode.consensus.governance.decisions import check_draft, check_presence, electorate, minted_by, stakes_after
+from bflnode.consensus.governance.decisions import (
+    check_draft,
+    check_presence,
+    fixes_validators,
+    minted_by,
+    stakes_after,
+)
+from bflnode.consensus.governance.votes import decision_votes, electorate, members_after, tally
 from bflnode.consensus.store.membership import (
     DECISIONS,
     REMOVED,
@@ -17,8 +24,10 @@ from bflnode.consensus.store.membership import (
     admission_obstacle,
     current_key,
     governance,
+    is_bonding_closed,
     lineage,
     pool_amount,
+    voting_members,
 )
 from bflnode.consensus.store.tables import ACCOUNTS, current_rules, current_validators, stake_of
 from bflnode.consensus.store.tree import StateReader
@@ -37,7 +46,7 @@ def decisions(inspector: Inspector) -> decision_types.Decisions:
     store, state = inspector.sources.store, inspector.sources.state
     applied, stakes = [record for _, record in DECISIONS.scan(state)], electorate(state)
     names = {current_key(state, one.account): one.name for record in applied for one in record.actions if one.name}
-    obstacle = admission_obstacle(store.genesis, state)
+    obstacle, votes = admission_obstacle(store.genesis, state), decision_votes(state)
     is_full = obstacle is not None and obstacle.reason is Reason.POOL_EMPTY
     why = "no place for a newcomer is left" if is_full else "the admission key is retired"
     return {
@@ -45,6 +54,8 @@ def decisions(inspector: Inspector) -> decision_types.Decisions:
         "height": store.tip().height,
         "is_supported": current_rules(state).has_decisions,
         "is_retired": governance(state).is_retired,
+        "is_bonding_closed": is_bonding_closed(state),
+        "has_member_votes": voting_members(state) is not None,
         "admission_obstacle": None if obstacle is None else why,
         "minted": governance(state).minted,
         "pool": pool_amount(state),
@@ -54,6 +65,7 @@ def decisions(inspector: Inspector) -> decision_types.Decisions:
                 "name": names.get(account, ""),
                 "stake": stakes.get(account, 0),
                 "earlier_keys": [account_text(key) for key in lineage(state, account)[1:]],
+                "votes": votes.get(account, 0),
             }
             for account in (AccountId(key) for key, _ in ACCOUNTS.scan(state))
             if account != treasury_account(store.genesis.beacon)
@@ -108,15 +120,18 @@ def check_decision(inspector: Inspector, decision: str) -> decision_types.Decisi
         check_draft(work, body)
     except Rejection as rejection:
         return {"fault": str(rejection.values["fault"]), "obstacle": None, "effects": []}
-    return {"fault": None, "obstacle": _obstacle(work, body), "effects": [*_effects(work, body), *_votes(work, body)]}
+    effects = [*_effects(work, body), *_member_votes(work, body), *_votes(work, body)]
+    return {"fault": None, "obstacle": _obstacle(work, body), "effects": effects}
 
 
 def _obstacle(work: Workspace, body: Decide) -> str | None:
-    stakes, approvers = electorate(work.view), {approval.account for approval in body.approvals}
-    weight, total = sum(stakes.get(account, 0) for account in approvers), sum(stakes.values())
+    votes, approvers = decision_votes(work.view), {approval.account for approval in body.approvals}
+    weight, total = tally(votes, approvers)
     if not is_quorum(weight, total):
-        missing = listed([short(account.hex()) for account in stakes if account not in approvers])
-        return f"{percent(weight / total)} of the stake has approved, and more than two thirds must: ask {missing}"
+        missing = listed([short(account.hex()) for account in votes if account not in approvers])
+        is_by_stake = voting_members(work.view) is None
+        have = f"{percent(weight / total)} of the stake has" if is_by_stake else f"{weight} of {total} members have"
+        return f"{have} approved, and more than two thirds must: ask {missing}"
     try:
         check_presence(work, body, approvers)
     except Rejection as rejection:
@@ -142,12 +157,25 @@ def _effects(work: Workspace, body: Decide) -> Iterator[str]:
         yield f"The supply grows by {token_count(minted)}."
 
 
+def _member_votes(work: Workspace, body: Decide) -> Iterator[str]:
+    before, after = voting_members(work.view), members_after(work.genesis, work.view, body.actions)
+    if after is not None and after != before:
+        if gaining := [short(account.hex()) for account in after if account not in (before or ())]:
+            yield f"One vote in decisions and upgrades goes to: {', '.join(gaining)}."
+        if losing := [short(account.hex()) for account in decision_votes(work.view) if account not in after]:
+            yield f"Without a vote afterwards: {', '.join(losing)}."
+        yield f"Members with a vote afterwards: {len(after)}; a decision then needs {2 * len(after) // 3 + 1}."
+    if fixes_validators(work, body.actions):
+        yield "Bonding closes permanently: only decisions will add validators or stake."
+
+
 def _votes(work: Workspace, body: Decide) -> Iterator[str]:
     before = current_validators(work.view)
     after = choose_validators(stakes_after(work.view, body.actions).items(), work.genesis.parameters)
     if after == before:
         return
     shares = (f"{short(one.account.hex())} {percent(one.stake / after.total)}" for one in after.validators)
-    yield f"Voting power afterwards: {', '.join(shares)}."
+    is_by_stake = members_after(work.genesis, work.view, body.actions) is None
+    yield f"{'Voting power' if is_by_stake else 'Validators'} afterwards: {', '.join(shares)}."
     if not after.is_quorum(after.weight_of(before.accounts)):
         yield "The new key must approve too, and the chain halts after the decision until its node runs."

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING
 from bflnode.consensus.chain.edition import LATEST_EDITION
 from bflnode.consensus.codec.keys import account_text
 from bflnode.consensus.codec.types import AccountId
+from bflnode.consensus.store.membership import voting_members
 from bflnode.consensus.store.tables import current_edition, current_validators
 from bflnode.node.api import chain_types
 from bflnode.node.p2p.about import oldest_protocol
@@ -39,19 +40,23 @@ def _edition(inspector: Inspector, protocols: Mapping[AccountId, int]) -> chain_
     needed = oldest_protocol(LATEST_EDITION)
     known = {account: protocol >= needed for account, protocol in protocols.items()}
     known[own] = True
+    members = voting_members(state)
+
+    def voter(account: AccountId) -> chain_types.Voter:
+        stake, knows_latest = validators.stake_of(account), known.get(account)
+        return {
+            "account": account_text(account),
+            "stake": stake,
+            "is_own": account == own,
+            "knows_latest": knows_latest,
+        }
+
     return {
         "edition": current_edition(state),
         "latest_edition": LATEST_EDITION,
         "height": inspector.sources.store.tip().height,
         "chain_id": inspector.sources.store.genesis.chain_id.hex(),
         "stake": validators.total,
-        "validators": [
-            {
-                "account": account_text(validator.account),
-                "stake": validator.stake,
-                "is_own": validator.account == own,
-                "knows_latest": known.get(validator.account),
-            }
-            for validator in validators.validators
-        ],
+        "validators": [voter(account) for account in validators.accounts],
+        "members": None if members is None else [voter(account) for account in members],
     }

@@ -8,6 +8,7 @@ import math
 import os
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import asdict
+from functools import partial
 from typing import Any, TypeVar, cast
 
 import trio
@@ -44,6 +45,7 @@ from bflnode.node.sync.snapshots import base_state, delete_snapshot, describe
 from .analysis_answer import fetched_analysis
 from .metrics import metrics_text
 from .model_answer import ModelAnswer, open_model
+from .verification import verify_node
 from .vital_signs import vital_signs
 
 IN_THREAD = frozenset({"block", "blockchain"})
@@ -452,17 +454,7 @@ class RpcMethods:
 
     async def verify(self, reexecute: bool = False) -> chain_types.Verification:
         """Check the whole chain, in a thread; one check at a time. A node that stops ends it early."""
-        from bflnode.node.audit.verify import verify_chain
-
-        def work() -> chain_types.Verification:
-            def progress(_height: int, _tip: int) -> None:
-                trio.from_thread.check_cancelled()
-
-            node = self._node
-            start = base_state(node.chain.store, node.snapshots.store)
-            found = verify_chain(node.chain.store, node.blobs, reexecute=reexecute, progress=progress, start=start)
-            return found.to_json()
-
+        work = partial(verify_node, self._node, reexecute=reexecute)
         return await trio.to_thread.run_sync(work, limiter=self._verifying)
 
     async def audit(self) -> chain_types.Audit:

@@ -2,7 +2,7 @@
 
 from bflnode.consensus.chain.genesis import Genesis
 from bflnode.consensus.codec.types import AccountId
-from bflnode.consensus.store.membership import REMOVED, governance
+from bflnode.consensus.store.membership import REMOVED, governance, is_bonding_closed
 from bflnode.consensus.store.tables import stake_of
 from bflnode.consensus.store.tree import StateReader
 from bflnode.consensus.validators.staking import Standing, standing
@@ -19,6 +19,9 @@ def advice(genesis: Genesis, reader: StateReader, account: AccountId) -> str:
     match standing(reader, account):
         case Standing.WAITING if governance(reader).is_retired:
             return "not a validator: bonding is retired, so stake comes from `bflnode decision draft --add-member`"
+        case Standing.WAITING if is_bonding_closed(reader):
+            remedy = "not a validator: its stake is too low, and `bflnode decision draft --add-member` sets it"
+            return remedy if stake.bonded else ""
         case Standing.TOMBSTONED:
             return (
                 "tombstoned: this account signed two different messages for one slot, lost half its stake and never "

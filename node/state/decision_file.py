@@ -87,14 +87,18 @@ def describe(action: Action) -> str:
     who, tokens = f"account {account_text(action.account)}", token_count(action.amount)
     match action.kind:
         case ActionKind.ADD_MEMBER:
-            role = f"with a stake of {tokens}, which votes" if action.amount else "without stake or vote"
+            if not action.name:
+                return (
+                    f"Set the stake of {who} to {tokens}: it {'validates' if action.amount else 'does not validate'}."
+                )
+            role = f"with a stake of {tokens}, which votes" if action.amount else "without stake: it does not validate"
             return f"Make {who} a member named {action.name!r}, {role}. Members can read all blocks and models."
         case ActionKind.REMOVE_MEMBER:
             return f"Remove {who} permanently. Its tasks are stopped; its balance and stake go to the admission pool."
         case ActionKind.REPLACE_KEY:
             return (
                 f"Replace {who} permanently by the key {account_text(action.heir)}, which inherits its balance, "
-                "stake, reputation, open tasks and spent privacy budget."
+                "stake, vote, reputation, open tasks and spent privacy budget."
             )
         case ActionKind.GRANT:
             return f"Grant {tokens} to {who}."
@@ -102,6 +106,8 @@ def describe(action: Action) -> str:
             return f"Stop task {action.task.hex()} and refund its unspent reward."
         case ActionKind.RETIRE_ADMISSION:
             return "Retire admission credentials and bonding permanently: only decisions add members or stake."
+        case ActionKind.MEMBER_VOTES:
+            return "End voting by stake permanently: founders and members added by a decision have one vote each."
         case _:
             assert_never(action.kind)
 

@@ -18,7 +18,7 @@ from typing import Any
 from bflnode.consensus.chain.edition import FIRST_EDITION, LATEST_EDITION
 from bflnode.fl.support.text_file import read_text
 from bflnode.node.config.home import Home, HomeError
-from bflnode.node.founding.joining import peer_limit
+from bflnode.node.config.settings import PeerToPeer
 from bflnode.node.tasks.builder import default_minimum
 from bflnode.node.tasks.task_file import DEFAULTS, STANDARD_TASK
 from bflnode.node.tasks.venues import TESTNET
@@ -202,8 +202,8 @@ def settings_to_look_at(options: TestnetOptions) -> dict[str, dict[str, Any]]:
 
 def connection_limits(nodes: int) -> dict[str, int]:
     """The `p2p` settings for a testnet too large for the defaults. All its nodes share one address."""
-    limit = peer_limit(nodes)
-    return limit and limit | {"max_connections_per_address": 2 * limit["max_peers"]}
+    wanted = 2 * nodes  # a peer that dials again has two connections for a moment
+    return {"max_connections_per_address": wanted} if wanted > PeerToPeer().max_connections_per_address else {}
 
 
 @contextmanager

@@ -33,6 +33,9 @@ TAGGED = ("tagged_hash", "salts_hash", "derive_salt", "sign", "verify", "signed_
 METHODS = "consensus.economy.sum_terms.Method"
 """May grow, because each member has an edition flag; `test_a_released_edition_gains_no_choice` checks those."""
 
+ACTIONS = "consensus.transaction.ActionKind"
+"""May grow likewise: a decision with a new action is invalid before that action's edition."""
+
 KINDS = "consensus.transaction.Kind"
 """An enum of what is signed that grows: a chain's edition says which kinds may enter."""
 
@@ -87,7 +90,7 @@ def format_changes(released: Description, present: Description) -> dict[str, str
     tables = [text.split()[-1] for text in released["constants"].values() if text.startswith(("Table ", "Cell "))]
     held = _reached({*tables, "consensus.genesis.Genesis"}, records)
     closed = _reached(records.keys() - held, records)
-    closed_enums = {field["kind"] for path in closed for field in records[path]} - {KINDS, METHODS}
+    closed_enums = {field["kind"] for path in closed for field in records[path]} - {KINDS, METHODS, ACTIONS}
     bodies = {transaction["body"] for transaction in released["transactions"].values()}
     in_rounds = {one["body"] for one in released["transactions"].values() if one["is_of_round"]}
     closed -= held - _reached((records.keys() - held - bodies) | in_rounds, records) - bodies

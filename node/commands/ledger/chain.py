@@ -89,11 +89,14 @@ def chain_verify(home: "Home", as_json: bool, reexecute: bool) -> None:
 
     Checks hashes, signatures, commits, Merkle roots and payouts from the genesis on. With --reexecute every aggregation
     is recomputed too: output models must match bit for bit, and similarities within the task's tolerance. If the node
-    is running, it does the verification. Reports the first fault with exit code 4.
+    is running, it does the verification, and fetches the models that it lacks from its peers. Reports the first fault
+    with exit code 4.
     """
     with reading(home) as reader:
-        answer = reader.verify(reexecute=reexecute)
+        answer, is_running = reader.verify(reexecute=reexecute), reader.is_running
     emit(answer, as_json, _render_verification)
+    if not is_running and any(task["missing"] for task in answer["reexecution"]):
+        click.echo("start the node and verify again: a running node fetches missing models from its peers", err=True)
     require_valid(answer)
 
 

@@ -45,10 +45,11 @@ EQUAL = "equal"
     )
 )
 def decision() -> None:
-    """Add or remove members, replace keys, grant tokens and stop tasks.
+    """Change members, validators and keys, grant tokens and stop tasks.
 
-    One member drafts a decision, members with more than two thirds of the stake approve it, and any member applies it.
-    Decisions need edition 4: see `bflnode chain upgrade`.
+    One member drafts a decision, more than two thirds of the members approve it, and any member applies it. A chain
+    that began before edition 5 counts stake instead, until a decision with --member-votes. Decisions need edition 4:
+    see `bflnode chain upgrade`.
     """
 
 
@@ -56,6 +57,7 @@ def decision() -> None:
     epilog=examples(
         "bflnode decision draft --add-member west 3fa9… equal -o west.json",
         "bflnode decision draft --add-member pharma 77c1… 0 --grant pharma 500 --retire-admission -o pharma.json",
+        "bflnode decision draft --add-validator west --remove-validator south -o validators.json",
         "bflnode decision draft --replace-key south 90be… -o key.json",
         "bflnode decision draft --remove east --stop-task 7 -o east.json",
     )
@@ -66,8 +68,16 @@ def decision() -> None:
     multiple=True,
     metavar="NAME ACCOUNT STAKE",
     help=f"Add a member, or change a member's stake. STAKE is in tokens; `{EQUAL}` matches the other validators, and 0 "
-    "gives no vote.",
+    "makes a member that does not validate.",
 )
+@click.option("--add-validator", multiple=True, metavar="MEMBER", help="Give a member the other validators' stake.")
+@click.option(
+    "--remove-validator",
+    multiple=True,
+    metavar="MEMBER",
+    help="Unbond a validator's stake. It stays a member, and keeps its vote unless the chain votes by stake.",
+)
+@click.option("--member-votes", is_flag=True, help="End voting by stake: each member has one vote. Needs edition 5.")
 @click.option("--remove", multiple=True, metavar="MEMBER", help="Remove a member permanently; it loses its tokens.")
 @click.option(
     "--replace-key",
@@ -76,9 +86,7 @@ def decision() -> None:
     metavar="MEMBER NEW_ACCOUNT",
     help="Replace a lost or leaked key by one from `bflnode keys new`.",
 )
-@click.option(
-    "--grant", nargs=2, multiple=True, metavar="MEMBER TOKENS", help="Grant tokens; admission must be retired."
-)
+@click.option("--grant", nargs=2, multiple=True, metavar="MEMBER TOKENS", help="Grant tokens; bonding must be closed.")
 @click.option("--stop-task", multiple=True, metavar="TASK", help="Cancel the task with this number, name or id.")
 @click.option("--retire-admission", is_flag=True, help="End admission credentials and `validator bond` permanently.")
 @click.option(
@@ -95,8 +103,8 @@ def decision() -> None:
 def draft(out: Path, force: bool, home: "Home", as_json: bool, **given: Any) -> None:
     """Write a decision for the members to approve.
 
-    All actions apply together, or none. At most one may change a stake. MEMBER is a name, an account id or a prefix of
-    one. Applying any other decision first makes the draft invalid.
+    All actions apply together, or none. On a chain that votes by stake, at most one may change a stake. MEMBER is a
+    name, an account id or a prefix of one. Applying any other decision first makes the draft invalid.
     """
     from bflnode.consensus.chain.transaction import MAX_ACTIONS, Decide
     from bflnode.consensus.codec.types import ChainId
@@ -114,7 +122,8 @@ def draft(out: Path, force: bool, home: "Home", as_json: bool, **given: Any) -> 
     _write(out, file)
     emit(answer | {"file": str(out)}, as_json, _show)
     if not as_json:
-        click.echo(f"wrote {out}: each validator runs `bflnode decision approve {out.name} -o ITS-NAME.json`")
+        voter = "member" if chain["has_member_votes"] else "validator"
+        click.echo(f"wrote {out}: each {voter} runs `bflnode decision approve {out.name} -o ITS-NAME.json`")
 
 
 def _actions(reader: "Reader", chain: "Decisions", names: dict[str, str], given: dict[str, Any]) -> Iterator["Action"]:
@@ -131,6 +140,7 @@ def _actions(reader: "Reader", chain: "Decisions", names: dict[str, str], given:
             raise CommandError(f"another member is named {name}: choose another name, or use --replace-key")
         amount = _equal_stake(chain, names[name]) if stake == EQUAL else _tokens(stake, "--add-member")
         yield Action(ActionKind.ADD_MEMBER, account, amount, name)
+    yield from _validator_changes(chain, names, given)
     for reference in given["remove"]:
         yield Action(ActionKind.REMOVE_MEMBER, find_member(reference, names, chain))
     for reference, heir in given["replace_key"]:
@@ -143,6 +153,28 @@ def _actions(reader: "Reader", chain: "Decisions", names: dict[str, str], given:
         yield Action(ActionKind.STOP_TASK, task=Hash(bytes.fromhex(reader.task(reference)["id"])))
     if given["retire_admission"]:
         yield Action(ActionKind.RETIRE_ADMISSION)
+    if given.get("member_votes"):
+        yield Action(ActionKind.MEMBER_VOTES)
+
+
+def _validator_changes(chain: "Decisions", names: dict[str, str], given: dict[str, Any]) -> Iterator["Action"]:
+    """ADD_MEMBER without a name, which only sets the stake of an account that has a vote already."""
+    from bflnode.consensus.chain.transaction import Action, ActionKind
+    from bflnode.consensus.codec.keys import account_text
+
+    members = {one["account"]: one for one in chain["members"]}
+    for option, is_added in (("add_validator", True), ("remove_validator", False)):
+        for reference in given.get(option, ()):
+            account = find_member(reference, names, chain)
+            member = members.get(account_text(account))
+            if member is None or (chain["has_member_votes"] and not member["votes"]):
+                remedy = "--add-member gives it a vote and sets its stake, and --remove expels it"
+                raise CommandError(f"{printable(reference)} is not a member with a vote: {remedy}")
+            if bool(member["stake"]) == is_added:
+                raise CommandError(
+                    f"{printable(reference)} has {'stake already' if is_added else 'no stake'}: leave it out"
+                )
+            yield Action(ActionKind.ADD_MEMBER, account, _equal_stake(chain, member["account"]) if is_added else 0)
 
 
 def _equal_stake(chain: "Decisions", account: str) -> int:
@@ -239,6 +271,7 @@ def approve(path: Path, out: Path | None, force: bool, yes: bool, home: "Home", 
     An approval cannot be withdrawn. If the decision gives stake to this home's new key, that key signs too, as a
     promise to run its node.
     """
+    from bflnode.consensus.chain.transaction import ActionKind
     from bflnode.consensus.codec.keys import account_text
     from bflnode.node.config.home import read_account, read_account_key
     from bflnode.node.signing.rotation import next_key_file
@@ -248,16 +281,22 @@ def approve(path: Path, out: Path | None, force: bool, yes: bool, home: "Home", 
         require_free(out, force)
     file = read_decision([path], home.require().load_genesis().chain_id)
     actions = file.decision.actions
-    seated = {action.heir for action in actions} | {one.account for one in actions if one.name and one.amount}
+    seated = {one.account for one in actions if one.kind is ActionKind.ADD_MEMBER and one.amount}
+    seated |= {action.heir for action in actions}
     keys = [key for key in (home.account_key_file, next_key_file(home)) if key.exists() and read_account(key) in seated]
     answer = _described(file) | {"effects": ["Start this node as soon as the decision is applied."]}
+    lacking = "stake"
     if home.account_key_file.exists():
         own = account_text(home.load_account())
         with reading(home) as reader:
-            if any(one["account"] == own and one["stake"] for one in reader.decisions()["members"]):
+            chain = reader.decisions()
+            lacking = "vote" if chain["has_member_votes"] else "stake"
+            if any(one["account"] == own and one["votes"] for one in chain["members"]):
                 answer, keys = _review(reader, home, file), [*keys, home.account_key_file]
     if not keys:
-        raise CommandError("this account has no stake, so its approval does not count: see `bflnode decision list`")
+        raise CommandError(
+            f"this account has no {lacking}, so its approval does not count: see `bflnode decision list`"
+        )
     _show(answer, err=as_json)
     if not yes:
         require_terminal("review the decision, then give --yes")
@@ -317,7 +356,7 @@ def _next_steps(home: "Home", file: "DecisionFile") -> Iterator[str]:
     is_private = bool(load_configuration(home).p2p.private_key_file)
     for action in file.decision.actions:
         account = account_text(action.account)
-        if action.kind is ActionKind.ADD_MEMBER and is_private:
+        if action.kind is ActionKind.ADD_MEMBER and action.name and is_private:
             yield f"if {action.name} is new, send it the pre-shared key: `bflnode keys admit --out FILE {account}`"
         elif action.kind is ActionKind.REPLACE_KEY:
             yield f"the owner of {short(account)} stops its node, runs `bflnode keys switch`, and starts it again"
@@ -345,22 +384,24 @@ def list_decisions(home: "Home", as_json: bool) -> None:
 def _show_list(chain: "Decisions", names: dict[str, str]) -> None:
     from bflnode.node.formatting import plain_tokens
 
-    named, total = {account: name for name, account in names.items()}, sum(one["stake"] for one in chain["members"])
+    named, total = {account: name for name, account in names.items()}, sum(one["votes"] for one in chain["members"])
     table(
         ["member", "account id", "stake", "vote"],
         [
-            (named.get(one["account"]), one["account"], plain_tokens(one["stake"]), percent(one["stake"] / total))
+            (named.get(one["account"]), one["account"], plain_tokens(one["stake"]), percent(one["votes"] / total))
             for one in chain["members"]
         ],
     )
     for one in chain["decisions"]:
         click.echo(f"Decision {one['number']}, block {one['height']}, {moment(one['time_ms'])}:")
         click.echo("\n".join(f"  {printable(text)}" for text in one["summary"]))
+    bonding = "closed: only decisions change the validators" if chain["is_bonding_closed"] else "open"
     facts(
         [
             ("decisions", len(chain["decisions"]) if chain["is_supported"] else "need `bflnode chain upgrade`"),
+            ("voting", f"one vote for each of {total} members" if chain["has_member_votes"] else "by stake"),
             ("admission", chain["admission_obstacle"] or "credentials open accounts"),
-            ("bonding", "retired" if chain["is_retired"] else "open"),
+            ("bonding", "retired" if chain["is_retired"] else bonding),
             ("tokens", f"{plain_tokens(chain['pool'])} in the pool, {plain_tokens(chain['minted'])} minted"),
             *(("trust anchor", one["trust"]) for one in chain["decisions"][-1:]),
         ]

@@ -40,9 +40,10 @@ VALID_BLOCKS = 100_000
 def chain_upgrade() -> None:
     """Upgrade the chain to a later edition (hard fork).
 
-    An edition is a version of the consensus rules. A chain keeps its edition until validators with more than two thirds
-    of the stake approve a later one. First update all nodes to a version that supports the new edition: an outdated
-    node halts at the upgrade, and continues once it is updated. An upgrade cannot be undone.
+    An edition is a version of the consensus rules. A chain keeps its edition until more than two thirds of the
+    members approve a later one; on a chain that votes by stake, validators with that share of the stake. First update
+    all nodes to a version that supports the new edition: an outdated node halts at the upgrade, and continues once it
+    is updated. An upgrade cannot be undone.
     """
 
 
@@ -78,12 +79,16 @@ def _render_status(answer: "chain_types.Edition", corrected: dict[str, str]) -> 
             ),
         ]
     )
+    members = answer.get("members")
+    if members:
+        facts([("approvals", f"more than two thirds of the {len(members)} members must approve")])
     _show_corrections(latest, corrected)
+    listed = {entry["account"]: entry for entry in (*answer["validators"], *(members or ()))}
     table(
-        ["validator id", "stake", f"supports edition {latest}", "own"],
+        ["member id" if members else "validator id", "stake", f"supports edition {latest}", "own"],
         [
             (entry["account"], plain_tokens(entry["stake"]), entry["knows_latest"], entry["is_own"])
-            for entry in answer["validators"]
+            for entry in listed.values()
         ],
     )
 
@@ -131,7 +136,7 @@ def upgrade_approve(
     home: "Home",
     as_json: bool,
 ) -> None:
-    """Sign this validator's approval of an upgrade.
+    """Sign this member's approval of an upgrade.
 
     Send the approval file to the operator who runs `bflnode chain upgrade apply`.
     """
@@ -149,7 +154,9 @@ def upgrade_approve(
     if edition <= present:
         raise CommandError(f"this chain has edition {present} already: there is nothing to approve")
     key = home.load_account_key()
-    if account_text(key.account) not in {entry["account"] for entry in chain["validators"]}:
+    if account_text(key.account) not in {entry["account"] for entry in chain.get("members") or chain["validators"]}:
+        if chain.get("members"):
+            raise CommandError("this account has no vote, so its approval does not count: see `bflnode decision list`")
         raise CommandError(
             "this account is not a validator, so its approval does not count: see `bflnode validator show`"
         )
@@ -187,7 +194,7 @@ def _render_approval(answer: dict[str, Any]) -> None:
 @click.argument("files", nargs=-1, required=True, type=FILE)
 @sending_options
 def upgrade_apply(files: tuple[Path, ...], wait: bool, home: "Home", as_json: bool) -> None:
-    """Combine validators' approvals and submit the upgrade.
+    """Combine members' approvals and submit the upgrade.
 
     The running node sends the upgrade to the proposers of the next blocks. It is not sent to nodes of earlier versions,
     which would treat it as a protocol violation.
@@ -204,7 +211,7 @@ def upgrade_apply(files: tuple[Path, ...], wait: bool, home: "Home", as_json: bo
         if chain["edition"] >= body.edition:
             raise CommandError(f"this chain has edition {chain['edition']} already: there is nothing to apply")
         _require_versions(chain)
-        approved = _weigh(body, chain)
+        approved = _count(body, chain) if chain.get("members") else _weigh(body, chain)
         transaction = sign_transaction(home.load_account_key(), chain_id, body)
         try:
             sent = hand_in(reader, transaction, wait=wait)
@@ -231,6 +238,30 @@ def _require_versions(chain: "chain_types.Edition") -> None:
             f"the nodes of {', '.join(short(entry['account']) for entry in outdated)} do not support the edition, and "
             f"have {plain_tokens(stake)} of {plain_tokens(chain['stake'])} tokens at stake: update them first"
         )
+
+
+def _count(body: "Upgrade", chain: "chain_types.Edition") -> dict[str, Any]:
+    """The tally where members have one vote each; raises `CommandError` without a quorum."""
+    from bflnode.consensus.chain.quorum import is_quorum
+    from bflnode.consensus.codec.keys import account_text
+
+    accounts, members = {account_text(approval.account) for approval in body.approvals}, chain["members"] or []
+    missing = [entry["account"] for entry in members if entry["account"] not in accounts]
+    votes, lacking = len(members) - len(missing), ", ".join(map(short, missing))
+    have = f"{votes} of {len(members)} members have approved"
+    if not is_quorum(votes, len(members)):
+        raise CommandError(f"{have}, but more than two thirds are required: ask {lacking} for approval")
+    if missing:
+        click.echo(f"{have}; missing: {lacking}", err=True)
+    # A member's approval says nothing about the validators, without whose updated nodes the chain would halt.
+    ready = sum(one["stake"] for one in chain["validators"] if one["knows_latest"] or one["account"] in accounts)
+    if not is_quorum(ready, chain["stake"]):
+        raise CommandError(
+            "too few validators are known to support the edition: collect their approvals, or apply the upgrade at a "
+            "validator's node"
+        )
+    stake = sum(entry["stake"] for entry in chain["validators"] if entry["account"] in accounts)
+    return {"approved": stake, "stake": chain["stake"], "missing": missing, "votes": votes, "members": len(members)}
 
 
 def _weigh(body: "Upgrade", chain: "chain_types.Edition") -> dict[str, Any]:
@@ -267,6 +298,6 @@ def _render_applied(answer: dict[str, Any]) -> None:
     if answer["status"] == "included":
         click.echo(f"block {answer['height']} includes the upgrade: the new rules apply from the next block on")
     elif answer["status"] == "superseded":
-        click.echo(f"another validator's node applied the upgrade first: the chain has edition {answer['edition']}")
+        click.echo(f"another member's node applied the upgrade first: the chain has edition {answer['edition']}")
     else:
         click.echo(f"the upgrade is waiting for a block: see `bflnode tx {answer['id']}`")

@@ -97,7 +97,8 @@ def _render_validator(answer: "chain_types.Validator") -> None:
 def bond(amount: str, wait: bool, home: "Home", as_json: bool) -> None:
     """Bond tokens from this node's balance as stake.
 
-    With enough stake, the node votes from the next block on.
+    With enough stake, the node validates from the next block on. A network that names its validators refuses this: use
+    `bflnode decision draft --add-validator`.
     """
     from bflnode.consensus.chain.transaction import Bond
     from bflnode.node.formatting import tokens_text

@@ -110,11 +110,13 @@ def _show(continuation: "Continuation", as_json: bool) -> dict[str, Any]:
 
     genesis, origin = continuation.genesis, continuation.origin
     code = comparison_code(genesis, None)
+    votes = f"{len(genesis.members)} members keep their votes; validators that do not continue lose theirs."
     for line in (
         f"Network {genesis.name} leaves chain {short(origin.chain_id.hex())} at block {origin.height} of "
         f"{moment(genesis.time_ms)}, and continues as chain {genesis.chain_id.hex()}. Its validators are:",
         *(f"  {account_text(one.account)} with {token_count(one.stake)}" for one in genesis.validators),
         f"All {len(genesis.accounts)} accounts keep their tokens and spent privacy budget; other stake is unbonded.",
+        *([votes] if genesis.members else []),
         "Open tasks are cancelled and refunded, and their whole privacy cost is charged. Reputation starts again.",
         "Only decisions add members or stake. Proofs of the old chain are not valid on the new one.",
         f"Code {code}: all founders must see the same code, compare it by phone.",

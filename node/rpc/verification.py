@@ -1,0 +1,35 @@
+"""The method `verify` on a running node, which fetches the models that re-execution needs from its peers."""
+
+import shutil
+from functools import partial
+
+import trio
+
+from bflnode.consensus.codec.blob import MAX_BLOB_BYTES
+from bflnode.node.api import chain_types
+from bflnode.node.runtime.node import Node
+from bflnode.node.sync.exchange import Exchange
+from bflnode.node.sync.snapshots import base_state
+from bflnode.storage.blob_store import BlobStore
+
+
+def verify_node(node: Node, *, reexecute: bool) -> chain_types.Verification:
+    """Verify the node's chain; runs in a thread of trio's, and ends early if that is cancelled."""
+    from bflnode.node.audit.fetching import FetchingStore
+    from bflnode.node.audit.verify import verify_chain
+
+    folder = node.home.scratch / "audit"  # one verification runs at a time, and removes what a crash left
+    try:
+        temporary = BlobStore(folder)
+        exchange = trio.from_thread.run_sync(Exchange, node.network, temporary, node.peers.most_wanted_first)
+        attempt = partial(exchange.attempt, max_bytes=MAX_BLOB_BYTES)  # the id in a final block binds the size
+        blobs = FetchingStore(node.blobs, temporary, partial(trio.from_thread.run, attempt))
+
+        def progress(_height: int, _tip: int) -> None:
+            trio.from_thread.check_cancelled()
+            blobs.release()
+
+        start = base_state(node.chain.store, node.snapshots.store)
+        return verify_chain(node.chain.store, blobs, reexecute=reexecute, progress=progress, start=start).to_json()
+    finally:
+        shutil.rmtree(folder, ignore_errors=True)

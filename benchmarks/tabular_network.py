@@ -18,18 +18,27 @@ Noise = Literal["local", "shared", "none"]
 EPSILON, COLLUDERS = 2.0, 1
 
 
-def engine_of(schema: Schema, rounds: int = DEFAULT_ROUNDS, *, is_private: bool = True) -> NewtonEngine:
-    model = f"linear/1x1x{schema.features}/{len(schema.class_names)}"
+def engine_of(
+    schema: Schema, rounds: int = DEFAULT_ROUNDS, *, is_private: bool = True, kind: str = "linear"
+) -> NewtonEngine:
+    model = f"{kind}/1x1x{schema.features}/{len(schema.class_names)}"
     return newton_engine(
         SumTask(method=NEWTON, architecture_id=model, schema=schema.to_bytes(), rounds=rounds, is_private=is_private)
     )
 
 
 def run_task(
-    schema: Schema, sites: Sequence[Shard], noise: Noise, seed: int, rounds: int = DEFAULT_ROUNDS, *, first: int = 1
+    schema: Schema,
+    sites: Sequence[Shard],
+    noise: Noise,
+    seed: int,
+    rounds: int = DEFAULT_ROUNDS,
+    *,
+    first: int = 1,
+    kind: str = "linear",
 ) -> Iterator[RoundResult]:
     """The result of each round; the rounds before `first` fail."""
-    engine, result = engine_of(schema, rounds, is_private=noise != "none"), RoundResult({})
+    engine, result = engine_of(schema, rounds, is_private=noise != "none", kind=kind), RoundResult({})
     counting = task_cost(EPSILON, MIN_COUNT, is_fixed=True).count
     counts = [noisy_count(unit_count(one.train), counting, f"{seed} {site}".encode()) for site, one in enumerate(sites)]
     budgets = [task_cost(EPSILON, count, is_fixed=True).models for count in counts]

@@ -4,6 +4,7 @@ An architecture id is `<name>/<channels>x<height>x<width>/<classes>`, for exampl
 built-in code and is never code itself. Every architecture is a representation layer, which turns a sample
 into a code, and a decision layer, which turns the code into one logit a class (BFLN 2024, section 3.2).
 `linear` is a decision layer alone: its code is the sample itself. `linear/1x1xD/1` is linear regression.
+`splines` is `linear` on a table's row and its spline basis; see `fl.formulas.additive`.
 
 Here belong the grammar of ids, tensor tables and initial weights. The torch modules are in `networks`.
 A node that doesn't train knows sizes, tables and initial weights from here without importing torch;
@@ -20,7 +21,7 @@ import numpy as np
 
 from bflnode.fl.tensors.weights import DType, Tensor, TensorSpec, TensorTable, expected_size, parse, serialize
 
-from .dimensions import CNN_CHANNELS, CNN_KERNEL, RESNET_CHANNELS
+from .dimensions import CNN_CHANNELS, CNN_KERNEL, RESNET_CHANNELS, SPLINE_KNOTS
 from .model_file import without_description
 
 if TYPE_CHECKING:
@@ -43,6 +44,12 @@ MAX_CLASSES = 1000
 
 NAMES = ("linear", "mlp", "cnn", "resnet18")
 """The names an architecture id can start with."""
+
+SPLINES = "splines"
+"""The name of an additive model for tables, which only Newton's method fits."""
+
+ALL_NAMES = (*NAMES, SPLINES)
+"""With the architectures that are not trained by gradient steps."""
 
 DENSE = ("linear", "mlp")
 """Those of dense layers alone: they learn tables, and can be trained privately."""
@@ -176,13 +183,15 @@ def architecture(architecture_id: str) -> Architecture:
     name = match[1]
     input_shape = (int(match[2]), int(match[3]), int(match[4]))
     classes = int(match[5])
-    if name not in NAMES:
-        raise UnknownArchitecture(f"there is no architecture {name!r}; names are {', '.join(NAMES)}")
+    if name not in ALL_NAMES:
+        raise UnknownArchitecture(f"there is no architecture {name!r}; names are {', '.join(ALL_NAMES)}")
     _refuse_out_of_range(name, input_shape, classes)
     body: tuple[_Layer, ...]
     match name:
         case "linear":
             body, code_length = (), prod(input_shape)
+        case "splines":
+            body, code_length = (), prod(input_shape) * (1 + len(SPLINE_KNOTS))
         case "mlp":
             body, code_length = _mlp_layers(input_shape), CODE_LENGTH_MLP
         case "cnn":
@@ -191,7 +200,7 @@ def architecture(architecture_id: str) -> Architecture:
             code_length = CODE_LENGTH_RESNET_MANY if classes >= MANY_CLASSES else CODE_LENGTH_RESNET
             body = _resnet_layers(input_shape[0], code_length)
     # Without a layer below it the best start for a decision is none: every class alike.
-    decision = _linear("decision", code_length, classes, _Start() if name == "linear" else None)
+    decision = _linear("decision", code_length, classes, None if body else _Start())
     layers = tuple(sorted((*body, *decision), key=lambda layer: layer.spec.name))
     table = TensorTable(tuple(layer.spec for layer in layers))
     return Architecture(
@@ -210,14 +219,16 @@ def _refuse_out_of_range(name: str, input_shape: tuple[int, int, int], classes: 
     channels, height, width = input_shape
     if channels > MAX_CHANNELS:
         raise UnknownArchitecture(f"{channels} channels, at most {MAX_CHANNELS} are supported")
-    is_row = channels == height == 1 and name in DENSE
+    is_row = channels == height == 1 and name in (*DENSE, SPLINES)
+    if name == SPLINES and not is_row:
+        raise UnknownArchitecture("splines are for tables: give a schema, or choose another architecture")
     if is_row and width > MAX_ROW:
         raise UnknownArchitecture(f"rows of {width} numbers, at most {MAX_ROW} are supported")
     if max(height, width) > MAX_SIDE and not is_row:
         raise UnknownArchitecture(f"images of {height}x{width} pixels, at most {MAX_SIDE}x{MAX_SIDE} are supported")
     if name == "cnn" and min(height, width) < MIN_SIDE_CNN:
         raise UnknownArchitecture(f"images of {height}x{width} pixels, cnn needs {MIN_SIDE_CNN}x{MIN_SIDE_CNN}")
-    is_regression = is_row and name == "linear" and classes == 1
+    is_regression = is_row and name in ("linear", SPLINES) and classes == 1
     if not 2 <= classes <= MAX_CLASSES and not is_regression:
         raise UnknownArchitecture(f"{classes} classes, between 2 and {MAX_CLASSES} are supported")
 

@@ -10,6 +10,12 @@ CNN_KERNEL = 5
 RESNET_CHANNELS = (64, 128, 256, 512)
 """Channels of ResNet-18's four stages (He et al. 2016, table 1)."""
 
+SPLINE_KNOTS = (-2.5, -1.2, -0.4, 0.4, 1.2, 2.5, 5.0)
+"""In a schema's scales from its centre, so they reveal nothing new. They reach further up, as skewed numbers do."""
+
+SPLINE_PEAK = 2.0
+"""A basis function's value at its own knot: that of a category's level, whose priors it shares."""
+
 
 class Dimensions(Hashable, Protocol):
     """The part of an architecture that determines its torch module."""

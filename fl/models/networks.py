@@ -17,7 +17,7 @@ from torch import nn
 
 from bflnode.fl.tensors.weights import Tensor, Tensors
 
-from .dimensions import CNN_CHANNELS, CNN_KERNEL, RESNET_CHANNELS, Dimensions
+from .dimensions import CNN_CHANNELS, CNN_KERNEL, RESNET_CHANNELS, SPLINE_KNOTS, SPLINE_PEAK, Dimensions
 
 
 class Classifier(nn.Module):
@@ -49,6 +49,31 @@ class MlpRepresentation(nn.Module):
     def forward(self, inputs: torch.Tensor) -> torch.Tensor:
         """Codes (batch, code length)."""
         return torch.relu(self.hidden(inputs.flatten(1)))
+
+
+class SplineRepresentation(nn.Module):
+    """A row followed by each input's spline basis: `fl.formulas.additive.with_basis` in exportable operations."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        # A natural cubic spline is a + b x + sum c_j (x - knot_j)₊³, with sum c_j = sum c_j knot_j = 0.
+        knots = np.array(SPLINE_KNOTS)
+        line = np.column_stack([np.ones_like(knots), knots])
+        system = np.block([[np.maximum(knots[:, None] - knots, 0) ** 3, line], [line.T, np.zeros((2, 2))]])
+        solved = torch.from_numpy(SPLINE_PEAK * np.linalg.inv(system)[:, : len(knots)])
+        self.knots = torch.from_numpy(knots)
+        self.cubic, self.constant, self.slope = solved[:-2].clone(), solved[-2].clone(), solved[-1].clone()
+
+    def forward(self, inputs: torch.Tensor) -> torch.Tensor:
+        """Codes (batch, code length). The cubes cancel, so they are computed in float64."""
+        rows = inputs.flatten(1)
+        values = rows.clamp(SPLINE_KNOTS[0], SPLINE_KNOTS[-1]).double().unsqueeze(2)
+        knots, cubic, constant, slope = (
+            one.to(rows.device) for one in (self.knots, self.cubic, self.constant, self.slope)
+        )
+        beyond = (values - knots).clamp(min=0)
+        basis = (beyond * beyond * beyond) @ cubic + values * slope + constant
+        return torch.cat([rows, basis.flatten(1).to(rows.dtype)], dim=1)
 
 
 class CnnRepresentation(nn.Module):
@@ -200,6 +225,8 @@ def _representation(architecture: Dimensions) -> nn.Module:
     match architecture.name:
         case "linear":
             return nn.Flatten()
+        case "splines":
+            return SplineRepresentation()
         case "mlp":
             return MlpRepresentation(prod(architecture.input_shape), architecture.code_length)
         case "cnn":

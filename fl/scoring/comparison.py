@@ -1,9 +1,10 @@
 """Compares the global model, the fine-tuned model and the local-only baseline on the same test rows. No torch."""
 
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from math import sqrt
 from statistics import fmean
+from typing import Literal
 
 import numpy as np
 from numpy.typing import NDArray
@@ -15,6 +16,9 @@ from .metrics import metrics_of
 
 Outputs = NDArray[np.float64]
 """Finite logits (rows, classes), or the predicted values (rows, 1) of a numeric target."""
+
+BaselineName = Literal["linear", "boosting", "mixed"]
+"""The kind of a local-only model; `mixed` is for a mean over sites with different kinds."""
 
 MAX_BINS = 10
 """Calibration bins are deciles of the prediction, if there are enough rows."""
@@ -48,6 +52,20 @@ class Score:
 
 
 @dataclass(frozen=True, slots=True)
+class BestAlone:
+    """The better of a site's linear and boosted local-only models, chosen without its test rows.
+
+    `better_alone` and `is_significant` are as in `Comparison`. `note` says why boosting was limited or not tried.
+    """
+
+    model: BaselineName
+    score: Score
+    better_alone: tuple[str, ...] = ()
+    is_significant: bool = False
+    note: str = ""
+
+
+@dataclass(frozen=True, slots=True)
 class Comparison:
     """Three models on the same test rows.
 
@@ -56,9 +74,10 @@ class Comparison:
         calibrated: the quantity in the calibration bins, such as `probability of ill`.
         global_model: the model as the site received it.
         fine_tuned: the personalised model; None if the task's clients predict with the global model.
-        local_only: a model fitted to the site's training rows alone; None if it was not fitted.
+        local_only: a linear model fitted to the site's training rows alone; None if it was not fitted.
         better_alone: the metrics by which `local_only` beats both other models.
         is_significant: whether a paired z-test at the 5 % level tells its loss from that of the better other model.
+        best_alone: the baseline that reports show; None if it was not fitted.
     """
 
     rows: int
@@ -68,6 +87,7 @@ class Comparison:
     local_only: Score | None = None
     better_alone: tuple[str, ...] = ()
     is_significant: bool = False
+    best_alone: BestAlone | None = None
 
 
 def compare(test: LabelledData, shared: Outputs, tuned: Outputs | None, alone: Outputs | None) -> Comparison:
@@ -89,13 +109,24 @@ def compare(test: LabelledData, shared: Outputs, tuned: Outputs | None, alone: O
     return Comparison(len(test), calibrated, *scores, baseline, tuple(better), is_significant)
 
 
+def with_best_alone(linear: Comparison, best: Comparison, model: BaselineName, note: str = "") -> Comparison:
+    """The comparison with the linear baseline, extended by the comparison with the better baseline."""
+    assert best.local_only is not None, "the caller has fitted a baseline"
+    return replace(linear, best_alone=BestAlone(model, best.local_only, best.better_alone, best.is_significant, note))
+
+
 def mean_comparison(sites: Sequence[Comparison]) -> Comparison | None:
     """Unweighted means of the sites' metrics, with their calibration bins merged; None without sites."""
     shared = _mean_score([site.global_model for site in sites])
     if shared is None:
         return None
     tuned, alone = _mean_score([site.fine_tuned for site in sites]), _mean_score([site.local_only for site in sites])
-    return Comparison(sum(site.rows for site in sites), sites[0].calibrated, shared, tuned, alone)
+    mean = Comparison(sum(site.rows for site in sites), sites[0].calibrated, shared, tuned, alone)
+    chosen = [site.best_alone for site in sites]
+    if (best := _mean_score([None if one is None else one.score for one in chosen])) is None:
+        return mean
+    models = {one.model for one in chosen if one is not None}
+    return replace(mean, best_alone=BestAlone(models.pop() if len(models) == 1 else "mixed", best))
 
 
 def _differs_from_zero(differences: NDArray[np.float64], test: LabelledData) -> bool:

@@ -10,6 +10,7 @@ from dataclasses import dataclass
 import numpy as np
 
 from bflnode.fl.data.samples import LabelledData, as_float
+from bflnode.fl.formulas.additive import WIDTH, linear_form, stored_form, with_basis
 from bflnode.fl.tensors.weights import Tensors
 
 from .linalg import Array
@@ -68,9 +69,21 @@ def local_only(train: LabelledData) -> Tensors:
     return _model(site, _averaged(list(_path(site.problem))))
 
 
+def local_splines(train: LabelledData, splined: Sequence[int]) -> Tensors:
+    """Like `local_only`, for a `splines` model with a basis for these inputs."""
+    site = _standardised(train, splined)
+    return stored_form(_model(site, _averaged(list(_path(site.problem)))), splined)
+
+
 def fine_tuned(model: Tensors, train: LabelledData) -> Tensors:
-    """The `linear` weights of a global model, adapted to the site's training rows. They need no label prior."""
-    site = _standardised(train)
+    """A `linear` or `splines` global model, adapted to the site's training rows. It needs no label prior."""
+    linear, splined = linear_form(model, train.inputs[0].size)
+    tuned = _fine_tuned(linear, train, splined)
+    return tuned if linear is model else stored_form(tuned, splined)
+
+
+def _fine_tuned(model: Tensors, train: LabelledData, splined: Sequence[int]) -> Tensors:
+    site = _standardised(train, splined)
     slopes = model["decision.weight"].astype(np.float64)
     shared = np.column_stack([model["decision.bias"] + slopes @ site.means - site.centre, slopes]) / site.scale
     if train.classes > 1:
@@ -84,13 +97,13 @@ def fine_tuned(model: Tensors, train: LabelledData) -> Tensors:
     return _model(site, coefficients)
 
 
-def _standardised(data: LabelledData) -> _Standardised:
-    size = data.inputs[0].size + 1
+def _standardised(data: LabelledData, splined: Sequence[int] = ()) -> _Standardised:
+    size = data.inputs[0].size + WIDTH * len(splined) + 1
     most = min(MAX_ROWS, max(size, MAX_WORK // (logit_count(data.classes) * size * size)))
     if len(data) > most:
         data = data.take(np.sort(np.random.default_rng(0).choice(len(data), most, replace=False)))
     inputs = np.ones((len(data), size))
-    inputs[:, 1:] = as_float(data.inputs).reshape(len(data), -1)
+    inputs[:, 1:] = with_basis(as_float(data.inputs).reshape(len(data), -1).astype(np.float64), splined)
     means = inputs[:, 1:].mean(axis=0)
     inputs[:, 1:] -= means
     if data.classes > 1:

@@ -12,6 +12,8 @@ from math import sqrt
 import numpy as np
 
 from bflnode.fl.data.samples import DatasetError, Shard
+from bflnode.fl.formulas.additive import WIDTH, numeric_inputs, stored_form
+from bflnode.fl.models.architectures import SPLINES
 from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.fl.tensors.weights import Tensors
 
@@ -43,6 +45,11 @@ def supports(inputs: int, classes: int) -> bool:
     return classes <= MAX_CLASSES and logit_count(classes) * inputs * inputs <= MAX_INPUTS * MAX_INPUTS
 
 
+def spline_inputs(schema: Schema) -> int:
+    """The inputs that Newton's method fits in a `splines` model."""
+    return schema.features + WIDTH * len(numeric_inputs(schema))
+
+
 @dataclass(frozen=True, slots=True)
 class NewtonEngine:
     """The `Engine` of a Newton task. The solver state holds the coefficients; the round's model is only an output."""
@@ -63,7 +70,7 @@ class NewtonEngine:
     def statistic(self, start: RoundStart, shard: Shard) -> Statistic:
         """The sums over the site's training rows."""
         design, data = self.design, shard.train
-        if (data.input_shape, data.classes) != ((1, 1, design.inputs), design.classes) or (
+        if (data.input_shape, data.classes) != ((1, 1, design.encoded_inputs), design.classes) or (
             design.classes == 1 and data.targets is None
         ):
             raise DatasetError("the dataset was not encoded with the task's schema: add it again with that schema")
@@ -117,14 +124,15 @@ class NewtonEngine:
         slopes = scale * coefficients[:, 1:] * self.design.factors
         if not (np.isfinite(intercepts).all() and np.isfinite(slopes).all()):
             raise SpoiltSumError("the sum gives coefficients that are not finite")
-        return linear_model(intercepts, slopes, self.design.classes)
+        model = linear_model(intercepts, slopes, self.design.classes)
+        return model if self.design.splined is None else stored_form(model, self.design.splined)
 
 
 def newton_engine(task: SumTask) -> NewtonEngine:
     """The engine of a task.
 
     Raises:
-        UnsupportedTaskError: the task has no schema, another model than the schema's linear one, or too large a model.
+        UnsupportedTaskError: the task has no schema, another model than a linear or spline one, or too large a model.
         SchemaError: the schema is invalid.
     """
     if not task.schema:
@@ -137,11 +145,15 @@ def newton_engine(task: SumTask) -> NewtonEngine:
         raise UnsupportedTaskError(
             f'Newton\'s method takes at most {limit}: reduce the schema, or set solver = "gradient"'
         )
-    if task.architecture_id != (expected := f"linear/1x1x{inputs}/{classes}") or task.manifest:
+    has_splines = task.architecture_id.startswith(f"{SPLINES}/")
+    if has_splines and not supports(spline_inputs(schema), classes):
+        raise UnsupportedTaskError('splines give too many inputs: reduce the schema, or set architecture = "linear"')
+    expected = f"{SPLINES if has_splines else 'linear'}/1x1x{inputs}/{classes}"
+    if task.architecture_id != expected or task.manifest:
         raise UnsupportedTaskError(f'Newton\'s method fits only {expected} here: use it, or set solver = "gradient"')
     if task.rounds < 1:
         raise UnsupportedTaskError("Newton's method needs a fixed number of rounds: set rounds to 1 or more")
-    design = Design.of(schema)
+    design = Design.of(schema, has_splines=has_splines)
     if max(map(abs, design.target)) > MAX_TARGET_MAGNITUDE:
         raise UnsupportedTaskError("the target's centre or scale exceeds float32: use a larger unit")
     return NewtonEngine(design, task.rounds, task.is_private)

@@ -4,6 +4,7 @@ from dataclasses import dataclass
 
 import numpy as np
 
+from bflnode.fl.formulas.additive import WIDTH, numeric_inputs
 from bflnode.fl.tables.encoding import PRESENT
 from bflnode.fl.tables.schemas.columns import NumberColumn, SchemaColumn
 from bflnode.fl.tables.schemas.schema import Schema
@@ -31,6 +32,7 @@ class Design:
         means: the expected mean of each input.
         mean_variances: the uncertainty of `means`.
         variances: the expected variance of each input.
+        splined: the encoded inputs whose spline bases follow the encoded inputs; None for a `linear` model.
     """
 
     classes: int
@@ -40,26 +42,36 @@ class Design:
     means: Array
     mean_variances: Array
     variances: Array
+    splined: tuple[int, ...] | None = None
 
     @staticmethod
-    def of(schema: Schema) -> "Design":
+    def of(schema: Schema, *, has_splines: bool = False) -> "Design":
         """The design for a schema."""
-        factors, means, mean_variances, variances = np.array([row for one in schema.columns for row in _priors(one)]).T
+        splined = numeric_inputs(schema) if has_splines else ()
+        priors = [row for one in schema.columns for row in _priors(one)] + _level_priors(WIDTH) * len(splined)
+        factors, means, mean_variances, variances = np.array(priors).T
+        bases = (slice(start, start + WIDTH) for start in range(schema.features, len(priors), WIDTH))
         target = schema.numeric_target
         return Design(
             classes=len(schema.class_names),
             target=(0.0, 1.0) if target is None else (target.centre, target.scale),
-            parts=schema.parts,
+            parts=(*schema.parts, *bases),
             factors=factors,
             means=means * factors,
             mean_variances=mean_variances * factors * factors,
             variances=variances * factors * factors,
+            splined=splined if has_splines else None,
         )
 
     @property
     def inputs(self) -> int:
-        """Encoded inputs, without the intercept."""
+        """Encoded inputs and spline bases, without the intercept."""
         return len(self.factors)
+
+    @property
+    def encoded_inputs(self) -> int:
+        """Inputs of a stored row."""
+        return self.inputs - WIDTH * len(self.splined or ())
 
     @property
     def logits(self) -> int:
@@ -103,6 +115,10 @@ def _priors(column: SchemaColumn) -> list[tuple[float, float, float, float]]:
     elif len(column.levels) == 2:
         rows = [(1.0, 0.0, 0.35, 0.65)]
     else:
-        mean = PRESENT / max(len(column.levels), 2)
-        rows = [(LEVEL_FACTOR, mean, 0.6 * mean * mean, 0.75 * mean * (PRESENT - mean))] * len(column.levels)
+        rows = _level_priors(len(column.levels))
     return [*rows, (LEVEL_FACTOR, 0.4, 0.2, 0.5)] if column.has_indicator else rows
+
+
+def _level_priors(levels: int) -> list[tuple[float, float, float, float]]:
+    mean = PRESENT / max(levels, 2)
+    return [(LEVEL_FACTOR, mean, 0.6 * mean * mean, 0.75 * mean * (PRESENT - mean))] * levels

@@ -7,6 +7,7 @@ With x = (1, centred inputs), residual r, derivative of the prediction h, and ro
 
 Without privacy all weights are 1. With privacy they clip each unit's summed contribution. For classes, a weight is
 computed for the worst label instead of the actual one, so that clipping does not bias the fit against a rare class.
+A spline basis is part of x, so the weights clip it with the rest of the row.
 """
 
 from collections.abc import Iterator
@@ -17,6 +18,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from bflnode.fl.data.samples import LabelledData, as_float
+from bflnode.fl.formulas.additive import with_basis
 
 from .linalg import Array, upper
 from .newton_design import EXTRA_SUMS, Design, predictions
@@ -140,9 +142,9 @@ def _chunks(design: Design, state: State, data: LabelledData) -> Iterator[tuple[
     step = CHUNK_VALUES // (design.inputs + design.logits)
     for start in range(0, len(data), step):
         rows = slice(start, start + step)
-        encoded = as_float(data.inputs[rows]).reshape(-1, design.inputs)
+        encoded = as_float(data.inputs[rows]).reshape(-1, design.encoded_inputs).astype(np.float64)
         inputs = np.ones((len(encoded), design.inputs + 1))
-        np.multiply(encoded, design.factors, out=inputs[:, 1:])
+        np.multiply(with_basis(encoded, design.splined or ()), design.factors, out=inputs[:, 1:])
         inputs[:, 1:] -= state.centre
         yield rows, inputs
 

@@ -5,12 +5,38 @@ from typing import Literal
 
 from bflnode.node.formatting import percent
 
-from .learning_types import Comparison, Score
+from .learning_types import BestAlone, Comparison, Score
 from .named_metrics import format_metric
 
 Metric = Literal["auc", "loss", "rmse", "r2"]
 
 METRICS = {"auc": "AUC", "loss": "log loss", "rmse": "RMSE", "r2": "R²"}
+
+BASELINES = {
+    "linear": "a linear model",
+    "boosting": "gradient boosting",
+    "mixed": "a linear model at some sites and gradient boosting at others",
+}
+
+
+def baseline(comparison: Comparison) -> BestAlone | None:
+    """The baseline that reports show. An earlier version fitted only the linear model."""
+    linear = comparison["local_only"]
+    if (best := comparison.get("best_alone")) is not None or linear is None:
+        return best
+    better, is_clear = comparison["better_alone"], comparison["is_significant"]
+    return BestAlone(model="linear", score=linear, better_alone=better, is_significant=is_clear, note="")
+
+
+def baseline_text(comparison: Comparison) -> str:
+    """A sentence that names the baseline's model; empty if none was chosen."""
+    if (best := comparison.get("best_alone")) is None:
+        return ""
+    return f"The local-only baseline is {'; '.join(filter(None, (BASELINES[best['model']], best['note'])))}."
+
+
+def _baseline_score(comparison: Comparison) -> Score | None:
+    return None if (best := baseline(comparison)) is None else best["score"]
 
 
 def is_numeric(comparison: Comparison) -> bool:
@@ -28,7 +54,7 @@ def named_scores(comparison: Comparison) -> dict[str, Score]:
     scores = {
         "global model": comparison["global_model"],
         "fine-tuned model": comparison["fine_tuned"],
-        "local-only baseline": comparison["local_only"],
+        "local-only baseline": _baseline_score(comparison),
     }
     return {name: score for name, score in scores.items() if score is not None}
 
@@ -68,7 +94,7 @@ def side_by_side(comparison: Comparison) -> dict[str, str]:
     scores = {
         "global": comparison["global_model"],
         "fine-tuned": comparison["fine_tuned"],
-        "local-only": comparison["local_only"],
+        "local-only": _baseline_score(comparison),
     }
     return {
         f"{name} {METRICS[metric]}": metric_text(score, metric)
@@ -80,16 +106,16 @@ def side_by_side(comparison: Comparison) -> dict[str, str]:
 def verdict(comparison: Comparison, site: str = "This site") -> str:
     """One sentence on whether a site gains from the task; empty without a local-only baseline."""
     scores = named_scores(comparison)
-    alone = scores.pop("local-only baseline", None)
-    if alone is None:
+    alone, chosen = scores.pop("local-only baseline", None), baseline(comparison)
+    if alone is None or chosen is None:
         return ""
     name, best = min(scores.items(), key=lambda item: item[1]["loss"])
     shown = [metric for metric in main_metrics(comparison) if alone[metric] is not None]
     own, shared = (", ".join(f"{METRICS[one]} {metric_text(score, one)}" for one in shown) for score in (alone, best))
     figures = f"the {name} has {shared}; the local-only baseline has {own}"
-    is_clear, is_behind = comparison["is_significant"], alone["loss"] < best["loss"]
-    if comparison["better_alone"]:
-        metrics = " and ".join(METRICS[metric] for metric in comparison["better_alone"])
+    is_clear, is_behind = chosen["is_significant"], alone["loss"] < best["loss"]
+    if chosen["better_alone"]:
+        metrics = " and ".join(METRICS[metric] for metric in chosen["better_alone"])
         doubt = "" if is_clear and is_behind else f" With {comparison['rows']} test rows this may be chance."
         return f"{site} does better alone by {metrics}: {figures}.{doubt}"
     return f"{'Federated learning is better' if is_clear and not is_behind else 'No clear difference'}: {figures}."

@@ -45,6 +45,18 @@ class Score(TypedDict):
     calibration: Sequence[CalibrationBin]
 
 
+class BestAlone(TypedDict):
+    """The better of a site's linear and boosted local-only models, chosen without its test rows."""
+
+    model: Literal["linear", "boosting", "mixed"]
+    """`mixed` in a mean over sites that chose differently."""
+    score: Score
+    better_alone: Sequence[Literal["auc", "loss", "rmse"]]
+    is_significant: bool
+    note: str
+    """Why boosting was not tried, or used only a sample of the rows; otherwise empty."""
+
+
 class Comparison(TypedDict):
     """Three models of a tabular task on the same test rows; see docs/how-to/models.md."""
 
@@ -54,10 +66,13 @@ class Comparison(TypedDict):
     global_model: Score
     fine_tuned: Score | None
     local_only: Score | None
+    """The linear local-only model, to which the next two keys refer."""
     better_alone: Sequence[Literal["auc", "loss", "rmse"]]
     """The metrics by which the local-only baseline beats both other models."""
     is_significant: bool
     """Whether the losses of the baseline and of the better other model differ at the 5 % level."""
+    best_alone: NotRequired[BestAlone | None]
+    """The baseline that reports show. Rounds that an earlier version evaluated have none."""
 
 
 class Measured(TypedDict):

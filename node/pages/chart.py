@@ -81,6 +81,8 @@ def chart(journal: Sequence[JournalEntry], metric: str = "accuracy") -> Chart | 
         value = stage_metrics(entry, field.removesuffix("_accuracy")).get(metric)
         if field == _GLOBAL[0] and (comparison := entry.get("comparison")):
             value = cast(float | None, comparison["global_model"].get(metric))
+        if field == LINES[1][0] and (comparison := entry.get("comparison")) and (best := comparison.get("best_alone")):
+            value = cast(float | None, best["score"].get(metric))
         return value if value is not None and abs(value) <= _LARGEST else None
 
     measured = [entry for entry in journal if value_of(entry, "post_accuracy") is not None]

@@ -13,7 +13,8 @@ from bflnode.consensus.chain.edition import rules_of
 from bflnode.consensus.chain.specification import PERMILLE
 from bflnode.consensus.chain.sum_terms import MAX_COHORT
 from bflnode.fl.aggregate.registry import SERVER_OPTIMISERS, STRATEGIES, combinations_with
-from bflnode.fl.models.architectures import DENSE, NAMES
+from bflnode.fl.formulas import additive
+from bflnode.fl.models.architectures import DENSE, NAMES, SPLINES
 from bflnode.fl.sums import newton
 from bflnode.fl.sums.analysis_registry import PRIVATE_ANALYSES, analyses_with
 from bflnode.fl.sums.plans.keys import PLAN_KEYS
@@ -105,13 +106,19 @@ _MANIFEST = (
     ),
 )
 
+_SPLINES = Condition("<architecture=splines>", lambda s: s.model_kind == SPLINES)
 _NEEDS_NEWTON = (
+    replace(_SPLINES, holds=lambda s: s.model_kind == SPLINES and not s.evaluate),
     equals("solver", "newton"),
     *used("shared_noise"),
     replace(_NUMERIC, advice=", or draft classes with --cut"),
 )
 _BEYOND_LINEAR = (
-    Condition("<architecture={s.architecture}>", lambda s: s.model_kind != "linear", "a non-linear <architecture>"),
+    Condition(
+        "<architecture={s.architecture}>",
+        lambda s: s.model_kind not in ("linear", SPLINES),
+        "a non-linear <architecture>",
+    ),
     _INITIAL,
 )
 _GRADIENT_SETTINGS = (
@@ -354,6 +361,20 @@ CONFLICTS: Mapping[Scope, tuple[Conflict, ...]] = {
             f"{_FOR_NEWTON}takes {newton.MAX_INPUTS} inputs, and fewer with 3 to {newton.MAX_CLASSES} classes: shorten "
             "the schema",
         ),
+        Conflict(
+            (_SPLINES,),
+            (
+                Condition(
+                    "too many numeric columns",
+                    lambda s: (
+                        s.columns and not newton.supports(newton.spline_inputs(s.columns), len(s.columns.class_names))
+                    ),
+                ),
+            ),
+            f"each adds {additive.WIDTH} inputs, which count towards that limit",
+            f"{{setting}} adds {additive.WIDTH} inputs per numeric column, and Newton's method takes {newton.MAX_INPUTS} "
+            f"({newton.MAX_INPUTS}/√K for K > 2 classes): shorten the schema, or leave that setting out",
+        ),
     ),
     Scope.TASK: (
         Conflict(
@@ -588,6 +609,7 @@ NEEDED_RULES: Mapping[str, tuple[Condition, ...]] = {
     ),
     "has_analysis_versions": used("report_times"),
     "has_server_optimisers": (_OPTIMISER,),
+    "has_splines": (_SPLINES,),
     "has_selection": (_SELECT,),
     "has_contracts": (_TERMS,),
 }

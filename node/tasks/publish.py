@@ -22,7 +22,7 @@ from bflnode.fl.data.samples import DatasetError, LabelledData, Shard, joined, n
 from bflnode.fl.encoders.catalogue import built_in
 from bflnode.fl.loaders.datasets import KINDS
 from bflnode.fl.loaders.options import LoadOptions
-from bflnode.fl.models.architectures import NAMES, Architecture, UnknownArchitecture, architecture
+from bflnode.fl.models.architectures import ALL_NAMES, Architecture, UnknownArchitecture, architecture
 from bflnode.fl.models.task_model import RecipeModel, TaskModel, manifest_bytes, task_model
 from bflnode.fl.serving.warm_start import ModelInterface
 from bflnode.fl.support.progress import Progress, silent
@@ -242,12 +242,12 @@ def samples_for(settings: TaskSettings, folder: Path, model: Architecture, class
 
 def complete_architecture(name: str, default: str) -> str:
     """An architecture id for `name`, which may be empty or lack its shape; `default` is an id that fits the data."""
-    return f"{name}/{default.partition('/')[2]}" if name in NAMES else name or default
+    return f"{name}/{default.partition('/')[2]}" if name in ALL_NAMES else name or default
 
 
 def fixed_input_shape(name: str) -> tuple[int, int, int] | None:
     """The input shape in an architecture id; None if `name` leaves it to the data."""
-    return architecture(name).input_shape if name and name not in NAMES else None
+    return architecture(name).input_shape if name and name not in ALL_NAMES else None
 
 
 def _read_samples(

@@ -7,9 +7,7 @@ from bflnode.fl.data.samples import load_shard
 from bflnode.fl.models.task_model import task_model
 from bflnode.fl.scoring.comparison import compare
 from bflnode.fl.scoring.evaluation import evaluation_of
-from bflnode.fl.sums.local import local_only
-from bflnode.fl.sums.scoring import linear_outputs
-from bflnode.fl.tensors.weights import Tensors
+from bflnode.fl.serving.baseline import Baseline, fit_baseline
 
 from .job_files import combined_model
 from .learners import site_model_for
@@ -28,8 +26,9 @@ def run_comparison(job: CompareJob) -> CompareResult:
         with combined_model(job.model_path, job.memory, chosen) as combined:
             weights = bytes(combined)
     tuned = model.function(weights, shard.train)(test.inputs) if job.is_personalised else None
-    alone = None if baseline is None else linear_outputs(baseline, test.inputs)
-    comparison = compare(test, shared(test.inputs), tuned, alone)
+    alone = None if baseline is None else baseline.linear(test.inputs)
+    outputs = shared(test.inputs)
+    comparison = compare(test, outputs, tuned, None) if baseline is None else baseline.compare(test, outputs, tuned)
     if test.targets is not None:
         return CompareResult(comparison)
     post, control = (None if logits is None else evaluation_of(logits, test.labels) for logits in (tuned, alone))
@@ -40,6 +39,6 @@ def run_comparison(job: CompareJob) -> CompareResult:
 
 
 @lru_cache(maxsize=8)
-def _baseline(path: Path, _version: tuple[int, int]) -> Tensors:
+def _baseline(path: Path, _version: tuple[int, int]) -> Baseline:
     """The local-only baseline, which is the same in every round."""
-    return local_only(load_shard(path, exact=False).train)
+    return fit_baseline(load_shard(path, exact=False).train)

@@ -20,7 +20,7 @@ from enum import StrEnum
 
 from bflnode.fl.aggregate.registry import ServerOptimiser
 from bflnode.fl.recipes.installation import Installation
-from bflnode.fl.scoring.comparison import CalibrationBin, Comparison, Score
+from bflnode.fl.scoring.comparison import BestAlone, CalibrationBin, Comparison, Score
 from bflnode.fl.scoring.evaluation import Evaluation
 from bflnode.fl.sums.analyses.staged.site_rules import SiteRules
 from bflnode.fl.sums.task import SumTask
@@ -641,7 +641,7 @@ WORKER_MESSAGES: ProcessMessages[WorkerMessage] = ProcessMessages(
     *(LookAhead, Memory, TrainJob, RuleSettings, AggregateJob, PublicProbe, ProbeSamples, MatrixJob, UpdateMatrixJob),
     *(Noise, UnsettledJob, UnsettledResult, OwnProbeJob, EvaluateJob, PredictJob),
     *(InitialModelJob, TrainResult, AggregateResult, MatrixResult, OwnProbeResult, EvaluateResult, PredictResult),
-    *(CompareJob, CompareResult, Comparison, Score, CalibrationBin),
+    *(CompareJob, CompareResult, Comparison, Score, CalibrationBin, BestAlone),
     *(InitialModelResult, WarmUpJob, WarmUpResult, Hello, RunJob, Progress, JobDone, JobRefused),
     *(ValuedClient, CoalitionsJob, CoalitionsResult, Evaluation, RecipeRun, Installation),
     SiteRules,

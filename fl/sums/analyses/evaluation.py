@@ -137,7 +137,7 @@ class ModelEvaluation:
         return held_out(shard)
 
     def _outputs(self, model: Tensors, test: LabelledData) -> Vector:
-        if self.network.name == "linear":
+        if self.network.name in ("linear", "splines"):
             return linear_outputs(model, test.inputs)
         from bflnode.fl.models.inference import logits, repeatable_torch
 

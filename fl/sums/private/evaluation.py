@@ -4,11 +4,13 @@ The first round's noisy histogram, on a fixed grid, chooses the second round's b
 """
 
 from collections.abc import Mapping
+from math import prod
 
 import numpy as np
 
 from bflnode.fl.data.samples import DatasetError, LabelledData, Shard, as_float
 from bflnode.fl.data.splitting import held_out
+from bflnode.fl.formulas.additive import linear_form, with_basis
 from bflnode.fl.sums.analyses.evaluation import ModelEvaluation
 from bflnode.fl.sums.analyses.results import Findings
 from bflnode.fl.sums.ring import Vector
@@ -58,11 +60,13 @@ class PrivateEvaluation:
         One more row would then move others, so `einsum` treats all rows alike, and a network gets full batches.
         """
         outputs = np.zeros((len(test), self._network.classes))
-        if self._network.name == "linear":
+        if self._network.name in ("linear", "splines"):
+            model, splined = linear_form(model, prod(self._network.input_shape))
             weight = model["decision.weight"].astype(np.float64)
             for start in range(0, len(test), BLOCK_ROWS):
                 block = as_float(test.inputs[start : start + BLOCK_ROWS]).astype(np.float64)
-                outputs[start : start + BLOCK_ROWS] = np.einsum("ij,kj->ik", block.reshape(len(block), -1), weight)
+                block = with_basis(block.reshape(len(block), -1), splined)
+                outputs[start : start + BLOCK_ROWS] = np.einsum("ij,kj->ik", block, weight)
             return np.nan_to_num(outputs + model["decision.bias"])
         from bflnode.fl.models.inference import INFERENCE_BATCH, logits, repeatable_torch
 

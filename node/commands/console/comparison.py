@@ -22,6 +22,8 @@ def comparison_facts(comparison: Comparison) -> list[tuple[str, str]]:
         (name, ", ".join(map(" ".join, zip(headings, cells, strict=True))))
         for name, *cells in text.score_rows(comparison)
     ]
+    if named := text.baseline_text(comparison):
+        verdict = f"{verdict} {named}"
     return [*lines, ("verdict", verdict)] if verdict else lines
 
 
@@ -29,7 +31,7 @@ def print_comparison(comparison: Comparison, title: str) -> None:
     """Print one site's table, calibration plot and verdict."""
     _print_scores(comparison, f"{title}, {comparison['rows']} test rows")
     if verdict := text.verdict(comparison):
-        click.echo(f"\n{verdict}")
+        click.echo("\n".join(["", *filter(None, (text.baseline_text(comparison), verdict))]))
 
 
 def print_sites(mean: Comparison, sites: Mapping[str, Comparison]) -> None:
@@ -39,8 +41,14 @@ def print_sites(mean: Comparison, sites: Mapping[str, Comparison]) -> None:
         ("site", "test rows", *text.side_by_side(mean)),
         ((name, own["rows"], *text.side_by_side(own).values()) for name, own in sites.items()),
     )
+    named: dict[str, list[str]] = {}
     for name, own in sites.items():
-        if own["better_alone"]:
+        if sentence := text.baseline_text(own):
+            named.setdefault(sentence, []).append(printable(name))
+    for sentence, names in named.items():
+        click.echo(sentence if len(names) == len(sites) else f"{', '.join(names)}: {sentence}")
+    for name, own in sites.items():
+        if (best := text.baseline(own)) is not None and best["better_alone"]:
             click.echo(text.verdict(own, printable(name)))
 
 

@@ -212,8 +212,7 @@ def _compare(
     """All three models, whichever of them gave `outputs`. Without a local dataset there is only the global model."""
     from bflnode.fl.data.samples import DatasetError
     from bflnode.fl.scoring.comparison import compare
-    from bflnode.fl.sums.local import local_only
-    from bflnode.fl.sums.scoring import linear_outputs
+    from bflnode.fl.serving.baseline import fit_baseline
 
     shared = replace(predictor, weights=Path(path_of(found)).read_bytes(), prior=None).function()(samples.inputs)
     try:
@@ -225,7 +224,7 @@ def _compare(
     tuned = None if predictor.prior is None else outputs
     if tuned is None and found["has_prior"]:
         tuned = choose_predictor(home, found, None, None).function()(samples.inputs)
-    return compare(samples, shared, tuned, linear_outputs(local_only(dataset.train), samples.inputs))
+    return fit_baseline(dataset.train).compare(samples, shared, tuned)
 
 
 def _measure_recipe(home: "Home", found: "learning_types.Model") -> dict[str, Any]:

@@ -1,0 +1,191 @@
+"""The local-only baseline for a table: the better of a linear model and gradient boosting at the site alone.
+
+The choice is made by cross-validation on the training rows, so the test rows give an unbiased comparison.
+"""
+
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from functools import cache, partial
+from importlib.util import find_spec
+from typing import Any
+
+import numpy as np
+from numpy.typing import NDArray
+
+from bflnode.fl.data.samples import Inputs, LabelledData, as_float
+from bflnode.fl.scoring.comparison import BaselineName, Comparison, Outputs, compare, with_best_alone
+from bflnode.fl.scoring.decision_rule import ModelFunction
+from bflnode.fl.scoring.evaluation import sample_losses
+from bflnode.fl.sums.local import local_only
+from bflnode.fl.sums.scoring import BLOCK_ROWS, linear_outputs
+
+MIN_UNITS = 200
+"""With fewer rows or persons, trees have few leaves, and validation cannot tell two models apart."""
+
+FOLDS, VALIDATION_ROWS = 4, 1_000
+"""Folds of the cross-validation. Further folds are skipped once so many rows have been validated."""
+
+ITERATIONS = (20, 40, 80, 160, 320)
+"""The numbers of boosting iterations that are tried, until the validation loss stops falling."""
+
+MAX_CELLS = 10_000_000
+"""Rows times inputs times trees per iteration. A larger table is sampled."""
+
+ROW_COST = 20
+"""The work for a row's gradient and its path through a tree, in inputs."""
+
+Fitter = Callable[[LabelledData], ModelFunction]
+Fold = tuple[LabelledData, LabelledData]
+"""Training rows and validation rows."""
+
+
+@dataclass(frozen=True, slots=True)
+class Baseline:
+    """A site's local-only models.
+
+    Attributes:
+        linear: ridge logistic or linear regression.
+        boosting: None unless it had the lower validation loss.
+        note: why boosting was not tried, or saw only a sample of the rows; otherwise empty.
+    """
+
+    linear: ModelFunction
+    boosting: ModelFunction | None = None
+    note: str = ""
+
+    @property
+    def name(self) -> BaselineName:
+        """The better model."""
+        return "linear" if self.boosting is None else "boosting"
+
+    def compare(self, test: LabelledData, shared: Outputs, tuned: Outputs | None) -> Comparison:
+        """Compare the outputs of the global and the fine-tuned model with this baseline."""
+        linear = compare(test, shared, tuned, self.linear(test.inputs))
+        best = linear if self.boosting is None else compare(test, shared, tuned, self.boosting(test.inputs))
+        return with_best_alone(linear, best, self.name, self.note)
+
+
+def fit_baseline(train: LabelledData) -> Baseline:
+    """The baseline for a site's training rows; the same in every call."""
+    linear = fit_linear(train)
+    if obstacle := boosting_obstacle(train):
+        return Baseline(linear, note=f"boosting was not tried, because {obstacle}")
+    sample = sampled(train, MAX_CELLS)
+    note = f"boosting used {len(sample):,} of {len(train):,} training rows" if len(sample) < len(train) else ""
+    folds = validation_folds(sample)
+    iterations, losses = tuned_boosting(folds)
+    if losses.mean() >= validation_losses(fit_linear, folds).mean():
+        return Baseline(linear, note=note)
+    return Baseline(linear, _Boosting(sample).grow(iterations), note)
+
+
+def fit_linear(train: LabelledData) -> ModelFunction:
+    """The linear local-only model."""
+    return partial(linear_outputs, local_only(train))
+
+
+def boosting_obstacle(train: LabelledData) -> str:
+    """Why boosting cannot be validated on these rows; empty if it can."""
+    if _units(train).max() + 1 < MIN_UNITS:
+        return f"the site has fewer than {MIN_UNITS} training {'rows' if train.units is None else 'persons'}"
+    return "" if find_spec("sklearn") else "scikit-learn is not installed"
+
+
+def sampled(data: LabelledData, cells: int) -> LabelledData:
+    """Random rows, as many as boosting handles with this much work."""
+    trees = data.classes if data.classes > 2 else 1
+    most = max(MIN_UNITS, cells // (trees * (data.inputs[0].size + ROW_COST)))
+    if len(data) <= most:
+        return data
+    return data.take(np.sort(np.random.default_rng(0).choice(len(data), most, replace=False)))
+
+
+def validation_folds(data: LabelledData) -> list[Fold]:
+    """Random folds that keep each person's rows together."""
+    units = _units(data)
+    assigned = (np.random.default_rng(0).permutation(units.max() + 1) % FOLDS)[units]
+    folds: list[Fold] = []
+    for number in range(FOLDS):
+        is_held = assigned == number
+        if 0 < is_held.sum() < len(data) and sum(len(held) for _, held in folds) < VALIDATION_ROWS:
+            folds.append((data.take(np.flatnonzero(~is_held)), data.take(np.flatnonzero(is_held))))
+    return folds or [(data, data)]  # a sample that holds only one person
+
+
+def validation_losses(fit: Fitter, folds: Sequence[Fold]) -> NDArray[np.float64]:
+    """The loss of each validation row."""
+    return np.concatenate([sample_losses(fit(train)(held.inputs), held) for train, held in folds])
+
+
+def tuned_boosting(folds: Sequence[Fold]) -> tuple[int, NDArray[np.float64]]:
+    """The best number of iterations, and the loss of each validation row with it."""
+    models, best = [(_Boosting(train), held) for train, held in folds], (0, np.array([np.inf]))
+    for iterations in ITERATIONS:
+        losses = np.concatenate([sample_losses(model.grow(iterations)(held.inputs), held) for model, held in models])
+        if not losses.mean() < best[1].mean():
+            break
+        best = iterations, losses
+    return best
+
+
+def _units(data: LabelledData) -> NDArray[np.intp]:
+    return np.arange(len(data)) if data.units is None else np.unique(data.units, return_inverse=True)[1]
+
+
+class _Boosting:
+    """scikit-learn's histogram gradient boosting, for rows that may lack classes or have constant inputs."""
+
+    def __init__(self, train: LabelledData) -> None:
+        from sklearn.ensemble import HistGradientBoostingClassifier, HistGradientBoostingRegressor
+
+        rows = as_float(train.inputs).reshape(len(train), -1)
+        self._varies = rows.min(axis=0) < rows.max(axis=0)
+        self._rows, self._classes = rows[:, self._varies], train.classes
+        self._outcomes = train.labels if train.targets is None else train.targets.astype(np.float64)
+        self._centre, self._scale = float(self._outcomes.mean()), float(self._outcomes.std())
+        self._model: Any = None
+        if self._varies.any() and self._scale > 0:
+            kind = HistGradientBoostingRegressor if train.classes == 1 else HistGradientBoostingClassifier
+            self._model = kind(
+                l2_regularization=10, max_features=0.5, early_stopping=False, warm_start=True, random_state=0
+            )
+
+    def grow(self, iterations: int) -> ModelFunction:
+        """Continue up to this number of iterations."""
+        if self._model is not None:
+            outcomes = (self._outcomes - self._centre) / self._scale if self._classes == 1 else self._outcomes
+            with _one_thread():
+                self._model.set_params(max_iter=iterations).fit(self._rows, outcomes)
+        return self._outputs
+
+    def _outputs(self, inputs: Inputs) -> Outputs:
+        outputs = np.zeros((len(inputs), self._classes))
+        with _one_thread():
+            for start in range(0, len(inputs), BLOCK_ROWS):
+                block = as_float(inputs[start : start + BLOCK_ROWS])
+                self._predict(block.reshape(len(block), -1)[:, self._varies], outputs[start : start + BLOCK_ROWS])
+        if self._classes == 1:
+            return self._centre + self._scale * outputs
+        # Half a row for each class keeps the loss finite for a class that the training rows lack.
+        count = len(self._outcomes)
+        return np.log((count * outputs + 0.5) / (count + self._classes / 2))
+
+    def _predict(self, rows: NDArray[np.float32], outputs: Outputs) -> None:
+        if self._classes == 1:
+            outputs[:, 0] = 0.0 if self._model is None else self._model.predict(rows)
+        elif self._model is None:
+            outputs[:] = np.bincount(self._outcomes.astype(np.int64), minlength=self._classes) / len(self._outcomes)
+        else:
+            outputs[:, self._model.classes_] = self._model.predict_proba(rows)
+
+
+def _one_thread() -> Any:
+    """OpenMP's threads wait for each other by spinning, which is very slow beside a busy node."""
+    return _thread_pools().limit(limits=1, user_api="openmp")
+
+
+@cache
+def _thread_pools() -> Any:
+    from threadpoolctl import ThreadpoolController  # type: ignore[import-untyped]  # comes with scikit-learn
+
+    return ThreadpoolController()

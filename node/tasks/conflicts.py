@@ -372,8 +372,8 @@ CONFLICTS: Mapping[Scope, tuple[Conflict, ...]] = {
                 ),
             ),
             f"each adds {additive.WIDTH} inputs, which count towards that limit",
-            f"{{setting}} adds {additive.WIDTH} inputs per numeric column, and Newton's method takes {newton.MAX_INPUTS} "
-            f"({newton.MAX_INPUTS}/√K for K > 2 classes): shorten the schema, or leave that setting out",
+            f"{{setting}} adds {additive.WIDTH} inputs per numeric column, and Newton's method takes "
+            f"{newton.MAX_INPUTS} ({newton.MAX_INPUTS}/√K for K > 2 classes): shorten the schema, or leave that out",
         ),
     ),
     Scope.TASK: (

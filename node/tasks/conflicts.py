@@ -281,7 +281,7 @@ CONFLICTS: Mapping[Scope, tuple[Conflict, ...]] = {
             "{setting} is for tables: give their schema, which `bflnode data schema` drafts",
         ),
         Conflict((_ANALYSIS,), (*_GRADIENT_SETTINGS, _RECIPE), "an analysis trains no model", _NO_MODEL),
-        Conflict((_STATISTICS,), _BEYOND_LINEAR, "an analysis trains no model", _NO_MODEL),
+        Conflict((_STATISTICS,), (*_BEYOND_LINEAR, _SPLINES), "an analysis trains no model", _NO_MODEL),
         Conflict(
             (*used("analysis", "shared_noise"), *given("colluders")),
             (without(_MASKED),),

@@ -1,0 +1,79 @@
+"""The choice between a linear and a boosted local-only model, and how reports name it."""
+
+from dataclasses import asdict, replace
+
+import numpy as np
+import pytest
+
+from bflnode.fl.data.samples import LabelledData
+from bflnode.fl.scoring.comparison import compare, mean_comparison
+from bflnode.fl.serving import baseline
+from bflnode.fl.serving.baseline import fit_baseline, validation_folds
+from bflnode.node.api import comparison_text as text
+
+
+@pytest.fixture(autouse=True)
+def _few_iterations(monkeypatch):
+    monkeypatch.setattr(baseline, "ITERATIONS", (20, 40))
+    monkeypatch.setattr(baseline, "VALIDATION_ROWS", 200)
+
+
+def rows_of(rows, seed, classes=2, *, interacts=True):
+    random = np.random.default_rng(seed)
+    inputs = random.normal(size=(rows, 3)).astype(np.float32)
+    inputs[:, 2] = 1
+    score = (inputs[:, 0] * inputs[:, 1] if interacts else inputs[:, 0] + inputs[:, 1]) + random.normal(0, 0.2, rows)
+    labels, targets = (score > 0) * (classes - 1), (1e6 * score).astype(np.float32) if classes == 1 else None
+    return LabelledData(inputs[:, None, None], labels, tuple("abc"[:classes]), targets=targets)
+
+
+@pytest.mark.parametrize("classes", [1, 2])
+@pytest.mark.parametrize(("interacts", "name"), [(True, "boosting"), (False, "linear")])
+def test_the_better_model_is_chosen(classes, interacts, name):
+    assert fit_baseline(rows_of(800, 0, classes, interacts=interacts)).name == name
+
+
+def test_reports_show_boosting_while_the_released_keys_keep_the_linear_model():
+    test, fitted = rows_of(400, 1), fit_baseline(rows_of(800, 0))
+    shared = fitted.linear(test.inputs)
+    found = fitted.compare(test, shared, None)
+    assert replace(found, best_alone=None) == compare(test, shared, None, shared)
+    assert (found.better_alone, found.best_alone.better_alone) == ((), ("auc", "loss"))
+    shown = asdict(found)
+    assert text.verdict(shown).startswith("This site does better alone by AUC and log loss")
+    assert text.baseline_text(shown) == "The local-only baseline is gradient boosting."
+    assert text.side_by_side(shown)["local-only AUC"] == f"{found.best_alone.score.auc:.3f}"
+    small = fit_baseline(rows_of(30, 0)).compare(test, shared, None)
+    assert mean_comparison([found, small]).best_alone.model == "mixed"
+
+
+@pytest.mark.parametrize("rows", [1, 2, 199])
+def test_a_tiny_site_gets_the_linear_model_and_the_reason(rows):
+    fitted = fit_baseline(rows_of(rows, 0))
+    assert fitted.name == "linear"
+    assert fitted.note == "boosting was not tried, because the site has fewer than 200 training rows"
+
+
+@pytest.mark.parametrize("rare_rows", [0, 1])
+def test_an_absent_or_rare_class_keeps_a_finite_loss(rare_rows):
+    train, test = rows_of(600, 0, 3), rows_of(100, 1, 3)
+    train.labels[:rare_rows], test.labels[:3] = 1, 1
+    found = fit_baseline(train).compare(test, np.zeros((100, 3)), None).best_alone
+    assert found.model == "boosting"
+    assert found.score.loss < 0.8
+
+
+def test_one_class_and_constant_inputs_work():
+    train = rows_of(300, 0)
+    for odd in (replace(train, labels=np.zeros(300, np.int64)), replace(train, inputs=np.zeros_like(train.inputs))):
+        assert np.isfinite(fit_baseline(odd).compare(train, np.zeros((300, 2)), None).best_alone.score.loss)
+
+
+def test_validation_keeps_a_persons_rows_together():
+    for train, held in validation_folds(replace(rows_of(600, 0), units=np.arange(600, dtype=np.uint64) // 3)):
+        assert not set(train.units) & set(held.units)
+
+
+def test_a_large_site_is_sampled_and_told(monkeypatch):
+    monkeypatch.setattr(baseline, "MAX_CELLS", 23 * 400)
+    assert fit_baseline(rows_of(2000, 0)).note == "boosting used 400 of 2,000 training rows"

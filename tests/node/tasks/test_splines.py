@@ -1,0 +1,53 @@
+"""`architecture = "splines"` in a task file."""
+
+import pytest
+
+from bflnode.consensus.chain.sum_terms import Method
+from bflnode.fl.models.model_file import ModelDescription
+from bflnode.node.config.home import HomeError
+from bflnode.node.data.model_files import content_id, load_model, with_description
+from bflnode.node.tasks.conflicts import check_edition
+from bflnode.node.tasks.task_file import parse_settings
+from tests.node.tasks.test_sums import NUMERIC, SCHEMA, drafted, table
+
+SPLINES = {"architecture": "splines"}
+WIDE = SCHEMA | {"columns": {f"x{index}": {"centre": 0, "scale": 1} for index in range(63)}}
+
+
+@pytest.mark.parametrize("settings", [{}, {"epsilon": 0}, {"schema": NUMERIC}, {"shared_noise": True}])
+def test_splines_select_newtons_method(tmp_path, settings):
+    body = drafted(tmp_path, SPLINES | settings).body
+    assert body.terms.sums.method is Method.NEWTON
+    assert body.specification.architecture.startswith("splines/1x1x4/")
+
+
+@pytest.mark.parametrize(
+    ("settings", "reason"),
+    [
+        ({"schema": None}, "is for tables"),
+        ({"solver": "gradient"}, "cannot be combined with solver"),
+        ({"initial": "model.safetensors"}, "cannot be combined with initial"),
+        ({"analysis": "logistic"}, "trains no model"),
+        ({"schema": WIDE}, "adds 7 inputs per numeric column"),
+    ],
+)
+def test_what_splines_cannot_do_is_refused(tmp_path, settings, reason):
+    with pytest.raises(HomeError, match=reason):
+        drafted(tmp_path, SPLINES | settings)
+
+
+def test_splines_need_edition_5():
+    with pytest.raises(HomeError, match="edition 4 does not support"):
+        check_edition(parse_settings(table(SPLINES)), 4)
+
+
+def test_a_spline_model_loads_and_is_evaluated_but_starts_no_training(tmp_path):
+    task = drafted(tmp_path, SPLINES)
+    about = ModelDescription(content_id(task.files[0]), task.model.id, ("no", "yes"), task.schema.decode())
+    (tmp_path / "model").write_bytes(with_description(task.files[0], about))
+    (tmp_path / "new.csv").write_text("pain,age\n1,60\n")
+    model = load_model(tmp_path / "model", "")
+    assert model(model.read(tmp_path / "new.csv")).shape == (1, 2)
+    assert drafted(tmp_path, {"schema": None, "evaluate": "model"}).model.id == task.model.id
+    with pytest.raises(HomeError, match="training cannot continue from a spline model"):
+        drafted(tmp_path, {"initial": "model"})

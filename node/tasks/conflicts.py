@@ -609,8 +609,7 @@ NEEDED_RULES: Mapping[str, tuple[Condition, ...]] = {
     ),
     "has_analysis_versions": used("report_times"),
     "has_server_optimisers": (_OPTIMISER,),
-    "has_splines": (_SPLINES,),
-    "has_selection": (_SELECT,),
+    "has_selection": (_SELECT, _SPLINES),
     "has_contracts": (_TERMS,),
 }
 """The settings that need a consensus rule, by the rule's flag in `edition.Rules`."""

@@ -6,7 +6,6 @@ from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import partial
-from math import inf
 from pathlib import Path
 from typing import TypeVar
 
@@ -73,13 +72,13 @@ class Tools:
 
     def discard_scratch(self, context: Context) -> None:
         """Delete what killed jobs of finished rounds have left. Recent files stay: a job may outlive its round."""
-        running = {task.key[:32]: task.round if task.is_open else inf for task in context.tasks}
         with disk_errors(self.scratch, "removing unfinished files"):
             for path in self.scratch.glob("*.safetensors*"):
-                found = _SCRATCH_NAME.fullmatch(path.name)
-                if found and int(found["number"]) < running.get(found["task"], 0):
-                    with suppress(FileNotFoundError):
-                        if path.stat().st_mtime < time.time() - ABANDONED_S:
+                with suppress(FileNotFoundError):
+                    found = _SCRATCH_NAME.fullmatch(path.name)
+                    if found and path.stat().st_mtime < time.time() - ABANDONED_S:
+                        task = next((one for one in reversed(context.tasks) if one.key[:32] == found["task"]), None)
+                        if task is not None and (not task.is_open or int(found["number"]) < task.round):
                             path.unlink()
 
     def open_gate(self) -> Gate:

@@ -16,7 +16,7 @@ from bflnode.consensus.codec.types import BlobId, Hash
 from bflnode.consensus.economy.reputation import settled_rounds
 from bflnode.consensus.economy.scheduling import task_index
 from bflnode.consensus.rounds.duties import last_part
-from bflnode.consensus.store.tables import PARTICIPANTS, SETTLED, all_tasks, participant_key, settled_key
+from bflnode.consensus.store.tables import PARTICIPANTS, SETTLED, participant_key, settled_key
 from bflnode.fl.data.samples import DatasetError
 from bflnode.fl.scoring.comparison import Score
 from bflnode.fl.scoring.metrics import Metrics
@@ -24,6 +24,7 @@ from bflnode.fl.tables.schemas.schema import MAX_BYTES as MAX_SCHEMA_BYTES
 from bflnode.node.data.datasets import summary
 from bflnode.node.privacy.guarantee import epsilon_asked
 from bflnode.node.state.chain import Chain
+from bflnode.node.state.task_history import recent_tasks
 from bflnode.node.task_profile import Personalisation, task_profile
 from bflnode.node.workers.aggregation_jobs import stored_memory
 from bflnode.node.workers.trainer import JobError, Trainer, TrainerError
@@ -110,7 +111,7 @@ class Scorer:
     def _pending(self) -> Iterator[tuple[Task, int, BlobId]]:
         """Tasks with a new model for this node, the number of their last round, and that model."""
         state = self._chain.tree
-        for task in all_tasks(state):
+        for task in recent_tasks(state):
             if self._done.get(task.id) == task.round:
                 continue
             profile = task_profile(task.specification, task.terms)

@@ -336,8 +336,10 @@ class DatasetStore:
 
     def used_budget(self, name: str) -> str | None:
         """The budget under which a dataset of this name was registered; None if it never was."""
-        own = [one.budget for one in self.ledger.entries() if one.event is Event.REGISTRATION and one.dataset == name]
-        return own[-1] if own else None
+        newest_first = reversed(self.ledger.entries())
+        return next(
+            (one.budget for one in newest_first if one.event is Event.REGISTRATION and one.dataset == name), None
+        )
 
     def commitment(self, task: Hash, entry: Entry) -> Hash:
         """The data commitment of a registration: a salted hash of the dataset's content, then one of its name."""

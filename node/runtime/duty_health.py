@@ -22,7 +22,6 @@ from bflnode.consensus.store.tables import (
     SETTLED,
     STAKES,
     TASKS,
-    all_tasks,
     current_attendance,
     participant_key,
     settled_key,
@@ -35,6 +34,7 @@ from bflnode.node.duties.failures import PERSISTENT_FAILURES, Failure, is_enroll
 from bflnode.node.duties.runner import late_training_remedy
 from bflnode.node.formatting import duration, moment
 from bflnode.node.state.participation import awaited_sites
+from bflnode.node.state.task_history import recent_tasks
 from bflnode.node.sync.peer_access import NOT_A_MEMBER, REMOVED
 from bflnode.node.task_profile import profile_of
 
@@ -165,7 +165,9 @@ def task_findings(
     genesis: Genesis, state: StateReader, account: AccountId, *, started_ms: int, time_ms: int
 ) -> Iterator[Rated]:
     """Rounds that left this client out, and recently cancelled tasks that it requested, joined or was founded with."""
-    for task in all_tasks(state):
+    for task in recent_tasks(state):
+        if task.status is TaskStatus.DONE and not task.is_cancelled:
+            continue
         is_client = is_enrolled(state, task.id, account)
         if is_learning(task):
             if is_client:

@@ -8,12 +8,14 @@ import fcntl
 import os
 import zlib
 from collections import defaultdict
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from enum import StrEnum
+from functools import lru_cache
 from pathlib import Path
-from threading import Lock
+from threading import Lock, RLock
+from typing import Protocol, TypeVar, cast
 
 from pydantic import TypeAdapter, ValidationError
 
@@ -132,6 +134,16 @@ class Entry:
 _ENTRY = TypeAdapter(Entry)
 
 
+class Tally(Protocol):
+    """A running result over all entries of a ledger."""
+
+    def add(self, entry: Entry) -> None:
+        """Take the next entry."""
+
+
+TallyType = TypeVar("TallyType", bound=Tally)
+
+
 class Ledger:
     """The ledger of one home, shared by threads and processes.
 
@@ -145,12 +157,28 @@ class Ledger:
         self._by_task: dict[str, list[Entry]] = defaultdict(list)
         self._inode = 0
         self._offset = 0
+        self._tallying = RLock()
+        self._tallies: dict[object, tuple[list[Entry], int, Tally]] = {}
 
     def entries(self, task: str | None = None) -> tuple[Entry, ...]:
         """All entries, or those of one task, oldest first."""
         with self._reading, disk_errors(self.path, "reading the privacy ledger"):
             self._read_new()
             return tuple(self._entries if task is None else self._by_task.get(task, ()))
+
+    @contextmanager
+    def tally(self, kind: Callable[[], TallyType]) -> Iterator[TallyType]:
+        """This ledger's one tally of a kind, up to date, for the caller alone. It restarts if the file was replaced."""
+        with self._tallying:
+            with self._reading, disk_errors(self.path, "reading the privacy ledger"):
+                self._read_new()
+                entries, end = self._entries, len(self._entries)
+            known = self._tallies.get(kind)
+            _, start, tally = known if known is not None and known[0] is entries else (entries, 0, kind())
+            for entry in entries[start:end]:
+                tally.add(entry)
+            self._tallies[kind] = entries, end, tally
+            yield cast(TallyType, tally)
 
     def binding(self, task: str) -> Entry | None:
         """The latest approval or registration of a task, which names its dataset; None after a rejection."""
@@ -234,15 +262,29 @@ class Ledger:
         )
 
 
+class _Approvals:
+    """The tasks whose latest decision is the owner's approval."""
+
+    def __init__(self) -> None:
+        self.tasks: set[str] = set()
+
+    def add(self, entry: Entry) -> None:
+        if entry.event is Event.REJECTED:
+            self.tasks.discard(entry.task)
+        elif entry.approval is Approval.MANUAL:
+            self.tasks.add(entry.task)
+
+
+@lru_cache(maxsize=1)
+def _shared_ledger(path: Path) -> Ledger:
+    """A node asks for its approvals again and again, and parses only the new lines."""
+    return Ledger(path)
+
+
 def approved_tasks(home: Home) -> frozenset[str]:
     """Hexadecimal ids of the tasks that the owner has approved or registered for by command."""
-    approved: set[str] = set()
-    for entry in Ledger(home.privacy_ledger).entries():
-        if entry.event is Event.REJECTED:
-            approved.discard(entry.task)
-        elif entry.approval is Approval.MANUAL:
-            approved.add(entry.task)
-    return frozenset(approved)
+    with _shared_ledger(home.privacy_ledger).tally(_Approvals) as approvals:
+        return frozenset(approvals.tasks)
 
 
 def bound_dataset(home: Home, task: str) -> str:

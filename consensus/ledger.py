@@ -36,6 +36,7 @@ from .economy.scheduling import index_tasks
 from .economy.treasury import sweep_treasury
 from .rounds import registration
 from .rounds.aggregators import next_end_ms
+from .rounds.archiving import archive_tasks
 from .rounds.phases import advance, close_early
 from .store.membership import genesis_members
 from .store.supply import assert_supply, money_under
@@ -292,6 +293,7 @@ def _finish(work: Workspace, reader: StateReader) -> Execution:
         valuation.expire(work)
     sweep_treasury(work)
     refresh_validators(work)
+    archive_tasks(work, reader)
     voted = VALIDATORS.get(reader)
     assert voted is not None, "every state has validators"
     if PREVIOUS_VALIDATORS.get(work.view) != voted:

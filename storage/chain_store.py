@@ -10,6 +10,7 @@
     v SET_HASH                       -> the validators that headers name by this hash
     s KEY                            -> value of the live state
     a ACCOUNT HEIGHT                 -> free balance from that height on, where it changed
+    r, w                                the archives of old tasks; see `task_archives`
 
 Heights are 8 bytes, big-endian, so that keys sort by height. A block is applied by one synced `WriteBatch` that holds
 all of it, the tip included: after a crash it is there or it isn't. Whether a block is valid is `ledger`'s question;
@@ -34,13 +35,15 @@ from bflnode.consensus.codec.records import Record
 from bflnode.consensus.codec.rejection import Rejection
 from bflnode.consensus.codec.types import AccountId, Amount, BlockId, Hash, Milliseconds, TransactionId
 from bflnode.consensus.ledger import genesis_state
+from bflnode.consensus.store.archive import History
 from bflnode.consensus.store.tables import ACCOUNTS, PREVIOUS_VALIDATORS, VALIDATORS, Account, Validators
-from bflnode.consensus.store.tree import Changes, StateTree
+from bflnode.consensus.store.tree import Changes, StateReader, StateTree
 
 from .errors import CorruptStore, MissingError, StorageError
 from .failpoints import Operation, after, before
 from .frozen_state import STATE, FrozenState
 from .leveldb import START_OVER, leveldb_errors
+from .task_archives import TaskArchives, mark_missing
 
 SCHEMA = b"1"
 """Version of the layout above; another one is refused, since its records would be misread."""
@@ -97,6 +100,7 @@ class ChainStore:
     Attributes:
         path: the folder.
         genesis: the start of the chain.
+        archives: the records of old tasks, which have left the state.
         base: height of the snapshot that it starts from, 0 for the genesis: blocks are here from the next one on.
     """
 
@@ -104,6 +108,7 @@ class ChainStore:
         """Take over an open, checked database; callers use `create` or `open`."""
         self.path = path
         self.genesis = genesis
+        self.archives = TaskArchives(path, database)
         self._database = database
         self._has_failed = False
         # Held while the tip moves: a state that is read is never one that `tip` doesn't know yet.
@@ -163,6 +168,7 @@ class ChainStore:
                     # Each part by itself: LevelDB begins new logs, and a synced write covers its own log only.
                     with database.write_batch(sync=True) as batch:
                         _put_state(batch, part, header.height)
+                        mark_missing(batch, part)
                 batch = database.write_batch(sync=True)
                 batch.put(META_SCHEMA, SCHEMA)
                 batch.put(META_CHAIN, genesis.chain_id)
@@ -274,6 +280,7 @@ class ChainStore:
         batch.put(BY_ID + block.id, height)
         for index, transaction in enumerate(block.transactions):
             batch.put(BY_TRANSACTION + transaction.id, height + _number(index))
+        self.archives.keep_deleted(batch, changes)
         _put_state(batch, changes, block.height)
         batch.put(META_TIP, height)
         try:
@@ -392,6 +399,10 @@ class ChainStore:
             snapshot.iterator(prefix=STATE, verify_checksums=True) as entries,
         ):
             return StateTree((key[len(STATE) :], value) for key, value in entries)
+
+    def history(self, state: StateReader) -> History:
+        """A state of this chain together with the archives; reading one that is absent raises `MissingArchiveError`."""
+        return History(state, self.archives)
 
     def freeze(self) -> FrozenState:
         """The state after the tip, to be read later and slowly; costs nothing now.

@@ -158,6 +158,10 @@ class Rules:
     """An absent validator is jailed only if the chain then tolerates another outage. Else jailing one of four lets the
     next outage halt the chain even after the jailed one has returned."""
 
+    archives_tasks: bool = False
+    """The records of a task leave the state once 64 later tasks have ended, and nodes keep them beside the blocks. Else
+    the state grows with every round."""
+
 
 _SECOND = Rules(
     waits_by_heads=True,
@@ -207,6 +211,7 @@ _FIFTH = replace(
     has_private_analyses=True,
     accepts_unchanged_models=True,
     has_selection=True,
+    archives_tasks=True,
     jails_only_for_tolerance=True,
     has_member_votes=True,
 )

@@ -45,6 +45,19 @@ class GrowingRoot:
     def __init__(self) -> None:
         self._full: list[tuple[int, Hash]] = []
 
+    @classmethod
+    def resumed(cls, leaves: int, peaks: Sequence[Hash]) -> "GrowingRoot":
+        """The tree that had these `peaks` after so many leaves."""
+        tree = cls()
+        sizes = (1 << bit for bit in reversed(range(leaves.bit_length())) if leaves >> bit & 1)
+        tree._full = list(zip(sizes, peaks, strict=True))
+        return tree
+
+    @property
+    def peaks(self) -> tuple[Hash, ...]:
+        """The roots of the complete subtrees, the largest first."""
+        return tuple(node for _, node in self._full)
+
     def add(self, leaf: Hash) -> None:
         """Add the hash of the next leaf."""
         size, node = 1, leaf

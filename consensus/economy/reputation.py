@@ -15,6 +15,7 @@ from enum import Enum
 
 from bflnode.consensus.chain.task import Participant, Task
 from bflnode.consensus.codec.types import AccountId
+from bflnode.consensus.store.archive import SUMMARIES
 from bflnode.consensus.store.membership import current_key, lineage
 from bflnode.consensus.store.tables import PARTICIPANTS, SETTLED, settled_key
 from bflnode.consensus.store.task_tables import BOOK, MAX_GOOD, REQUESTERS, BookEntry, book_key
@@ -89,6 +90,8 @@ def entry_after(entry: BookEntry, shown: Shown, ended: int) -> BookEntry:
 
 def settled_rounds(reader: StateReader, task: Task) -> int:
     """How many learning rounds of a task have been aggregated and paid: the first ones, without a gap."""
+    if (summary := SUMMARIES.get(reader, task.id)) is not None:
+        return task.round if summary.last_aggregated == task.round else task.round - 1
     last = SETTLED.get(reader, settled_key(task.id, task.round))
     return task.round if last is not None and last.aggregation is not None else task.round - 1
 

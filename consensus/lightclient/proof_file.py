@@ -5,6 +5,7 @@ They are for whoever trusts one block of the chain.
     file = ["bflnode proof", version, body]      body 1 = [light chain, kind of claim, claim]
                                                  body 2 = [light chain, claim of a result]
                                                  body 3 = [light chain, claim of an analysis]
+                                                 body 4 = a file of version 1 to 3 about an archived task
 
 The light chain leads to a header (`light`); the claim is proven under that header's roots: the state after the block,
 or the block's transactions. All of it is canonical bytes with bounds, since files come from strangers.
@@ -28,7 +29,8 @@ from bflnode.consensus.codec.records import Record
 from bflnode.consensus.codec.rejection import Reason, Rejection
 from bflnode.consensus.codec.types import AccountId, AtMost, Between, BlobId, Hash, Unsigned
 from bflnode.consensus.rounds.sums import has_failed, state_after
-from bflnode.consensus.store.state_proof import MAX_PROOF_BYTES, StateProof, verify_proof
+from bflnode.consensus.store.archive import SUMMARIES, TaskSummary
+from bflnode.consensus.store.state_proof import MAX_PROOF_BYTES, EntryProof, StateProof, verify_archived, verify_proof
 from bflnode.consensus.store.tables import ACCOUNTS, SETTLED, TASKS, Account, settled_key
 
 from .verifier import Clock, LightChain, Trust, VerifiedHeader, verify_light_chain
@@ -46,6 +48,9 @@ RESULT_VERSION = 2
 
 ANALYSIS_VERSION = 3
 """The file version of proofs of an analysis result."""
+
+ARCHIVE_VERSION = 4
+"""The file version that wraps a proof about an archived task, so that earlier programs ask for an update."""
 
 MAX_PROOF_FILE_BYTES = 8 * 1024 * 1024
 """Largest file: the largest genesis, all steps with 256 validators each, and a record of 256 clients fit."""
@@ -110,6 +115,8 @@ class ModelClaim(Record):
     client: AccountId
     settled_state: StateProof
     task_state: StateProof
+    archived: EntryProof | None = None
+    """As in `ResultClaim`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -133,6 +140,8 @@ class ResultClaim(Record):
     number: Unsigned
     settled_state: StateProof
     task_state: StateProof
+    archived: EntryProof | None = None
+    """The round in its task's archive. Then `settled_state` proves the task's summary, which has the archive's root."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -240,6 +249,13 @@ class CheckedProof:
 
 def encode_proof(chain: LightChain, claim: Claim) -> bytes:
     """The bytes of a proof file."""
+    about = claim.result if isinstance(claim, AnalysisClaim) else claim
+    is_archived = isinstance(about, ModelClaim | ResultClaim) and about.archived is not None
+    file = _encode_file(chain, claim)
+    return ProofFile(MAGIC, ARCHIVE_VERSION, file).to_bytes() if is_archived else file
+
+
+def _encode_file(chain: LightChain, claim: Claim) -> bytes:
     if isinstance(claim, AnalysisClaim):
         return ProofFile(MAGIC, ANALYSIS_VERSION, AnalysisBody(chain, claim.to_bytes()).to_bytes()).to_bytes()
     if isinstance(claim, ResultClaim):
@@ -257,8 +273,12 @@ def decode_proof(data: bytes) -> Body:
     if not data.startswith(BEGINNING):
         raise Rejection(Reason.MALFORMED, fault="this is not a proof file")
     file = ProofFile.from_bytes(data, max_bytes=MAX_PROOF_FILE_BYTES)
+    if file.version == ARCHIVE_VERSION:
+        file = ProofFile.from_bytes(file.body, max_bytes=MAX_PROOF_FILE_BYTES)
+        if file.magic != MAGIC or file.version not in _BODIES:
+            raise Rejection(Reason.MALFORMED, fault="the file does not wrap a proof")
     if file.version not in _BODIES:
-        raise Rejection(Reason.UNSUPPORTED, version=file.version, expected=max(_BODIES))
+        raise Rejection(Reason.UNSUPPORTED, version=file.version, expected=ARCHIVE_VERSION)
     return _BODIES[file.version].from_bytes(file.body, max_bytes=MAX_PROOF_FILE_BYTES)
 
 
@@ -314,7 +334,11 @@ def analysis_files(task: Task, settled: SettledRound | None) -> tuple[BlobId, ..
 
 def _proven_round(header: Header, claim: ModelClaim | ResultClaim) -> tuple[Task, SettledRound]:
     settled_entry = SETTLED.prefix + settled_key(claim.task, claim.number)
-    settled_value = verify_proof(header.state_root, settled_entry, claim.settled_state)
+    if claim.archived is None:
+        settled_value = verify_proof(header.state_root, settled_entry, claim.settled_state)
+    else:
+        summary = verify_proof(header.state_root, SUMMARIES.prefix + claim.task, claim.settled_state)
+        settled_value = summary and verify_archived(_read(TaskSummary, summary), settled_entry, claim.archived)
     task_value = verify_proof(header.state_root, TASKS.prefix + claim.task, claim.task_state)
     if settled_value is None or task_value is None:
         raise Rejection(Reason.WRONG_ROUND, fault="no such learning round is settled", number=claim.number)

@@ -26,6 +26,7 @@ from bflnode.consensus.codec.types import AccountId, BlobId, Hash, TransactionId
 from bflnode.consensus.economy.reputation import is_barred
 from bflnode.consensus.economy.scheduling import open_tasks
 from bflnode.consensus.economy.valuation import deadline_header_ms
+from bflnode.consensus.store.archive import SUMMARIES
 from bflnode.consensus.store.membership import admission_obstacle, is_removed
 from bflnode.consensus.store.tables import (
     ACCOUNTS,
@@ -323,6 +324,8 @@ def expected_aggregations(reader: StateReader, account: AccountId) -> tuple[Aggr
 
 def last_settled(reader: StateReader, task: Task) -> int:
     """Number of a task's last settled learning round, 0 before the first."""
+    if (summary := SUMMARIES.get(reader, task.id)) is not None:
+        return summary.last_settled
     return task.round if SETTLED.get(reader, settled_key(task.id, task.round)) is not None else task.round - 1
 
 

@@ -28,6 +28,7 @@ from bflnode.consensus.codec.types import AccountId, BlobId, Hash
 from bflnode.consensus.economy import valuation
 from bflnode.consensus.economy.reputation import is_barred, note_task
 from bflnode.consensus.economy.scheduling import begin_turn, by_turn, has_place, leave_task, open_tasks
+from bflnode.consensus.store.archive import ARCHIVING, is_archived
 from bflnode.consensus.store.tables import (
     PARTICIPANTS,
     TASKS,
@@ -105,11 +106,13 @@ def leave(work: Workspace, sender: AccountId, body: TaskLeave) -> None:
     """Take a client out from the next learning round on; with `Rules.skips_leavers` at once unless it has committed.
 
     Raises:
-        Rejection: UNKNOWN_TASK, NOT_PARTICIPANT.
+        Rejection: UNKNOWN_TASK, NOT_OPEN (its records are archived, or about to be), NOT_PARTICIPANT.
     """
     task = TASKS.get(work.view, body.task)
     if task is None:
         raise Rejection(Reason.UNKNOWN_TASK, task=body.task)
+    if is_archived(work.view, task.id) or ARCHIVING.get(work.view, task.id) is not None:
+        raise Rejection(Reason.NOT_OPEN, task=body.task, status=task.status.name)
     key = participant_key(task.id, sender)
     participant = PARTICIPANTS.get(work.view, key)
     if participant is None or participant.is_leaving:

@@ -22,6 +22,7 @@ from bflnode.consensus.codec.records import Record
 from bflnode.consensus.codec.rejection import Reason, Rejection
 from bflnode.consensus.codec.types import AtMost, Between, Hash
 
+from .archive import History, TaskSummary, task_entries
 from .tree import BUCKETS, StateTree, bucket_of, entry_hash
 
 MAX_KEY_BYTES = 256
@@ -93,6 +94,27 @@ def verify_proof(root: Hash, key: bytes, proof: StateProof) -> bytes | None:
     if not _shows_absence(key, proof):
         raise Rejection(Reason.MALFORMED, fault="the entries do not enclose the key", key=key)
     return None
+
+
+def prove_archived(history: History, task: Hash, key: bytes) -> EntryProof:
+    """Prove an entry of a task's archive under the root in the task's summary."""
+    hashes = [entry_hash(*entry) for entry in task_entries(history, task)]
+    value = history.get(key)
+    assert value is not None, "only an entry that exists is proven"
+    index = hashes.index(entry_hash(key, value))
+    return EntryProof(key, value, index, proof_of_hashes(hashes, index))
+
+
+def verify_archived(summary: TaskSummary, key: bytes, proof: EntryProof) -> bytes:
+    """The value that a key has in the archive with this summary.
+
+    Raises:
+        Rejection: MALFORMED if the proof is about another key, WRONG_ROOT if it is not about this archive.
+    """
+    if proof.key != key:
+        raise Rejection(Reason.MALFORMED, fault="the archived entry has another key", key=key)
+    verify_inclusion(entry_hash(key, proof.value), proof.index, summary.entries, proof.path, summary.root)
+    return proof.value
 
 
 def _shows_absence(key: bytes, proof: StateProof) -> bool:

@@ -118,7 +118,7 @@ def audit_payouts(
     """
     comparison = _Comparison(store)
     verification = verify_chain(store, None, reexecute=False, progress=progress, start=start, watch=comparison.compare)
-    tasks = tuple(account_for(store.genesis, store.load_state())) if verification.is_valid else ()
+    tasks = tuple(account_for(store.genesis, store.history(store.load_state()))) if verification.is_valid else ()
     return PayoutAudit(verification, comparison.payouts, tasks)
 
 
@@ -156,7 +156,7 @@ class _Comparison:
         self.payouts = 0
         self._store = store
         self._height = store.tip().height
-        self._state = store.load_state()
+        self._state = store.history(store.load_state())
 
     def compare(self, height: int, executed: StateReader, keys: Iterable[bytes]) -> None:
         """Compare the payouts among the records that a block has changed.
@@ -165,8 +165,9 @@ class _Comparison:
             FaultError: the first number that is wrong.
         """
         if height > self._height:  # a running node has gone on
-            self._height, self._state = self._store.tip().height, self._store.load_state()
-        keys = tuple(keys)
+            self._height, self._state = self._store.tip().height, self._store.history(self._store.load_state())
+        keys = tuple(key for key in keys if executed.get(key) is not None)  # archiving deletes
+        executed = self._store.history(executed)  # a snapshot may hold the rest of a task that was being archived
         self._require_readable(height, executed, keys)
         for key in keys:
             if key.startswith(SETTLED.prefix):
@@ -190,7 +191,7 @@ class _Comparison:
 
     def _compare_round(self, height: int, executed: StateReader, key: bytes) -> None:
         settled, stated = SETTLED.get(executed, key), SETTLED.get(self._state, key)
-        assert settled is not None, "a settled learning round is never deleted"
+        assert settled is not None, "the block has written it"
         task, name = _task(executed, settled.slot.task), f"learning round {settled.slot.number}"
         _require(height, task, name, stated_round(settled), {} if stated is None else stated_round(stated))
         _require(height, task, name, due_round(task.specification, task.terms, settled), stated_round(settled))
@@ -198,7 +199,7 @@ class _Comparison:
 
     def _compare_values(self, height: int, executed: StateReader, key: Hash) -> None:
         valuation, stated = VALUATIONS.get(executed, key), VALUATIONS.get(self._state, key)
-        assert valuation is not None, "a valuing is never deleted"
+        assert valuation is not None, "the block has written it"
         if valuation.stage is not Stage.DONE:
             return
         task = _task(executed, key)

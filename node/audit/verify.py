@@ -193,6 +193,7 @@ class _Walk:
                 yield height
             root = self._store.load_state().root
             if root == self._tree.root:
+                self._store.archives.check(self._tree)
                 return
             if not self._has_grown():
                 raise fault_at(self.tip, Check.STATE, "state-root", "live state", self._tree.root.hex(), root.hex())
@@ -269,10 +270,10 @@ class _Walk:
 
     def _reexecute(self, blobs: BlobStore, height: int, changes: Changes) -> None:
         """Aggregate the learning rounds again that this block settled, and value the tasks that it paid."""
-        for key in changes:
+        for key in (key for key, value in changes.items() if value is not None):  # archiving deletes
             if key.startswith(SETTLED.prefix):
                 settled = SETTLED.get(self._tree, key[len(SETTLED.prefix) :])
-                assert settled is not None, "a settled learning round is never deleted"
+                assert settled is not None, "the block has written it"
                 if settled.aggregation is None:
                     continue
                 task = self._task(settled.slot.task)
@@ -281,7 +282,7 @@ class _Walk:
                 self._rounds_of(settled.slot.task).missing[settled.slot.number] = audit.run()
             elif key.startswith(VALUATIONS.prefix):
                 valuation = VALUATIONS.get(self._tree, key[len(VALUATIONS.prefix) :])
-                assert valuation is not None, "a valuation is never deleted"
+                assert valuation is not None, "the block has written it"
                 if valuation.stage is Stage.DONE and valuation.value is not None:
                     task = self._task(valuation.task)
                     check = ValueAudit(

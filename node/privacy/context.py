@@ -17,6 +17,7 @@ from bflnode.consensus.chain.terms import NO_BLOB, Terms, is_analysis, is_masked
 from bflnode.consensus.codec.record_json import parse_record, record_to_json
 from bflnode.consensus.codec.records import Record
 from bflnode.consensus.codec.types import MAX_CLIENTS, AccountId, AtMost, Hash, Unsigned
+from bflnode.consensus.store.archive import SUMMARIES, TaskSummary
 from bflnode.consensus.store.membership import current_key, lineage
 from bflnode.consensus.store.tables import (
     ABSTENTIONS,
@@ -38,6 +39,7 @@ from bflnode.node.state.participation import registration_refusal
 from bflnode.node.task_profile import TaskProfile, profile_of
 
 from .guarantee import cost_of, epsilon_asked, has_exact_sums, rounds_in, rounds_share, summed_cohort
+from .summaries import as_bitmap, releases_of, summed_with
 
 NO_TASK = Hash(bytes(32))
 """Stands for the id of a founding task before there is a genesis."""
@@ -241,9 +243,26 @@ class ContextReader:
             refusal=registration_refusal(state, task, self._account),
             pinned=tuple(current_key(state, account) for account in task.cohort),
         )
+        if (summary := SUMMARIES.get(state, task.id)) is not None:
+            return self._archived_view(view, task, summary)
         if view.is_masked:
             return self._masked_view(state, view)
         return replace(view, revealed=self._revealed(state, task)) if participant and view.is_private else view
+
+    def _archived_view(self, view: TaskView, task: Task, summary: TaskSummary) -> TaskView:
+        """This needs no archive, so a home that is restored after state sync recovers its budget and pins at once."""
+        if (own := releases_of(task, summary, self._keys)) is None:
+            return view
+        client = own.client
+        record = Participant(
+            client.account, client.samples, (), client.data_commitment, NO_BLOB, 0, client.is_leaving, 0
+        )
+        return replace(
+            view,
+            participant=replace(record, included=client.included),
+            revealed=rounds_in(as_bitmap(own.rounds)),
+            cohort=summed_with(summary, own.summed) if own.summed else (),
+        )
 
     def _masked_view(self, state: StateReader, view: TaskView) -> TaskView:
         """A failed masked attempt releases nothing, so the last attempt of each round tells everything."""

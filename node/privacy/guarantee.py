@@ -13,7 +13,7 @@ from math import ceil, floor
 from bflnode.consensus.chain.edition import rules_of
 from bflnode.consensus.chain.genesis import Genesis, PastTask
 from bflnode.consensus.chain.sum_terms import MAX_COHORT
-from bflnode.consensus.chain.task import LearningRound, SettledRound, Task, TaskStatus
+from bflnode.consensus.chain.task import LearningRound, Participant, SettledRound, Task, TaskStatus
 from bflnode.consensus.chain.terms import (
     NO_BLOB,
     Terms,
@@ -25,6 +25,7 @@ from bflnode.consensus.chain.terms import (
 )
 from bflnode.consensus.codec.bitmaps import has_bit
 from bflnode.consensus.codec.types import AccountId, Hash
+from bflnode.consensus.store.archive import SUMMARIES, ClientSummary, TaskSummary
 from bflnode.consensus.store.membership import lineage
 from bflnode.consensus.store.tables import PARTICIPANTS, SETTLED, all_tasks, participant_key, round_of
 from bflnode.consensus.store.tree import StateReader
@@ -166,6 +167,8 @@ def told_in_public(reader: StateReader, task: Task, until: int | None = None) ->
     """
     if not epsilon_asked(task.terms):
         return {}
+    if (summary := SUMMARIES.get(reader, task.id)) is not None:
+        return {client.account: _archived_loss(task, summary, client, until) for client in summary.clients}
     begun: list[LearningRound | SettledRound] = [settled for _, settled in SETTLED.scan(reader, task.id)]
     if (current := round_of(reader, task.id)) is not None and not task.only_evaluates:
         begun.append(current)
@@ -185,6 +188,15 @@ def told_in_public(reader: StateReader, task: Task, until: int | None = None) ->
         entry.account: _loss(task.terms, entry.samples, share(revealed[entry.account] | tried_again))
         for _, entry in PARTICIPANTS.scan(reader, task.id)
     }
+
+
+def _archived_loss(task: Task, summary: TaskSummary, client: ClientSummary, until: int | None = None) -> float:
+    rounds = {*rounds_in(client.revealed), *rounds_in(summary.repeated)}
+    if until is not None:
+        rounds = {number for number in rounds if number <= until}
+    elif task.attempt and not is_masked(task.terms):
+        rounds.add(task.round)
+    return _loss(task.terms, client.samples, rounds_share(task.terms, task.specification.rounds, rounds))
 
 
 def epsilons_told(reader: StateReader, task: Task, until: int | None = None) -> dict[AccountId, float]:
@@ -228,14 +240,22 @@ def exposure(
             most, is_fixed = max(most, own.samples), is_fixed and has_fixed_delta(old.terms)
     for task in all_tasks(reader):
         known = float(journalled.pop(task.id.hex(), 0))
-        participant = next(
-            filter(None, (PARTICIPANTS.get(reader, participant_key(task.id, key)) for key in keys)), None
+        summary = SUMMARIES.get(reader, task.id)
+        records: Iterable[Participant | ClientSummary | None] = (
+            summary.clients_among(keys)
+            if summary
+            else (PARTICIPANTS.get(reader, participant_key(task.id, key)) for key in keys)
         )
+        participant = next(filter(None, records), None)
         samples = joining.get(task.id, participant.samples if participant else 0)
         if epsilon_asked(task.terms) and samples:
             whole = _loss(task.terms, samples, 1)
             if participant is not None:
-                public = told_in_public(reader, task)
+                public = (
+                    {one.account: _archived_loss(task, summary, one) for one in summary.clients_among(keys)}
+                    if summary
+                    else told_in_public(reader, task)
+                )
                 known = max(known, min(whole, sum(public.get(key, 0.0) for key in keys)))
             takes_part = task.id in joining or (participant is not None and not participant.is_leaving)
             agreed += max(known, whole) if takes_part and _is_open(task) else known

@@ -24,7 +24,7 @@ def locate_analysis(inspector: Inspector, task: str) -> tuple[Task, SettledRound
     Raises:
         InspectionError: there is no such task, or it is not an analysis.
     """
-    owner, state = inspector.resolve_task(task), inspector.sources.state
+    owner, state = inspector.resolve_task(task), inspector.sources.history
     if profile_of(owner).has_model:
         raise InspectionError(f"task {owner.specification.name} trains a model: ask for its `result` instead")
     return owner, SETTLED.get(state, settled_key(owner.id, last_successful_round(state, owner)))

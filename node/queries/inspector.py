@@ -16,11 +16,12 @@ from bflnode.consensus.chain.task import LearningRound, SettledRound, Task, Task
 from bflnode.consensus.codec.keys import account_text, parse_account
 from bflnode.consensus.codec.record_json import record_to_json
 from bflnode.consensus.codec.rejection import Rejection
-from bflnode.consensus.codec.types import AccountId, BlockId, TransactionId
+from bflnode.consensus.codec.types import AccountId, BlockId, Hash, TransactionId
 from bflnode.consensus.economy.reputation import settled_rounds
 from bflnode.consensus.lightclient.proof_file import describe_result
 from bflnode.consensus.rounds.duties import last_part, last_settled
 from bflnode.consensus.rounds.registration import newcomers_base
+from bflnode.consensus.store.archive import History
 from bflnode.consensus.store.membership import REMOVED
 from bflnode.consensus.store.tables import (
     ACCOUNTS,
@@ -104,6 +105,11 @@ class Sources:
     account: AccountId
     home: Home | None = None
 
+    @property
+    def history(self) -> History:
+        """The state together with the records of archived tasks."""
+        return self.store.history(self.state)
+
 
 class Inspector:
     """Answers questions about one node's chain."""
@@ -111,7 +117,7 @@ class Inspector:
     def __init__(self, sources: Sources) -> None:
         self._sources = sources
         self._store = sources.store
-        self._state = sources.state
+        self._state = sources.history
 
     @property
     def sources(self) -> Sources:
@@ -130,7 +136,7 @@ class Inspector:
         tip = self._store.tip()
         record = ACCOUNTS.get(self._state, self.account_id)
         validators = current_validators(self._state)
-        latest = latest_entry(self._state, self._sources.journal.entries())
+        latest = latest_entry(self._sources.state, self._sources.journal.entries())
         return {
             "chain": self._store.genesis.name,
             "chain_id": self._store.genesis.chain_id.hex(),
@@ -271,9 +277,8 @@ class Inspector:
         account = self.resolve_account(reference)
         record = ACCOUNTS.get(self._state, account)
         queue = current_queue(self._state)
-        participations = (
-            (task, PARTICIPANTS.get(self._state, participant_key(task.id, account))) for task in all_tasks(self._state)
-        )
+        tasks = (task for task in all_tasks(self._state) if self._store.archives.has(task.id))
+        participations = ((task, PARTICIPANTS.get(self._state, participant_key(task.id, account))) for task in tasks)
         return {
             "account": account_text(account),
             "is_own": account == self.account_id,
@@ -348,7 +353,7 @@ class Inspector:
     def publishing(self, architecture: str, class_names: str = "") -> learning_types.Publishing:
         """What publishing a task costs now, and who has such data; names of classes are separated by commas."""
         names = tuple(class_names.split(",")) if class_names else ()
-        return publishing(self._state, self.account_id, architecture, names)
+        return publishing(self._sources.state, self.account_id, architecture, names)
 
     def result(self, task: str = "", number: str = "") -> learning_types.Result:
         """The common model of a published task's learning round, by default the last settled one, and its file if here.
@@ -634,7 +639,8 @@ class Inspector:
         lines = [inspection_rounds.entry_json(entry) for entry in entries]
         if len({entry.task for entry in entries}) > 1:
             for entry, line in zip(entries, lines, strict=True):
-                line["settled_height"] = settled_height(self._state, entry)
+                is_known = self._store.archives.has(Hash(bytes.fromhex(entry.task)))
+                line["settled_height"] = settled_height(self._state, entry) if is_known else None
         return lines
 
 

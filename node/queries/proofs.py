@@ -25,7 +25,8 @@ from bflnode.consensus.lightclient.proof_file import (
     encode_proof,
 )
 from bflnode.consensus.lightclient.verifier import SignedHeader, make_light_chain
-from bflnode.consensus.store.state_proof import StateProof, prove
+from bflnode.consensus.store.archive import SUMMARIES, is_archived
+from bflnode.consensus.store.state_proof import EntryProof, StateProof, prove, prove_archived
 from bflnode.consensus.store.tables import ACCOUNTS, SETTLED, TASKS, Validators, settled_key
 from bflnode.consensus.store.tree import StateTree
 from bflnode.node.api import chain_types
@@ -173,8 +174,7 @@ def _model(inspector: Inspector, reference: str, number: str, task: str) -> Mode
             f"no model of {client.hex()[:12]} is in the global models of learning round {found.slot.number} ({why}): "
             f"see `bflnode round {found.slot.number}`"
         ) from rejection
-    settled_state, task_state = _round_states(inspector, owner.id, found.slot.number)
-    return ModelClaim(owner.id, found.slot.number, client, settled_state, task_state)
+    return ModelClaim(owner.id, found.slot.number, client, *_round_states(inspector, owner.id, found.slot.number))
 
 
 def _result(inspector: Inspector, number: str, task: str) -> ResultClaim:
@@ -191,10 +191,13 @@ def _analysis(inspector: Inspector, task: str) -> AnalysisClaim:
     return AnalysisClaim(ResultClaim(owner.id, number, *_round_states(inspector, owner.id, number)), files)
 
 
-def _round_states(inspector: Inspector, task: Hash, number: int) -> tuple[StateProof, StateProof]:
-    """Proofs of a settled learning round and of its task."""
-    tree = _tree(inspector)
-    return prove(tree, SETTLED.prefix + settled_key(task, number)), prove(tree, TASKS.prefix + task)
+def _round_states(inspector: Inspector, task: Hash, number: int) -> tuple[StateProof, StateProof, EntryProof | None]:
+    """Proofs of a settled learning round and of its task; for an archived task, of its summary and the round there."""
+    tree, key = _tree(inspector), SETTLED.prefix + settled_key(task, number)
+    if not is_archived(tree, task):
+        return prove(tree, key), prove(tree, TASKS.prefix + task), None
+    archived = prove_archived(inspector.sources.history, task, key)
+    return prove(tree, SUMMARIES.prefix + task), prove(tree, TASKS.prefix + task), archived
 
 
 def _transaction(inspector: Inspector, reference: str) -> tuple[TransactionClaim, Header]:

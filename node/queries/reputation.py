@@ -39,7 +39,7 @@ def reputation(inspector: Inspector, account: str = "", requester: str = "") -> 
     Raises:
         InspectionError: no such account.
     """
-    state, owner = inspector.sources.state, _requester(inspector, requester)
+    state, owner = inspector.sources.history, _requester(inspector, requester)
     if account:
         known = [inspector.resolve_account(account)]
     else:
@@ -76,7 +76,11 @@ def reputation_history(
     Raises:
         InspectionError: no such account.
     """
-    state, owner, whose = inspector.sources.state, _requester(inspector, requester), inspector.resolve_account(account)
+    state, owner, whose = (
+        inspector.sources.history,
+        _requester(inspector, requester),
+        inspector.resolve_account(account),
+    )
     return {
         "requester": account_text(owner),
         "account": account_text(whose),

@@ -16,6 +16,7 @@ from bflnode.consensus.economy.payment import net_round_pay
 from bflnode.consensus.economy.reputation import POINT, settled_rounds, standing
 from bflnode.consensus.economy.scheduling import open_tasks
 from bflnode.consensus.rounds.publication import MAX_TASKS_OF_REQUESTER, can_open, is_accepted, publishing_price
+from bflnode.consensus.store.archive import is_archived, registrations
 from bflnode.consensus.store.membership import current_key, is_removed
 from bflnode.consensus.store.tables import PARTICIPANTS, SETTLED, TASKS, all_tasks, current_validators, settled_key
 from bflnode.consensus.store.task_tables import MAX_OPEN_TASKS, VALUATIONS
@@ -167,12 +168,14 @@ def latest_entry(state: StateReader, entries: Iterable[RoundEntry]) -> RoundEntr
             by_task[entry.task] = entry
     last = {Hash(bytes.fromhex(task)): entry for task, entry in by_task.items()}
 
-    def settled_ms(task: Hash) -> float:
-        settled = SETTLED.get(state, settled_key(task, last[task].number))
-        return math.inf if settled is None else settled.settled_header_ms
+    def settled_ms(task: Task) -> tuple[float, int]:
+        if is_archived(state, task.id):  # it ended before all that are not
+            return 0, task.number
+        settled = SETTLED.get(state, settled_key(task.id, last[task.id].number))
+        return math.inf if settled is None else settled.settled_header_ms, 0
 
-    known = [task for task in last if (found := TASKS.get(state, task)) and profile_of(found).has_model]
-    return last[max(known, key=settled_ms)] if known else None
+    known = [found for task in last if (found := TASKS.get(state, task)) and profile_of(found).has_model]
+    return last[max(known, key=settled_ms).id] if known else None
 
 
 def settled_height(state: StateReader, entry: RoundEntry) -> int | None:
@@ -196,7 +199,7 @@ def publishing(
         for task in all_tasks(state)
         if profile_of(task).publishes_count and _is_alike(task, architecture_id, names)
     ]
-    entries = (entry for task in alike for _, entry in PARTICIPANTS.scan(state, task.id))
+    entries = (entry for task in alike for entry in registrations(state, task.id))
     registered = {current_key(state, entry.account): entry.samples for entry in entries}
     samples = {key: count for key, count in registered.items() if not is_removed(state, key)}
     return {

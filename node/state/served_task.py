@@ -8,6 +8,7 @@ from bflnode.consensus.chain.task import Task, TaskStatus
 from bflnode.consensus.codec.types import AccountId
 from bflnode.consensus.economy.reputation import settled_rounds
 from bflnode.consensus.rounds.sums import has_failed
+from bflnode.consensus.store.archive import SUMMARIES
 from bflnode.consensus.store.membership import lineage
 from bflnode.consensus.store.tables import SETTLED, all_tasks, settled_key
 from bflnode.consensus.store.tree import StateReader
@@ -85,6 +86,8 @@ def served_task(genesis: Genesis, state: StateReader, account: AccountId, home: 
 
 def last_successful_round(state: StateReader, task: Task) -> int:
     """The number of the last learning round that has a result; 0 if none has."""
+    if (summary := SUMMARIES.get(state, task.id)) is not None:
+        return summary.last_result
     number = settled_rounds(state, task)
     while number and has_failed(SETTLED.get(state, settled_key(task.id, number))):
         number -= 1

@@ -280,7 +280,7 @@ class _Reporter:
         self._reference = self._first.store
         self._genesis = self._reference.genesis
         self._names = {node.account: node.name for node in nodes}
-        self._state: StateTree = self._reference.load_state()
+        self._state = self._reference.history(self._reference.load_state())
         # The reference may be some blocks ahead of the others.
         self._settled = tuple(record for _, record in SETTLED.scan(self._state) if record.height <= height)
 
@@ -324,7 +324,7 @@ class _Reporter:
     def _check_rounds(self) -> Check:
         title = "every learning round was aggregated and settled, at every node"
         for node in self._nodes:
-            state = node.store.load_state()
+            state = node.store.history(node.store.load_state())
             for task in all_tasks(state):
                 fault = _unfinished(state, task)
                 if fault:

@@ -273,10 +273,8 @@ def decode_proof(data: bytes) -> Body:
     if not data.startswith(BEGINNING):
         raise Rejection(Reason.MALFORMED, fault="this is not a proof file")
     file = ProofFile.from_bytes(data, max_bytes=MAX_PROOF_FILE_BYTES)
-    if file.version == ARCHIVE_VERSION:
+    if file.version == ARCHIVE_VERSION and file.body.startswith(BEGINNING):
         file = ProofFile.from_bytes(file.body, max_bytes=MAX_PROOF_FILE_BYTES)
-        if file.magic != MAGIC or file.version not in _BODIES:
-            raise Rejection(Reason.MALFORMED, fault="the file does not wrap a proof")
     if file.version not in _BODIES:
         raise Rejection(Reason.UNSUPPORTED, version=file.version, expected=ARCHIVE_VERSION)
     return _BODIES[file.version].from_bytes(file.body, max_bytes=MAX_PROOF_FILE_BYTES)

@@ -153,6 +153,7 @@ class Inspector:
             "validators": len(validators),
             "away": [account_text(account) for account in validators_away(self._state)],
             "base": self._store.base,
+            "missing_archives": len(self._store.archives.missing()),
             **inspection_rounds.running_json(self._state),
             "running_rounds": inspection_rounds.all_running_json(self._state),
             "settled_rounds": sum(rounds_ended(self._state, task) for task in all_tasks(self._state)),

@@ -30,6 +30,7 @@ import trio
 from bflnode.consensus.chain.task import Task
 from bflnode.consensus.codec.types import AccountId, BlobId, Hash
 from bflnode.consensus.economy.scheduling import open_tasks
+from bflnode.consensus.store.archive import archived_tasks
 from bflnode.consensus.store.membership import lineage
 from bflnode.consensus.store.tables import (
     TASKS,
@@ -243,6 +244,9 @@ class Pruner:
         return () if account is None else lineage(reader, account), listing
 
     def _look(self, reader: StateReader) -> _Pass:
+        missing: frozenset[Hash] = frozenset()
+        if any(archived_tasks(reader)):
+            reader, missing = self._store.history(reader), frozenset(self._store.archives.missing())
         retired, rounds = self._retired, max(NEEDED_ROUNDS, self.keep_rounds)
         if retired.rounds != rounds:
             retired = _Retired(rounds)
@@ -250,10 +254,13 @@ class Pruner:
         if not retired.tasks.isdisjoint(listing.tasks):  # a retired task is served now
             retired = self._retired = _Retired(rounds)
             keys, listing = self._list(reader, retired)
-        tasks = [task for task in (TASKS.get(reader, one) for one in listing.tasks) if task is not None]
+        tasks = [task for task in (TASKS.get(reader, one) for one in listing.tasks) if task and task.id not in missing]
         found = tuple((task, kept_result(self._store.genesis, reader, task, keys)) for task in tasks)
         results = [result for _, result in found if result is not None]
         pins = self._blobs.pins.all().union(*(result.files for result in results if result.is_own))
+        if missing:  # a file from before the snapshot may be the result of a task whose archive has not arrived
+            base_ms = self._store.header(self._store.base).time_ms
+            pins = pins.union(blob.id for blob in self._blobs.stored() if blob.written_ms <= base_ms)
         trained = tuple(result for result in results if not result.is_own)
         return _Pass(reader, self._journal.entries(), pins, retired, found, listing.served, trained)
 

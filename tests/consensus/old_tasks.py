@@ -63,6 +63,8 @@ def with_history(edition=5, architecture="linear/1x1x2/2"):
 
     begin(harness, PRIVATE, name="abandoned", rounds=3, **shape)
     harness.play_round()
+    sums.play(harness, lambda chain, actor: chain.commit(actor), (0, 1, 2))
+    harness.block(harness.reveal(0))
     cancel(harness)
     while harness.task.status not in ENDED:
         harness.wait_until_due()

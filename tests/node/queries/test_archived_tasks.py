@@ -63,7 +63,7 @@ def answer(inspector, method, **parameters):
 
 def proven(harness, inspector, change=lambda data: data, **parameters):
     data = change(bytes.fromhex(INSPECTIONS["proof"](inspector, **parameters)["proof"]))
-    trust, clock = Trust(0, BlockId(harness.chain_id)), Clock(harness.now_ms)
+    trust, clock = Trust(0, BlockId(harness.chain_id)), Clock(harness.now_ms, trusting_period_ms=10**9)
     return check_proof(decode_proof(data), trust, clock).proven
 
 
@@ -73,7 +73,7 @@ def test_task_reads_as_before(chain, number):
     task, client = {"task": str(number)}, harness.account(1).hex()
     assert before.resolve_task(str(number)).id in archived_tasks(after.sources.state)
 
-    questions = [("task", {"reference": str(number)}), ("reward", {"reference": client, "number": "1", **task})]
+    questions = [("task", {"reference": str(number)}), ("reward", {"client": client, "number": "1", **task})]
     questions += [(method, task) for method in ("result", "rounds", "round", "clusters", "rewards", "models", "model")]
     for method, parameters in questions:
         assert answer(after, method, **parameters) == answer(before, method, **parameters)

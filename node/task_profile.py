@@ -18,6 +18,7 @@ from bflnode.fl.sums.analysis_registry import ANALYSIS_KINDS
 _METHOD_LABELS = {
     Method.MEAN: "local gradient steps and FedAvg",
     Method.NEWTON: "Newton's method on sums",
+    Method.CLASS_MEANS: "class means on sums",
     **{Method[name.upper()]: kind.label for name, kind in ANALYSIS_KINDS.items()},
 }
 
@@ -42,6 +43,8 @@ class Personalisation(StrEnum):
     """Local gradient steps, for a model that was trained with noise."""
     NEWTON_STEPS = "newton-steps"
     """Local Newton steps, which need no torch."""
+    BLEND = "blend"
+    """A weighted sum of the global head and heads fitted to the site's embeddings, which needs no torch."""
 
 
 class TaskLike(Protocol):
@@ -61,7 +64,7 @@ class TaskProfile:
     """The consequences of a task's kind. No field has a default: a new kind must decide each of them."""
 
     method: str
-    """`gradient`, `newton` or the name of an analysis, as in a task file. For display."""
+    """`gradient`, `newton`, `class-means` or the name of an analysis, as in a task file. For display."""
     label: str
     """The method in a few words."""
     trains_locally: bool
@@ -128,7 +131,7 @@ def task_profile(specification: TaskSpecification, terms: Terms | None) -> TaskP
     trains_network = method is Method.MEAN and not has_recipe
     strategy = STRATEGIES[specification.rule.name.lower().replace("_", "-")]
     return TaskProfile(
-        method="gradient" if method is Method.MEAN else method.name.lower(),
+        method="gradient" if method is Method.MEAN else method.name.lower().replace("_", "-"),
         label=method_label(terms),
         trains_locally=method is Method.MEAN,
         update_format=_update_format(terms),
@@ -145,13 +148,15 @@ def task_profile(specification: TaskSpecification, terms: Terms | None) -> TaskP
         needs_current_chain=is_private or is_masked,
         needs_exact_consent=method is not Method.MEAN and not is_private,
         needs_code_approval=has_recipe,
-        personalisation=choose_personalisation(
+        personalisation=Personalisation.BLEND
+        if method is Method.CLASS_MEANS
+        else choose_personalisation(
             is_newton=method is Method.NEWTON, is_private=is_private, has_prior=strategy.has_prior
         ),
         allows_memory=sums is None and not is_private,
         has_baseline=not (is_analysis or has_recipe),  # a second copy of a recipe's model may not fit in memory
         trains_baseline=trains_network,
-        scores_after_round=method is Method.NEWTON,
+        scores_after_round=method in (Method.NEWTON, Method.CLASS_MEANS),
         shows_job_errors=not trains_network,
         needs_torch=trains_network,
         torch_validation=_torch_validation(specification, terms) if sums is None and not has_recipe else "",

@@ -36,6 +36,9 @@ MAX_REPORT_TIMES = 24
 MAX_REPORT_TIME_MILLI = 10**13
 """Three centuries, if follow-up is measured in seconds."""
 
+CLASS_MEANS_ROUNDS = 3
+"""The centre, the class sums and the calibration. Each has a fixed part of the privacy budget."""
+
 NO_PLAN = BlobId(bytes(32))
 """The id of an absent file."""
 
@@ -53,6 +56,8 @@ class Method(IntEnum):
     COX = 5
     EVALUATE = 6
     POISSON = 7
+    CLASS_MEANS = 8
+    """Sums of embeddings per class, with noise, for the linear head of an encoder."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -88,6 +93,9 @@ METHOD_RULES: Mapping[Method, MethodRules] = MappingProxyType(
         Method.COX: MethodRules(is_enabled=_has_sums, has_curves=True),
         Method.EVALUATE: MethodRules(is_enabled=_has_sums, needs_schema=False, takes_epsilon=True),
         Method.POISSON: MethodRules(is_enabled=lambda rules: rules.has_poisson),
+        Method.CLASS_MEANS: MethodRules(
+            is_enabled=lambda rules: rules.has_class_means, is_analysis=False, needs_schema=False
+        ),
     }
 )
 

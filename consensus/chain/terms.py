@@ -29,7 +29,15 @@ from .specification import (
     TaskSpecification,
     specification_faults,
 )
-from .sum_terms import FIRST_VERSION, MAX_COHORT, MAX_SUM_TERMS_BYTES, METHOD_RULES, Method, SumTerms
+from .sum_terms import (
+    CLASS_MEANS_ROUNDS,
+    FIRST_VERSION,
+    MAX_COHORT,
+    MAX_SUM_TERMS_BYTES,
+    METHOD_RULES,
+    Method,
+    SumTerms,
+)
 
 WHOLE = 10_000
 """A whole in basis points, the unit in which a reward is split."""
@@ -421,6 +429,21 @@ def _optimiser_faults(
         yield FieldFault("terms.optimiser", fault, "use a smaller model, or no server optimiser")
 
 
+def _class_means_faults(specification: TaskSpecification, terms: Terms) -> Iterator[FieldFault]:
+    """Settings that contradict a private head whose rounds are steps of one fit."""
+    contradictions = {
+        "specification.rounds": (specification.rounds != CLASS_MEANS_ROUNDS, f"make it {CLASS_MEANS_ROUNDS}"),
+        "terms.epsilon_milli": (not terms.epsilon_milli, "set one"),
+        "terms.manifest": (terms.manifest == NO_BLOB, "name an encoder"),
+        "terms.schema": (terms.schema != NO_BLOB, "omit it"),
+        "terms.selection": (terms.selection is not None, "omit it"),
+        "terms.pay": (terms.pay is Pay.SHAPLEY, "use bfln"),
+    }
+    for field, (is_wrong, remedy) in contradictions.items():
+        if is_wrong:
+            yield FieldFault(field, "does not suit a head from class means", remedy)
+
+
 def _sum_faults(specification: TaskSpecification, terms: Terms, sums: SumTerms) -> Iterator[FieldFault]:
     """Settings that contradict a sum, or its masks."""
     needs_single_updates = {
@@ -435,8 +458,11 @@ def _sum_faults(specification: TaskSpecification, terms: Terms, sums: SumTerms) 
     for field, (is_set, instead) in needs_single_updates.items():
         if is_set:
             yield FieldFault(field, "needs each client's model, but this task has only a sum", f"use {instead}")
-    if sums.method is not Method.NEWTON and not sums.is_masked:
-        yield FieldFault("terms.sums.is_masked", "is false, which only Newton's method allows", "make it true")
+    if sums.method not in (Method.NEWTON, Method.CLASS_MEANS) and not sums.is_masked:
+        fault = "is false, which only Newton's method and class means allow"
+        yield FieldFault("terms.sums.is_masked", fault, "make it true")
+    if sums.method is Method.CLASS_MEANS:
+        yield from _class_means_faults(specification, terms)
     takes_epsilon = METHOD_RULES[sums.method].takes_epsilon and sums.version != FIRST_VERSION and not sums.stages
     if sums.is_analysis and terms.epsilon_milli and not takes_epsilon:
         yield FieldFault("terms.epsilon_milli", "is set, but this analysis uses exact sums", "make it 0")

@@ -7,7 +7,7 @@ from bflnode.fl.models.task_model import task_model
 from .engine import Engine, Reducer
 from .mean import MeanOfUpdates
 from .ring import size_bytes
-from .task import MEAN, NEWTON, SumTask
+from .task import CLASS_MEANS, MEAN, NEWTON, SumTask
 
 
 def reducer_for(task: SumTask) -> Reducer:
@@ -19,11 +19,15 @@ def reducer_for(task: SumTask) -> Reducer:
 
 @lru_cache(maxsize=16)
 def engine_for(task: SumTask) -> Engine:
-    """The engine of a Newton task or an analysis."""
+    """The engine of any method but `MEAN`."""
     if task.method == NEWTON:
         from .newton import newton_engine
 
         return newton_engine(task)
+    if task.method == CLASS_MEANS:
+        from .heads.engine import class_means_engine
+
+        return class_means_engine(task)
     if task.is_private:
         from .private.engine import PrivateEngine
 

@@ -86,11 +86,13 @@ def expand_task(document: Mapping[str, Any], default_clients: int) -> dict[str, 
 
 
 def warn_of_other_solver(settings: TaskSettings) -> None:
-    """Warn if a network would run this task with Newton's method. Experiments always take gradient steps."""
-    if not resolve_method(settings, has_sums=True).trains_locally:
+    """Warn if a network would run this task on sums. Experiments always take gradient steps."""
+    resolved = resolve_method(settings, has_sums=True, has_class_means=True)
+    if not resolved.trains_locally:
         _log.warning(
-            "this experiment simulates gradient steps, but a network would run the task with Newton's method: set "
-            'solver = "gradient" for both, or try the task with `bflnode testnet run`'
+            "this experiment simulates gradient steps, but a network would run the task with %s: set "
+            'solver = "gradient" for both, or try the task with `bflnode testnet run`',
+            "class means" if resolved.encoder else "Newton's method",
         )
 
 

@@ -99,7 +99,15 @@ def _founded(agreement: Agreement, members: tuple[SignedMember, ...], beacon: Ha
     rules, seed = rules_of(edition), int.from_bytes(beacon[:7], "big")
     # `join` must find the genesis again that an earlier release made, whose deadlines did not grow with the model.
     venue = replace(FOUNDING, sizes_deadlines=rules.scales_founding_deadlines)
-    task = first_task(network, agreement.folder, max(1, participants), seed, has_sums=rules.has_sums, venue=venue)
+    task = first_task(
+        network,
+        agreement.folder,
+        max(1, participants),
+        seed,
+        has_sums=rules.has_sums,
+        has_class_means=rules.has_class_means,
+        venue=venue,
+    )
     task = with_analysis_version(task, rules)
     if setting := unsupported_setting(task.body.terms, rules):
         setting = manifest_setting(network) or setting

@@ -121,6 +121,13 @@ _TABLE_SETTINGS = """\
 # under [training] selects gradient steps instead.
 """
 
+_ENCODER_SETTINGS = """\
+# shared_noise = false  # true: sites share the noise under secure aggregation, which gives a far better model
+
+# With epsilon, the head is built from class means in three rounds. Setting rounds, initial, a robust combination,
+# election = "cacc" or anything under [training] selects DP-SGD instead.
+"""
+
 _ANALYSIS_SETTINGS = f"""\
 analysis = "{{analysis}}"  # exact sums without differential privacy: each founder consents with `bflnode join --exact`
 reward = {DEFAULTS.reward:g}  # tokens per round, for all participants together
@@ -270,6 +277,7 @@ def first_task(
     seed: int = 1,
     *,
     has_sums: bool = False,
+    has_class_means: bool = False,
     venue: Venue = FOUNDING,
 ) -> Draft:
     """The founding task. Somebody else may have written the settings, so nothing is run or downloaded.
@@ -280,6 +288,7 @@ def first_task(
         participants: the number of founders with data, unless the file sets `participants`.
         seed: the seed of the initial weights, unless the file sets `seed`.
         has_sums: whether the chain can sum vectors, which makes Newton's method the default for tables.
+        has_class_means: likewise for class means, the default for an encoder with an epsilon.
         venue: `FOUNDING`, or its variant for an earlier edition.
 
     Raises:
@@ -288,7 +297,7 @@ def first_task(
     expected = min(max(participants, network.min_participants or 1), network.max_participants or MAX_CLIENTS)
     defaults = {"participants": expected, "seed": seed}
     filled = network.model_copy(update={key: defaults[key] for key in defaults.keys() - network.model_fields_set})
-    settings = resolve(filled, venue, has_sums)
+    settings = resolve(filled, venue, has_sums, has_class_means=has_class_means)
     if settings.needs_code_approval:
         start = described_start(settings, folder)
         if start is None:
@@ -369,6 +378,9 @@ def draft_for_model(model: Mapping[str, Any], founders: Sequence[str] = SOME_FOU
         template = re.sub(rf"(?m)^# ({'|'.join(['epsilon', 'initial', *model])}) = .*\n", "", template)
         model = {key: value for key, value in model.items() if key != "rounds"}  # the template has that line
         template = re.sub(r"(?m)^# training = .*", f"# training = {RECIPE_PHASE_MS // MILLI}", template)
+    elif "rounds" not in model:  # a stated number of rounds would rule out class means once epsilon is set
+        template = template.replace("rounds = {rounds}  # learning rounds", "# rounds = {rounds}  # without epsilon")
+        template = template.replace("\n# [training]", f"{_ENCODER_SETTINGS}\n# [training]")
     return template.format(learnt=f"# {comment}\n{tomli_w.dumps(model)}", **_named(founders), **values)
 
 

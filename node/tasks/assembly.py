@@ -33,7 +33,14 @@ from .task_file import STANDARD_TASK, TaskSettings
 from .venues import Venue
 
 
-def resolve(settings: TaskSettings, venue: Venue, has_sums: bool, spell: Spelling = toml_spelling) -> TaskSettings:
+def resolve(
+    settings: TaskSettings,
+    venue: Venue,
+    has_sums: bool,
+    spell: Spelling = toml_spelling,
+    *,
+    has_class_means: bool = False,
+) -> TaskSettings:
     """Choose the method, apply the defaults that follow from it, and refuse conflicts.
 
     Args:
@@ -41,6 +48,7 @@ def resolve(settings: TaskSettings, venue: Venue, has_sums: bool, spell: Spellin
         venue: the entry point.
         has_sums: whether the chain can sum vectors, which makes Newton's method the default for tables.
         spell: for messages.
+        has_class_means: likewise for class means, the default for an encoder with an epsilon.
 
     Raises:
         OrderError: names the first setting that conflicts, has no effect or is missing.
@@ -48,7 +56,7 @@ def resolve(settings: TaskSettings, venue: Venue, has_sums: bool, spell: Spellin
     settings = with_task_schema(settings, spell)
     refuse(venue.unsupported, settings, spell)
     check_model_settings(settings, spell)
-    settings = resolve_method(settings, has_sums, spell)
+    settings = resolve_method(settings, has_sums, spell, has_class_means=has_class_means)
     check_for_venue(settings, venue, spell)
     return with_used_columns(settings)
 

@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 
 from bflnode.consensus.chain.specification import TaskSpecification
-from bflnode.consensus.chain.sum_terms import FIRST_VERSION, METHOD_RULES
+from bflnode.consensus.chain.sum_terms import FIRST_VERSION, METHOD_RULES, Method
 from bflnode.consensus.chain.terms import NO_BLOB, Terms, is_analysis, is_valued_by_recipe, sums_of
 from bflnode.fl.data.manifest import RecipeSpec, TaskManifest
 from bflnode.node.config.settings import Tasks
@@ -87,12 +87,38 @@ def _sum_notes(specification: TaskSpecification, terms: Terms) -> Iterator[str]:
         )
 
 
+def _class_means_notes(shares_noise: bool) -> Iterator[str]:
+    yield (
+        "The head is built from class means in three rounds, and each site blends it with its own data; "
+        'solver = "gradient" selects DP-SGD instead.'
+    )
+    if not shares_noise:
+        yield (
+            "Warning: with local noise and a few hundred samples per site, personalised models merely tie with "
+            "training alone, and the global head is weak. With three or more sites, shared_noise = true does better."
+        )
+
+
+def _noise_notes(specification: TaskSpecification, terms: Terms | None, manifest: TaskManifest) -> Iterator[str]:
+    epsilon = terms.epsilon_milli / MILLI if terms else 0
+    has_private_head = epsilon and manifest.preprocessing.encoder is not None
+    if warning := noise_warning(epsilon, specification.classes):
+        yield f"Warning: {warning}."
+    elif has_private_head:
+        yield "At sites with only a few hundred samples, the noise can make the model worse than a local-only baseline."
+    if has_private_head:
+        yield (
+            "The head is trained with DP-SGD. Class means are more accurate, but need edition 5 and no settings for "
+            'gradient steps, such as rounds or training: solver = "class-means" names any that are in the way.'
+        )
+
+
 def privacy_note(terms: Terms | None, manifest: TaskManifest) -> str:
     """Says that an encoder or recipe task has no differential privacy; empty for other tasks."""
     if manifest.recipe is not None:
         return "no differential privacy, which a node cannot enforce in a recipe"
     if manifest.preprocessing.encoder is not None and not (terms and terms.epsilon_milli):
-        return "no differential privacy, so models can reveal training samples; set epsilon to train with DP-SGD"
+        return "no differential privacy, so models can reveal training samples; set epsilon for a private head"
     return ""
 
 
@@ -107,10 +133,10 @@ def task_notes(specification: TaskSpecification, terms: Terms | None, manifest: 
         yield from _sum_notes(specification, terms)
     if is_analysis(terms):
         return  # the other notes are about training
-    if warning := noise_warning(terms.epsilon_milli / MILLI if terms else 0, specification.classes):
-        yield f"Warning: {warning}."
-    elif terms and terms.epsilon_milli and manifest.preprocessing.encoder is not None:
-        yield "At sites with only a few hundred samples, the noise can make the model worse than a local-only baseline."
+    if terms and terms.sums and terms.sums.method is Method.CLASS_MEANS:
+        yield from _class_means_notes(terms.sums.shares_noise)
+    else:
+        yield from _noise_notes(specification, terms, manifest)
     if terms and terms.epsilon_milli and manifest.class_names:
         yield "The class names are public, outside the privacy guarantee: do not derive them from private records."
     has_samples = {specification.probe_set, specification.validation_set} != {NO_BLOB}

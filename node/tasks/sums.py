@@ -9,6 +9,7 @@ from typing import Any
 
 from bflnode.consensus.chain.specification import TaskSpecification
 from bflnode.consensus.chain.sum_terms import (
+    CLASS_MEANS_ROUNDS,
     FIRST_VERSION,
     LATEST_VERSION,
     MAX_SELECTED_COLUMNS,
@@ -22,6 +23,7 @@ from bflnode.fl.sums import newton
 from bflnode.fl.sums.methods import update_bytes
 from bflnode.fl.tables.schemas.columns import comparable
 from bflnode.node.config.toml_file import shown
+from bflnode.node.workers.aggregation_jobs import choice_value
 from bflnode.node.workers.sum_jobs import sum_task
 
 from .builder import OrderError, Spelling, default_minimum, toml_spelling
@@ -30,7 +32,9 @@ from .conflicts import CONFLICTS, Scope
 from .task_file import MILLI, TaskSettings
 
 
-def resolve_method(settings: TaskSettings, has_sums: bool, spell: Spelling = toml_spelling) -> TaskSettings:
+def resolve_method(
+    settings: TaskSettings, has_sums: bool, spell: Spelling = toml_spelling, *, has_class_means: bool = False
+) -> TaskSettings:
     """The settings with their solver chosen and the defaults that follow from it.
 
     Args:
@@ -38,13 +42,16 @@ def resolve_method(settings: TaskSettings, has_sums: bool, spell: Spelling = tom
         has_sums: whether the chain can sum vectors, which makes Newton's method the default for tables. Settings that
             require sums get them regardless; the caller reports a chain that is too old.
         spell: for messages.
+        has_class_means: likewise for class means, the default for an encoder with an epsilon.
 
     Raises:
         OrderError: names a setting that the method cannot honour.
     """
     refuse(CONFLICTS[Scope.METHOD], settings, spell)
-    is_newton = not settings.analysis and _uses_newton(settings, has_sums, spell)
-    if not (is_newton or settings.secure_aggregation):
+    if not settings.analysis and _uses_class_means(settings, has_class_means, spell):
+        settings = settings.model_copy(update={"solver": "class-means", "rounds": CLASS_MEANS_ROUNDS})
+    is_newton = settings.solver != "class-means" and not settings.analysis and _uses_newton(settings, has_sums, spell)
+    if settings.trains_locally and not (is_newton or settings.secure_aggregation):
         return settings
     changes: dict[str, Any] = {"rule": "paa", "similarity": "updates"}
     if settings.election == "cacc":
@@ -55,6 +62,16 @@ def resolve_method(settings: TaskSettings, has_sums: bool, spell: Spelling = tom
         enough = max(default_minimum(settings.participants), settings.min_cohort)
         changes["min_participants"] = settings.participants if settings.analysis else enough
     return settings.model_copy(update=changes)
+
+
+def _uses_class_means(settings: TaskSettings, has_class_means: bool, spell: Spelling) -> bool:
+    """A setting that only gradient steps can honour selects those, so task files for DP-SGD keep their meaning."""
+    conflicts = CONFLICTS[Scope.CLASS_MEANS]
+    refuse(conflicts, settings, spell)
+    if any(cause.holds(settings) for conflict in conflicts for cause in conflict.settings):
+        return True
+    is_possible = not any(obstacle.holds(settings) for conflict in conflicts for obstacle in conflict.others)
+    return is_possible and has_class_means and settings.solver is None
 
 
 def _uses_newton(settings: TaskSettings, has_sums: bool, spell: Spelling) -> bool:
@@ -81,10 +98,10 @@ def with_sum_terms(
     Raises:
         OrderError: the method cannot run with this schema or model.
     """
-    if not (settings.secure_aggregation or settings.solver == "newton"):
+    if settings.trains_locally and not settings.secure_aggregation:
         return terms
     sums = SumTerms(
-        method=Method[(settings.analysis or ("newton" if settings.solver == "newton" else "mean")).upper()],
+        method=Method["MEAN" if settings.trains_locally else choice_value(settings.analysis or settings.solver or "")],
         update_bytes=1,  # the method computes it from the other fields
         is_masked=settings.secure_aggregation,
         colluders=settings.colluders,

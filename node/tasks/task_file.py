@@ -280,8 +280,8 @@ class TaskSettings(Section):
     epsilon: Annotated[float, Field(ge=0, le=MAX_EPSILON_MILLI / MILLI)] = 0
     """Privacy budget of all rounds together; 0 trains without differential privacy."""
     training: Training = Training()
-    solver: Annotated[Literal["newton", "gradient"] | None, _ANY_CASE] = None
-    """Newton's method on sums, or local gradient steps; `sums.resolve_method` chooses the default."""
+    solver: Annotated[Literal["newton", "class-means", "gradient"] | None, _ANY_CASE] = None
+    """Newton's method or class means on sums, or local gradient steps; `sums.resolve_method` chooses the default."""
     compression: Literal["none", "int8"] = "none"
     """With int8, clients send 8-bit differences from their base model, a quarter of its size."""
 
@@ -401,6 +401,12 @@ class TaskSettings(Section):
         name = {"schema": "columns", "columns": "selected_columns"}.get(name, name)
         return name in owner.model_fields_set and getattr(owner, name) is not None and key not in self._defaulted
 
+    def with_default(self, key: str) -> Self:
+        """The same settings, in which the value of a key counts as a default and not as the user's choice."""
+        copy = self.model_copy()
+        copy._defaulted |= {key}
+        return copy
+
     @property
     def min_cohort(self) -> int:
         """The fewest participants with whom a round can run."""
@@ -446,7 +452,7 @@ class TaskSettings(Section):
     @property
     def trains_locally(self) -> bool:
         """As in `TaskProfile`, once the method is resolved: a round starts with local training."""
-        return self.analysis is None and self.solver != "newton"
+        return self.analysis is None and self.solver in (None, "gradient")
 
     @property
     def needs_all_updates(self) -> bool:

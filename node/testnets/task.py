@@ -87,6 +87,8 @@ def task_settings(options: TestnetOptions) -> TaskSettings:
     }
     base = nest({**TESTNET.defaults, **own})
     settings = parse_settings(merge_settings(base | changed, with_model_description(options.agreed)))
+    if not has_chosen(options, "rounds") and settings.encoder:
+        settings = settings.with_default("rounds")  # class means have their own number
     needed = max(settings.min_participants or 0, settings.participants)
     if needed > options.nodes:
         raise OrderError(
@@ -98,7 +100,8 @@ def task_settings(options: TestnetOptions) -> TaskSettings:
 
 def checked_settings(settings: TaskSettings, edition: int) -> TaskSettings:
     """The resolved settings; raises `OrderError` if a testnet of this edition cannot run them."""
-    settings = resolve(settings, TESTNET, rules_of(edition).has_sums, flag_spelling)
+    rules = rules_of(edition)
+    settings = resolve(settings, TESTNET, rules.has_sums, flag_spelling, has_class_means=rules.has_class_means)
     check_edition(settings, edition)
     return settings
 

@@ -1,6 +1,6 @@
 """The empirical privacy audit of tasks on sums, from two neighbouring CSV files to the masked bytes that leave a site.
 
-    python -m benchmarks.privacy_audit_sums newton|describe|evaluate|views [--fault quartered-noise]
+    python -m benchmarks.privacy_audit_sums newton|describe|evaluate|views|heads [--fault quartered-noise]
 
 The files, the membership tests and the bounds are those of `benchmarks.privacy_audit`. Each patient has five rows. A
 trial registers through the gate, runs the worker's job, and masks and releases each round's vector. The attacker is all
@@ -8,6 +8,8 @@ other sites of the cohort, so it removes the masks. It also chooses the solver s
 
 `views` registers the table once under a data dictionary, and runs two Newton tasks with different targets and columns.
 The tests then use both tasks' releases together, and the promise is that of the site's one budget.
+
+`heads` runs the three rounds of class means. Its files hold embeddings, and the canary's are ten times too long.
 """
 
 import random
@@ -28,9 +30,12 @@ import click
 import numpy as np
 
 from benchmarks.privacy_audit import (
+    CLASSES,
     COLUMNS,
     MAX_KEYS,
+    PATIENTS,
     SCHEMA,
+    VISITS,
     Audit,
     Observation,
     attack,
@@ -44,12 +49,15 @@ from bflnode.consensus.chain.transaction import Slot
 from bflnode.consensus.codec.blob import manifest_of
 from bflnode.consensus.codec.types import AccountId, ChainId, Hash
 from bflnode.consensus.rounds.duties import CohortMember, MaskUpdate, ReleaseUpdate
-from bflnode.fl.data.samples import Shard, load_shard
+from bflnode.fl.data.manifest import Preprocessing
+from bflnode.fl.data.samples import LabelledData, Shard, load_shard, save_shard
 from bflnode.fl.data.splitting import unit_count
 from bflnode.fl.dp.accounting import DELTA, cost_at, epsilon_at
+from bflnode.fl.encoders import resolve_encoder
 from bflnode.fl.loaders.datasets import load
 from bflnode.fl.loaders.options import LoadOptions
 from bflnode.fl.sums.engine import Statistic
+from bflnode.fl.sums.heads.sums import EMBEDDING_NORM
 from bflnode.fl.sums.methods import engine_for
 from bflnode.fl.sums.newton_design import linear_model
 from bflnode.fl.sums.noise import noisy_words
@@ -86,13 +94,17 @@ VIEWS = (
     {"target": COLUMNS[0], "numeric_target": NUMBERS[COLUMNS[0]], "columns": {n: NUMBERS[n] for n in COLUMNS[2:]}},
 )
 
-SUBJECTS: dict[str, tuple[dict[str, Any], Sequence[dict[str, Any]]]] = {
+ENCODER = "resnet18"
+"""Only its name and dimension are used, so it need not be installed."""
+
+SUBJECTS: dict[str, tuple[dict[str, Any] | None, Sequence[dict[str, Any]]]] = {
     "newton": (BINARY, [{"schema": BINARY, "solver": "newton", "rounds": 2}]),
     "describe": (BINARY, [{"schema": BINARY, "analysis": "describe"}]),
     "evaluate": (BINARY, [{"schema": BINARY, "evaluate": "model.safetensors"}]),
     "views": (DICTIONARY, [{"schema": view, "solver": "newton", "rounds": 1} for view in VIEWS]),
+    "heads": (None, [{"encoder": ENCODER, "classes": CLASSES, "solver": "class-means"}]),
 }
-"""The schema with which the site reads its file, and the settings of the tasks."""
+"""The schema with which the site reads its file (None for embeddings), and the settings of the tasks."""
 
 
 class Fault(StrEnum):
@@ -104,6 +116,8 @@ class Fault(StrEnum):
     """A defect only if there are two releases."""
     IGNORED_UNITS = "ignored-units"
     """The worker's job bounds each row instead of each patient."""
+    UNCLIPPED = "unclipped"
+    """Class sums rely on the encoder for the length of an embedding; a defect only for `heads`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -121,7 +135,7 @@ def audit(subject: str, fault: Fault, *, epsilon: float, trials: int, seed: int)
         plant(fault, patches)
         folder, (schema, settings) = Path(name), SUBJECTS[subject]
         tasks = [build_task(folder, number, {**one, "epsilon": epsilon}) for number, one in enumerate(settings, 1)]
-        homes, expected = store_neighbours(folder, Schema.from_document(schema), tasks)
+        homes, expected = store_neighbours(folder, None if schema is None else Schema.from_document(schema), tasks)
         observed = [[trial(home, tasks)[0] for _ in range(trials)] for home in homes]
     distance = float(np.linalg.norm(expected[1].sums - expected[0].sums))
     noise = np.array([[one.sums - exact.sums for one in side] for exact, side in zip(expected, observed, strict=True)])
@@ -140,7 +154,13 @@ def plant(fault: Fault, patches: ExitStack) -> None:
         shard = load_shard(path, **options)
         return replace(shard, train=replace(shard.train, units=None), test=replace(shard.test, units=None))
 
-    if fault is Fault.IGNORED_UNITS:
+    def unclipped(data: LabelledData, centre: Vector) -> Vector:
+        centred = data.inputs.reshape(len(data), -1) / EMBEDDING_NORM - centre
+        return np.eye(data.classes)[data.labels].T @ centred / VISITS
+
+    if fault is Fault.UNCLIPPED:
+        patches.enter_context(patch("bflnode.fl.sums.heads.engine.class_sums", unclipped))
+    elif fault is Fault.IGNORED_UNITS:
         patches.enter_context(patch("bflnode.node.workers.sum_jobs.load_shard", without_units))
     elif fault is not Fault.NONE:
         patches.enter_context(patch("bflnode.node.privacy.masking.noisy_words", broken_noise))
@@ -180,21 +200,36 @@ def read_neighbours(folder: Path, schema: Schema) -> list[Shard]:
     return [load("table", path, options) for path in write_neighbours(folder, has_units=True)]
 
 
+def embedded_neighbours(folder: Path) -> list[Shard]:
+    """Write and read a file of embeddings without the canary, and one with it."""
+    encoder, patients = resolve_encoder(ENCODER), np.repeat(np.arange(PATIENTS + 1), VISITS)
+    inputs = np.random.default_rng(0).normal(size=(len(patients), 1, 1, encoder.dimension)).astype(np.float32)
+    inputs[:VISITS] += 10
+    inputs *= EMBEDDING_NORM / np.linalg.norm(inputs, axis=-1, keepdims=True)
+    inputs[:VISITS] *= 10
+    rows, shards = LabelledData(inputs, patients % len(CLASSES), CLASSES, units=patients.astype(np.uint64) + 1), []
+    for name, first in (("without.npz", VISITS), ("with.npz", 0)):
+        parts = (rows.take(np.arange(*span)) for span in ((first, len(rows) - VISITS), (len(rows) - VISITS, len(rows))))
+        save_shard(folder / name, Shard(*parts, preprocessing=Preprocessing(encoder=encoder), unit="patient"))
+        shards.append(load_shard(folder / name))
+    return shards
+
+
 def stored(root: Path, shard: Shard, key: bytes, tasks: Sequence[Task]) -> Path:
-    """A new home with this data and split key, which has received the tasks' schemas."""
+    """A new home with this data and split key, which has received the tasks' schemas or manifests."""
     home = Home(root)
     home.data_key_file.parent.mkdir(parents=True)
     home.shard.parent.mkdir(mode=0o700)
     write_seed(home.data_key_file, key)
     DatasetStore(home).add(FIRST, shard)
     for task in tasks:
-        BlobStore(home.blobs).put(task.rounds[0].task.schema)
+        BlobStore(home.blobs).put(task.rounds[0].task.schema or task.rounds[0].task.manifest)
     return root
 
 
-def store_neighbours(folder: Path, schema: Schema, tasks: Sequence[Task]) -> tuple[list[Path], list[Observation]]:
+def store_neighbours(folder: Path, schema: Schema | None, tasks: Sequence[Task]) -> tuple[list[Path], list[Observation]]:
     """Two homes with one split key, under which the tasks use the canary; and their observations without noise."""
-    shards = read_neighbours(folder, schema)
+    shards = embedded_neighbours(folder) if schema is None else read_neighbours(folder, schema)
     for attempt in range(MAX_KEYS):
         key = secrets.token_bytes(32)
         homes = [stored(folder / f"home-{attempt}-{side}", shard, key, tasks) for side, shard in enumerate(shards)]

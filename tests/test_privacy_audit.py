@@ -59,6 +59,7 @@ def test_a_task_on_sums_has_the_promised_noise_and_the_canary_stays_within_its_b
         ("describe", sums.Fault.IGNORED_UNITS, "models"),
         ("evaluate", sums.Fault.QUARTERED_NOISE, "models"),
         ("views", sums.Fault.IGNORED_UNITS, "models"),
+        ("heads", sums.Fault.UNCLIPPED, "models"),
     ],
 )
 def test_a_planted_fault_in_a_task_on_sums_is_caught(subject: str, fault: sums.Fault, test: str) -> None:

@@ -11,6 +11,7 @@ from bflnode.fl.data.samples import Inputs, LabelledData
 from bflnode.fl.models.architectures import Architecture
 from bflnode.fl.scoring.comparison import Outputs
 from bflnode.fl.scoring.decision_rule import ModelFunction
+from bflnode.fl.sums.heads.blend import blended
 from bflnode.fl.sums.local import fine_tuned
 from bflnode.fl.sums.scoring import linear_outputs
 from bflnode.fl.tensors.weights import parse, serialize
@@ -28,17 +29,28 @@ class SiteModel:
         network: the architecture.
         is_newton: fitted by Newton's method, and personalised by `sums.local.fine_tuned`.
         is_fitted: otherwise, whether `own_model` personalises it instead of the label prior.
+        is_blended: a head from class means, personalised by `sums.heads.blend`; this overrides the other two.
     """
 
     network: Architecture
     is_newton: bool
     is_fitted: bool
+    is_blended: bool = False
+
+    @property
+    def personalises_weights(self) -> bool:
+        """Whether the personalised model is only other weights of the same architecture, and needs no torch."""
+        return self.is_newton or self.is_blended
+
+    def personalised(self, weights: bytes, train: LabelledData) -> bytes:
+        """The canonical weights of the personalised model, where `personalises_weights` holds."""
+        return serialize((blended if self.is_blended else fine_tuned)(parse(weights, self.network.table), train))
 
     def function(self, weights: bytes, train: LabelledData | None = None) -> ModelFunction:
         """The model with these canonical weights, personalised if training data is given."""
-        if self.is_newton:
-            tensors = parse(weights, self.network.table)
-            return partial(linear_outputs, tensors if train is None else fine_tuned(tensors, train))
+        if self.personalises_weights:
+            chosen = weights if train is None else self.personalised(weights, train)
+            return partial(linear_outputs, parse(chosen, self.network.table))
         from bflnode.fl.models.inference import logits, repeatable_torch
 
         with repeatable_torch(threads=1):
@@ -54,6 +66,6 @@ class SiteModel:
         """The same model as a torch module, which can be exported."""
         from bflnode.fl.train.local import predicting
 
-        if self.is_newton and train is not None:
-            weights, train = serialize(fine_tuned(parse(weights, self.network.table), train)), None
+        if self.personalises_weights and train is not None:
+            weights, train = self.personalised(weights, train), None
         return predicting(self.network, weights, train, is_fitted=self.is_fitted)

@@ -19,6 +19,7 @@ from bflnode.node.api.client import RpcClient
 from bflnode.node.api.errors import RpcError, UnreachableError
 from bflnode.node.config.home import HomeError
 from bflnode.node.task_profile import TaskProfile, profile_of
+from bflnode.node.task_profile import profile_of
 from bflnode.node.workers.launcher_client import LauncherClient, begin_launcher
 from bflnode.node.workers.launcher_messages import StartProcess
 
@@ -196,13 +197,13 @@ def _has_ended(found: NodeStatus) -> bool:
 
 def _wait_for_measurements(testnet: Testnet) -> None:
     """Wait until every node has measured its last round, if it measures at all."""
-    terms = testnet.homes[0].load_genesis().tasks[0].terms
-    is_tabular = terms is not None and terms.schema != NO_BLOB
+    task = testnet.homes[0].load_genesis().tasks[0]
+    is_compared = (task.terms is not None and task.terms.schema != NO_BLOB) or profile_of(task).scores_after_round
 
     def has_measured(found: NodeStatus) -> bool:
         if found.status is None or (entry := found.status["accuracy"]) is None or not found.status["settled_rounds"]:
             return True
-        if is_tabular and (entry["comparison"] is None or entry["number"] < found.status["settled_rounds"]):
+        if is_compared and (entry["comparison"] is None or entry["number"] < found.status["settled_rounds"]):
             return entry["number"] > found.status["settled_rounds"] and entry["loss"] is not None  # a void last round
         return not testnet.options.control or entry["loss"] is None or entry["control_accuracy"] is not None
 

@@ -141,7 +141,7 @@ def _recipe_score(job: ScoreJob, model: TaskModel, threads: int) -> ScoreResult:
 
 def site_model_for(job: CompareJob) -> SiteModel:
     """The model of a comparison, with its kind of personalisation."""
-    return SiteModel(task_model(job.architecture_id).network, job.is_newton, job.is_fitted)
+    return SiteModel(task_model(job.architecture_id).network, job.is_newton, job.is_fitted, job.is_blended)
 
 
 def check_validation_set(content: bytes, model: TaskModel) -> None:

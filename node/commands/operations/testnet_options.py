@@ -202,8 +202,9 @@ def _training_options() -> list[click.Option]:
     return [
         _setting(
             "solver",
-            "newton: Newton's method on sums, the default for tables with noise. gradient: local gradient steps, which "
-            "the next three options also select.",
+            "newton: Newton's method on sums, the default for tables with noise. class-means: a head from sums in three "
+            "rounds, the default for encoders with noise. gradient: local gradient steps, which the next three options "
+            "also select.",
         ),
         _setting("training.epochs", f"Local epochs per round. Default with epsilon: {PRIVATE_TRAINING['epochs']}."),
         _setting("training.batch_size", "Batch size of local training without differential privacy."),
@@ -324,7 +325,8 @@ def parse_options(values: Mapping[str, Any]) -> TestnetOptions:
     typed = flags | assigned
     from_file = _read_task(Path(given.pop("task")), typed, has_sites) if "task" in given else {}
     given |= {key: typed[key] for key in ("encoder", "recipe") if key in typed}
-    if has_sites or from_file or assigned or flags.keys() & SETTING_FLAGS:
+    has_head_rounds = "encoder" in given and "rounds" in flags  # they select DP-SGD even if they equal the default
+    if has_sites or from_file or assigned or flags.keys() & SETTING_FLAGS or has_head_rounds:
         return TestnetOptions(**given, agreed=nest(from_file | typed))
     return TestnetOptions(**given, **option_fields(flags))
 

@@ -1,6 +1,7 @@
 """The verbs about models: list them, export one, measure one, classify with one."""
 
 import sys
+from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -106,8 +107,8 @@ def _show_models(rows: "list[learning_types.ModelLine]") -> None:
 @click.option(
     "--prior",
     is_flag=True,
-    help="With --format torch or onnx: export the personalised model, adapted to the local dataset as for this node's "
-    "predictions. It is outside the privacy guarantee: do not share it.",
+    help="Export the personalised model, adapted to the local dataset as for this node's predictions. It is outside "
+    "the privacy guarantee: do not share it. A model from gradient steps needs --format torch or onnx.",
 )
 @click.option(
     "--memory/--no-memory",
@@ -133,8 +134,8 @@ def model_get(
     The weights of a recipe task have the recipe's own tensor names, for `load_state_dict` or peft.
     """
     url = rpc_url()
-    if prior and (form == "safetensors" or url is not None):
-        raise click.UsageError("--prior needs --format torch or onnx, and cannot be used with --rpc.")
+    if prior and (compressed or url is not None):
+        raise click.UsageError("--prior cannot be used with --compressed or --rpc.")
     if memory is not None and not prior:
         raise click.UsageError("--memory and --no-memory need --prior.")
     if compressed and (described or form != "safetensors" or url is not None):
@@ -146,17 +147,19 @@ def model_get(
     else:
         with reading(home) as reader:
             found = reader.model(**choice)
+    if prior and form == "safetensors" and found["trains_locally"]:
+        raise click.UsageError("for a model from gradient steps, --prior needs --format torch or onnx.")
     if form != "safetensors":
         refuse_recipe(found, f"--format {form}")
     require_free(output, force)
-    is_described = described or form != "safetensors"
+    is_described = described or prior or form != "safetensors"
     if url is None:
         content = _stored(found, _complete_description(home, found) if is_described else None)
     else:
         content = _fetched(url, found, is_described)
     try:
         predictor = choose_predictor(home, found, prior, memory) if prior else None
-        _write(output, content if form == "safetensors" else _program(content, form, predictor))
+        _write(output, _weights(content, predictor) if form == "safetensors" else _program(content, form, predictor))
     except ValueError as error:
         raise CommandError(str(error)) from error
     announce_model(found, as_json)
@@ -219,6 +222,19 @@ def _fetched(url: str, found: "learning_types.Model", is_described: bool) -> byt
     if said is None or said.id != found["id"]:
         raise CommandError(f"{url} sent a model other than {found['id']}: ask another node")
     return content if is_described else weights
+
+
+def _weights(content: bytes, predictor: Predictor | None) -> bytes:
+    """A model's file; with a predictor, the personalised weights with the file's description and their own id."""
+    if predictor is None or predictor.prior is None:
+        return content
+    from bflnode.node.data.model_files import checked_model, content_id, with_description
+
+    site, description = predictor.site_model(), checked_model(content)[1]
+    if description is None or not site.personalises_weights:
+        raise click.UsageError("for this model, --prior needs --format torch or onnx.")
+    weights = site.personalised(predictor.weights, predictor.prior)
+    return with_description(weights, replace(description, id=content_id(weights)))
 
 
 def _program(content: bytes, form: str, predictor: Predictor | None) -> bytes:

@@ -31,6 +31,7 @@ class Predictor:
         prior: the data that supplies the label prior; None for no prior.
         is_fitted: whether the model is fine-tuned on `prior`, as for a differentially private task.
         is_newton: whether the task uses Newton's method, which has its own fine-tuning.
+        is_blended: whether the model is a head from class means, which is blended with heads fitted to `prior`.
     """
 
     model: "TaskModel"
@@ -40,12 +41,13 @@ class Predictor:
     prior: "LabelledData | None"
     is_fitted: bool
     is_newton: bool = False
+    is_blended: bool = False
 
     def site_model(self) -> "SiteModel":
         """The architecture with its way of personalising."""
         from bflnode.fl.serving.site_model import SiteModel
 
-        return SiteModel(self.model.network, self.is_newton, self.is_fitted)
+        return SiteModel(self.model.network, self.is_newton, self.is_fitted, self.is_blended)
 
     def function(self) -> "ModelFunction":
         """Personalise the model, and return the function from inputs to its outputs."""
@@ -103,6 +105,8 @@ def choose_predictor(home: "Home", found: "learning_types.Model", prior: bool | 
     remembered = memory_of(found, is_wanted=bool(memory) if local is None else memory)
     if found["personalisation"] == Personalisation.NEWTON_STEPS:
         return Predictor(model, Path(path_of(found)).read_bytes(), False, dataset, local, True, is_newton=True)
+    if found["personalisation"] == Personalisation.BLEND:
+        return Predictor(model, Path(path_of(found)).read_bytes(), False, dataset, local, True, is_blended=True)
     with combined_model(path_of(found), remembered, model) as weights:
         is_fitted = found["personalisation"] == Personalisation.FINE_TUNING
         return Predictor(model, bytes(weights), remembered is not None, dataset, local, is_fitted)

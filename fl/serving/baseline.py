@@ -16,6 +16,7 @@ from bflnode.fl.data.samples import Inputs, LabelledData, as_float
 from bflnode.fl.scoring.comparison import BaselineName, Comparison, Outputs, compare, with_best_alone
 from bflnode.fl.scoring.decision_rule import ModelFunction
 from bflnode.fl.scoring.evaluation import sample_losses
+from bflnode.fl.sums.heads import blend
 from bflnode.fl.sums.local import local_only
 from bflnode.fl.sums.scoring import BLOCK_ROWS, linear_outputs
 
@@ -65,8 +66,13 @@ class Baseline:
         return with_best_alone(linear, best, self.name, self.note)
 
 
-def fit_baseline(train: LabelledData) -> Baseline:
-    """The baseline for a site's training rows; the same in every call."""
+def fit_baseline(train: LabelledData, *, is_blended: bool = False) -> Baseline:
+    """The baseline for a site's training rows; the same in every call.
+
+    With `is_blended` the rows are embeddings, and the baseline is the site's blend without the global head.
+    """
+    if is_blended:
+        return Baseline(partial(linear_outputs, blend.local_only(train)))
     linear = fit_linear(train)
     if obstacle := boosting_obstacle(train):
         return Baseline(linear, note=f"boosting was not tried, because {obstacle}")

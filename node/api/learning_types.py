@@ -151,7 +151,7 @@ class TaskLine(Consequences):
     """The model for people: the architecture with its encoder, or the recipe's name."""
     rule: str
     method: str
-    """`gradient`, `newton`, or the name of an analysis."""
+    """`gradient`, `newton`, `class-means`, or the name of an analysis."""
     is_analysis: bool
     secure_aggregation: bool
     clients: int
@@ -682,7 +682,7 @@ class Model(Consequences):
     """As in `TaskLine`."""
     origin: str
     personalisation: str
-    """How a site adapts the model to its data: `none`, `label-prior`, `fine-tuning` or `newton-steps`."""
+    """How a site adapts the model to its data: `none`, `label-prior`, `fine-tuning`, `newton-steps` or `blend`."""
     has_prior: bool
     """Whether `personalisation` is other than `none`."""
     is_private: bool

@@ -11,7 +11,7 @@ from enum import Enum, auto
 
 from bflnode.consensus.chain.edition import rules_of
 from bflnode.consensus.chain.specification import PERMILLE
-from bflnode.consensus.chain.sum_terms import MAX_COHORT
+from bflnode.consensus.chain.sum_terms import CLASS_MEANS_ROUNDS, MAX_COHORT
 from bflnode.fl.aggregate.registry import SERVER_OPTIMISERS, STRATEGIES, combinations_with
 from bflnode.fl.formulas import additive
 from bflnode.fl.models.architectures import DENSE, NAMES, SPLINES
@@ -52,6 +52,8 @@ class Scope(Enum):
     """Everywhere, before the method is chosen, which changes defaults."""
     NEWTON = auto()
     """For tasks that train a model. Where Newton's method is only the default, the task takes gradient steps."""
+    CLASS_MEANS = auto()
+    """Likewise for the head of an encoder."""
     TASK = auto()
     """Everywhere, once the method and the number of participants are known."""
     UNUSED = auto()
@@ -76,6 +78,10 @@ def _only_for_analyses(setting: tuple[Condition, ...], key: str) -> Conflict:
     names = analyses_with(key)
     analyses = Condition(f"<analysis> {', '.join(names)}", lambda s: s.analysis in names)
     return Conflict(setting, (without(analyses),), "", "{setting} is only for {other}: leave it out")
+
+
+def _shares_head_noise(settings: TaskSettings) -> bool:
+    return bool(settings.shared_noise and settings.encoder and settings.solver != "newton")
 
 
 _MIXING = tuple(name for name, strategy in STRATEGIES.items() if strategy.mixes_global_model)
@@ -110,8 +116,12 @@ _SPLINES = Condition("<architecture=splines>", lambda s: s.model_kind == SPLINES
 _NEEDS_NEWTON = (
     replace(_SPLINES, holds=lambda s: s.model_kind == SPLINES and not s.evaluate),
     equals("solver", "newton"),
-    *used("shared_noise"),
+    Condition("<shared_noise>", lambda s: s.shared_noise and not _shares_head_noise(s)),
     replace(_NUMERIC, advice=", or draft classes with --cut"),
+)
+_NEEDS_CLASS_MEANS = (
+    equals("solver", "class-means"),
+    Condition("<shared_noise>", _shares_head_noise, "<shared_noise> for an <encoder>"),
 )
 _BEYOND_LINEAR = (
     Condition(
@@ -138,6 +148,7 @@ _SINGLE_UPDATES: tuple[tuple[Condition, str], ...] = (
 """The settings that compare the sites' models, each with the technique that it selects."""
 
 _FOR_NEWTON = "{setting} uses Newton's method, which "
+_FOR_CLASS_MEANS = "{setting} builds the head from class means, which "
 _NO_MODEL = "{setting} trains no model, so it cannot use {other}: leave that out"
 _NO_EFFECT = "{setting} has no effect without {other}: set that, or leave it out"
 _USE_SITES = ": name their folder with --sites"
@@ -280,7 +291,7 @@ CONFLICTS: Mapping[Scope, tuple[Conflict, ...]] = {
             "",
             "{setting} is for tables: give their schema, which `bflnode data schema` drafts",
         ),
-        Conflict((_ANALYSIS,), (*_GRADIENT_SETTINGS, _RECIPE), "an analysis trains no model", _NO_MODEL),
+        Conflict((_ANALYSIS,), (*_GRADIENT_SETTINGS, equals("solver", "class-means"), _RECIPE), "an analysis trains no model", _NO_MODEL),
         Conflict((_STATISTICS,), (*_BEYOND_LINEAR, _SPLINES), "an analysis trains no model", _NO_MODEL),
         Conflict(
             (*used("analysis", "shared_noise"), *given("colluders")),
@@ -374,6 +385,31 @@ CONFLICTS: Mapping[Scope, tuple[Conflict, ...]] = {
             f"each adds {additive.WIDTH} inputs, which count towards that limit",
             f"{{setting}} adds {additive.WIDTH} inputs per numeric column, and Newton's method takes "
             f"{newton.MAX_INPUTS} ({newton.MAX_INPUTS}/√K for K > 2 classes): shorten the schema, or leave that out",
+        ),
+    ),
+    Scope.CLASS_MEANS: (
+        Conflict(
+            _NEEDS_CLASS_MEANS,
+            (without(_ENCODER), without(_EPSILON)),
+            "",
+            _FOR_CLASS_MEANS + "needs {other}: set that, or leave this setting out",
+        ),
+        Conflict(
+            _NEEDS_CLASS_MEANS,
+            (
+                Condition(
+                    "<rounds>",
+                    lambda s: s.is_given("rounds") and s.rounds != CLASS_MEANS_ROUNDS,
+                    f"<rounds> other than {CLASS_MEANS_ROUNDS}",
+                ),
+                *_BEYOND_LINEAR,
+                *_GRADIENT_SETTINGS,
+                *(setting for setting, _ in _SINGLE_UPDATES),
+                _SELECT,
+                _SHAPLEY,
+            ),
+            f"class means give one linear head in {CLASS_MEANS_ROUNDS} fixed steps",
+            "{setting} cannot be combined with {other}, because {reason}: leave that out",
         ),
     ),
     Scope.TASK: (
@@ -557,6 +593,7 @@ CONFLICTS: Mapping[Scope, tuple[Conflict, ...]] = {
                 *used("report_times", "analyses"),
                 *given(*PLAN_KEYS),
                 equals("solver", "newton"),
+                equals("solver", "class-means"),
             ),
             (ALWAYS,),
             _ONLY_GRADIENTS,
@@ -610,6 +647,7 @@ NEEDED_RULES: Mapping[str, tuple[Condition, ...]] = {
     "has_analysis_versions": used("report_times"),
     "has_server_optimisers": (_OPTIMISER,),
     "has_selection": (_SELECT, _SPLINES),
+    "has_class_means": (equals("solver", "class-means"),),
     "has_contracts": (_TERMS,),
 }
 """The settings that need a consensus rule, by the rule's flag in `edition.Rules`."""

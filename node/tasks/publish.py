@@ -103,6 +103,7 @@ def draft(
     python: str = "",
     recipe_data: Path | None = None,
     has_sums: bool = False,
+    has_class_means: bool = False,
     input_version: int = ANY_VERSION,
     node_config: Mapping[str, object] | None = None,
 ) -> Draft:
@@ -116,13 +117,14 @@ def draft(
         python: the recipe's interpreter.
         recipe_data: a dataset, for a recipe that needs one to build its model.
         has_sums: whether the chain can sum vectors, which makes Newton's method the default for tables.
+        has_class_means: likewise for class means, the default for an encoder with an epsilon.
         input_version: the version of the image readers that the chain will give the task.
         node_config: the recipe's settings while it builds its model.
 
     Raises:
         OrderError: the settings conflict, or the samples or the initial model cannot be used.
     """
-    order = resolve(with_evaluated_model(order, folder), PUBLISHED, has_sums)
+    order = resolve(with_evaluated_model(order, folder), PUBLISHED, has_sums, has_class_means=has_class_means)
     warn_of_unused(order)
     if order.needs_code_approval:
         validation = recipe_validation(order, folder)

@@ -1,4 +1,4 @@
-"""The job that evaluates a tabular task's model at a site. Its result stays in the journal."""
+"""The job that evaluates a tabular model or a head from class means at a site. Its result stays in the journal."""
 
 from functools import lru_cache
 from pathlib import Path
@@ -18,7 +18,7 @@ def run_comparison(job: CompareJob) -> CompareResult:
     """Do a `CompareJob`."""
     path, chosen = Path(job.shard_path), task_model(job.architecture_id)
     stored = path.stat()
-    baseline = _baseline(path, (stored.st_ino, stored.st_mtime_ns)) if job.has_baseline else None
+    baseline = _baseline(path, (stored.st_ino, stored.st_mtime_ns), job.is_blended) if job.has_baseline else None
     shard, model = load_shard(path, exact=False), site_model_for(job)
     weights, test = Path(job.model_path).read_bytes(), shard.test
     shared = model.function(weights)
@@ -39,6 +39,6 @@ def run_comparison(job: CompareJob) -> CompareResult:
 
 
 @lru_cache(maxsize=8)
-def _baseline(path: Path, _version: tuple[int, int]) -> Baseline:
+def _baseline(path: Path, _version: tuple[int, int], is_blended: bool) -> Baseline:
     """The local-only baseline, which is the same in every round."""
-    return fit_baseline(load_shard(path, exact=False).train)
+    return fit_baseline(load_shard(path, exact=False).train, is_blended=is_blended)

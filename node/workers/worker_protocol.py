@@ -434,6 +434,7 @@ class CompareJob:
     has_baseline: bool
     memory: Memory | None = None
     test_set_path: str | None = None
+    is_blended: bool = False
 
 
 @dataclass(frozen=True, slots=True)

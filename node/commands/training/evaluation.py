@@ -194,7 +194,7 @@ def _measure(
     if samples.classes != predictor.model.classes:
         raise CommandError(f"the data has {samples.classes} classes, but the model has {predictor.model.classes}")
     outputs = predictor.function()(samples.inputs)
-    result = evaluate_outputs(outputs, samples)
+    result, is_compared = evaluate_outputs(outputs, samples), found.get("schema") or predictor.is_blended
     return {
         **predictor.to_json(),
         **asdict(result),
@@ -202,7 +202,7 @@ def _measure(
         "class_names": list(samples.class_names),
         "metrics": metrics_of(result),
         "text_warnings": text_warnings(samples.text_flags),
-        "comparison": asdict(_compare(home, found, predictor, samples, outputs)) if found.get("schema") else None,
+        "comparison": asdict(_compare(home, found, predictor, samples, outputs)) if is_compared else None,
     }
 
 
@@ -224,7 +224,7 @@ def _compare(
     tuned = None if predictor.prior is None else outputs
     if tuned is None and found["has_prior"]:
         tuned = choose_predictor(home, found, None, None).function()(samples.inputs)
-    return fit_baseline(dataset.train).compare(samples, shared, tuned)
+    return fit_baseline(dataset.train, is_blended=predictor.is_blended).compare(samples, shared, tuned)
 
 
 def _measure_recipe(home: "Home", found: "learning_types.Model") -> dict[str, Any]:
@@ -257,7 +257,7 @@ def _render_evaluation(answer: dict[str, Any]) -> None:
 def _render_classifier(answer: dict[str, Any]) -> None:
     from bflnode.node.task_profile import Personalisation
 
-    is_tuned = answer["personalisation"] in (Personalisation.FINE_TUNING, Personalisation.NEWTON_STEPS)
+    is_tuned = answer["personalisation"] in (Personalisation.FINE_TUNING, Personalisation.NEWTON_STEPS, Personalisation.BLEND)
     personalised = ", fine-tuned" if is_tuned else ", with the local label prior"
     facts(
         [

@@ -227,7 +227,9 @@ def stored(root: Path, shard: Shard, key: bytes, tasks: Sequence[Task]) -> Path:
     return root
 
 
-def store_neighbours(folder: Path, schema: Schema | None, tasks: Sequence[Task]) -> tuple[list[Path], list[Observation]]:
+def store_neighbours(
+    folder: Path, schema: Schema | None, tasks: Sequence[Task]
+) -> tuple[list[Path], list[Observation]]:
     """Two homes with one split key, under which the tasks use the canary; and their observations without noise."""
     shards = embedded_neighbours(folder) if schema is None else read_neighbours(folder, schema)
     for attempt in range(MAX_KEYS):

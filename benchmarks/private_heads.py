@@ -109,7 +109,9 @@ def measure(whole: Shard, seed: int) -> dict[str, float]:
     parts = dirichlet(whole, ALPHA, Spread(clients=SITES, seed=seed))
     sites = [Shard(whole.train.take(part.train), whole.test.take(part.test)) for part in parts]
     histograms = [site.test.histogram() for site in sites]
-    baselines = (scores([fit(site.train) for site in sites], histograms, whole.test)[0] for fit in (local_only, logistic))
+    baselines = (
+        scores([fit(site.train) for site in sites], histograms, whole.test)[0] for fit in (local_only, logistic)
+    )
     alone = max(baselines, key=np.mean)
     found = {"alone": alone.mean()}
     for noise in ("shared", "local"):
@@ -144,7 +146,9 @@ def images(whole: Shard, name: str, pixels: int, counts: tuple[int, int]) -> Arr
     encoder.spec = replace(encoder.spec, size=pixels)
     for part, data, count in zip(("train", "test"), (whole.train, whole.test), counts, strict=True):
         order = np.random.default_rng(0).permutation(len(data))
-        rows = np.concatenate([order[data.labels[order] == one][: count // data.classes] for one in range(data.classes)])
+        rows = np.concatenate(
+            [order[data.labels[order] == one][: count // data.classes] for one in range(data.classes)]
+        )
         arrays[f"x_{part}"], arrays[f"y_{part}"] = encoder.encode_images(data.inputs[rows]), data.labels[rows]
     return arrays
 

@@ -162,6 +162,9 @@ class Rules:
     """The records of a task leave the state once 64 later tasks have ended, and nodes keep them beside the blocks. Else
     the state grows with every round."""
 
+    has_class_means: bool = False
+    """A private encoder task may build its head from noisy class means. Else it trains the head with DP-SGD."""
+
 
 _SECOND = Rules(
     waits_by_heads=True,
@@ -211,6 +214,7 @@ _FIFTH = replace(
     has_private_analyses=True,
     accepts_unchanged_models=True,
     has_selection=True,
+    has_class_means=True,
     archives_tasks=True,
     jails_only_for_tolerance=True,
     has_member_votes=True,

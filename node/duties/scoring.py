@@ -1,4 +1,4 @@
-"""Fetches the final model of each task that this node took part in, and evaluates the models of tabular tasks.
+"""Fetches the final model of each task that this node took part in, and evaluates linear and tabular models.
 
 It follows the chain instead of the node's duties: no duty comes after the last round, and a node may have been offline.
 """
@@ -22,7 +22,7 @@ from bflnode.fl.scoring.comparison import Score
 from bflnode.fl.scoring.metrics import Metrics
 from bflnode.fl.tables.schemas.schema import MAX_BYTES as MAX_SCHEMA_BYTES
 from bflnode.node.data.datasets import summary
-from bflnode.node.privacy.guarantee import epsilon_asked
+from bflnode.node.privacy.guarantee import epsilon_asked, is_of_table
 from bflnode.node.state.chain import Chain
 from bflnode.node.state.task_history import recent_tasks
 from bflnode.node.task_profile import Personalisation, task_profile
@@ -51,7 +51,7 @@ _ENDED = (TaskStatus.VALUING, TaskStatus.DONE, TaskStatus.CANCELLED)
 
 
 class Scorer:
-    """Evaluates every round of Newton's method, and the last round of other tabular tasks.
+    """Evaluates every round of Newton's method and of class means, and the last round of other tabular tasks.
 
     Args:
         chain: says which models there are.
@@ -131,7 +131,8 @@ class Scorer:
         return schema == NO_BLOB or await exchange.attempt(schema, max_bytes=MAX_SCHEMA_BYTES)
 
     async def _evaluate(self, task: Task, last: int, model: BlobId) -> None:
-        if task.terms is None or task.terms.schema == NO_BLOB or self._unscored(task, last) is None:
+        is_scored = is_of_table(task.terms) or task_profile(task.specification, task.terms).scores_after_round
+        if not is_scored or self._unscored(task, last) is None:
             return
         job, has_backlog = await trio.to_thread.run_sync(self._job, task, self._remembered(task))
         if not sum((await trio.to_thread.run_sync(summary, Path(job.shard_path))).histogram):
@@ -176,6 +177,7 @@ class Scorer:
             has_baseline=self._background is not None,
             memory=stored_memory(self._tools.blobs, remembered, task.terms),
             test_set_path=str(test_set) if has_test_set else None,
+            is_blended=profile.personalisation is Personalisation.BLEND,
         )
         return job, profile.scores_after_round and path.stat().st_size < LARGE_DATASET_BYTES
 

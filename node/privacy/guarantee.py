@@ -12,7 +12,7 @@ from math import ceil, floor
 
 from bflnode.consensus.chain.edition import rules_of
 from bflnode.consensus.chain.genesis import Genesis, PastTask
-from bflnode.consensus.chain.sum_terms import MAX_COHORT
+from bflnode.consensus.chain.sum_terms import MAX_COHORT, Method
 from bflnode.consensus.chain.task import LearningRound, Participant, SettledRound, Task, TaskStatus
 from bflnode.consensus.chain.terms import (
     NO_BLOB,
@@ -21,6 +21,7 @@ from bflnode.consensus.chain.terms import (
     is_masked,
     selection_of,
     sends_statistics,
+    sums_of,
     terms_in_force,
 )
 from bflnode.consensus.codec.bitmaps import has_bit
@@ -39,6 +40,7 @@ from bflnode.fl.dp.accounting import (
     right_picks,
     task_cost,
 )
+from bflnode.fl.sums.heads import budget as class_means_budget
 from bflnode.fl.sums.newton_budget import budget_share
 from bflnode.node.api.chain_types import PendingTask, PrivacyBudget, PrivacyTold
 from bflnode.node.config.settings import Training
@@ -114,10 +116,16 @@ def has_exact_sums(terms: Terms | None) -> bool:
 
 
 def rounds_share(terms: Terms | None, rounds: int, numbers: Collection[int]) -> float:
-    """The part of the models' privacy loss that some of a task's rounds take. Newton's rounds are unequal."""
+    """The part of the models' privacy loss that some of a task's rounds take. Rounds on sums are unequal."""
+    if _uses_class_means(terms):
+        return sum(map(class_means_budget.budget_share, numbers))
     if sends_statistics(terms):
         return sum(budget_share(number, rounds) for number in numbers)
     return len(numbers) / rounds
+
+
+def _uses_class_means(terms: Terms | None) -> bool:
+    return (sums := sums_of(terms)) is not None and sums.method is Method.CLASS_MEANS
 
 
 def update_share(terms: Terms | None) -> float:
@@ -329,6 +337,7 @@ def _noise_text(terms: Terms | None) -> str:
         return EXACT if is_analysis(terms) else EXACT_NEWTON
     epsilon, method = epsilon_asked(terms), "Newton's method" if sends_statistics(terms) else "DP-SGD"
     method = "bounded counts and sums" if is_analysis(terms) else method
+    method = "sums of clipped embeddings" if _uses_class_means(terms) else method
     if not epsilon:
         return WITHOUT_PRIVACY if is_of_table(terms) else ""
     delta = task_delta(terms, LEAST_COUNTED)

@@ -291,7 +291,12 @@ CONFLICTS: Mapping[Scope, tuple[Conflict, ...]] = {
             "",
             "{setting} is for tables: give their schema, which `bflnode data schema` drafts",
         ),
-        Conflict((_ANALYSIS,), (*_GRADIENT_SETTINGS, equals("solver", "class-means"), _RECIPE), "an analysis trains no model", _NO_MODEL),
+        Conflict(
+            (_ANALYSIS,),
+            (*_GRADIENT_SETTINGS, equals("solver", "class-means"), _RECIPE),
+            "an analysis trains no model",
+            _NO_MODEL,
+        ),
         Conflict((_STATISTICS,), (*_BEYOND_LINEAR, _SPLINES), "an analysis trains no model", _NO_MODEL),
         Conflict(
             (*used("analysis", "shared_noise"), *given("colluders")),

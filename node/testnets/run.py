@@ -19,7 +19,6 @@ from bflnode.node.api.client import RpcClient
 from bflnode.node.api.errors import RpcError, UnreachableError
 from bflnode.node.config.home import HomeError
 from bflnode.node.task_profile import TaskProfile, profile_of
-from bflnode.node.task_profile import profile_of
 from bflnode.node.workers.launcher_client import LauncherClient, begin_launcher
 from bflnode.node.workers.launcher_messages import StartProcess
 

@@ -257,7 +257,11 @@ def _render_evaluation(answer: dict[str, Any]) -> None:
 def _render_classifier(answer: dict[str, Any]) -> None:
     from bflnode.node.task_profile import Personalisation
 
-    is_tuned = answer["personalisation"] in (Personalisation.FINE_TUNING, Personalisation.NEWTON_STEPS, Personalisation.BLEND)
+    is_tuned = answer["personalisation"] in (
+        Personalisation.FINE_TUNING,
+        Personalisation.NEWTON_STEPS,
+        Personalisation.BLEND,
+    )
     personalised = ", fine-tuned" if is_tuned else ", with the local label prior"
     facts(
         [

@@ -84,7 +84,8 @@ def draft_for_chain(
             folder,
             progress,
             has_manifests=has_manifests,
-            has_sums=rules.has_sums, has_class_means=rules.has_class_means,
+            has_sums=rules.has_sums,
+            has_class_means=rules.has_class_means,
             input_version=version,
             **for_recipe,
         )

@@ -54,7 +54,7 @@ FOR_GRADIENTS = [
     {"solver": "gradient"},
     {"compression": "int8"},
     {"combination": "median"},
-    {"server_optimiser": "fedadam"},
+    {"server_optimiser": "adam"},
     {"select": "accuracy", "patience": 2},
 ]
 
@@ -130,7 +130,9 @@ def home_after_a_round(task, model):
     """A home whose chain has settled one round with this model."""
     specification, harness = task.body.specification, network()
     chosen = replace(terms(Method.CLASS_MEANS), schema=NO_BLOB, manifest=task.body.terms.manifest)
-    number = publish(harness, chosen, **{**SHAPE, "rounds": 3, "architecture": specification.architecture, "classes": 3})
+    number = publish(
+        harness, chosen, **{**SHAPE, "rounds": 3, "architecture": specification.architecture, "classes": 3}
+    )
     accept(harness)
     harness.block(*(harness.register(actor, histogram=(33,) * 3, task=number) for actor in ALL))
     release(harness)

@@ -203,8 +203,8 @@ def _training_options() -> list[click.Option]:
         _setting(
             "solver",
             "newton: Newton's method on sums, the default for tables with noise. class-means: a head from sums in three "
-            "rounds, the default for encoders with noise. gradient: local gradient steps, which the next three options "
-            "also select.",
+            "rounds, the default for encoders with noise. gradient: local gradient steps, which the next three "
+            "options also select.",
         ),
         _setting("training.epochs", f"Local epochs per round. Default with epsilon: {PRIVATE_TRAINING['epochs']}."),
         _setting("training.batch_size", "Batch size of local training without differential privacy."),

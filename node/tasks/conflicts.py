@@ -389,7 +389,7 @@ CONFLICTS: Mapping[Scope, tuple[Conflict, ...]] = {
             ),
             f"each adds {additive.WIDTH} inputs, which count towards that limit",
             f"{{setting}} adds {additive.WIDTH} inputs per numeric column, and Newton's method takes "
-            f"{newton.MAX_INPUTS} ({newton.MAX_INPUTS}/√K for K classes from 3 on): shorten the schema, or leave that out",
+            f"{newton.MAX_INPUTS} ({newton.MAX_INPUTS}/√K with K classes): shorten the schema, or leave that out",
         ),
     ),
     Scope.CLASS_MEANS: (

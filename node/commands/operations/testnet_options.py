@@ -202,8 +202,8 @@ def _training_options() -> list[click.Option]:
     return [
         _setting(
             "solver",
-            "newton: Newton's method on sums, the default for tables with noise. class-means: a head from sums in three "
-            "rounds, the default for encoders with noise. gradient: local gradient steps, which the next three "
+            "newton: Newton's method on sums, the default for tables with noise. class-means: a head from sums in "
+            "three rounds, the default for encoders with noise. gradient: local gradient steps, which the next three "
             "options also select.",
         ),
         _setting("training.epochs", f"Local epochs per round. Default with epsilon: {PRIVATE_TRAINING['epochs']}."),

@@ -102,6 +102,9 @@ class Setup:
     balance: int = 1_000
     admission_pool: int = 100 * TOKEN
     edition: int = LATEST_EDITION
+    members: int = 0
+    """The number of first actors with one vote each; with 0 stake votes."""
+    has_fixed_validators: bool = False
 
     def genesis(self, keys: Sequence[SecretKey]) -> Genesis:
         """The genesis for these keys."""
@@ -121,6 +124,8 @@ class Setup:
             ),
             beacon=Hash(sha256(b"beacon").digest()),
             edition=self.edition,
+            members=tuple(sorted(key.account for key in keys[: self.members])),
+            has_fixed_validators=self.has_fixed_validators,
         )
 
 

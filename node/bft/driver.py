@@ -125,11 +125,15 @@ class MessageReceived:
 
 @dataclass(slots=True)
 class FinalBlockReceived:
-    """A block with its commit, from a peer that is ahead. `done` is set when it was appended, refused or is old."""
+    """A block with its commit, from a peer that is ahead. `done` is set when it was appended, refused or is old.
+
+    A block `is_fresh` if it was pushed as it became final: adopting it does not show that this node was behind.
+    """
 
     final: FinalBlock
     done: trio.Event
     refusal: Rejection | None = None
+    is_fresh: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -249,14 +253,14 @@ class AgreementDriver:
         """Something changed that may be work: a transaction waits."""
         self._poked.set()
 
-    async def adopt(self, final: FinalBlock) -> None:
+    async def adopt(self, final: FinalBlock, *, is_fresh: bool = False) -> None:
         """Have a final block from a peer checked and appended; one of another height than the next changes nothing.
 
         Raises:
             Rejection: it isn't final, or not valid here.
         """
         self.gathering.end()
-        item = FinalBlockReceived(final, trio.Event())
+        item = FinalBlockReceived(final, trio.Event(), is_fresh=is_fresh)
         await self._send.send(item)
         await item.done.wait()
         if item.refusal is not None:
@@ -434,7 +438,8 @@ class AgreementDriver:
             if block.height == self._machine.height:
                 validators = current_validators(self._chain.tree)
                 verify_final(self._chain.genesis.chain_id, validators, block.header, commit)
-                self._adopted_at_s = trio.current_time()  # before the block wakes who acts on what the state says
+                if not item.is_fresh:
+                    self._adopted_at_s = trio.current_time()  # before the block wakes who acts on what the state says
                 await self._append(block, commit)
         except Rejection as rejection:
             _log.info("refused a final block: %s", rejection)

@@ -23,11 +23,20 @@ node's rate limit at every subscriber."""
 
 
 class Forwarder:
-    """The work of a relay. `leaders` gives the validators that propose the next blocks."""
+    """The work of a relay. `leaders` gives the validators that propose the next blocks.
+
+    A subscriber that `is_follower` has its transactions forwarded, but gets no proposals or votes.
+    """
 
     def __init__(
-        self, network: Network, relays: Relays, mempool: Mempool, leaders: Callable[[], tuple[AccountId, ...]]
+        self,
+        network: Network,
+        relays: Relays,
+        mempool: Mempool,
+        leaders: Callable[[], tuple[AccountId, ...]],
+        is_follower: Callable[[PeerId], bool] = lambda _peer: False,
     ) -> None:
+        self._is_follower = is_follower
         self._network = network
         self._relays = relays
         self._mempool = mempool
@@ -42,7 +51,8 @@ class Forwarder:
             protocol, signer, signed, kind = VOTES, message.validator, message, message.kind
         else:
             protocol, signer, signed, kind = PROPOSALS, message.proposal.proposer, message.proposal, None
-        receivers = [peer for peer in self._relays.subscribers_of(signer) if peer != sender]
+        subscribers = self._relays.subscribers_of(signer)
+        receivers = [peer for peer in subscribers if peer != sender and not self._is_follower(peer)]
         if not receivers:
             return
         known = self._forwarded.setdefault((signer, signed.height, signed.round, kind), set())

@@ -3,11 +3,13 @@
 A transaction goes straight to the next leaders over open streams, which costs a twentieth of gossip. What no block has
 taken after three seconds is gossiped, many in one message, since a leader may be dead or not connected. One too large
 for gossip (an AGGREGATE of many clients) is pushed to all peers instead, and by them to theirs. One of `OFFERED_KINDS`
-goes neither way: the next leaders are asked to take it.
+goes neither way: the next leaders are asked to take it. Followers take no part in gossip: they push what has missed its
+leaders to all validators.
 """
 
 import logging
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
+from typing import Protocol
 
 import trio
 
@@ -54,6 +56,20 @@ OFFER_TIMEOUT_S = 5.0
 """How long a leader may take to look at what it is offered."""
 
 
+class FollowerRoutes(Protocol):
+    """Where transactions go in a network with followers."""
+
+    @property
+    def is_following(self) -> bool:
+        """Whether this node does without gossip."""
+
+    def consensus_peers(self) -> Mapping[PeerId, AccountId]:
+        """The peers that take part in gossip with this node."""
+
+    def transaction_peers(self) -> tuple[PeerId, ...]:
+        """The peers that are pushed every transaction which has missed its leaders."""
+
+
 class TransactionRelay:
     """Takes transactions in, from the own node and from peers, and sends the own ones on.
 
@@ -65,6 +81,7 @@ class TransactionRelay:
         agreement: knows who leads.
         turn_s: how long a leader may take to propose.
         relays: reach the leaders that are not connected; by default there are none.
+        routes: by default, neither this node nor a peer is a follower.
     """
 
     def __init__(
@@ -76,7 +93,10 @@ class TransactionRelay:
         agreement: AgreementDriver,
         turn_s: float = 0.0,
         relays: Relays | None = None,
+        *,
+        routes: FollowerRoutes | None = None,
     ) -> None:
+        self._routes = routes
         self._chain_id = chain_id
         self._network = network
         self._peers = peers
@@ -207,13 +227,23 @@ class TransactionRelay:
             large = tuple(transaction for transaction in stale if not _fitting((transaction,)))
             small = _fitting(transaction for transaction in stale if transaction not in large)
             self._mempool.note_gossiped((*large, *small))
-            for transaction in large:
-                self._push_to_all(Batch((transaction,)).to_bytes())
-            if small:
-                await self._network.publish(transactions_topic(self._chain_id), Batch(small).to_bytes())
+            if stale:
+                await self._spread(large, small)
 
-    def _push_to_all(self, data: bytes) -> None:
-        for peer in self._peers.ids():
+    async def _spread(self, large: tuple[Transaction, ...], small: tuple[Transaction, ...]) -> None:
+        routes = self._routes
+        direct = routes.transaction_peers() if routes else ()
+        gossiping = routes.consensus_peers() if routes else self._peers.ids()
+        for transaction in large:
+            self._push(dict.fromkeys((*direct, *gossiping)), Batch((transaction,)).to_bytes())
+        if small:
+            data = Batch(small).to_bytes()
+            self._push(direct, data)
+            if routes is None or not routes.is_following:
+                await self._network.publish(transactions_topic(self._chain_id), data)
+
+    def _push(self, peers: Iterable[PeerId], data: bytes) -> None:
+        for peer in peers:
             self._network.push(peer, TRANSACTIONS, data)
 
 

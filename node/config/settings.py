@@ -67,6 +67,8 @@ class PeerToPeer(_Section):
     private_key_file: str = ""
     """Key of a private network: 64 hexadecimal digits, the same at all its nodes; an open network when empty."""
     max_peers: Annotated[int, Field(ge=1, le=256)] = 64
+    max_followers: Annotated[int, Field(ge=0, le=1024)] = 256
+    """Members without a consensus vote that a validator accepts in addition to `max_peers`."""
     max_connections_per_address: Annotated[int, Field(ge=1, le=1024)] = 64
     """Inbound connections of one IP address; the machines of an organisation may share one."""
     proxy: Annotated[str, AfterValidator(_checked_proxy), Field(repr=False)] = ""

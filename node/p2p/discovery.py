@@ -71,6 +71,9 @@ class Discovery:
         book: addresses from earlier, and those heard.
         settings: where to look.
         greeted: peers that have said hello.
+
+    Attributes:
+        wants_peers: whether to dial candidates now. A follower that reaches the validators needs no others.
     """
 
     def __init__(
@@ -86,6 +89,7 @@ class Discovery:
         self._book = book
         self._settings = settings
         self._greeted = greeted
+        self.wants_peers: Callable[[], bool] = lambda: True
         self._candidates, self._candidates_to_dial = trio.open_memory_channel[str](MAX_CANDIDATES)
         self._waiting: set[str] = set()
 
@@ -152,7 +156,8 @@ class Discovery:
         while True:
             address = await self._candidates_to_dial.receive()
             try:
-                await self._network.dial(address)
+                if self.wants_peers():
+                    await self._network.dial(address)
             except TransportError as error:
                 _log.debug("%s", error)
                 self._book.failed(parse_address(address)[1], address)

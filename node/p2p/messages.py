@@ -76,6 +76,13 @@ MEMBERSHIP = "/bflnode/membership/1"
 OPTIONAL_REQUESTS = (RELAY, LOCATE, MEMBERSHIP)
 """Requests that a peer need not implement; nodes before protocol version 5 do not."""
 
+FOLLOW = "/bflnode/follow/1"
+FINALS = "/bflnode/finals/1"
+"""A follower's request, and the push that it subscribes to. Nodes before protocol version 6 implement neither."""
+
+MAX_FOLLOW_BYTES = 32 * 1024
+"""Two lists of 256 accounts, and 32 addresses of 256 bytes."""
+
 MAX_LISTED_ACCOUNTS = MAX_VALIDATORS
 MAX_ACCOUNT_LIST_BYTES = 40 * MAX_LISTED_ACCOUNTS
 """An account takes 34 bytes; the rest is room for a blob id."""
@@ -128,6 +135,8 @@ RATES = {
     RELAY: Rate(2, 20),
     LOCATE: Rate(16, 256),
     MEMBERSHIP: Rate(1, 20),
+    FOLLOW: Rate(2, 20),
+    FINALS: Rate(64, 256, unit_bytes=64 * 1024),
 }
 """What a peer may send in the long run and at once. Several times what an honest one does: a validator sends two votes
 or certificates for a round, and hundreds of votes at once only where somebody lacks them; a model of 45 MB has 180
@@ -345,3 +354,45 @@ class MembershipRequest(Record):
     """Asks whether the sender is served, and presents its admission credential if it has one."""
 
     credential: Signature | None
+
+
+@dataclass(frozen=True, slots=True)
+class FollowRequest(Record):
+    """Tells a peer the sender's height and what to push to it.
+
+    Attributes:
+        wants_votes: proposals, votes and status messages, which a peer gets by default.
+        wants_blocks: each later block when it becomes final.
+        accounts: validators to which the sender has no connection, and sites for which it waits.
+    """
+
+    height: Unsigned
+    wants_votes: bool
+    wants_blocks: bool
+    accounts: Annotated[tuple[AccountId, ...], AtMost(MAX_LISTED_ACCOUNTS)]
+
+
+@dataclass(frozen=True, slots=True)
+class FollowResponse(Record):
+    """A peer's height and its view of the network. None of it is signed.
+
+    Attributes:
+        round: of consensus on the next block, if both sides have the same height.
+        voters: the validators that have voted on that block.
+        connected: those of the requested accounts that are the responder's peers.
+        addresses: of the validators among them.
+    """
+
+    height: Unsigned
+    round: Unsigned
+    voters: Annotated[tuple[AccountId, ...], AtMost(MAX_VALIDATORS)]
+    connected: Annotated[tuple[AccountId, ...], AtMost(MAX_LISTED_ACCOUNTS)]
+    addresses: Annotated[tuple[Annotated[str, AtMost(256)], ...], AtMost(MAX_ADDRESSES)]
+
+
+@dataclass(frozen=True, slots=True)
+class PushedBlock(Record):
+    """An encoded `FinalBlock` behind its height, so that a second copy need not be decoded."""
+
+    height: Unsigned
+    final: Annotated[bytes, AtMost(MAX_FINAL_BLOCK_BYTES)]

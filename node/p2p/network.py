@@ -39,7 +39,7 @@ from .adapters.libp2p_repairs import (
 from .inbound import MAX_GOSSIP_BYTES, Inbound, MessageHandlers
 from .notices import MAX_NOTICES, Notices
 from .protection.bans import Ban, Bans
-from .protection.peer_slots import Places, Worth
+from .protection.peer_slots import USUAL_CONNECTIONS, Places, Worth
 from .protection.penalties import Misdeeds
 from .protection.scores import Scores
 from .redialling import Redialler
@@ -123,6 +123,7 @@ class NetworkConfig:
         rates: what a peer may send of each protocol, and of `rate_limits.GOSSIP`.
         proxy: the HTTP proxy for outbound connections, if any.
         is_served: whether a peer may receive pushes and gossip now.
+        max_followers: the most peers that `places.followers` may add to `max_peers`.
     """
 
     identity_seed: bytes
@@ -137,6 +138,7 @@ class NetworkConfig:
     rates: Mapping[str, Rate] = field(default_factory=dict)
     proxy: Proxy | None = None
     is_served: Callable[[PeerId], bool] = lambda _peer: True
+    max_followers: int = 0
 
 
 class NetworkHandlers(MessageHandlers, SessionHandlers, Protocol):
@@ -168,12 +170,13 @@ class Network:
             trio.current_time,
             max_sockets=self._most_connections + MAX_HANDSHAKES - RESERVED_SOCKETS,
             is_reserved=self.places.is_reserved_host,
+            extra_sockets=lambda: USUAL_CONNECTIONS * self.places.followers(),
         )
         self._memory = ConnectionMemory(lambda peer: self.places.worth_of(PeerId(peer)))
         self._host: GuardedHost = build_host(
             HostSettings(
                 identity_seed=config.identity_seed,
-                max_connections=self._most_connections,
+                max_connections=self._most_connections + USUAL_CONNECTIONS * config.max_followers,
                 gate=self._gate,
                 network_key=config.network_key,
                 memory=self._memory,
@@ -371,6 +374,12 @@ class Network:
         with trio.move_on_after(PUBLISH_TIMEOUT_S):
             await self._pubsub.publish(topic, data)
             self._traffic.sent(topic, len(data))
+
+    async def set_gossip(self, *, is_enabled: bool) -> None:
+        """Join or leave all topics."""
+        for topic in self._config.topics:
+            if is_enabled != (topic in self._pubsub.topic_ids):
+                await (self._pubsub.subscribe if is_enabled else self._pubsub.unsubscribe)(topic)
 
     async def wait_for_mesh(self, topic: str, *, timeout_s: float, peers: int = 1) -> None:
         """Wait until the mesh of a topic has that many peers.

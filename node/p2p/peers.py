@@ -112,6 +112,7 @@ class OwnSide:
         max_peers: greeted peers beyond which only configured ones, validators, and members for strangers are taken.
         external_host: where peers dial it, if not at the addresses that its machine has.
         refusal: the reason why an account cannot be a peer now, if any.
+        max_followers: members without a vote that it takes in addition to `max_peers` while it is a validator.
     """
 
     key: AccountKey
@@ -124,6 +125,7 @@ class OwnSide:
     max_peers: int
     external_host: str = ""
     refusal: Callable[[AccountId], str | None] = lambda _account: None
+    max_followers: int = 0
 
 
 class Peers:
@@ -147,6 +149,7 @@ class Peers:
         self.discovery = discovery(self)
         self._configured = {parse_address(address)[1] for address in self.discovery.bootstrap}
         network.places.worth_of = self.worth_of
+        network.places.followers = self._followers
 
     async def run(self) -> None:
         """Look for peers until cancelled."""
@@ -206,6 +209,21 @@ class Peers:
         if account is not None and self._own.has_account(account):
             return Worth.MEMBER
         return Worth.STRANGER if peer in self._peers else Worth.NEW
+
+    @property
+    def capacity(self) -> int:
+        """`max_peers`, plus the followers that are connected in addition."""
+        return self._own.max_peers + self._followers()
+
+    def _followers(self, newcomer: AccountId | None = None) -> int:
+        """How many connected members have a follower's place, with a newcomer if it would get one."""
+        own = self._own
+        if not own.max_followers or not own.is_validator(self.own_account):
+            return 0
+        members = {account for peer, account in self._speakers.items() if peer in self._peers}
+        if newcomer is not None and own.has_account(newcomer):
+            members.add(newcomer)
+        return min(own.max_followers, sum(not own.is_validator(account) for account in members))
 
     def of_account(self, account: AccountId) -> Peer | None:
         """The peer that speaks for an account."""
@@ -427,7 +445,7 @@ class Peers:
             time_ms=now_ms(),
             height=self._own.height(),
             peers=len(self._peers),
-            max_peers=self._own.max_peers,
+            max_peers=self.capacity,
         )
 
     async def _why_no_hello(self, peer: PeerId) -> str:
@@ -517,7 +535,8 @@ class Peers:
             raise Rejection(Reason.DUPLICATE, fault="another node is running with this account's key", peer=peer)
         if refusal := self._own.refusal(hello.account):
             raise Rejection(Reason.BARRED, fault=refusal)
-        if len(self._peers) >= self._own.max_peers and peer not in self._peers and peer not in self._configured:
+        places = self._own.max_peers + self._followers(hello.account)
+        if len(self._peers) >= places and peer not in self._peers and peer not in self._configured:
             self._find_place(hello.account)
 
     def _find_place(self, account: AccountId) -> None:

@@ -73,6 +73,10 @@ class Relays:
         self._subscribers: dict[PeerId, frozenset[AccountId]] = {}
         self._paused_until_s: dict[PeerId, float] = {}
 
+    def subscribers(self) -> tuple[PeerId, ...]:
+        """The peers for which this node is a relay."""
+        return tuple(self._subscribers)
+
     def subscribers_of(self, validator: AccountId) -> list[PeerId]:
         """The peers that want a validator's messages from this node."""
         return [peer for peer, wanted in self._subscribers.items() if validator in wanted]

@@ -41,7 +41,7 @@ def network_information(node: "Node") -> chain_types.Network:
         "listening": list(node.network.addresses),
         "advertised": list(node.peers.advertised),
         "n_peers": len(peers),
-        "max_peers": node.configuration.p2p.max_peers,
+        "max_peers": node.peers.capacity,
         "peers": peers,
         "known_addresses": len(node.peers.discovery.book),
         "refusals": [

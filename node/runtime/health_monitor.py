@@ -28,6 +28,7 @@ from bflnode.node.keys.async_signing import KeyWatch
 from bflnode.node.p2p.peers import Peer, Peers
 from bflnode.node.state.chain import Chain
 from bflnode.node.state.pruning import EVICTION_REMEDY, Pruner, eviction_text
+from bflnode.node.sync.following import Follower
 from bflnode.node.sync.synchroniser import Synchroniser
 from bflnode.storage.blob_store import BlobStore
 
@@ -80,6 +81,7 @@ class MonitoredNode(Protocol):
     agreement: AgreementDriver
     blobs: BlobStore
     chain: Chain
+    follower: Follower
     home: Home
     key: AccountKey
     key_watch: KeyWatch
@@ -89,6 +91,9 @@ class MonitoredNode(Protocol):
     started_ms: int
     synchroniser: Synchroniser
     unjailer: Unjailer
+
+    def awaited_sites(self) -> set[AccountId]:
+        """The sites for which open tasks wait."""
 
     def evaluation_problems(self) -> list[str]:
         """Why local metrics are missing."""
@@ -144,9 +149,12 @@ class Watch:
             yield Rated(Finding(Cause.EVALUATION, "this node", f"local evaluation failed ({problem})", remedy))
 
     def _present(self) -> set[AccountId]:
-        """The accounts whose nodes are known to run."""
+        """The accounts whose nodes are known to run. Only validators connect to all sites, so other nodes ask them."""
         node = self._node
-        return {node.key.account, *node.peers.accounts().values(), *node.agreement.relayed_validators}
+        present = {node.key.account, *node.peers.accounts().values(), *node.agreement.relayed_validators}
+        if node.follower.sources:
+            present |= node.awaited_sites() - node.follower.absent_sites
+        return present
 
     def _names(self) -> Mapping[str, str]:
         self._known_names = self._known_names or Names(self._node.home.names_file)
@@ -186,6 +194,10 @@ class Watch:
     def _may_clocks_differ(self, facts: Facts) -> bool:
         """Whether something hints at a clock that is off, or one was that may have been corrected."""
         offsets = (*self._node.agreement.clock_distances_ms.values(), *self._clocks_ms.values())
+        if self._node.follower.is_following:  # it sees no proposals, only greetings and the last block's date
+            heartbeat_ms = self._node.chain.genesis.parameters.heartbeat_ms
+            greeted = (peer.clock_offset_ms for peer in self._node.peers.all())
+            offsets += (*greeted, max(0, facts.date_ahead_ms), min(0, facts.date_ahead_ms + heartbeat_ms))
         return facts.is_late or any(abs(offset) > facts.tolerance_ms for offset in offsets)
 
     async def _read_clock(self, peer: Peer) -> None:
@@ -238,7 +250,7 @@ class Watch:
             tolerance_ms=parameters.clock_tolerance_ms,
             late_s=self._late_s(now_s),
             patience_s=patience_s(parameters),
-            round=agreement.machine.round,
+            round=max(agreement.machine.round, node.follower.consensus_report[0]),
             stake=current_validators(node.chain.tree).stake_of(account),
             others=self._others(now_s),
             silence=agreement.silence,
@@ -266,7 +278,9 @@ class Watch:
         validators = current_validators(node.chain.tree)
         speakers = {peer.account: peer for peer in node.peers.all()}
         self._seen = {account for account in (*self._seen, *speakers) if account in validators}
-        voices, relayed = agreement.machine.voices, agreement.relayed_validators
+        is_following = node.follower.is_following
+        reported = node.follower.consensus_report[1] if is_following else frozenset()
+        voices, relayed = agreement.machine.voices | reported, agreement.relayed_validators
         found = []
         for validator in validators.validators:
             account, peer = validator.account, speakers.get(validator.account)
@@ -280,7 +294,7 @@ class Watch:
                     is_connected=peer is not None,
                     has_voted=account in voices,
                     has_left=peer is None and account in self._seen and account not in relayed,
-                    blocks_behind=0 if peer is None else max(0, node.chain.height - peer.height),
+                    blocks_behind=0 if peer is None or is_following else max(0, node.chain.height - peer.height),
                     unheard_s=None if heard_s is None else now_s - heard_s,
                     clock_ms=None if peer is None else self._clocks_ms.get(account),
                 )

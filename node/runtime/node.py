@@ -17,6 +17,7 @@ from bflnode.consensus.chain.block import Block, BlockCommit
 from bflnode.consensus.chain.transaction import Evidence
 from bflnode.consensus.codec.rejection import Premature
 from bflnode.consensus.codec.types import AccountId
+from bflnode.consensus.economy.scheduling import open_tasks
 from bflnode.consensus.store.tables import ACCOUNTS, current_edition, current_validators
 from bflnode.consensus.validators.staking import Standing, standing
 from bflnode.node.bft.callbacks import Outlets
@@ -37,6 +38,8 @@ from bflnode.node.keys.async_signing import KeyWatch, asked
 from bflnode.node.keys.private_files import close_to_others
 from bflnode.node.p2p.local_discovery import announce_locally
 from bflnode.node.p2p.messages import (
+    FINALS,
+    FOLLOW,
     MAX_VERSION_LENGTH,
     OPTIONAL_REQUESTS,
     PUSHES,
@@ -56,10 +59,13 @@ from bflnode.node.p2p.transport.network_key import load_network_key
 from bflnode.node.p2p.transport.tunnel import usable_proxy
 from bflnode.node.state.chain import Chain
 from bflnode.node.state.journal import Journal
+from bflnode.node.state.participation import awaited_sites
 from bflnode.node.state.pruning import Pruner
 from bflnode.node.state.recovery import mark_unstarted_home, open_chain, resume_signing
 from bflnode.node.sync.announcements import FinalBlocks
 from bflnode.node.sync.blob_relay import RelayingExchange
+from bflnode.node.sync.block_feed import BlockFeed
+from bflnode.node.sync.following import Follower, FollowerParts
 from bflnode.node.sync.manifests import keep_manifests
 from bflnode.node.sync.peer_access import PeerAccess
 from bflnode.node.sync.snapshots import Snapshots
@@ -74,7 +80,7 @@ from bflnode.storage.signer_wal import SignerWal
 from bflnode.storage.snapshot_store import SnapshotStore
 
 from .health_monitor import Watch
-from .router import MemberRouter
+from .router import FollowerRouter
 from .standing_advice import advice
 from .unjailing import Unjailer
 
@@ -131,8 +137,13 @@ class Node:
             lambda rejection: isinstance(rejection, Premature),
             trio.current_time,
         )
+        self.feed = BlockFeed(self.chain, self.network, self.peers, lambda: self.agreement.machine)
         self._forwarder = Forwarder(
-            self.network, self.relays, self.mempool, lambda: self.agreement.leader_accounts(LEADERS)
+            self.network,
+            self.relays,
+            self.mempool,
+            lambda: self.agreement.leader_accounts(LEADERS),
+            self.feed.is_follower,
         )
         self.agreement = AgreementDriver(
             self.chain, self.key.account, self._wal, self.mempool, self._outlets(), lost_history=self._lost_history
@@ -140,9 +151,17 @@ class Node:
         pin = configuration.sync.state_sync
         trusted = parse_trust(pin) if pin else None
         self.synchroniser = Synchroniser(self.chain, self.network, self.peers, self.agreement, trusted)
+        self.follower: Follower = self._make_follower()
         turn_s = genesis.parameters.propose_timeout_ms / 1000
         self.relay = TransactionRelay(
-            genesis.chain_id, self.network, self.peers, self.mempool, self.agreement, turn_s, self.relays
+            genesis.chain_id,
+            self.network,
+            self.peers,
+            self.mempool,
+            self.agreement,
+            turn_s,
+            self.relays,
+            routes=self.follower,
         )
         self.accusations = Accusations(home.evidence, self.chain, self.key, self.relay.submit)
         self.exchange = RelayingExchange(
@@ -150,12 +169,42 @@ class Node:
         )
         self.participant = self._make_participant(stack)
         self.final_blocks = FinalBlocks(
-            self.key.account, self.chain, self.network, self.peers, self.agreement, self.synchroniser
+            self.key.account,
+            self.chain,
+            self.network,
+            self.peers,
+            self.agreement,
+            self.synchroniser,
+            self.follower.consensus_peers,
         )
         self.unjailer = self._make_unjailer()
         self.watch = Watch(self)
         self._standing: Standing | None = None
-        self._switchboard = MemberRouter(
+        self._switchboard = self._make_router()
+
+    def _make_follower(self) -> Follower:
+        parts = FollowerParts(
+            chain=self.chain,
+            network=self.network,
+            peers=self.peers,
+            agreement=self.agreement,
+            synchroniser=self.synchroniser,
+            feed=self.feed,
+            relay_subscribers=self.relays.subscribers,
+            awaited_sites=self.awaited_sites,
+        )
+        follower = Follower(parts)
+        self.peers.discovery.wants_peers = follower.wants_peers
+        return follower
+
+    def awaited_sites(self) -> set[AccountId]:
+        """The sites for which open tasks wait."""
+        return {site for task in open_tasks(self.chain.tree) for site in awaited_sites(self.chain.tree, task)}
+
+    def _make_router(self) -> FollowerRouter:
+        return FollowerRouter(
+            feed=self.feed,
+            follower=self.follower,
             access=self.access,
             relays=self.relays,
             forwarder=self._forwarder,
@@ -176,9 +225,10 @@ class Node:
             identity_seed=self.home.load_peer_seed(),
             listen=(f"{host_part(p2p.host)}/tcp/{p2p.port}",),
             topics=(transactions_topic(chain_id), blocks_topic(chain_id)),
-            pushes=PUSHES,
-            requests=(*REQUESTS, *OPTIONAL_REQUESTS),
+            pushes=(*PUSHES, FINALS),
+            requests=(*REQUESTS, *OPTIONAL_REQUESTS, FOLLOW),
             max_peers=p2p.max_peers,
+            max_followers=p2p.max_followers,
             reserved_peers=RESERVED_FOR_VALIDATORS,
             max_connections_per_address=p2p.max_connections_per_address,
             network_key=load_network_key(self.home, self.configuration),
@@ -198,6 +248,7 @@ class Node:
             has_account=self._has_account,
             refusal=lambda account: self.access.refusal(account),  # noqa: PLW0108 - `access` is created later
             max_peers=self.configuration.p2p.max_peers,
+            max_followers=self.configuration.p2p.max_followers,
             external_host=self.configuration.p2p.external_host,
         )
 
@@ -212,7 +263,7 @@ class Node:
     def _outlets(self) -> Outlets:
         return Outlets(
             push=self.network.push,
-            peers=self.peers.accounts,
+            peers=lambda: self.follower.consensus_peers(),  # noqa: PLW0108 - `follower` is created later
             punish=self.network.punish,
             is_banned=self.network.is_banned,
             decided=self._decided,
@@ -299,6 +350,7 @@ class Node:
             nursery.start_soon(self.key_watch.run, self.agreement.sign_again)
             nursery.start_soon(self.accusations.run)
             nursery.start_soon(self.synchroniser.run)
+            nursery.start_soon(self.follower.run)
             nursery.start_soon(self.relay.run)
             nursery.start_soon(self.participant.run)
             nursery.start_soon(self.scorer.run)
@@ -332,6 +384,7 @@ class Node:
         """A block is final here."""
         _log.info("block %d %s: %d transactions", block.height, block.id.hex()[:12], len(block.transactions))
         self.snapshots.note(block.height)
+        self.feed.publish(block, commit)
         self.final_blocks.announce(block, commit)
         self._review()
 

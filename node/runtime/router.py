@@ -22,6 +22,8 @@ from bflnode.node.p2p.messages import (
     BUNDLES,
     CERTIFICATES,
     CHUNKS,
+    FINALS,
+    FOLLOW,
     HELLO,
     LIGHT_CHAINS,
     LOCATE,
@@ -49,7 +51,9 @@ from bflnode.node.p2p.relays import Relays
 from bflnode.node.state.chain import Chain
 from bflnode.node.sync.announcements import FinalBlocks
 from bflnode.node.sync.blob_relay import RelayingExchange
+from bflnode.node.sync.block_feed import BlockFeed
 from bflnode.node.sync.exchange import Exchange
+from bflnode.node.sync.following import Follower
 from bflnode.node.sync.peer_access import PeerAccess
 from bflnode.node.sync.snapshots import Snapshots, serve_light_chain
 from bflnode.node.sync.synchroniser import Synchroniser, serve_blocks
@@ -211,6 +215,38 @@ class MemberRouter(Switchboard):
     async def _on_greeted(self, peer: PeerId) -> None:
         await self.access.introduce(peer)
         await Switchboard._on_greeted(self, peer)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class FollowerRouter(MemberRouter):
+    """Adds the protocols between followers and the nodes that serve them."""
+
+    feed: BlockFeed
+    follower: Follower
+
+    def on_push(self, protocol: str, sender: PeerId, data: bytes) -> None:
+        """Take a pushed message, which may be a final block."""
+        if protocol == FINALS:
+            self.follower.take_block(sender, data)
+        else:
+            MemberRouter.on_push(self, protocol, sender, data)
+
+    async def on_request(self, protocol: str, sender: PeerId, data: bytes) -> bytes:
+        """Answer a peer, which may subscribe to final blocks."""
+        if protocol != FOLLOW or self.peers.get(sender) is None:
+            return await MemberRouter.on_request(self, protocol, sender, data)
+        self.access.require_served(sender)
+        return self.feed.answer(sender, data, self.synchroniser.notice)
+
+    async def on_disconnected(self, peer: PeerId) -> None:
+        """A peer is gone, with the subscriptions of both sides."""
+        self.feed.forget(peer)
+        self.follower.forget(peer)
+        await MemberRouter.on_disconnected(self, peer)
+
+    async def _on_greeted(self, peer: PeerId) -> None:
+        self.follower.greeted()
+        await MemberRouter._on_greeted(self, peer)
 
 
 _PUSHES: Mapping[str, Callable[[Switchboard, PeerId, bytes], None]] = {

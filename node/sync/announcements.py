@@ -4,6 +4,7 @@ How a node that lacks blocks gets them is `synchroniser`'s business.
 """
 
 import contextlib
+from collections.abc import Callable, Iterable
 
 import trio
 
@@ -15,7 +16,7 @@ from bflnode.consensus.store.tables import current_validators, previous_validato
 from bflnode.consensus.tendermint.messages import AgreementStatus, Step
 from bflnode.node.bft.driver import AgreementDriver, FinalBlockReceived
 from bflnode.node.p2p.messages import MAX_GOSSIP_BYTES, STATUS, FinalBlock, blocks_topic
-from bflnode.node.p2p.network import Network
+from bflnode.node.p2p.network import Network, PeerId
 from bflnode.node.p2p.peers import Peers
 from bflnode.node.state.chain import Chain
 
@@ -29,7 +30,7 @@ TELL_PAUSE_S = 1.0
 
 
 class FinalBlocks:
-    """What one node says and hears of final blocks."""
+    """What one node says and hears of final blocks. `audience` gives the peers that are told; by default all."""
 
     def __init__(
         self,
@@ -39,7 +40,9 @@ class FinalBlocks:
         peers: Peers,
         agreement: AgreementDriver,
         synchroniser: Synchroniser,
+        audience: Callable[[], Iterable[PeerId]] | None = None,
     ) -> None:
+        self._audience = audience or peers.ids
         self._account = account
         self._chain = chain
         self._network = network
@@ -77,7 +80,7 @@ class FinalBlocks:
             return
         self._told_s = now_s
         status = AgreementStatus(self._chain.height + 1, 0, Step.PROPOSE, ()).to_bytes()
-        for peer in self._peers.ids():
+        for peer in self._audience():
             self._network.push(peer, STATUS, status)
 
     def hear(self, final: FinalBlock) -> bool:

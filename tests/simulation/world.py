@@ -14,6 +14,7 @@ from bflnode.consensus.codec.types import TransactionId
 
 from .byzantine import Careless, SilentLeader, Traitor, Vice
 from .disk import SimulatedDisk, System
+from .following import with_following
 from .learner import Client, Habit
 from .network import CALM, Network, Weather
 from .oracle import Bookkeeper, Oracle
@@ -63,6 +64,7 @@ class Setting:
         company_ms: how long leaders wait for more transactions.
         tasks: further tasks of the genesis.
         newcomers: how many of the last clients have no account in the genesis.
+        follows: whether nodes without a stake are followers; otherwise they get all votes, as released nodes do.
     """
 
     keys: tuple[SecretKey, ...]
@@ -86,6 +88,7 @@ class Setting:
     company_ms: int = 0
     tasks: tuple[GenesisTask, ...] = ()
     newcomers: int = 0
+    follows: bool = False
 
     @property
     def cast(self) -> Cast:
@@ -194,7 +197,8 @@ class World:
             )
             disk = SimulatedDisk(system, random)
             clock = setting.clocks.get(first) or Clock()
-            node = NODE_CLASSES[setting.faults.get(first)](around, number, client, disk, clock)
+            kind = NODE_CLASSES[setting.faults.get(first)]
+            node = (with_following(kind) if setting.follows else kind)(around, number, client, disk, clock)
             if isinstance(node, Traitor):
                 node.vices = setting.vices.get(first, node.vices)
             self.nodes[number] = node

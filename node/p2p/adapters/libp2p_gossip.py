@@ -167,6 +167,11 @@ class RepairedGossipSub(GossipSub):
             if message is not None:
                 self.send_rpc(sender_peer_id, rpc_pb2.RPC(publish=[message]))
 
+    async def leave(self, topic: str) -> None:
+        """Leave a topic's mesh. The library iterates over the mesh while other tasks may change it."""
+        for peer in self.mesh.pop(topic, ()):
+            await self.emit_prune(topic, peer, self.do_px, True)
+
     def _notify_mesh_peer_added(self, peer_id: ID, topic: str) -> None:
         super()._notify_mesh_peer_added(peer_id, topic)
         self.mesh_grew.set()

@@ -63,12 +63,14 @@ class Places:
 
     Attributes:
         worth_of: what a peer is to the node, connected or not.
+        followers: how many connected members have a follower's place now, in addition to `max_peers`.
     """
 
     def __init__(
         self, max_peers: int, beside: int, worth_of: Callable[[PeerId], Worth], clock: Callable[[], float]
     ) -> None:
         self.worth_of = worth_of
+        self.followers: Callable[[], int] = lambda: 0
         self._max_peers = max_peers
         self._beside = beside
         self._clock = clock
@@ -103,17 +105,19 @@ class Places:
         """
         worths = {known: self.worth_of(known) for known in sessions}
         others = {known for known, worth in worths.items() if worth is not Worth.RESERVED}
+        followers = self.followers()
         if self.worth_of(peer) is Worth.RESERVED:
-            if connections.total() <= most or not others:
+            if connections.total() <= most + USUAL_CONNECTIONS * followers or not others:
                 return Placement()
             return Placement(displaced=min(others, key=lambda known: (worths[known], -sessions[known].started_at)))
         total = sum(connections[known] for known in others | {peer})
-        is_new, most_others = peer not in sessions, self._max_peers + self._beside
-        if total <= self._max_peers + most_others and (not is_new or len(others) < most_others):
+        places = self._max_peers + followers
+        is_new, most_others = peer not in sessions, places + self._beside
+        if total <= places + most_others and (not is_new or len(others) < most_others):
             return Placement()
         displaced = self._dispensable(others, worths, sessions, connections) if is_new else None
         if displaced is None:
-            return Placement(f"full: there are {self._max_peers} peers already")
+            return Placement(f"full: there are {places} peers already")
         return Placement(displaced=displaced)
 
     def _dispensable(

@@ -35,6 +35,7 @@ class Gate:
         clock: in seconds.
         max_sockets: of all addresses together, but for reserved ones.
         is_reserved: whether an IP address may have more.
+        extra_sockets: added to `max_sockets` now, for connected followers.
     """
 
     def __init__(
@@ -45,7 +46,9 @@ class Gate:
         *,
         max_sockets: int = sys.maxsize,
         is_reserved: Callable[[str], bool] = lambda _address: False,
+        extra_sockets: Callable[[], int] = lambda: 0,
     ) -> None:
+        self._extra_sockets = extra_sockets
         self.is_banned = is_banned
         self._max_connections = max_connections
         self._max_sockets = max_sockets
@@ -84,7 +87,7 @@ class Gate:
         if self._handshakes[address] >= MAX_HANDSHAKES_PER_ADDRESS:
             return "too-many-handshakes"
         may_go_beyond = self._open[address] < MAX_RESERVED_PER_ADDRESS and self._is_reserved(address)
-        if self._open.total() >= self._max_sockets and not may_go_beyond:
+        if self._open.total() >= self._max_sockets + self._extra_sockets() and not may_go_beyond:
             return "full"
         if self._rates.delay_s(address, _ACCEPT) is None:
             return "too-fast"

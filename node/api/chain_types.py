@@ -248,6 +248,8 @@ class Peer(TypedDict):
     height: int
     version: str
     is_validator: bool
+    is_source: bool
+    is_follower: bool
     addresses: list[str]
     ip: str | None
     outbound: bool

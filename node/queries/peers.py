@@ -29,6 +29,8 @@ def network_information(node: "Node") -> chain_types.Network:
             "height": peer.height,
             "version": peer.version,
             "is_validator": peer.account in validators,
+            "is_source": peer.id in node.follower.sources,
+            "is_follower": node.feed.is_follower(peer.id),
             "addresses": list(peer.addresses),
             "ip": node.network.remote_address(peer.id),
             "outbound": node.network.dialled_address(peer.id) is not None,

@@ -47,14 +47,7 @@ LAYOUT = [
 
 def test_the_page_names_exactly_the_protocols_that_there_are() -> None:
     named = set(re.findall(r"/bflnode/[a-z-]+/\d+", PAGE))
-    assert named == {
-        *messages.PUSHES,
-        *messages.REQUESTS,
-        *messages.OPTIONAL_REQUESTS,
-        NOTICE,
-        messages.FOLLOW,
-        messages.FINALS,
-    }
+    assert named == {*messages.PUSHES, *messages.REQUESTS, *messages.OPTIONAL_REQUESTS, NOTICE}
 
 
 def test_the_page_names_every_kind_of_transaction_with_its_number() -> None:

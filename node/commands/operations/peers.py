@@ -158,13 +158,14 @@ def _list_connected(home: "Home", as_json: bool) -> None:
 
 def _render_peers(answer: "chain_types.Network") -> None:
     table(
-        ["peer id", "account", "height", "validator", "version", "clock skew", "address"],
+        ["peer id", "account", "height", "validator", "feed", "version", "clock skew", "address"],
         [
             (
                 peer["node_id"],
                 short(peer["account"]),
                 peer["height"],
                 peer["is_validator"],
+                "source" if peer.get("is_source") else "follower" if peer.get("is_follower") else "-",
                 peer["version"],
                 f"{peer['clock_offset_ms'] / 1000:+.1f} s",
                 peer["addresses"][0] if peer["addresses"] else peer["ip"],

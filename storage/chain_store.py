@@ -15,11 +15,12 @@
 Heights are 8 bytes, big-endian, so that keys sort by height. A block is applied by one synced `WriteBatch` that holds
 all of it, the tip included: after a crash it is there or it isn't. Whether a block is valid is `ledger`'s question;
 models are in `blob_store`, what this node has signed is in the signer's log. A chain that starts from a snapshot has
-the header and commit of its base, and blocks above it only. LevelDB's repair is never called: it makes
-something that opens out of whatever is left, and a chain with holes is worse than one that has to be fetched again.
+the header and commit of its base, and blocks above it only; `block_pruning` raises the base. LevelDB's repair is never
+called: it makes something that opens out of whatever is left, and a chain with holes is worse than one that has to be
+fetched again.
 """
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
 from pathlib import Path
 from threading import Lock
@@ -39,6 +40,13 @@ from bflnode.consensus.store.archive import History
 from bflnode.consensus.store.tables import ACCOUNTS, PREVIOUS_VALIDATORS, VALIDATORS, Account, Validators
 from bflnode.consensus.store.tree import Changes, StateReader, StateTree
 
+from .block_pruning import BALANCE as BALANCE
+from .block_pruning import BLOCK as BLOCK
+from .block_pruning import BY_ID as BY_ID
+from .block_pruning import BY_TRANSACTION as BY_TRANSACTION
+from .block_pruning import COMMIT as COMMIT
+from .block_pruning import HEADER as HEADER
+from .block_pruning import delete_blocks, stored_heights
 from .errors import CorruptStore, MissingError, StorageError
 from .failpoints import Operation, after, before
 from .frozen_state import STATE, FrozenState
@@ -48,7 +56,6 @@ from .task_archives import TaskArchives, mark_missing
 SCHEMA = b"1"
 """Version of the layout above; another one is refused, since its records would be misread."""
 
-HEADER, BLOCK, COMMIT, BY_ID, BY_TRANSACTION, BALANCE = b"h", b"b", b"c", b"i", b"t", b"a"
 VALIDATOR_SET = b"v"
 META_SCHEMA, META_CHAIN, META_GENESIS, META_TIP, META_BASE = b"m schema", b"m chain", b"m genesis", b"m tip", b"m base"
 
@@ -246,7 +253,7 @@ class ChainStore:
         ):
             for key in keys:
                 table = key[:1]
-                if table in due:
+                if table in due and not 0 < int.from_bytes(key[1:]) < self.base + (table == BLOCK):
                     if key[1:] != _number(due[table]):
                         found = int.from_bytes(key[1:])
                         raise self._corrupt(f"{names[table]} {due[table]} should follow, but {found} does")
@@ -318,6 +325,30 @@ class ChainStore:
             batch.write()
             self._tip = self._read_tip()
 
+    def prune_blocks(self, base: int, step: Callable[[], None] = lambda: None) -> int:
+        """Make the chain start from a later height, whose snapshot the caller keeps; returns the blocks deleted.
+
+        Raises:
+            StorageError: the disk is at fault, or a stored block is damaged.
+        """
+        assert self.base <= base <= self._tip.height, f"from {self.base} to {base}, the tip is {self._tip.height}"
+        with leveldb_errors(self.path, f"pruning the blocks up to {base}"):
+            self._database.put(META_BASE, _number(base), sync=True)
+            self.base = base
+            try:
+                return delete_blocks(self._database, base, step)
+            except Rejection as rejection:
+                raise self._corrupt(f"a block up to {base} cannot be read: {rejection}") from rejection
+
+    def height_between(self, low: int, high: int) -> int:
+        """A height near the middle of two others whose header is here, if there is one; for `make_light_chain`."""
+        middle = (low + high) // 2
+        if middle >= self.base:
+            return middle
+        with leveldb_errors(self.path, "reading the chain store"):
+            heights = stored_heights(self._database, low + 1, min(high, self.base + 1))
+        return heights[len(heights) // 2] if heights else middle
+
     def tip(self) -> Tip:
         """The last block."""
         return self._tip
@@ -363,7 +394,7 @@ class ChainStore:
         Another thread may be writing a block: until it is the tip, what is in it is in no block.
         """
         place = self._get(BY_TRANSACTION + transaction_id)
-        if place is None or int.from_bytes(place[:8]) > self._tip.height:
+        if place is None or not self.base < int.from_bytes(place[:8]) <= self._tip.height:
             return None
         return int.from_bytes(place[:8]), int.from_bytes(place[8:])
 
@@ -470,13 +501,12 @@ class ChainStore:
         return value
 
     def _record(self, table: bytes, height: int, kind: type[RecordType], max_bytes: int) -> RecordType:
-        lowest = self.base + (table == BLOCK)
-        if 1 <= height < lowest:
-            raise self._before_base(f"block {height}")
         if not 1 <= height <= self._tip.height:
             remedy = "Ask for a height from 1 up to the tip, or wait until the node has synced"
             raise MissingError(self.path, f"there is no block {height}, the tip is {self._tip.height}", remedy)
         data = self._get(table + _number(height))
+        if height < self.base + (table == BLOCK) and (data is None or table == BLOCK):  # pruning may just have begun
+            raise self._before_base(f"block {height}")
         name = kind.__name__.lower()
         if data is None:
             raise self._corrupt(f"the {name} of height {height} is missing below the tip {self._tip.height}")
@@ -522,7 +552,7 @@ class ChainStore:
 
     def _before_base(self, what: str) -> MissingError:
         cause = f"{what} is not here: this node's chain starts from a snapshot at height {self.base}"
-        return MissingError(self.path, cause, "Ask a node that keeps the whole chain")
+        return MissingError(self.path, cause, "Ask a node that keeps the whole chain (storage.keep_blocks = 0)")
 
     def _corrupt(self, cause: str) -> CorruptStore:
         return CorruptStore(self.path, cause, START_OVER)

@@ -1,6 +1,6 @@
 """Snapshots on disk: the state after some heights, for nodes that join.
 
-    ROOT/HEIGHT.snapshot    canonical record: header, commit, id of the state's file
+    ROOT/HEIGHT.snapshot    canonical record: header, commit, ids of the parts of the state's file
     ROOT/blobs/             the files, by content; unfinished downloads too (see `blob_store`)
     ROOT/temporary/         being written; whatever is left there by a crash is removed on opening
 
@@ -12,18 +12,33 @@ store (the holder of the home's lock), its threads may share it. Formats are `bf
 import os
 import tempfile
 from collections.abc import Collection, Iterable, Iterator
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
+from itertools import groupby
+from operator import itemgetter
 from pathlib import Path
 from threading import Lock
 
 from bflnode.consensus.chain.block import BlockCommit, Header
-from bflnode.consensus.codec.rejection import Rejection
-from bflnode.consensus.store.snapshot import MAX_SNAPSHOT_BYTES, PIECE_BYTES, SNAPSHOT_VERSION, Snapshot, write_entries
+from bflnode.consensus.codec.blob import MAX_BLOB_BYTES
+from bflnode.consensus.codec.rejection import Reason, Rejection
+from bflnode.consensus.store.snapshot import (
+    MAX_ENTRIES,
+    MAX_PARTS,
+    MAX_SNAPSHOT_BYTES,
+    PIECE_BYTES,
+    SNAPSHOT_VERSION,
+    Snapshot,
+    write_entries,
+)
 
+from .blob_files import stage
 from .blob_store import BlobStore
 from .errors import disk_errors
 
 RECORD_SUFFIX, BLOBS, TEMPORARY = ".snapshot", "blobs", "temporary"
+
+PART_BYTES = MAX_BLOB_BYTES
+"""Parts are as large as possible, so that older peers can fetch every snapshot that they could before."""
 
 
 class SnapshotStore:
@@ -58,16 +73,22 @@ class SnapshotStore:
             entries: the whole state in key order; read once, never held at once.
 
         Raises:
-            Rejection: TOO_LARGE, the state is larger than a blob may be.
+            Rejection: TOO_LARGE, the state has too many entries or parts.
             StorageError: the disk is full or at fault.
         """
         counted = _Counted(entries)
-        with disk_errors(self.root, "writing a snapshot"), self._temporary() as temporary:
-            with temporary.open("wb") as file:
-                file.writelines(write_entries(counted))
+        with disk_errors(self.root, "writing a snapshot"), ExitStack() as stack:
+            paths = []
+            for _, pieces in groupby(_in_parts(write_entries(counted)), key=itemgetter(0)):
+                paths.append(stack.enter_context(self._temporary()))
+                with paths[-1].open("wb") as file:
+                    file.writelines(piece for _, piece in pieces)
+            if len(paths) > MAX_PARTS or counted.number > MAX_ENTRIES:
+                raise Rejection(Reason.TOO_LARGE, parts=len(paths), entries=counted.number)
+            staged = stage(paths)
             with self._changing:
-                state = self.blobs.put_file(temporary)
-                snapshot = Snapshot(SNAPSHOT_VERSION, header, commit, counted.number, state)
+                first, *further = map(self.blobs.adopt, staged)
+                snapshot = Snapshot(SNAPSHOT_VERSION, header, commit, counted.number, first, tuple(further))
                 self._put(snapshot)
         return snapshot
 
@@ -81,7 +102,7 @@ class SnapshotStore:
             self._put(snapshot)
 
     def _put(self, snapshot: Snapshot) -> None:
-        assert self.blobs.has(snapshot.state), "the file comes first"
+        assert self._has_file(snapshot), "the file comes first"
         with disk_errors(self.root, "writing a snapshot"), self._temporary() as temporary:
             with temporary.open("wb") as file:
                 file.write(snapshot.to_bytes())
@@ -102,7 +123,10 @@ class SnapshotStore:
         """Records that can be read and whose file is here."""
         with disk_errors(self.root, "listing the snapshots"):
             read = {path: _read(path) for path in self.root.glob(f"*{RECORD_SUFFIX}")}
-        return {path: found for path, found in read.items() if found is not None and self.blobs.has(found.state)}
+        return {path: found for path, found in read.items() if found is not None and self._has_file(found)}
+
+    def _has_file(self, snapshot: Snapshot) -> bool:
+        return all(map(self.blobs.has, snapshot.parts))
 
     def size(self, snapshot: Snapshot) -> int:
         """Size of a snapshot's file in bytes.
@@ -110,7 +134,7 @@ class SnapshotStore:
         Raises:
             MissingError: it has been deleted.
         """
-        return self.blobs.size(snapshot.state)
+        return sum(map(self.blobs.size, snapshot.parts))
 
     def pieces(self, snapshot: Snapshot) -> Iterator[bytes]:
         """The file of a snapshot, in pieces; checked on its first use since opening.
@@ -119,10 +143,10 @@ class SnapshotStore:
             MissingError: it has been deleted, or was found corrupt and has been moved aside.
             StorageError: the disk is at fault.
         """
-        path = self.blobs.path(snapshot.state)
-        with disk_errors(path, "reading a snapshot"), path.open("rb") as file:
-            while piece := file.read(PIECE_BYTES):
-                yield piece
+        for path in map(self.blobs.path, snapshot.parts):
+            with disk_errors(path, "reading a snapshot"), path.open("rb") as file:
+                while piece := file.read(PIECE_BYTES):
+                    yield piece
 
     def delete(self, height: int) -> bool:
         """Remove a snapshot; says whether it was there.
@@ -134,13 +158,16 @@ class SnapshotStore:
         self._keep([snapshot.height for snapshot in self.list() if snapshot.height != height])
         return was_here
 
-    def prune(self, kept: int, *, always: int = 0, end: int | None = None) -> tuple[int, ...]:
+    def prune(
+        self, kept: int, *, always: int = 0, end: int | None = None, spared: Collection[int] = ()
+    ) -> tuple[int, ...]:
         """Remove all but the latest snapshots.
 
         Args:
             kept: how many stay, at least one.
             always: height of one that stays besides them.
             end: where the chain ends: snapshots of blocks that were taken off it, or are yet to come again, go.
+            spared: heights of further ones that stay.
 
         Returns:
             The heights that were removed, ascending.
@@ -150,7 +177,7 @@ class SnapshotStore:
         """
         heights = [snapshot.height for snapshot in self.list()]
         of_chain = [height for height in heights if height != always and (end is None or height <= end)]
-        staying = {*of_chain[-kept:], always}
+        staying = {*of_chain[-kept:], always, *spared}
         self._keep(staying)
         return tuple(height for height in heights if height not in staying)
 
@@ -162,7 +189,7 @@ class SnapshotStore:
                 if path not in found or found[path].height not in heights:
                     path.unlink(missing_ok=True)
             self._sync()
-            named = {snapshot.state for snapshot in self._found().values()}
+            named = {part for snapshot in self._found().values() for part in snapshot.parts}
             for blob in self.blobs.list():
                 if blob not in named:
                     self.blobs.delete(blob)
@@ -188,6 +215,18 @@ class SnapshotStore:
             os.fsync(descriptor)
         finally:
             os.close(descriptor)
+
+
+def _in_parts(pieces: Iterable[bytes]) -> Iterator[tuple[int, bytes]]:
+    """Pieces with the number of their part; one that crosses the end of a part is cut there."""
+    position = 0
+    for piece in pieces:
+        rest = piece
+        while rest:
+            number, offset = divmod(position, PART_BYTES)
+            taken, rest = rest[: PART_BYTES - offset], rest[PART_BYTES - offset :]
+            position += len(taken)
+            yield number, taken
 
 
 class _Counted:

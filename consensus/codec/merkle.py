@@ -35,7 +35,7 @@ def root_of_hashes(leaf_hashes: Sequence[Hash]) -> Hash:
         return Hash(sha256().digest())
     level = leaf_hashes
     while len(level) > 1:
-        level = _parents(level)
+        level = parent_level(level)
     return level[0]
 
 
@@ -83,7 +83,7 @@ class StandingTree:
         assert len(leaves).bit_count() == 1, f"{len(leaves)} leaves"
         self._levels = [[leaf_hash(leaf) for leaf in leaves]]
         while len(self._levels[-1]) > 1:
-            self._levels.append(_parents(self._levels[-1]))
+            self._levels.append(parent_level(self._levels[-1]))
 
     def __copy__(self) -> "StandingTree":
         tree = StandingTree.__new__(StandingTree)
@@ -132,7 +132,7 @@ def proof_of_hashes(leaf_hashes: Sequence[Hash], index: int) -> tuple[Hash, ...]
         sibling = index ^ 1
         if sibling < len(level):
             proof.append(level[sibling])
-        level = _parents(level)
+        level = parent_level(level)
         index //= 2
     return tuple(proof)
 
@@ -170,7 +170,7 @@ def verify_inclusion(leaf: Hash, index: int, size: int, proof: Sequence[Hash], r
         raise Rejection(Reason.WRONG_ROOT, computed=node, expected=root)
 
 
-def _parents(level: Sequence[Hash]) -> list[Hash]:
+def parent_level(level: Sequence[Hash]) -> list[Hash]:
     """The next level up; a node without sibling moves up as it is."""
     parents = [_parent(level[index], level[index + 1]) for index in range(0, len(level) - 1, 2)]
     if len(level) % 2:

@@ -16,7 +16,7 @@ What belongs here: verifying a chain of steps, and choosing a short one. What is
 `proof_file`'s; where headers are found is `node`'s; what a forged chain proves against who signed it, `forgery`'s.
 """
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from itertools import pairwise
 from typing import Annotated, Protocol, Self
@@ -215,18 +215,25 @@ def verify_step(trusted: TrustedBlock, signed: SignedHeader, sets: Mapping[Hash,
         _require_overlap(_find_set(sets, trusted.next_validators_hash), own, trusted.height, commit)
 
 
-def make_light_chain(source: HeaderSource, genesis: Genesis, start: int, target: int) -> LightChain:
+def _middle(low: int, high: int) -> int:
+    return (low + high) // 2
+
+
+def make_light_chain(
+    source: HeaderSource, genesis: Genesis, start: int, target: int, *, between: Callable[[int, int], int] = _middle
+) -> LightChain:
     """Choose a short chain of steps from the block at `start` (0: the genesis) to the one at `target`.
 
     Halves the distance until a step holds, as CometBFT's light client does, then leaves out what a longer step spares.
-    One step is enough while less than two thirds of the stake has changed hands.
+    One step is enough while less than two thirds of the stake has changed hands. A source that lacks some headers
+    gives `between`, which chooses a height that it has between two others.
 
     Raises:
         Rejection: LIMIT if more than `MAX_STEPS` are needed, PRUNED if the source doesn't know a set on the way.
     """
     assert 0 <= start <= target, f"no steps lead from block {start} to block {target}"
     trusted = TrustedBlock.of_header(source.header(start)) if start else TrustedBlock.of_genesis(genesis)
-    path = _halved(source, trusted, target)
+    path = _halved(source, trusted, target, between)
     steps = _without_detours(source, trusted, path)
     if len(steps) > MAX_STEPS:
         raise Rejection(Reason.LIMIT, steps=len(steps), limit=MAX_STEPS)
@@ -323,7 +330,9 @@ def _trusted_weight(trusted: ValidatorSet, own: ValidatorSet, commit: BlockCommi
     return trusted.weight_of(own.validators[entry.index].account for entry in commit.signatures)
 
 
-def _halved(source: HeaderSource, start: TrustedBlock, target: int) -> list[SignedHeader]:
+def _halved(
+    source: HeaderSource, start: TrustedBlock, target: int, between: Callable[[int, int], int]
+) -> list[SignedHeader]:
     """Steps that hold, found by trying half the distance wherever one doesn't."""
     path: list[SignedHeader] = []
     believed = start
@@ -335,7 +344,7 @@ def _halved(source: HeaderSource, start: TrustedBlock, target: int) -> list[Sign
             believed = TrustedBlock.of_header(signed.header)
             heights.pop()
         else:
-            heights.append((believed.height + heights[-1]) // 2)
+            heights.append(between(believed.height, heights[-1]))
     return path
 
 

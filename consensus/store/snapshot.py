@@ -2,12 +2,13 @@
 
     file      = entry*                                        keys strictly ascending
     entry     = [u32 size of the key][u32 size of the value][key][value]      big-endian
-    snapshot  = [version, header, commit, number of entries, blob id of the file]
+    snapshot  = [version, header, commit, number of entries, blob id of the file, further parts?]
 
 All nodes make the same file at one height, so it is a blob that can be fetched in chunks from several of them at once;
-only their commits may differ. Nothing a snapshot says needs to be believed: the file must lead to the header's state
-root, and the commit is checked by the validators that the state itself names. Which header to trust is the business of
-whoever asks.
+only their commits may differ. A file above the size of a blob is cut into parts of that size.
+
+Nothing a snapshot says needs to be believed: the file must lead to the header's state root, and the commit is checked
+by the validators that the state itself names. Which header to trust is the business of whoever asks.
 
 What belongs here: formats and checks. Files are `storage.snapshot_store`'s, when to make them `node`'s.
 """
@@ -22,7 +23,7 @@ from bflnode.consensus.chain.finality import verify_final
 from bflnode.consensus.codec.merkle import GrowingRoot, merkle_root
 from bflnode.consensus.codec.records import Record
 from bflnode.consensus.codec.rejection import Reason, Rejection
-from bflnode.consensus.codec.types import Between, BlobId, ChainId, Hash
+from bflnode.consensus.codec.types import AtMost, Between, BlobId, ChainId, Hash
 
 from .tables import previous_validators
 from .tree import BUCKETS, StateTree, bucket_of, entry_hash
@@ -33,7 +34,10 @@ MAX_SNAPSHOT_BYTES = 64 * 1024
 """Largest record: a header, and a commit of 256 signatures, which is 18 KiB."""
 
 MAX_ENTRIES = 2**24
-"""Most entries of a state: far more than fit into the largest blob in practice."""
+"""Most entries of a state: about 6 GB of ours, which a node holds in memory several times over."""
+
+MAX_PARTS = 64
+"""Most parts of a file: 64 GiB, more than any node can hold in memory."""
 
 MAX_KEY_BYTES = 1024
 """Longest key; ours are below a hundred bytes."""
@@ -56,7 +60,8 @@ class Snapshot(Record):
         header: of the block.
         commit: that makes the block final.
         entries: how many the state has.
-        state: content id of the file with the entries.
+        state: content id of the file with the entries, or of its first part.
+        further_parts: content ids of its other parts. Versions before 0.4.0 cannot read a snapshot that has any.
     """
 
     version: Annotated[int, Between(SNAPSHOT_VERSION, SNAPSHOT_VERSION)]
@@ -64,6 +69,12 @@ class Snapshot(Record):
     commit: BlockCommit
     entries: Annotated[int, Between(1, MAX_ENTRIES)]
     state: BlobId
+    further_parts: Annotated[tuple[BlobId, ...], AtMost(MAX_PARTS - 1)] = ()
+
+    @property
+    def parts(self) -> tuple[BlobId, ...]:
+        """The blobs whose concatenation is the file."""
+        return (self.state, *self.further_parts)
 
     @property
     def height(self) -> int:

@@ -10,7 +10,7 @@ Which keys there are, and what they mean, is said where their tables are declare
 
 from bisect import bisect_left, insort
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from copy import copy
 from dataclasses import dataclass, field
 from functools import lru_cache
@@ -18,7 +18,7 @@ from hashlib import sha256
 from typing import Any, Generic, Protocol, TypeVar
 
 from bflnode.consensus.codec.encoding import encode
-from bflnode.consensus.codec.merkle import StandingTree, leaf_hash, root_of_hashes
+from bflnode.consensus.codec.merkle import StandingTree, leaf_hash, parent_level, root_of_hashes
 from bflnode.consensus.codec.records import Record
 from bflnode.consensus.codec.rejection import Rejection
 from bflnode.consensus.codec.types import Hash
@@ -58,25 +58,52 @@ class StateReader(Protocol):
 
 @dataclass(slots=True)
 class _Bucket:
-    """The entries of one bucket: keys in order, and the hash of each entry's leaf."""
+    """The entries of one bucket: keys in order, and the hash of each entry's leaf.
+
+    Attributes:
+        levels: the inner nodes of the last `root`, lowest first. The lists are shared with copies, and never changed.
+        changed: the positions whose value has changed since.
+        moved: the first position whose entry has moved since, by an insertion or a deletion; None if none has.
+    """
 
     keys: list[bytes] = field(default_factory=list)
     hashes: list[Hash] = field(default_factory=list)
+    levels: Sequence[Sequence[Hash]] = ()
+    changed: frozenset[int] = frozenset()
+    moved: int | None = None
 
     def __copy__(self) -> "_Bucket":
-        return _Bucket(self.keys.copy(), self.hashes.copy())
+        return _Bucket(self.keys.copy(), self.hashes.copy(), self.levels, self.changed, self.moved)
 
     def change(self, key: bytes, value: bytes | None) -> None:
         index = bisect_left(self.keys, key)
         is_present = index < len(self.keys) and self.keys[index] == key
-        if value is None:
-            if is_present:
-                del self.keys[index], self.hashes[index]
-        elif is_present:
+        if is_present and value is not None:
             self.hashes[index] = entry_hash(key, value)
-        else:
+            self.changed |= {index}
+            return
+        if value is not None:
             self.keys.insert(index, key)
             self.hashes.insert(index, entry_hash(key, value))
+        elif is_present:
+            del self.keys[index], self.hashes[index]
+        self.moved = index if self.moved is None else min(self.moved, index)
+
+    def root(self) -> Hash:
+        """The bucket's root. Only the nodes above changed or moved entries are hashed again."""
+        level: Sequence[Hash] = self.hashes
+        changed, moved = self.changed, len(level) if self.moved is None else self.moved
+        levels: list[Sequence[Hash]] = []
+        while len(level) > 1:
+            parents = list(self.levels[len(levels)][: moved // 2]) if len(levels) < len(self.levels) else []
+            changed, moved = frozenset(index // 2 for index in changed), len(parents)
+            for index in changed:
+                if index < moved:
+                    parents[index] = root_of_hashes(level[2 * index : 2 * index + 2])
+            level = parents + parent_level(level[2 * moved :])
+            levels.append(level)
+        self.levels, self.changed, self.moved = levels, frozenset(), None
+        return root_of_hashes(level)
 
 
 _NO_ENTRIES = _Bucket()
@@ -94,6 +121,7 @@ class StateTree:
         self._buckets = [_NO_ENTRIES] * BUCKETS
         self._bucket_roots = [root_of_hashes(())] * BUCKETS
         self._top = copy(_EMPTY_TOP)
+        self._prepared: tuple[Changes, dict[int, _Bucket]] | None = None
         buckets: defaultdict[int, _Bucket] = defaultdict(_Bucket)
         for key in self._keys:
             bucket = buckets[bucket_of(key)]
@@ -130,11 +158,14 @@ class StateTree:
     def root_after(self, changes: Changes) -> Hash:
         """The root that `apply` would give, without changing anything."""
         buckets = self._changed_buckets(changes)
-        return self._top.root_after({number: root_of_hashes(bucket.hashes) for number, bucket in buckets.items()})
+        roots = {number: bucket.root() for number, bucket in buckets.items()}
+        self._prepared = dict(changes), buckets  # a block is validated, and then applied
+        return self._top.root_after(roots)
 
     def apply(self, changes: Changes) -> None:
         """Make the changes; deleting a key that isn't there is none."""
-        self._replace(self._changed_buckets(changes))
+        prepared, self._prepared = self._prepared, None
+        self._replace(prepared[1] if prepared and prepared[0] == changes else self._changed_buckets(changes))
         for key, value in changes.items():
             if value is None:
                 if self._values.pop(key, None) is not None:
@@ -150,7 +181,7 @@ class StateTree:
 
     def _replace(self, buckets: Mapping[int, _Bucket]) -> None:
         """Put other buckets in their places."""
-        roots = {number: root_of_hashes(bucket.hashes) for number, bucket in buckets.items()}
+        roots = {number: bucket.root() for number, bucket in buckets.items()}
         for number, root in roots.items():
             self._buckets[number], self._bucket_roots[number] = buckets[number], root
         self._top.change(roots)

@@ -4,9 +4,9 @@ All amounts are mu² of Gaussian differential privacy, which adds up. The chain 
 leaves in the ledger, always in favour of privacy.
 """
 
-from collections import defaultdict
+from bisect import insort
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from math import sqrt
 
 from bflnode.fl.dp.accounting import cost_at, delta_for, epsilon_at
@@ -65,44 +65,126 @@ class Balance:
         return epsilon_at(cost, self.delta)
 
 
+@dataclass(slots=True)
+class _Sums:
+    """The entries of one budget, added up in their order.
+
+    Attributes:
+        registered: the count, whether it is exact, and the task of each entry with a reservation, ascending.
+        unprotected: as in `Balance`.
+    """
+
+    spent: float = 0.0
+    counts: float = 0.0
+    registered: list[tuple[int, bool, str]] = field(default_factory=list)
+    unprotected: dict[str, None] = field(default_factory=dict)
+
+    def add(self, entry: Entry) -> None:
+        self.spent += entry.cost or 0.0
+        self.counts += (entry.cost or 0.0) if entry.event is Event.COUNT else 0.0
+        if entry.reserved:
+            insort(self.registered, (entry.count, entry.note == IMPORT_NOTE, entry.task))
+        if entry.cost is None:
+            self.unprotected[entry.task] = None
+
+    def copy(self) -> "_Sums":
+        return _Sums(self.spent, self.counts, self.registered.copy(), self.unprotected.copy())
+
+
+class _Totals:
+    """The running totals of a ledger, and the ended tasks that it does not account for.
+
+    Attributes:
+        budgets: the sums of each budget that has an entry of its own, and of `EVERY_BUDGET`.
+        checked: the list of ended tasks that was compared with the ledger, and how many of them.
+        unaccounted: those among them of which the chain knew more.
+    """
+
+    def __init__(self) -> None:
+        self.budgets = {EVERY_BUDGET: _Sums()}
+        self.checked: tuple[Sequence[TaskView], int] = (), 0
+        self.unaccounted: list[TaskView] = []
+
+    def add(self, entry: Entry) -> None:
+        if entry.budget not in self.budgets:
+            self.budgets[entry.budget] = self.budgets[EVERY_BUDGET].copy()
+        for sums in self.budgets.values() if entry.budget == EVERY_BUDGET else (self.budgets[entry.budget],):
+            sums.add(entry)
+
+
+def unaccounted_tasks(store: DatasetStore, context: Context) -> Sequence[TaskView]:
+    """The tasks that may cost more than the ledger says: the open ones, and ended ones of which it lacks something.
+
+    The ledger only grows, so an ended task that it accounts for is not looked at again.
+    """
+    index = context.task_index()
+    if index is None:
+        return context.tasks
+    with store.ledger.tally(_Totals) as totals:
+        source, start = totals.checked
+        if source is not index.ended:
+            totals.unaccounted, start = [], 0
+        elif start > index.ended_count:  # another thread has a newer snapshot
+            return context.tasks
+        candidates = (*totals.unaccounted, *index.ended[start : index.ended_count])
+        totals.unaccounted = [task for task in candidates if not _is_accounted(store, task)]
+        totals.checked = index.ended, index.ended_count
+        return (*totals.unaccounted, *index.open)
+
+
+def _is_accounted(store: DatasetStore, task: TaskView) -> bool:
+    if task.participant is None:
+        return True
+    known = store.ledger.entries(task.key)
+    return is_registration_recorded(task, known) and bool(last_registration(known)) and not missing_rounds(task, known)
+
+
+def is_registration_recorded(task: TaskView, entries: Sequence[Entry]) -> bool:
+    """Whether a task's entries have the very registration that the chain has."""
+    assert task.participant is not None, "the account has registered"
+    wanted = task.participant.data_commitment.hex(), task.participant.samples
+    return any((entry.commitment, entry.count) == wanted for entry in entries)
+
+
 def balance(store: DatasetStore, context: Context, budget: str, planned: Entry | None = None) -> Balance:
     """Add up one budget, optionally as it would be with one more entry."""
-    entries = (*store.ledger.entries(), *([planned] if planned else []))
-    own = [entry for entry in entries if entry.budget in (budget, EVERY_BUDGET)]
-    by_task: dict[str, list[Entry]] = defaultdict(list)
-    for entry in entries:
-        by_task[entry.task].append(entry)
-    spent, reserved = sum(entry.cost or 0.0 for entry in own), 0.0
-    counts = [entry.count for entry in own if entry.reserved and entry.note == IMPORT_NOTE]  # exact
-    counts += [entry.count for entry in own if entry.reserved and _is_precise(entry.count, context.task(entry.task))]
-    unprotected = [entry.task for entry in own if entry.cost is None]
-    for task in context.tasks:
-        known = by_task[task.key]
+    extra = () if planned is None else (planned,)
+    # The tasks' entries come first: what is recorded meanwhile then counts twice, instead of not at all.
+    tasks = [(task, store.ledger.entries(task.key)) for task in unaccounted_tasks(store, context)]
+    with store.ledger.tally(_Totals) as totals:
+        sums = totals.budgets.get(budget, totals.budgets[EVERY_BUDGET]).copy()
+    if planned is not None and planned.budget in (budget, EVERY_BUDGET):
+        sums.add(planned)
+    spent, reserved = sums.spent, 0.0
+    registered = reversed(sums.registered)
+    counts = [next((n for n, is_exact, task in registered if is_exact or _is_precise(n, context.task(task))), 0)]
+    for task, recorded in tasks:
+        is_planned = planned is not None and planned.task == task.key
+        known = (*recorded, *extra) if is_planned else recorded
         registration = last_registration(known)
         if task.participant is not None and registration is None:
             recognised = store.recognise(task.id, task.participant.data_commitment)
             if recognised is None or recognised[1] == budget:
                 if task.is_private:
-                    spent += unrecorded_cost(task, entries) - _recorded(known)
+                    spent += unrecorded_cost(task, (*store.ledger.entries(), *extra)) - _recorded(known)
                     counts += [task.participant.samples] if _is_precise(task.participant.samples, task) else []
                 else:
-                    unprotected.append(task.key)
+                    sums.unprotected[task.key] = None
             continue
         if registration is not None and registration.budget == budget:
             spent += recovered_cost(task, known)
-        is_planned = planned is not None and planned.task == task.key
         if task.is_open and (task.participant is None or task.takes_part or is_planned):
             reserved += _reservation(task, known, budget)
-    count = max(counts, default=0)
+    count = max(counts)
     delta = context.delta or delta_for(count, is_fixed=context.began_with_fixed_delta)
     return Balance(
         spent=spent,
         reserved=reserved,
-        counts=sum(entry.cost or 0.0 for entry in own if entry.event is Event.COUNT),
+        counts=sums.counts,
         count=count,
         delta=delta,
         limit=cost_at(context.limit, delta) if context.limit else float("inf"),
-        unprotected=tuple(dict.fromkeys(unprotected)),
+        unprotected=tuple(sums.unprotected),
     )
 
 

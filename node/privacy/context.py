@@ -4,8 +4,10 @@ The node reads the snapshot from its state and commands fetch it over RPC, so bo
 """
 
 import json
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
+from functools import partial
+from threading import Lock
 from typing import Annotated, Any, Self
 
 from bflnode.consensus.chain.edition import rules_of
@@ -18,13 +20,12 @@ from bflnode.consensus.codec.record_json import parse_record, record_to_json
 from bflnode.consensus.codec.records import Record
 from bflnode.consensus.codec.types import MAX_CLIENTS, AccountId, AtMost, Hash, Unsigned
 from bflnode.consensus.store.archive import SUMMARIES, TaskSummary
-from bflnode.consensus.store.membership import current_key, lineage
+from bflnode.consensus.store.membership import current_key, governance, lineage
 from bflnode.consensus.store.tables import (
     ABSTENTIONS,
     MODELS,
     PARTICIPANTS,
     SETTLED,
-    all_tasks,
     current_rules,
     participant_key,
     round_of,
@@ -36,6 +37,7 @@ from bflnode.fl.dp.accounting import TaskCost
 from bflnode.node.api import chain_types
 from bflnode.node.config.settings import Configuration
 from bflnode.node.state.participation import registration_refusal
+from bflnode.node.state.task_history import TaskHistory
 from bflnode.node.task_profile import TaskProfile, profile_of
 
 from .guarantee import cost_of, epsilon_asked, has_exact_sums, rounds_in, rounds_share, summed_cohort
@@ -139,6 +141,24 @@ class TaskView(Record):
         return cost_of(self.terms, count)
 
 
+@dataclass(frozen=True, slots=True)
+class TaskIndex:
+    """A snapshot's tasks by state and id, so that the work of a round need not look at ended ones.
+
+    Attributes:
+        tasks: the tuple that it describes.
+        open: those that have not ended, oldest first.
+        ended: the ended ones are the first `ended_count`. Later snapshots append to the same list.
+        positions: in `ended`, by hexadecimal id.
+    """
+
+    tasks: tuple[TaskView, ...]
+    open: tuple[TaskView, ...]
+    ended: Sequence[TaskView]
+    ended_count: int
+    positions: Mapping[str, int]
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Context:
     """The snapshot.
@@ -152,6 +172,7 @@ class Context:
         accepts_unchanged_models: whether a client may reveal its base model; only for duties, so not in the JSON.
         is_automatic: `tasks.automatic`.
         is_client: `training.enabled`.
+        index: from `ContextReader`; read it by `task_index`.
     """
 
     tasks: tuple[TaskView, ...] = ()
@@ -162,10 +183,24 @@ class Context:
     is_automatic: bool = True
     is_client: bool = True
     accepts_unchanged_models: bool = field(default=False, compare=False)
+    index: TaskIndex | None = field(default=None, compare=False, repr=False)
+
+    def task_index(self) -> TaskIndex | None:
+        """The index; None if there is none, or if this is a copy with other tasks."""
+        return self.index if self.index is not None and self.index.tasks is self.tasks else None
+
+    @property
+    def open_tasks(self) -> tuple[TaskView, ...]:
+        """The tasks that may still train, oldest first."""
+        index = self.task_index()
+        return tuple(task for task in (self.tasks if index is None else index.open) if task.is_open)
 
     def task(self, key: str) -> TaskView | None:
         """The task with this hexadecimal id."""
-        return next((task for task in self.tasks if task.key == key), None)
+        index = self.task_index()
+        if index is not None and (position := index.positions.get(key, index.ended_count)) < index.ended_count:
+            return index.ended[position]
+        return next((task for task in (self.tasks if index is None else index.open) if task.key == key), None)
 
     def to_json(self) -> chain_types.PrivacyContext:
         """The snapshot for RPC."""
@@ -190,7 +225,7 @@ class Context:
 class ContextReader:
     """Takes snapshots for one account, which inherits the history of the keys that it replaced.
 
-    It reads each settled round only once.
+    It reads each settled round and each ended task only once, until a decision may have replaced a key.
     """
 
     def __init__(self, genesis: Genesis, account: AccountId) -> None:
@@ -199,13 +234,19 @@ class ContextReader:
         self._keys: tuple[AccountId, ...] = (account,)
         self._settled: dict[Hash, list[bool]] = {}
         self._cohorts: dict[Hash, set[AccountId]] = {}
+        self._reading = Lock()
+        self._decisions: int | None = None
+        self._history = TaskHistory[TaskView]()
+        self._past: tuple[TaskView, ...] = ()
+        self._positions: dict[str, int] = {}
 
     def read(self, state: StateReader, settings: Configuration | None = None) -> Context:
         """The snapshot after the last block; without settings there is no limit."""
-        if (keys := lineage(state, self._account)) != self._keys:
-            self._keys, self._settled, self._cohorts = keys, {}, {}
+        with self._reading:
+            index = self._index(state)
         return Context(
-            tasks=(*self._past_views(state), *(self._view(state, task) for task in all_tasks(state))),
+            tasks=index.tasks,
+            index=index,
             limit=0.0 if settings is None else settings.training.epsilon,
             delta=0.0 if settings is None else settings.training.delta,
             began_with_fixed_delta=rules_of(self._genesis.first_edition).has_fixed_delta,
@@ -214,6 +255,21 @@ class ContextReader:
             is_automatic=settings is None or settings.tasks.automatic,
             is_client=settings is None or settings.training.enabled,
         )
+
+    def _index(self, state: StateReader) -> TaskIndex:
+        keys, decisions = lineage(state, self._account), governance(state).decisions
+        if (keys, decisions) != (self._keys, self._decisions):
+            if keys != self._keys:
+                self._keys, self._settled, self._cohorts = keys, {}, {}
+            self._past = tuple(self._past_views(state))
+            self._decisions, self._history, self._positions = decisions, TaskHistory(), {}
+            self._history.ended.extend(self._past)
+        history = self._history
+        history.update(state, partial(self._view, state))
+        for position in range(len(self._positions), len(history.ended)):
+            self._positions[history.ended[position].key] = position
+        tasks = (*self._past, *history.values.values())
+        return TaskIndex(tasks, tuple(history.open.values()), history.ended, len(history.ended), self._positions)
 
     def _past_views(self, state: StateReader) -> Iterator[TaskView]:
         """The tasks of the chains that this one continues."""

@@ -110,9 +110,7 @@ class Gate:
         total = after.committed if entry.reserved else after.spent
         if total > after.limit * TOLERANCE:
             waiting = [
-                one.key[:12]
-                for one in context.tasks
-                if one.is_open and one.is_private and one.takes_part and one.id != task.id
+                one.key[:12] for one in context.open_tasks if one.is_private and one.takes_part and one.id != task.id
             ]
             remedy = f", or free reserved budget with `bflnode task leave` ({', '.join(waiting)})" if waiting else ""
             raise PolicyError(
@@ -134,23 +132,28 @@ class Gate:
         found = summary(self.store.path(name))
         if found.schema != NO_BLOB:
             return True
-        uses, unattributed = [], []
-        for task in context.tasks:
-            fits = False
+
+        def fits(task: TaskView) -> bool:
             with suppress(UnknownArchitecture):
-                fits = not found.misfit(task.specification, task.terms)
-            if task.is_founding and task.is_private and (fits or not is_of_table(task.terms)):
-                return True
+                return not found.misfit(task.specification, task.terms)
+            return False
+
+        founding = (task for task in context.tasks if task.is_founding)
+        if any(task.is_private and (fits(task) or not is_of_table(task.terms)) for task in founding):
+            return True
+        unattributed = False
+        for task in context.tasks:
             if task.participant is not None and not task.is_analysis:
                 used = self._dataset_of(task) or (FIRST if task.is_founding else "")
                 if used == name:
-                    uses.append(task.is_private)
-                elif not used and fits:
-                    unattributed.append(task.is_private)
-        analyses = {task.key for task in context.tasks if task.is_analysis}  # consent to those covers nothing else
-        releases = (one for one in self.ledger.entries() if one.event in RELEASES and one.task not in analyses)
-        uses += [one.cost is not None for one in releases if one.dataset == name]
-        return uses[0] if uses else any(unattributed)
+                    return task.is_private
+                unattributed = unattributed or (not used and task.is_private and fits(task))
+        for one in self.ledger.entries():
+            if one.event in RELEASES and one.dataset == name:
+                other = context.task(one.task)
+                if other is None or not other.is_analysis:  # consent to an analysis covers nothing else
+                    return one.cost is not None
+        return unattributed
 
     def _dataset_of(self, task: TaskView) -> str:
         """The dataset with which this account registered for a task; empty if it is not known."""

@@ -58,7 +58,8 @@ def budget_json(gate: Gate, context: Context, budget: str) -> chain_types.Privac
         "left_epsilon": floor(1000 * left + 1e-9) / 1000 if context.limit else None,
         "tasks_without_noise": list(found.unprotected),
     }
-    registrations = ((task, last_registration(gate.ledger.entries(task.key))) for task in context.tasks)
+    masked = (task for task in context.tasks if task.participant and task.is_private and task.is_masked)
+    registrations = ((task, last_registration(gate.ledger.entries(task.key))) for task in masked)
     tasks = (task for task, entry in registrations if entry is None or entry.budget == budget)
     if shared := shared_noise_json(gate, tasks, found.spent, found.delta):
         answer["shared_noise"] = shared
@@ -88,7 +89,7 @@ def pending_tasks(gate: Gate, context: Context) -> list[chain_types.PendingTask]
     if not context.is_client:
         return []
     pending = []
-    for task in context.tasks:
+    for task in context.open_tasks:
         decision, has_manifest = gate.ledger.decision(task.key), manifest_id(task.terms) != NO_BLOB
         profile = task.profile
         needs_decision = decision is None and (not context.is_automatic or _has_filters(gate, task))

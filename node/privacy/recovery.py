@@ -8,7 +8,16 @@ from dataclasses import replace
 
 from bflnode.node.state.privacy_ledger import Approval, Entry, Event
 
-from .budget import EVERY_BUDGET, last_registration, missing_rounds, models_cost, recovered_cost, unrecorded_count_cost
+from .budget import (
+    EVERY_BUDGET,
+    is_registration_recorded,
+    last_registration,
+    missing_rounds,
+    models_cost,
+    recovered_cost,
+    unaccounted_tasks,
+    unrecorded_count_cost,
+)
 from .context import Context, TaskView
 from .store import DatasetStore
 from .withdrawal_checks import finish_withdrawal
@@ -18,7 +27,7 @@ def recover(store: DatasetStore, context: Context) -> None:
     """Complete the ledger from the chain, and an interrupted withdrawal. Raises as `DatasetStore` does."""
     with store.ledger.locked():
         finish_withdrawal(store)
-        for task in context.tasks:
+        for task in unaccounted_tasks(store, context):
             if entries := _missing_entries(store, task):
                 store.ledger.append(*entries)
 
@@ -30,10 +39,7 @@ def _missing_entries(store: DatasetStore, task: TaskView) -> list[Entry]:
     whole = task.cost(task.participant.samples).models if task.is_private else 0.0
     before = now = last_registration(known)
     found = []
-    is_recorded = any(
-        (entry.commitment, entry.count) == (commitment.hex(), task.participant.samples) for entry in known
-    )
-    if not is_recorded and (recognised := store.recognise(task.id, commitment)):
+    if not is_registration_recorded(task, known) and (recognised := store.recognise(task.id, commitment)):
         now = Entry(
             event=Event.REGISTRATION,
             time_ms=0,

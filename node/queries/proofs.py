@@ -32,6 +32,7 @@ from bflnode.consensus.store.tree import StateTree
 from bflnode.node.api import chain_types
 from bflnode.node.api.errors import InspectionError, ParameterError
 from bflnode.storage.chain_store import ChainStore
+from bflnode.storage.errors import MissingError
 
 from .analyses import locate_analysis, stored_files
 from .inspector import Inspector
@@ -118,7 +119,11 @@ def finish(store: ChainStore, collected: Collected, start: int) -> chain_types.P
             f"the proof is about block {header.height}: it can start from blocks 0 to {header.height}"
         )
     try:
-        chain = make_light_chain(store, store.genesis, start, header.height)
+        chain = make_light_chain(store, store.genesis, start, header.height, between=store.height_between)
+    except MissingError as error:
+        raise InspectionError(
+            f"{error.cause}: ask a node that has all blocks (--rpc URL), or give --from {store.base} or a later height"
+        ) from error
     except Rejection as rejection:
         if rejection.reason is Reason.PRUNED:
             unknown = rejection.values["validators"]

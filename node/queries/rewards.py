@@ -336,6 +336,11 @@ def _evidence(store: ChainStore, settled: SettledRound, task: Task, position: in
     if client.exclusion is Exclusion.COPY and client.revealed is not None:
         return [_original(settled, task, client, client.revealed.model)]
     if client.exclusion is Exclusion.UNAVAILABLE:
+        if settled.opened_height <= store.base:
+            return [
+                f"The availability votes are not here, because this node's chain starts from a snapshot at height "
+                f"{store.base}: ask a node that has all blocks (--rpc URL)."
+            ]
         had, voted = _availability(store, settled, position)
         return [f"{had} of the {voted} committee members that voted could fetch the model."]
     return []

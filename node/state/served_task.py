@@ -80,8 +80,8 @@ def served_task(genesis: Genesis, state: StateReader, account: AccountId, home: 
         return chosen
     own = {task.id for key in lineage(state, account) for task in trusted_tasks(genesis, tasks, key, home)}
     trusted = [task for task in tasks if task.id in own and profile_of(task).has_model]
-    trained = [task for task in trusted if last_successful_round(state, task)]
-    return trained[-1] if trained else min(trusted, key=lambda task: task.status is TaskStatus.CANCELLED, default=None)
+    trained = next((task for task in reversed(trusted) if last_successful_round(state, task)), None)
+    return trained or min(trusted, key=lambda task: task.status is TaskStatus.CANCELLED, default=None)
 
 
 def last_successful_round(state: StateReader, task: Task) -> int:

@@ -107,7 +107,11 @@ def replay(store: ChainStore, height: int, progress: Progress) -> StateTree:
     """
     if store.base > 0:
         cause = f"this chain starts from a snapshot at height {store.base}: earlier blocks cannot be re-executed"
-        raise StorageError(store.path, cause, "Move this folder aside and start the node: it fetches the chain again")
+        remedy = (
+            "Move this folder aside and start the node: it fetches the chain again. If no peer has the early blocks, "
+            "add --state-sync"
+        )
+        raise StorageError(store.path, cause, remedy)
     tree = genesis_state(store.genesis)
     parent: Header | None = None
     for block in store.blocks(1, height + 1):

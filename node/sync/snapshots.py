@@ -2,17 +2,17 @@
 
 A final block freezes the state (which costs nothing), a thread writes it out while the chain goes on. What a snapshot
 is, is said in `consensus.store.snapshot`, files are `storage.snapshot_store`'s, how another node uses them is
-`state_sync`'s.
+`state_sync`'s. With `storage.keep_blocks`, each new snapshot also moves the start of the chain up to an older one.
 """
 
 import logging
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 
 import trio
 
 from bflnode.consensus.codec.rejection import Reason, Rejection
 from bflnode.consensus.lightclient.verifier import make_light_chain
-from bflnode.consensus.store.snapshot import Snapshot, read_state
+from bflnode.consensus.store.snapshot import Snapshot, read_state, verify_file
 from bflnode.consensus.store.tree import StateTree
 from bflnode.node.api import chain_types
 from bflnode.node.api.errors import InspectionError
@@ -36,6 +36,9 @@ MAX_REQUEST_BYTES = 64
 ENTRIES_BETWEEN_CHECKS = 256
 """A node that stops doesn't wait for a snapshot: this many entries take a millisecond."""
 
+CHECKPOINTS = 4
+"""Snapshots kept per `keep_blocks` heights, for the chain to start from later: it keeps up to a quarter more blocks."""
+
 
 class Snapshots:
     """Makes, keeps and offers the snapshots of one node.
@@ -44,7 +47,10 @@ class Snapshots:
         store: the files.
     """
 
-    def __init__(self, store: SnapshotStore, chain: ChainStore, settings: Synchronisation) -> None:
+    def __init__(
+        self, store: SnapshotStore, chain: ChainStore, settings: Synchronisation, keep_blocks: int = 0
+    ) -> None:
+        self._keep_blocks = keep_blocks
         self.store = store
         self._chain = chain
         self._settings = settings
@@ -64,7 +70,7 @@ class Snapshots:
             _log.warning("no snapshot of height %d: the one before is still being written", height)
 
     async def run(self) -> None:
-        """Write what is due until cancelled. A full disk, or a state beyond any blob, costs snapshots, not the node."""
+        """Write what is due until cancelled. A full disk, or an enormous state, costs snapshots, not the node."""
         async for frozen in self._to_make:
             try:
                 await self._write(frozen)
@@ -76,7 +82,7 @@ class Snapshots:
 
         Raises:
             InspectionError: there is no block yet.
-            Rejection: TOO_LARGE, the state is larger than a blob may be.
+            Rejection: TOO_LARGE, the state has too many entries or parts.
             StorageError: the disk is at fault.
         """
         return await self._write(freeze(self._chain))
@@ -84,7 +90,8 @@ class Snapshots:
     async def _write(self, frozen: FrozenState) -> Snapshot:
         def work() -> Snapshot:
             snapshot = self.store.create(frozen.header, frozen.commit, _interruptible(frozen))
-            prune(self.store, self._chain, self._settings.snapshots_kept)
+            kept, step = self._settings.snapshots_kept, trio.from_thread.check_cancelled
+            prune(self.store, self._chain, kept, keep_blocks=self._keep_blocks, step=step)
             return snapshot
 
         with frozen:
@@ -94,8 +101,8 @@ class Snapshots:
         _log.info("snapshot of height %d: %d entries in %.2f s", snapshot.height, snapshot.entries, took_s)
         return snapshot
 
-    def serve(self, data: bytes) -> bytes:
-        """Answer a SNAPSHOTS request. Reads the disk, so call it in a thread.
+    def serve(self, data: bytes, *, in_parts: bool = False) -> bytes:
+        """Answer a SNAPSHOTS request, or with `in_parts` SNAPSHOTS_IN_PARTS. Reads the disk: call it in a thread.
 
         Raises:
             Rejection: malformed.
@@ -103,7 +110,8 @@ class Snapshots:
         """
         request = SnapshotsRequest.from_bytes(data, max_bytes=MAX_REQUEST_BYTES)
         tip = self._chain.tip().height  # steps lead no further: a chain that was shortened has snapshots beyond
-        found = [snapshot.to_bytes() for snapshot in self.store.list() if request.lowest <= snapshot.height <= tip]
+        readable = (snapshot for snapshot in self.store.list() if in_parts or not snapshot.further_parts)
+        found = [snapshot.to_bytes() for snapshot in readable if request.lowest <= snapshot.height <= tip]
         return SnapshotOffers(tuple(found[::-1][:MAX_OFFERS])).to_bytes()
 
 
@@ -119,10 +127,37 @@ def freeze(chain: ChainStore) -> FrozenState:
     return chain.freeze()
 
 
-def prune(store: SnapshotStore, chain: ChainStore, kept: int) -> None:
-    """Remove all but the latest snapshots, and the one that the chain starts from: it is verified from there."""
-    for height in store.prune(kept, always=chain.base, end=chain.tip().height):
+def prune(
+    store: SnapshotStore, chain: ChainStore, kept: int, *, keep_blocks: int = 0, step: Callable[[], None] = lambda: None
+) -> None:
+    """Remove all but the latest snapshots, and the one that the chain starts from: it is verified from there.
+
+    With `keep_blocks`, first delete the blocks up to the last snapshot that has so many blocks after it, and keep the
+    snapshots that will take its place. `step` may raise to end early.
+    """
+    checkpoints: dict[int, int] = {}
+    if keep_blocks:
+        _prune_blocks(store, chain, chain.tip().height - keep_blocks, step)
+        stride = max(1, keep_blocks // CHECKPOINTS)
+        for snapshot in store.list():
+            if chain.base <= snapshot.height <= chain.tip().height:
+                checkpoints.setdefault(snapshot.height // stride, snapshot.height)
+    for height in store.prune(kept, always=chain.base, end=chain.tip().height, spared=checkpoints.values()):
         _log.info("removed the snapshot of height %d", height)
+
+
+def _prune_blocks(store: SnapshotStore, chain: ChainStore, highest: int, step: Callable[[], None]) -> None:
+    """Start the chain from the last intact snapshot up to a height."""
+    for snapshot in reversed(store.list()):
+        if chain.base < snapshot.height <= highest and snapshot.header == chain.header(snapshot.height):
+            try:
+                verify_file(snapshot, store.pieces(snapshot))
+            except (MissingError, Rejection) as error:
+                _log.error("the snapshot of height %d is damaged, so its blocks stay: %s", snapshot.height, error)
+                continue
+            deleted = chain.prune_blocks(snapshot.height, step)
+            _log.info("pruned %d blocks: the chain starts from the snapshot of height %d", deleted, snapshot.height)
+            return
 
 
 def base_state(chain: ChainStore, store: SnapshotStore) -> StateTree | None:

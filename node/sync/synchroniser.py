@@ -29,6 +29,7 @@ from bflnode.node.p2p.network import Network, PeerId, RemoteRefusal, TransportEr
 from bflnode.node.p2p.peers import Peer, Peers
 from bflnode.node.state.chain import Chain
 from bflnode.storage.chain_store import ChainStore
+from bflnode.storage.errors import MissingError
 
 from .absence import Absence
 from .block_batches import LATE_S, Batches, NextBlock
@@ -190,7 +191,9 @@ class Synchroniser:
             return
         self._complain(
             f"no peer has block {height}: the peers' chains start at {min(starts.values())}. "
-            "Connect to a node that has the whole chain, or start from a snapshot (`bflnode start --state-sync`)"
+            "Connect to a node that has the whole chain, or start from a snapshot: stop this node, move its folder "
+            "data/chain aside, keep data/signer.wal, and run `bflnode start --state-sync HEIGHT:HASH` with a line of "
+            "`bflnode snapshot list` at a node that you trust"
         )
 
     def _complain(self, problem: str) -> None:
@@ -404,7 +407,10 @@ def serve_blocks(store: ChainStore, data: bytes) -> bytes:
     blocks: list[bytes] = []
     size_bytes = 0
     for height in range(max(1, request.start), last + 1):
-        final = FinalBlock(store.block(height), store.commit(height)).to_bytes()
+        try:
+            final = FinalBlock(store.block(height), store.commit(height)).to_bytes()
+        except MissingError as error:  # pruned just now
+            raise Rejection(Reason.PRUNED, start=request.start, first=store.base + 1) from error
         size_bytes += len(final) + 8
         if blocks and size_bytes > MAX_BLOCKS_RESPONSE_BYTES - 64:
             break

@@ -95,6 +95,11 @@ def chain_export(file: Path, first: int | None, last: int | None, force: bool, h
         "seconds": seconds,
     }
     text = f"exported blocks {head.first} to {head.last}: {_speed(head.blocks, seconds)}"
+    if store.base:
+        text += (
+            f". This node has no blocks up to {store.base}, so a new home cannot import this file alone: export those "
+            "at a node that has them, or restore with `bflnode start --state-sync`"
+        )
     _say(answer, as_json, text, to_stderr=is_stream)
 
 
@@ -142,9 +147,9 @@ def chain_import(file: Path, home: "Home", as_json: bool) -> None:
 def chain_prune(keep_rounds: int | None, dry_run: bool, home: "Home", as_json: bool) -> None:
     """Remove old models and journal entries from a stopped node.
 
-    Blocks, commits and state are kept, as are pinned files and the files needed by the current learning round, the
-    previous round and late joiners. A running node prunes automatically after each round, according to
-    storage.keep_rounds.
+    Blocks (see storage.keep_blocks) and state are kept, as are pinned files and the files needed by the current
+    learning round, the previous round and late joiners. A running node prunes automatically after each round, according
+    to storage.keep_rounds.
 
     Pruned rounds cannot be recomputed: `chain verify --reexecute` reports the first round that still can. Pruning also
     works on a full disk.

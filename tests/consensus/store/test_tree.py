@@ -1,5 +1,6 @@
 """State: the root's definition, views on top of one another, and typed access."""
 
+import random
 from collections.abc import Iterator
 from dataclasses import dataclass
 from hashlib import sha256
@@ -236,3 +237,20 @@ def test_anything_with_get_and_scan_is_a_base() -> None:
 
     reader: StateReader = Snapshot()
     assert list(StateView(reader).scan(b"a/99")) == list(StateTree(ENTRIES.items()).scan(b"a/99"))
+
+
+def test_a_root_that_reuses_inner_nodes_equals_that_of_a_new_tree(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("bflnode.consensus.store.tree.bucket_of", lambda key: key[0] % 2)
+    draw, tree, values = random.Random(0), StateTree(), {}
+    for step in range(300):
+        keys = (bytes([draw.randrange(80)]) for _ in range(draw.randrange(6)))
+        changes = {key: None if draw.random() < step / 300 else draw.randbytes(2) for key in keys}
+        values = {key: value for key, value in (values | changes).items() if value is not None}
+        if step % 3:
+            tree.root_after(changes if step % 3 == 1 else {b"dropped": b"block"})
+        tree.apply(changes)
+        assert tree.root == StateTree(values.items()).root == root_of_definition(tree)
+
+
+def root_of_definition(tree: StateTree) -> bytes:
+    return merkle_root([merkle_root([encode(entry) for entry in tree.bucket_entries(one)]) for one in range(BUCKETS)])

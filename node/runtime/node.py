@@ -190,7 +190,7 @@ class Node:
             agreement=self.agreement,
             synchroniser=self.synchroniser,
             feed=self.feed,
-            relay_subscribers=self.relays.subscribers,
+            relays=self.relays,
             awaited_sites=self.awaited_sites,
         )
         follower = Follower(parts)

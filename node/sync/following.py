@@ -36,6 +36,7 @@ from bflnode.node.p2p.messages import (
 from bflnode.node.p2p.network import Network, PeerId, TransportError, UnsupportedProtocolError
 from bflnode.node.p2p.peers import Peers
 from bflnode.node.p2p.protection.peer_slots import Worth
+from bflnode.node.p2p.relays import Relays
 from bflnode.node.state.chain import Chain
 
 from .block_feed import BlockFeed
@@ -86,7 +87,6 @@ class FollowerParts:
     """The parts of a node that its follower uses.
 
     Attributes:
-        relay_subscribers: the peers for which the node relays.
         awaited_sites: the sites that hold up one of the node's tasks.
     """
 
@@ -96,7 +96,7 @@ class FollowerParts:
     agreement: AgreementDriver
     synchroniser: Synchroniser
     feed: BlockFeed
-    relay_subscribers: Callable[[], Iterable[PeerId]]
+    relays: Relays
     awaited_sites: Callable[[], Iterable[AccountId]]
 
 
@@ -123,7 +123,14 @@ class Follower:
         """Whether this node does without votes and gossip."""
         if self._validates() or self._has_old_peer():
             return False
-        return all(map(self._parts.feed.is_follower, self._parts.relay_subscribers()))
+        return not any(map(self._relays_votes_to, self._parts.relays.subscribers()))
+
+    def _relays_votes_to(self, subscriber: PeerId) -> bool:
+        """Whether a subscriber needs votes that may come through this node. None do from a validator that is down."""
+        if self._parts.feed.is_follower(subscriber):
+            return False
+        validators, wanted = current_validators(self._chain.tree), self._parts.relays.unreachable_from(subscriber)
+        return any(account in wanted or account not in validators for account in self._peers.accounts().values())
 
     @property
     def sources(self) -> tuple[PeerId, ...]:

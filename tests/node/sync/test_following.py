@@ -158,7 +158,8 @@ async def test_a_follower_takes_votes_and_gossip_while_an_older_peer_is_connecte
 async def test_a_follower_names_the_validator_that_halts_the_chain(tmp_path: Path) -> None:
     async with network(tmp_path, 2, 1) as (running, absent, follower), going([running, follower]):
         await connect(running, follower)
-        await eventually(lambda: follower.follower.sources)
+        await eventually(lambda: follower.follower.sources and follower.relays.subscribers())
+        assert follower.follower.is_following, "it cannot relay for a validator that is down"
         assert {finding.cause for finding in follower.watch.look()} <= {Cause.DISK}
         running.relay.submit(transfer_of(running))
         await eventually(lambda: follower.follower.consensus_report[1])

@@ -36,12 +36,13 @@ def run_task(
     *,
     first: int = 1,
     kind: str = "linear",
+    epsilon: float = EPSILON,
 ) -> Iterator[RoundResult]:
     """The result of each round; the rounds before `first` fail."""
     engine, result = engine_of(schema, rounds, is_private=noise != "none", kind=kind), RoundResult({})
-    counting = task_cost(EPSILON, MIN_COUNT, is_fixed=True).count
+    counting = task_cost(epsilon, MIN_COUNT, is_fixed=True).count
     counts = [noisy_count(unit_count(one.train), counting, f"{seed} {site}".encode()) for site, one in enumerate(sites)]
-    budgets = [task_cost(EPSILON, count, is_fixed=True).models for count in counts]
+    budgets = [task_cost(epsilon, count, is_fixed=True).models for count in counts]
     for number in range(first, rounds + 1):
         start = RoundStart(number, result.model, result.state)
         variances = [0.0 if noise == "none" else 1 / (budget * engine.budget_share(number)) for budget in budgets]

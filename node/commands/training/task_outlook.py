@@ -1,0 +1,85 @@
+"""The dry run's forecast of whether a task on tables will beat training alone. It stays on the requester's machine."""
+
+from collections.abc import Iterator
+from contextlib import suppress
+
+from bflnode.consensus.chain.terms import MAX_EPSILON_MILLI
+from bflnode.fl.data.samples import DatasetError, LabelledData, load_shard
+from bflnode.fl.models.architectures import SPLINES
+from bflnode.fl.serving.outlook import Doubt, Proposal, boosting_leads, doubt_about
+from bflnode.fl.tables.schemas.schema import Schema
+from bflnode.fl.tables.views.derivation import NotDerivableError, derivation
+from bflnode.fl.tables.views.rows import view_of
+from bflnode.node.config.home import Home
+from bflnode.node.data.datasets import summary
+from bflnode.node.privacy.store import DatasetStore
+from bflnode.node.task_profile import profile_of
+from bflnode.node.tasks.publish import Draft
+from bflnode.node.tasks.task_file import MILLI
+
+NO_DATASET = (
+    "No local dataset fits this task, so there is no forecast of whether it beats training alone. Sites with "
+    "thousands of rows often do better alone with gradient boosting than with a linear model."
+)
+
+REMEDIES = {
+    "splines": 'Set architecture = "splines", which closes that gap on this dataset.',
+    "trees": 'Consider architecture = "trees", which has no differential privacy and needs each owner\'s consent.',
+    "linear": 'Set architecture = "linear", which has fewer weights and so less noise.',
+    "shared_noise": "Set shared_noise = true, and ask the sites to allow it.",
+}
+
+
+def outlook_notes(home: Home, order: Draft) -> Iterator[str]:
+    """A warning if a linear or spline task is unlikely to beat training alone, judged by the requester's dataset."""
+    specification, terms = order.body.specification, order.body.terms
+    kind = specification.architecture.partition("/")[0]
+    if not (order.schema and profile_of(order.body).has_model and kind in ("linear", SPLINES)):
+        return
+    if terms.selection is not None and not terms.selection.trains:
+        return
+    schema = Schema.from_bytes(order.schema)
+    if (found := _training_rows(home, order, schema)) is None:
+        yield NO_DATASET
+        return
+    name, train = found
+    shares_noise = terms.sums is not None and terms.sums.shares_noise
+    task = Proposal(kind == SPLINES, specification.clients_start, terms.epsilon_milli / MILLI, shares_noise)
+    if doubt := doubt_about(task, schema, train, boosting_leads(schema, train)):
+        yield f"Warning: this task is unlikely to beat training alone: {_reason(doubt, task, name)} {_advice(doubt)}"
+
+
+def _training_rows(home: Home, order: Draft, schema: Schema) -> tuple[str, LabelledData] | None:
+    """The first dataset that fits. A registered table's view is derived in memory: the schema is not stored yet."""
+    store = DatasetStore.of(home)
+    for name in store.names():
+        with suppress(DatasetError, NotDerivableError):
+            known = summary(store.path(name))
+            if known.is_table:
+                derived = derivation(Schema.from_bytes(known.dictionary), schema)
+                train = view_of(load_shard(store.path(name)), derived).train
+            elif known.misfit(order.body.specification, order.body.terms):
+                continue
+            else:
+                train = load_shard(store.path(name), exact=False).train
+            if len(train):
+                return name, train
+    return None
+
+
+def _reason(doubt: Doubt, task: Proposal, dataset: str) -> str:
+    if doubt.cause == "boosting":
+        model = "spline" if task.has_splines else "linear"
+        return f"on your dataset {dataset}, gradient boosting has a {doubt.value:.0%} lower loss than a {model} model."
+    return (
+        f"if the {task.sites} sites resemble your dataset {dataset}, they have too few rows, or too few of the rarest "
+        f"class, for the noise of epsilon {task.epsilon:g}."
+    )
+
+
+def _advice(doubt: Doubt) -> str:
+    if doubt.remedy != "epsilon":
+        return REMEDIES[doubt.remedy]
+    if doubt.value * MILLI > MAX_EPSILON_MILLI:
+        return "Invite more sites, merge rare classes, or use fewer columns."
+    return f"Invite more sites, use fewer columns, or set epsilon = {doubt.value:g} if the sites' budgets allow it."

@@ -54,7 +54,7 @@ class Doubt:
     """
 
     cause: Literal["boosting", "noise"]
-    remedy: Literal["splines", "trees", "linear", "shared_noise", "epsilon"]
+    remedy: Literal["splines", "trees", "shared_noise", "epsilon"]
     value: float
 
 
@@ -90,10 +90,11 @@ def boosting_leads(schema: Schema, train: LabelledData) -> Leads | None:
 def signal(task: Proposal, schema: Schema, train: LabelledData) -> float:
     """Informative rows of all sites per weight, times epsilon squared, if the other sites resemble this one.
 
-    It is proportional to the sampling variance of a site alone, divided by the variance that the noise causes.
+    It is proportional to the sampling variance of a site alone, divided by the variance that the noise causes. Spline
+    bases do not count: the solver shrinks them where the noise is strong.
     """
     share = 0.5 if train.classes == 1 else max(int(np.min(train.histogram())), 1) / len(train)
-    weights = logit_count(train.classes) * (spline_inputs(schema) if task.has_splines else schema.features)
+    weights = logit_count(train.classes) * schema.features
     sharing = max(task.sites - 1, 1) if task.shares_noise else 1
     return task.sites * unit_count(train) * share * sharing * task.epsilon**2 / weights
 
@@ -106,14 +107,11 @@ def doubt_about(task: Proposal, schema: Schema, train: LabelledData, leads: Lead
 
     lead = None if leads is None else leads.splines if task.has_splines and leads.splines is not None else leads.linear
     if leads is not None and lead is not None and lead > CLEAR_LEAD:
-        do_splines_suffice = leads.splines is not None and leads.splines <= CLEAR_LEAD
-        is_enough = do_splines_suffice and not is_noisy(replace(task, has_splines=True))
+        is_enough = leads.splines is not None and leads.splines <= CLEAR_LEAD
         return Doubt("boosting", "splines" if is_enough else "trees", lead)
     if not is_noisy(task):
         return None
     needed = ceil(task.epsilon * sqrt(MIN_SIGNAL / signal(task, schema, train)))
-    if not is_noisy(replace(task, has_splines=False)) and (leads is None or leads.linear <= CLEAR_LEAD):
-        return Doubt("noise", "linear", needed)
     if task.sites >= 3 and not is_noisy(replace(task, shares_noise=True)):
         return Doubt("noise", "shared_noise", needed)
     return Doubt("noise", "epsilon", needed)

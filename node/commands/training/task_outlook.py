@@ -8,7 +8,7 @@ from bflnode.fl.data.samples import DatasetError, LabelledData, load_shard
 from bflnode.fl.models.architectures import SPLINES
 from bflnode.fl.serving.outlook import Doubt, Proposal, boosting_leads, doubt_about
 from bflnode.fl.tables.schemas.schema import Schema
-from bflnode.fl.tables.views.derivation import NotDerivableError, derivation
+from bflnode.fl.tables.views.derivation import derivation
 from bflnode.fl.tables.views.rows import view_of
 from bflnode.node.config.home import Home
 from bflnode.node.data.datasets import summary
@@ -25,7 +25,6 @@ NO_DATASET = (
 REMEDIES = {
     "splines": 'Set architecture = "splines", which closes that gap on this dataset.',
     "trees": 'Consider architecture = "trees", which has no differential privacy and needs each owner\'s consent.',
-    "linear": 'Set architecture = "linear", which has fewer weights and so less noise.',
     "shared_noise": "Set shared_noise = true, and ask the sites to allow it.",
 }
 
@@ -53,7 +52,7 @@ def _training_rows(home: Home, order: Draft, schema: Schema) -> tuple[str, Label
     """The first dataset that fits. A registered table's view is derived in memory: the schema is not stored yet."""
     store = DatasetStore.of(home)
     for name in store.names():
-        with suppress(DatasetError, NotDerivableError):
+        with suppress(DatasetError):
             known = summary(store.path(name))
             if known.is_table:
                 derived = derivation(Schema.from_bytes(known.dictionary), schema)

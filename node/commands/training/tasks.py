@@ -148,7 +148,8 @@ def task_show(reference: str, home: "Home", as_json: bool) -> None:
 @click.option(
     "--dry-run",
     is_flag=True,
-    help="Show the cost, the reward split, the candidate participants and what members will see, without publishing.",
+    help="Show the cost, the reward split, the candidate participants, what members will see, and whether a task on "
+    "tables is unlikely to beat training alone, without publishing.",
 )
 @click.option("--yes", is_flag=True, help="Skip the confirmation prompt.")
 @click.option("--name", metavar="NAME", help="Task name, instead of the file's; tells the tasks of a sweep apart.")
@@ -189,6 +190,9 @@ def task_publish(
     with reading(home) as reader:
         plan = review_draft(reader, home, order)
         if dry_run:
+            from .task_outlook import outlook_notes
+
+            plan["notes"] += outlook_notes(home, order)
             emit(plan, as_json, render_plan)
             return
         require_publishable(reader, home, order, plan)

@@ -1,14 +1,21 @@
 """`architecture = "splines"` in a task file."""
 
+import re
+
+import numpy as np
 import pytest
+import tomli_w
 
 from bflnode.consensus.chain.sum_terms import Method
+from bflnode.fl.data.samples import load_shard
 from bflnode.fl.models.model_file import ModelDescription
+from bflnode.fl.tables.schemas.schema import Schema
 from bflnode.node.config.home import HomeError
 from bflnode.node.data.model_files import content_id, load_model, with_description
 from bflnode.node.tasks.conflicts import check_edition
 from bflnode.node.tasks.task_file import parse_settings
-from tests.node.tasks.test_sums import NUMERIC, SCHEMA, drafted, table
+from tests.node.command_line import read
+from tests.node.tasks.test_sums import NUMERIC, SCHEMA, SITES, drafted, initialised, table
 
 SPLINES = {"architecture": "splines"}
 WIDE = SCHEMA | {"columns": {f"x{index}": {"centre": 0, "scale": 1} for index in range(63)}}
@@ -51,3 +58,28 @@ def test_a_spline_model_loads_and_is_evaluated_but_starts_no_training(tmp_path):
     assert drafted(tmp_path, {"schema": None, "evaluate": "model"}).model.id == task.model.id
     with pytest.raises(HomeError, match="training cannot continue from a spline model"):
         drafted(tmp_path, {"initial": "model"})
+
+
+def forecast(home, folder, settings):
+    (folder / "task.toml").write_text(tomli_w.dumps(table(settings)))
+    notes = read("task", "publish", folder / "task.toml", "--dry-run", "--home", home.root)["notes"]
+    return " ".join(note for note in notes if "training alone" in note)
+
+
+def test_the_dry_run_warns_until_its_advice_is_followed(tmp_path):
+    """The outcome is a deterministic curve of the age, so every split gives the same forecast."""
+    (tmp_path / "sites").mkdir()
+    ages = np.random.default_rng(0).uniform(10, 90, 900)
+    rows = "".join(f"{n % 3},{age},{((age - 50) / 5) ** 2 + n * 7 % 11}\n" for n, age in enumerate(ages))
+    for site in SITES:
+        (tmp_path / "sites" / f"{site}.csv").write_text("pain,age,days\n" + rows)
+    home, _ = initialised(tmp_path, "--sites SITES --target days --regression")
+    schema = Schema.from_bytes(load_shard(home.shard).schema).to_document()
+    warning = forecast(home, tmp_path, {"schema": schema})
+    assert "unlikely to beat training alone" in warning
+    assert 'Set architecture = "splines"' in warning
+    assert forecast(home, tmp_path, {"schema": schema, **SPLINES}) == ""
+    noisy = forecast(home, tmp_path, {"schema": schema, **SPLINES, "epsilon": 0.1})
+    epsilon = float(re.search(r"set epsilon = (\d+)", noisy)[1])
+    assert forecast(home, tmp_path, {"schema": schema, **SPLINES, "epsilon": epsilon}) == ""
+    assert forecast(home, tmp_path, {}).startswith("No local dataset fits")

@@ -19,6 +19,7 @@ _METHOD_LABELS = {
     Method.MEAN: "local gradient steps and FedAvg",
     Method.NEWTON: "Newton's method on sums",
     Method.CLASS_MEANS: "class means on sums",
+    Method.TREES: "gradient-boosted trees on sums",
     **{Method[name.upper()]: kind.label for name, kind in ANALYSIS_KINDS.items()},
 }
 
@@ -64,7 +65,7 @@ class TaskProfile:
     """The consequences of a task's kind. No field has a default: a new kind must decide each of them."""
 
     method: str
-    """`gradient`, `newton`, `class-means` or the name of an analysis, as in a task file. For display."""
+    """`gradient`, `newton`, `class-means`, `trees` or the name of an analysis, as in a task file. For display."""
     label: str
     """The method in a few words."""
     trains_locally: bool
@@ -94,6 +95,8 @@ class TaskProfile:
     """A site takes part only after catching up, because the chain shows its spent budget and its pins."""
     needs_exact_consent: bool
     """The task publishes statistics without noise, to which a data owner consents with `--exact`."""
+    reveals_rows: bool
+    """The sums are so detailed that members can read single rows in them, which needs a consent of its own."""
     needs_code_approval: bool
     """Training runs code from outside bflnode, which a data owner has to install and approve."""
     personalisation: Personalisation
@@ -116,8 +119,8 @@ class TaskProfile:
 
     @property
     def counts_in_pins(self) -> bool:
-        """The result is a table of exact statistics, which the differencing rules compare with those of other tasks."""
-        return self.needs_exact_consent and not self.has_model
+        """The task publishes exact statistics or histograms, which the differencing rules compare across tasks."""
+        return self.needs_exact_consent and (self.reveals_rows or not self.has_model)
 
 
 def task_profile(specification: TaskSpecification, terms: Terms | None) -> TaskProfile:
@@ -147,16 +150,17 @@ def task_profile(specification: TaskSpecification, terms: Terms | None) -> TaskP
         pins_data=sums is not None and not is_private,
         needs_current_chain=is_private or is_masked,
         needs_exact_consent=method is not Method.MEAN and not is_private,
+        reveals_rows=method is Method.TREES,
         needs_code_approval=has_recipe,
         personalisation=Personalisation.BLEND
         if method is Method.CLASS_MEANS
         else choose_personalisation(
-            is_newton=method is Method.NEWTON, is_private=is_private, has_prior=strategy.has_prior
+            is_newton=method in (Method.NEWTON, Method.TREES), is_private=is_private, has_prior=strategy.has_prior
         ),
         allows_memory=sums is None and not is_private,
         has_baseline=not (is_analysis or has_recipe),  # a second copy of a recipe's model may not fit in memory
         trains_baseline=trains_network,
-        scores_after_round=method in (Method.NEWTON, Method.CLASS_MEANS),
+        scores_after_round=method in (Method.NEWTON, Method.CLASS_MEANS, Method.TREES),
         shows_job_errors=not trains_network,
         needs_torch=trains_network,
         torch_validation=_torch_validation(specification, terms) if sums is None and not has_recipe else "",

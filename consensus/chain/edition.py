@@ -150,6 +150,9 @@ class Rules:
     has_selection: bool = False
     """A task may pool its sites' test metrics, keep the best model and stop early. Else metrics stay at each site."""
 
+    has_trees: bool = False
+    """A task may fit gradient-boosted trees to summed histograms. Else models of tables are linear or neural."""
+
     has_member_votes: bool = False
     """Members may have one vote each without validating, and decisions alone may choose the validators. Else stake
     votes, and any account may bond until admission is retired."""
@@ -214,6 +217,7 @@ _FIFTH = replace(
     has_private_analyses=True,
     accepts_unchanged_models=True,
     has_selection=True,
+    has_trees=True,
     has_class_means=True,
     archives_tasks=True,
     jails_only_for_tolerance=True,

@@ -58,6 +58,8 @@ class Method(IntEnum):
     POISSON = 7
     CLASS_MEANS = 8
     """Sums of embeddings per class, with noise, for the linear head of an encoder."""
+    TREES = 9
+    """Histograms of residuals, for gradient-boosted trees."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -93,6 +95,7 @@ METHOD_RULES: Mapping[Method, MethodRules] = MappingProxyType(
         Method.COX: MethodRules(is_enabled=_has_sums, has_curves=True),
         Method.EVALUATE: MethodRules(is_enabled=_has_sums, needs_schema=False, takes_epsilon=True),
         Method.POISSON: MethodRules(is_enabled=lambda rules: rules.has_poisson),
+        Method.TREES: MethodRules(is_enabled=lambda rules: rules.has_trees, is_analysis=False),
         Method.CLASS_MEANS: MethodRules(
             is_enabled=lambda rules: rules.has_class_means, is_analysis=False, needs_schema=False
         ),

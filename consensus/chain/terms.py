@@ -463,6 +463,8 @@ def _sum_faults(specification: TaskSpecification, terms: Terms, sums: SumTerms) 
         yield FieldFault("terms.sums.is_masked", fault, "make it true")
     if sums.method is Method.CLASS_MEANS:
         yield from _class_means_faults(specification, terms)
+    if sums.method is Method.TREES and terms.epsilon_milli:
+        yield FieldFault("terms.epsilon_milli", "is set, but trees use exact histograms", "make it 0")
     takes_epsilon = METHOD_RULES[sums.method].takes_epsilon and sums.version != FIRST_VERSION and not sums.stages
     if sums.is_analysis and terms.epsilon_milli and not takes_epsilon:
         yield FieldFault("terms.epsilon_milli", "is set, but this analysis uses exact sums", "make it 0")

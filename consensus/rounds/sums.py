@@ -15,8 +15,9 @@ from dataclasses import replace
 from nacl.bindings import crypto_scalarmult
 from nacl.exceptions import CryptoError
 
+from bflnode.consensus.chain.sum_terms import Method
 from bflnode.consensus.chain.task import Aggregation, Exclusion, LearningRound, SettledRound, Task, TaskStatus
-from bflnode.consensus.chain.terms import NO_BLOB, is_analysis, is_masked, sums_of
+from bflnode.consensus.chain.terms import NO_BLOB, is_masked, sums_of
 from bflnode.consensus.chain.transaction import (
     AggregateBody,
     Commit,
@@ -136,7 +137,7 @@ def pin_cohort(work: Workspace, current: LearningRound) -> None:
 
 
 def abstain(work: Workspace, sender: AccountId, body: TaskAbstain) -> None:
-    """Record a site's consent to being left out of an exact analysis. Only the other sites' nodes act on it.
+    """Record a site's consent to being left out of an exact analysis or of trees. Only other sites' nodes act on it.
 
     Raises:
         Rejection: UNSUPPORTED (the edition, or another kind of task), UNKNOWN_TASK, NOT_OPEN, DUPLICATE.
@@ -147,7 +148,13 @@ def abstain(work: Workspace, sender: AccountId, body: TaskAbstain) -> None:
     task = TASKS.get(work.view, body.task)
     if task is None:
         raise Rejection(Reason.UNKNOWN_TASK, task=body.task)
-    if task.terms is None or not is_analysis(task.terms) or task.terms.epsilon_milli:
+    sums = sums_of(task.terms)
+    if (
+        task.terms is None
+        or sums is None
+        or task.terms.epsilon_milli
+        or not (sums.is_analysis or sums.method is Method.TREES)
+    ):
         raise Rejection(Reason.UNSUPPORTED, task=body.task, fault="the task is not an exact analysis")
     if task.status not in (TaskStatus.PROPOSED, TaskStatus.REGISTRATION, TaskStatus.RUNNING):
         raise Rejection(Reason.NOT_OPEN, task=body.task, status=task.status.name)

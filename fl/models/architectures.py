@@ -4,6 +4,7 @@ An architecture id is `<name>/<channels>x<height>x<width>/<classes>`, for exampl
 built-in code and is never code itself. Every architecture is a representation layer, which turns a sample
 into a code, and a decision layer, which turns the code into one logit a class (BFLN 2024, section 3.2).
 `linear` is a decision layer alone: its code is the sample itself. `linear/1x1xD/1` is linear regression.
+`trees` are gradient-boosted trees (see `forest`); their id ends in `/<trees>x<depth>`, such as `trees/1x1x9/2/49x6`.
 `splines` is `linear` on a table's row and its spline basis; see `fl.formulas.additive`.
 
 Here belong the grammar of ids, tensor tables and initial weights. The torch modules are in `networks`.
@@ -21,6 +22,7 @@ import numpy as np
 
 from bflnode.fl.tensors.weights import DType, Tensor, TensorSpec, TensorTable, expected_size, parse, serialize
 
+from . import forest
 from .dimensions import CNN_CHANNELS, CNN_KERNEL, RESNET_CHANNELS, SPLINE_KNOTS
 from .model_file import without_description
 
@@ -48,7 +50,7 @@ NAMES = ("linear", "mlp", "cnn", "resnet18")
 SPLINES = "splines"
 """The name of an additive model for tables, which only Newton's method fits."""
 
-ALL_NAMES = (*NAMES, SPLINES)
+ALL_NAMES = (*NAMES, SPLINES, forest.TREES)
 """With the architectures that are not trained by gradient steps."""
 
 DENSE = ("linear", "mlp")
@@ -68,7 +70,7 @@ CODE_LENGTH_RESNET_MANY = 50
 MANY_CLASSES = 100
 """From so many classes on, ResNet-18 has the longer code."""
 
-_ID = re.compile(r"([a-z][a-z0-9]{0,15})/(N)x(N)x(N)/(N)".replace("N", "[1-9][0-9]{0,3}"))
+_ID = re.compile(r"([a-z][a-z0-9]{0,15})/(N)x(N)x(N)/(N)(?:/(N)x(N))?".replace("N", "[1-9][0-9]{0,3}"))
 
 
 class UnknownArchitecture(ValueError):
@@ -103,6 +105,8 @@ class Architecture:
         code_length: dimensions of a representation.
         table: every tensor of the model, BatchNorm's buffers included.
         size_bytes: exact size of a weights file.
+        trees: the number of boosted trees; 0 for a neural network.
+        depth: the levels of splits in each tree.
     """
 
     id: str
@@ -113,6 +117,8 @@ class Architecture:
     table: TensorTable
     size_bytes: int
     _layers: tuple[_Layer, ...]
+    trees: int = 0
+    depth: int = 0
 
     def initial_weights(self, seed: int) -> bytes:
         """Weights to start from: the same bytes for a seed on every machine, whatever the version of torch.
@@ -143,6 +149,8 @@ class Architecture:
         """A torch module of this architecture, whose tensors are not initialised to anything useful."""
         from .networks import build_classifier
 
+        if self.trees:
+            return self.load(self.initial_weights(0))
         return build_classifier(self)
 
     def load(self, model: bytes | memoryview) -> "Classifier":
@@ -153,7 +161,12 @@ class Architecture:
         """
         from .networks import load_classifier
 
-        return load_classifier(self, parse(without_description(model), self.table))
+        tensors = parse(without_description(model), self.table)
+        if self.trees:
+            from .forest_module import load_forest
+
+            return load_forest(tensors)
+        return load_classifier(self, tensors)
 
     def dump(self, classifier: "Classifier") -> bytes:
         """The canonical weights of a torch module.
@@ -175,7 +188,7 @@ def architecture(architecture_id: str) -> Architecture:
         UnknownArchitecture: the id is malformed, out of range or names no architecture; the message says which.
     """
     match = _ID.fullmatch(architecture_id)
-    if match is None:
+    if match is None or (match[6] and match[1] != forest.TREES):
         raise UnknownArchitecture(
             f"{architecture_id[:80]!r} is not an architecture id: write <name>/<channels>x<height>x<width>/<classes>, "
             f"for example mlp/1x8x8/10; names are {', '.join(NAMES)}"
@@ -187,7 +200,11 @@ def architecture(architecture_id: str) -> Architecture:
         raise UnknownArchitecture(f"there is no architecture {name!r}; names are {', '.join(ALL_NAMES)}")
     _refuse_out_of_range(name, input_shape, classes)
     body: tuple[_Layer, ...]
+    trees = depth = 0
     match name:
+        case forest.TREES:
+            trees, depth = int(match[6] or forest.DEFAULT_TREES), int(match[7] or forest.DEFAULT_DEPTH)
+            body, code_length = _forest_layers(input_shape, classes, trees, depth), forest.score_count(classes)
         case "linear":
             body, code_length = (), prod(input_shape)
         case "splines":
@@ -200,7 +217,7 @@ def architecture(architecture_id: str) -> Architecture:
             code_length = CODE_LENGTH_RESNET_MANY if classes >= MANY_CLASSES else CODE_LENGTH_RESNET
             body = _resnet_layers(input_shape[0], code_length)
     # Without a layer below it the best start for a decision is none: every class alike.
-    decision = _linear("decision", code_length, classes, None if body else _Start())
+    decision = _linear("decision", code_length, classes, None if body and not trees else _Start())
     layers = tuple(sorted((*body, *decision), key=lambda layer: layer.spec.name))
     table = TensorTable(tuple(layer.spec for layer in layers))
     return Architecture(
@@ -212,6 +229,8 @@ def architecture(architecture_id: str) -> Architecture:
         table=table,
         size_bytes=expected_size(table),
         _layers=layers,
+        trees=trees,
+        depth=depth,
     )
 
 
@@ -219,7 +238,7 @@ def _refuse_out_of_range(name: str, input_shape: tuple[int, int, int], classes: 
     channels, height, width = input_shape
     if channels > MAX_CHANNELS:
         raise UnknownArchitecture(f"{channels} channels, at most {MAX_CHANNELS} are supported")
-    is_row = channels == height == 1 and name in (*DENSE, SPLINES)
+    is_row = channels == height == 1 and name in (*DENSE, SPLINES, forest.TREES)
     if name == SPLINES and not is_row:
         raise UnknownArchitecture("splines are for tables: give a schema, or choose another architecture")
     if is_row and width > MAX_ROW:
@@ -228,9 +247,20 @@ def _refuse_out_of_range(name: str, input_shape: tuple[int, int, int], classes: 
         raise UnknownArchitecture(f"images of {height}x{width} pixels, at most {MAX_SIDE}x{MAX_SIDE} are supported")
     if name == "cnn" and min(height, width) < MIN_SIDE_CNN:
         raise UnknownArchitecture(f"images of {height}x{width} pixels, cnn needs {MIN_SIDE_CNN}x{MIN_SIDE_CNN}")
-    is_regression = is_row and name in ("linear", SPLINES) and classes == 1
+    is_regression = is_row and name in ("linear", SPLINES, forest.TREES) and classes == 1
     if not 2 <= classes <= MAX_CLASSES and not is_regression:
         raise UnknownArchitecture(f"{classes} classes, between 2 and {MAX_CLASSES} are supported")
+
+
+def _forest_layers(input_shape: tuple[int, int, int], classes: int, trees: int, depth: int) -> tuple[_Layer, ...]:
+    if input_shape[:2] != (1, 1):
+        raise UnknownArchitecture("trees are for tables: give a schema, or choose another architecture")
+    if classes > forest.MAX_CLASSES:
+        raise UnknownArchitecture(f"trees take at most {forest.MAX_CLASSES} classes, not {classes}: merge some")
+    if trees > forest.MAX_TREES or depth > forest.MAX_DEPTH:
+        most = f"{forest.MAX_TREES} of depth {forest.MAX_DEPTH}"
+        raise UnknownArchitecture(f"{trees} trees of depth {depth}, at most {most} are supported")
+    return tuple(_Layer(spec, _Start()) for spec in forest.forest_tensors(input_shape[2], classes, trees, depth))
 
 
 def _mlp_layers(input_shape: tuple[int, int, int]) -> tuple[_Layer, ...]:

@@ -17,9 +17,12 @@ from bflnode.fl.data.text_flags import text_warnings
 from bflnode.fl.encoders import load_encoder
 from bflnode.fl.images.intensity import to_uint8
 from bflnode.fl.models.architectures import Architecture
+from bflnode.fl.models.forest import importances
 from bflnode.fl.models.inference import finite
+from bflnode.fl.models.model_file import without_description
 from bflnode.fl.scoring.decision_rule import Threshold, predicted_labels
 from bflnode.fl.tables.schemas.schema import Schema
+from bflnode.fl.tensors.weights import parse
 
 from .unlabelled import read_unlabelled, takes_text
 
@@ -62,6 +65,7 @@ class LoadedModel(nn.Module):
         self.schema = schema
         self.preprocessing = preprocessing
         self._encoder = None if preprocessing.encoder is None else load_encoder(preprocessing.encoder)
+        self._trees = parse(without_description(weights), chosen.table) if chosen.trees else None
         self.eval()
 
     def forward(self, inputs: torch.Tensor | str | Sequence[str]) -> torch.Tensor:
@@ -99,6 +103,16 @@ class LoadedModel(nn.Module):
         if len(self.class_names) == 1:
             return outputs[:, 0]
         return torch.from_numpy(predicted_labels(finite(outputs.numpy(force=True)), rule)).to(outputs.device)
+
+    def feature_importance(self) -> dict[str, float]:
+        """For boosted trees, each column's part of the gain of all splits, the largest first.
+
+        Raises:
+            ValueError: the model has another architecture, or its file has no schema.
+        """
+        if self._trees is None or self.schema is None:
+            raise ValueError("feature importance needs a trees model from `bflnode model get --described`")
+        return {one.column: one.gain for one in importances(self._trees, [one.name for one in self.schema.columns])}
 
     def read(self, file: str | Path, *, text: str = "") -> torch.Tensor:
         """The inputs in an image of any size, a folder of images, a table, or an .npz whose array `inputs` has samples.

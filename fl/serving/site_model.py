@@ -9,11 +9,13 @@ from typing import TYPE_CHECKING
 
 from bflnode.fl.data.samples import Inputs, LabelledData
 from bflnode.fl.models.architectures import Architecture
+from bflnode.fl.models.forest import forest_outputs
 from bflnode.fl.scoring.comparison import Outputs
 from bflnode.fl.scoring.decision_rule import ModelFunction
 from bflnode.fl.sums.heads.blend import blended
 from bflnode.fl.sums.local import fine_tuned
 from bflnode.fl.sums.scoring import linear_outputs
+from bflnode.fl.sums.trees.local import with_site_intercept
 from bflnode.fl.tensors.weights import parse, serialize
 
 if TYPE_CHECKING:
@@ -27,7 +29,7 @@ class SiteModel:
 
     Attributes:
         network: the architecture.
-        is_newton: fitted by Newton's method, and personalised by `sums.local.fine_tuned`.
+        is_newton: fitted by Newton's method, and personalised by `sums.local.fine_tuned`; trees by their intercept.
         is_fitted: otherwise, whether `own_model` personalises it instead of the label prior.
         is_blended: a head from class means, personalised by `sums.heads.blend`; this overrides the other two.
     """
@@ -40,17 +42,18 @@ class SiteModel:
     @property
     def personalises_weights(self) -> bool:
         """Whether the personalised model is only other weights of the same architecture, and needs no torch."""
-        return self.is_newton or self.is_blended
+        return self.is_newton or self.is_blended or bool(self.network.trees)
 
     def personalised(self, weights: bytes, train: LabelledData) -> bytes:
         """The canonical weights of the personalised model, where `personalises_weights` holds."""
-        return serialize((blended if self.is_blended else fine_tuned)(parse(weights, self.network.table), train))
+        adapt = with_site_intercept if self.network.trees else blended if self.is_blended else fine_tuned
+        return serialize(adapt(parse(weights, self.network.table), train))
 
     def function(self, weights: bytes, train: LabelledData | None = None) -> ModelFunction:
         """The model with these canonical weights, personalised if training data is given."""
         if self.personalises_weights:
             chosen = weights if train is None else self.personalised(weights, train)
-            return partial(linear_outputs, parse(chosen, self.network.table))
+            return partial(forest_outputs if self.network.trees else linear_outputs, parse(chosen, self.network.table))
         from bflnode.fl.models.inference import logits, repeatable_torch
 
         with repeatable_torch(threads=1):

@@ -7,7 +7,7 @@ from bflnode.fl.models.task_model import task_model
 from .engine import Engine, Reducer
 from .mean import MeanOfUpdates
 from .ring import size_bytes
-from .task import CLASS_MEANS, MEAN, NEWTON, SumTask
+from .task import CLASS_MEANS, MEAN, NEWTON, TREES, SumTask
 
 
 def reducer_for(task: SumTask) -> Reducer:
@@ -28,6 +28,10 @@ def engine_for(task: SumTask) -> Engine:
         from .heads.engine import class_means_engine
 
         return class_means_engine(task)
+    if task.method == TREES:
+        from .trees.engine import trees_engine
+
+        return trees_engine(task)
     if task.is_private:
         from .private.engine import PrivateEngine
 

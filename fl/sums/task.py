@@ -9,6 +9,7 @@ from .analysis_registry import ANALYSIS_KINDS, AnalysisKind
 
 MEAN = "mean"
 NEWTON = "newton"
+TREES = "trees"
 CLASS_MEANS = "class_means"
 ANALYSES = tuple(ANALYSIS_KINDS)
 
@@ -32,6 +33,7 @@ class SumTask:
         report_times: when survival is reported, ascending; empty for an even grid.
         plan: the canonical bytes of a `Plan`, whose first analysis has the kind `method`; empty without one.
         planned: the plan's analysis that this task stands for; None for a whole task. See `analyses`.
+        learning_rate: the factor on the leaves of boosted trees.
     """
 
     method: str
@@ -48,6 +50,7 @@ class SumTask:
     report_times: tuple[float, ...] = ()
     plan: bytes = field(default=b"", repr=False)
     planned: Analysis | None = field(default=None, repr=False)
+    learning_rate: float = 1.0
 
     @property
     def analysis(self) -> AnalysisKind:

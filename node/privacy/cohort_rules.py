@@ -91,7 +91,7 @@ def analyses_without_site(store: DatasetStore, context: Context, task: TaskView)
     return [
         other
         for other in context.tasks
-        if other.pinned and other.id != task.id and not other.profile.has_model and not released_cohort(store, other)
+        if other.pinned and other.id != task.id and other.profile.counts_in_pins and not released_cohort(store, other)
     ]
 
 

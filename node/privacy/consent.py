@@ -48,6 +48,10 @@ NAMED_CONSENTS: Mapping[str, NamedConsent] = MappingProxyType(
             "this site's own estimates are published",
             lambda _, request: any(analysis.per_site for analysis in request.planned),
         ),
+        "histograms": NamedConsent(
+            "exact histograms of every tree node are summed, and members can read single rows in the deep ones",
+            lambda task, _: task.profile.reveals_rows,
+        ),
         "site-metrics": NamedConsent(
             "this site's own test count and metric of every global model are published permanently",
             lambda task, _: selection_of(task.terms) is not None and task.profile.colluders is None,

@@ -3,6 +3,8 @@
 Two exact sums that differ in a few rows expose that difference. So all analyses under one privacy budget must read the
 same rows and values, whatever their datasets are called, unless the owner overrides that. From analysis version 2 on
 they may select different rows of those, which `differencing` checks; a task of version 1 must use the very same ones.
+Boosted trees count as an analysis of all their columns here. Their row set is the secret training split, which no
+subset can approach, so `differencing` leaves them out.
 """
 
 from collections.abc import Iterator, Mapping, Sequence
@@ -72,7 +74,7 @@ def check_analysis(store: DatasetStore, context: Context, task: TaskView, entry:
 def other_analyses(store: DatasetStore, context: Context, task: TaskView, budget: str) -> Iterator[TaskView]:
     """The analyses that have got sums from a budget's datasets, or still may. An unattributed one counts for all."""
     for other in context.tasks:
-        if other.id == task.id or not other.is_analysis:
+        if other.id == task.id or not other.profile.counts_in_pins:
             continue
         registration = last_registration(store.ledger.entries(other.key))
         is_registered = other.takes_part or (other.participant is None and registration is not None)
@@ -83,16 +85,17 @@ def other_analyses(store: DatasetStore, context: Context, task: TaskView, budget
 
 def with_footprint(store: DatasetStore, task: TaskView, registration: Entry) -> Entry:
     """A registration's entry, with the footprint that later analyses are checked against if the task is one."""
-    if not task.is_analysis:
+    if not task.profile.counts_in_pins:
         is_counted = not task.profile.has_model  # an analysis with an epsilon
         return replace(registration, analysed_rows=analysed_rows(store, task, registration) if is_counted else 0)
     footprint = tuple(footprint_of(store, task, registration.dataset).items())
-    if has_row_sets(task):
+    if has_row_sets(task) or task.profile.has_model:
         from .pin_files import save_pin
         from .row_pins import use_of
 
         footprint += ((PIN, save_pin(store.home, use_of(store, task, registration.dataset).pin)),)
-    return replace(registration, footprint=footprint, analysed_rows=analysed_rows(store, task, registration))
+    rows = 0 if task.profile.has_model else analysed_rows(store, task, registration)
+    return replace(registration, footprint=footprint, analysed_rows=rows)
 
 
 def has_row_sets(task: TaskView) -> bool:
@@ -103,18 +106,18 @@ def has_row_sets(task: TaskView) -> bool:
 def is_evaluation(task: TaskView) -> bool:
     """Whether an analysis scores a model on the test rows."""
     assert task.sums is not None, "an analysis sums vectors"
-    return ANALYSIS_KINDS[task.sums.method.name.lower()].evaluates_model
+    return not task.profile.has_model and ANALYSIS_KINDS[task.sums.method.name.lower()].evaluates_model
 
 
 def footprint_of(store: DatasetStore, task: TaskView, name: str) -> Mapping[str, str]:
-    """Digests of the rows and values that an analysis uses, in their stored order; none for a task with a plan.
+    """Digests of the rows and values that an analysis uses, in their stored order; none for a plan or for trees.
 
     Raises:
         PolicyError: the analysis cannot use the dataset.
     """
     assert task.terms is not None, "an analysis has terms"
     _require_schema(store, task, name)
-    if _has_plan(store, task):
+    if task.profile.has_model or _has_plan(store, task):
         return {}
     path = store.view(name, task.terms)
     found = _footprint(path, version_of(path), task.specification, task.terms)
@@ -163,7 +166,7 @@ def _differences(
     """For other analyses, why the pair counts as differencing, as clauses for a message."""
     # On edition 5, a requester must not evade the rule for evaluations by asking for version 1.
     is_new_evaluation = is_evaluation(task) and task.takes_abstentions and not released_cohort(store, task)
-    if not (_is_staged(task) or is_new_evaluation):
+    if not (_is_staged(task) or is_new_evaluation or task.profile.has_model):
         yield from ((other, _footprint_differences(store, task, other, entry)) for other in others)
     elif is_evaluation(task):
         for other in filter(is_evaluation, others):

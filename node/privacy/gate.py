@@ -17,6 +17,7 @@ from bflnode.consensus.codec.types import BlobId
 from bflnode.fl.data.samples import DatasetError
 from bflnode.fl.dp.accounting import noisy_count
 from bflnode.fl.models.architectures import UnknownArchitecture
+from bflnode.fl.models.forest import TREES
 from bflnode.node.config.dataset_names import FIRST
 from bflnode.node.config.home import HomeError
 from bflnode.node.data.datasets import summary
@@ -266,6 +267,10 @@ class Gate:
             raise PolicyError(f"its requester may not use dataset {name}: see `bflnode data policy {name}`")
         if task.has_recipe:
             self._check_recipe(context, task, entry)
+        elif task.profile.reveals_rows and (task.is_private or not task.is_masked):
+            raise PolicyError("trees need secure aggregation, and cannot give an epsilon: ask for another task")
+        elif task.specification.architecture.startswith(f"{TREES}/") and task.profile.trains_locally:
+            raise PolicyError("trees cannot be trained by gradient steps: ask its requester to publish it again")
         elif is_of_table(task.terms) and task.specification.classes == 1 and not sends_statistics(task.terms):
             raise PolicyError('gradient training cannot fit a numeric target: ask for a task with solver = "newton"')
         if policy.unit and entry.version and not entry.unit and task.is_private:
@@ -279,6 +284,9 @@ class Gate:
                 f"dataset {name} requires differential privacy, and the task {fault}: ask for a task with an "
                 f"epsilon, or give up the guarantee with `bflnode data policy {name} --privacy optional`"
             )
+        elif task.profile.reveals_rows:
+            if entry.event is not Event.COUNT:  # a founder's member file precedes the task
+                check_analysis(self.store, context, task, entry)
         elif task.has_exact_sums and not task.is_founding:  # an owner accepts a founding task's risks by joining
             check_consent(self.store, task, entry)
         elif not has_noise:

@@ -299,6 +299,11 @@ EXACT_NEWTON = (
     "show the whole row of a person with a rare value"
 )
 
+EXACT_TREES = (
+    "NO DIFFERENTIAL PRIVACY: boosted trees publish exact histograms of every tree node, and members can read single "
+    "rows in the deep ones"
+)
+
 
 def privacy_text(terms: Terms | None, clients: int = 0) -> str:
     """What members find out from the models of a task, for who is asked to take part.
@@ -334,7 +339,8 @@ def _masking_text(terms: Terms | None, clients: int) -> str:
 
 def _noise_text(terms: Terms | None) -> str:
     if has_exact_sums(terms):
-        return EXACT if is_analysis(terms) else EXACT_NEWTON
+        is_trees = terms is not None and terms.sums is not None and terms.sums.method is Method.TREES
+        return EXACT if is_analysis(terms) else EXACT_TREES if is_trees else EXACT_NEWTON
     epsilon, method = epsilon_asked(terms), "Newton's method" if sends_statistics(terms) else "DP-SGD"
     method = "bounded counts and sums" if is_analysis(terms) else method
     method = "sums of clipped embeddings" if _uses_class_means(terms) else method

@@ -12,7 +12,7 @@ from bflnode.consensus.codec.keys import account_text
 from bflnode.fl.data.samples import DatasetError, load_shard
 from bflnode.fl.formulas.terms import number_text, quoted
 from bflnode.fl.formulas.text import analysis_text, formula_text, subset_text
-from bflnode.fl.models.architectures import UnknownArchitecture
+from bflnode.fl.models.architectures import UnknownArchitecture, architecture
 from bflnode.fl.sums.site_counts.rows import analysis_rows, people_text, training_rows
 from bflnode.fl.tables.schemas.columns import TargetClass, text_of
 from bflnode.fl.tables.schemas.schema import Schema
@@ -160,7 +160,11 @@ def _analysis_part(analysis: RequestedAnalysis) -> QueryPart:
 def _model_parts(task: TaskView, schema: Schema | None) -> list[QueryPart]:
     assert schema is not None, "the task trains on a table"
     columns = tuple(column.name for column in schema.columns)
-    formula = _formula(schema.target, "", columns)
+    formula, model = _formula(schema.target, "", columns), "prediction model"
+    if task.profile.reveals_rows:
+        with suppress(UnknownArchitecture):  # no dataset fits such a task
+            network = architecture(task.specification.architecture)
+            model = f"{network.trees} boosted trees of depth {network.depth}"
     return [
         {
             "name": task.specification.name,
@@ -169,7 +173,7 @@ def _model_parts(task: TaskView, schema: Schema | None) -> list[QueryPart]:
             "columns": list(columns),
             "roles": {"outcome": schema.target},
             "subset": "",
-            "text": f"prediction model, {formula}",
+            "text": f"{model}, {formula}",
             "rows": None,
         }
     ]

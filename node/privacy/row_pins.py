@@ -1,9 +1,11 @@
-"""The pins of a home's exact analyses: computed from a dataset, found again for earlier tasks, and compared."""
+"""The pins of a home's exact analyses and trees: computed from a dataset, found again later, and compared."""
 
 from collections.abc import Callable, Hashable, Iterable
 from contextlib import suppress
 from functools import lru_cache
 from typing import Any, TypeVar
+
+import numpy as np
 
 from bflnode.fl.data.samples import DatasetError
 from bflnode.fl.sums.analyses.differencing.columns import Columns
@@ -100,9 +102,18 @@ def pin_conflicts(
             pin = earlier_pin(store, other)
             found = None if pin is None else comparison(store, other, pin, use_of(store, task, name))
             known[identifier] = None if found is None else found.differences
+            if pin and found and not found.differences and task.profile.has_model and other.profile.has_model:
+                known[identifier] = _other_split(pin, found, use_of(store, task, name))
         if known[identifier] != ():
             conflicts[other.key] = known[identifier]
     return conflicts
+
+
+def _other_split(pin: Pin, found: Comparison, use: Use) -> tuple[str, ...]:
+    """Two models of the same rows still differ by the rows that only one of them held out for testing."""
+    before, is_found = np.unpackbits(pin.chosen[0], count=len(pin.keys)).astype(np.bool_), found.positions >= 0
+    moved = np.count_nonzero(before[is_found] != use.sets[0, found.positions[is_found]])
+    return (f"it trains on other rows ({moved} have moved between the training and the test split)",) * bool(moved)
 
 
 def _datasets_state(store: DatasetStore) -> tuple[object, ...]:
@@ -131,7 +142,8 @@ def _read_use(store: DatasetStore, task: TaskView, name: str) -> Use:
         masks = {one.column: mask for one, mask in store.filtered_rows(name, task.terms).items()}
         source = store.keyed(store.path(name)), masks
     try:
-        return read_use([one.task for one in member_tasks(analysis_task(store, task))], shard, _salt(store), source)
+        members = () if task.profile.has_model else member_tasks(analysis_task(store, task))
+        return read_use([one.task for one in members], shard, _salt(store), source)
     except ValueError as error:
         raise PolicyError(f"dataset {name} cannot be analysed: {error}") from error
 

@@ -309,7 +309,7 @@ def _task_effects(
             yield TaskEffect(task.key, name, "continues", text)
         elif task.profile.pins_data:
             text = "has sums without noise that include these people, so later exact sums can expose them"
-            if not task.profile.has_model:
+            if task.profile.counts_in_pins:
                 text += (
                     " (differencing). The node refuses later exact analyses of these rows: use tasks with an epsilon, "
                     "or accept the risk with `bflnode task approve TASK --exact --allow-differencing`"

@@ -6,6 +6,7 @@ from pathlib import Path
 
 from bflnode.fl.data.samples import numbered_classes, printable
 from bflnode.fl.models.architectures import DECISION, SPLINES, Architecture, UnknownArchitecture, architecture
+from bflnode.fl.models.forest import TREES
 from bflnode.fl.models.model_file import ModelDescription, ModelFileError, header_size, read_model, read_tensors
 from bflnode.fl.models.pretrained import adopted
 from bflnode.fl.serving.warm_start import MismatchError, ModelInterface, input_warnings, with_classes
@@ -184,8 +185,8 @@ def read_stored(
             if description is not None and description.architecture != model.id:
                 detail = f"it is a {printable(description.architecture)}, whose tensors differ"
                 remedy = "give the task that architecture and input size, or leave out initial"
-                if description.architecture.startswith(f"{SPLINES}/"):
-                    remedy = "training cannot continue from a spline model, so leave out initial"
+                if description.architecture.startswith((f"{SPLINES}/", f"{TREES}/")):
+                    remedy = "training cannot continue from splines or trees, so leave out initial"
             # Only the name: a task's result is exported to a temporary folder.
             raise OrderError(f"{path.name} is not a model of {model.id} ({detail}): {remedy}") from error
         return StoredModel(published, model, is_published=True)

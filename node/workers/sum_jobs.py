@@ -50,6 +50,7 @@ def sum_task(specification: TaskSpecification, terms: Terms, read: Callable[[Blo
         version=sums.version,
         report_times=tuple(time / PERMILLE for time in sums.report_times_milli),
         plan=contents.get(sums.plan, b""),
+        learning_rate=specification.learning_rate_micro / 10**6,
     )
 
 

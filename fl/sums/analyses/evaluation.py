@@ -8,6 +8,7 @@ import numpy as np
 
 from bflnode.fl.data.samples import DatasetError, LabelledData, Shard
 from bflnode.fl.data.splitting import held_out
+from bflnode.fl.models.forest import forest_outputs
 from bflnode.fl.models.task_model import task_model
 from bflnode.fl.scoring.evaluation import MAX_SAMPLE_LOSS, log_probabilities
 from bflnode.fl.sums.engine import UnsupportedTaskError
@@ -137,6 +138,8 @@ class ModelEvaluation:
         return held_out(shard)
 
     def _outputs(self, model: Tensors, test: LabelledData) -> Vector:
+        if self.network.trees:
+            return forest_outputs(model, test.inputs)
         if self.network.name in ("linear", "splines"):
             return linear_outputs(model, test.inputs)
         from bflnode.fl.models.inference import logits, repeatable_torch

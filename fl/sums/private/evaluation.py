@@ -11,6 +11,7 @@ import numpy as np
 from bflnode.fl.data.samples import DatasetError, LabelledData, Shard, as_float
 from bflnode.fl.data.splitting import held_out
 from bflnode.fl.formulas.additive import linear_form, with_basis
+from bflnode.fl.models.forest import forest_outputs
 from bflnode.fl.sums.analyses.evaluation import ModelEvaluation
 from bflnode.fl.sums.analyses.results import Findings
 from bflnode.fl.sums.ring import Vector
@@ -59,6 +60,8 @@ class PrivateEvaluation:
         Kernels round a row differently by the size of its batch, and a requester's weights can amplify the last bit.
         One more row would then move others, so `einsum` treats all rows alike, and a network gets full batches.
         """
+        if self._network.trees:
+            return forest_outputs(model, test.inputs)
         outputs = np.zeros((len(test), self._network.classes))
         if self._network.name in ("linear", "splines"):
             model, splined = linear_form(model, prod(self._network.input_shape))

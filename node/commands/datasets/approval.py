@@ -92,7 +92,7 @@ def task_pending(home: "Home", as_json: bool) -> None:
     "--allow",
     multiple=True,
     metavar="CONSENT",
-    help="With --exact: accept a further risk that `task show` names, such as per-site. Repeatable.",
+    help="With --exact: accept a further risk that `task show` names, such as per-site or histograms. Repeatable.",
 )
 @click.option(
     "--share-metrics",
@@ -362,7 +362,7 @@ def _abstain(home: "Home", task: "TaskView") -> None:
     from bflnode.consensus.chain.transaction import TaskAbstain
     from bflnode.node.commands.console.sending import require_running, send
 
-    if task.profile.has_model or not task.profile.needs_exact_consent:
+    if not task.profile.counts_in_pins:
         name = printable(task.specification.name)
         raise CommandError(f"task {name} is not an exact analysis: omit --allow-differencing")
     if not task.takes_abstentions:
@@ -380,11 +380,11 @@ def _abstention_advice(gate: "Gate", context: "Context", task: "TaskView") -> st
     from bflnode.node.privacy.cohort_rules import abstain_command
     from bflnode.node.privacy.cohorts import released_cohort
 
-    if task.profile.has_model or not task.profile.needs_exact_consent or not task.takes_abstentions:
+    if not task.profile.counts_in_pins or not task.takes_abstentions:
         return ""
     if gate.store.home.load_account() in task.abstained:
         return ABSTAINED
-    earlier = (one for one in context.tasks if one.profile.pins_cohort and not one.profile.has_model)
+    earlier = (one for one in context.tasks if one.profile.counts_in_pins)
     if not any(released_cohort(gate.store, one) for one in earlier if one.id != task.id):
         return ""
     return (

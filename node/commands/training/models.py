@@ -20,6 +20,7 @@ from bflnode.node.commands.console.output import emit, printable, table
 
 from .chosen_model import announce_model, choice_options, find_model, model_task_option, path_of, refuse_recipe
 from .evaluation import model_eval
+from .importance import model_importance
 from .model_use import model_use
 from .predictor import Predictor, choose_predictor
 
@@ -49,6 +50,7 @@ def model() -> None:
 
 model.add_command(model_use)
 model.add_command(model_eval)
+model.add_command(model_importance)
 
 
 @model.command("list", epilog=examples("bflnode model list", "bflnode model list --round 3 --json"))

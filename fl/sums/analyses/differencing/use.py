@@ -25,6 +25,7 @@ class Use:
 
     Attributes:
         sets: (sets, rows), the row sets without empty cells; `actual` has them as they are summed.
+        trained: the columns of a task that trains a model. It has no analyses, and its one set is the training rows.
     """
 
     shard: Shard
@@ -33,6 +34,7 @@ class Use:
     sets: Mask
     actual: Mask
     unlabelled: Keys
+    trained: tuple[str, ...] = ()
 
     @property
     def persons(self) -> Keys | None:
@@ -55,7 +57,7 @@ class Use:
     def pin(self) -> Pin:
         """The record that later tasks are compared with."""
         columns, order = self.columns, self.columns.order
-        used, times = columns.keys_of(self.overlaps.columns), dict[str, tuple[float, ...]]()
+        used, times = columns.keys_of(self.trained or self.overlaps.columns), dict[str, tuple[float, ...]]()
         for one in self.overlaps.analyses:
             for key in columns.keys_of([one.time] if one.task.report_times else []):
                 times[key] = tuple(sorted({*times.get(key, ()), *one.task.report_times}))
@@ -78,19 +80,24 @@ def read_use(
     """Compute a task's use of a dataset; raises `ValueError` if it cannot use it.
 
     Args:
-        analyses: the task's, with `by` expanded.
+        analyses: the task's, with `by` expanded; none for a task that trains a model on all of its schema's columns.
         shard: with row keys.
         salt: a secret of the site.
         source: for a view, its registered table and, by column, the table's rows whose value the view discards.
     """
     overlaps, keys = Overlaps(analyses), _row_keys(shard)
-    actual, filtered, unlabelled = overlaps.masks(shard), None, np.zeros(0, np.uint64)
+    actual = overlaps.masks(shard) if analyses else np.arange(len(keys))[None] < len(shard.train)
+    filtered, unlabelled = None, np.zeros(0, np.uint64)
     if source is not None:
         table, masks = _row_keys(source[0]), source[1]
         positions = positions_in(table, keys)
         is_unlabelled = ~masks.get(Schema.from_bytes(shard.schema).target, np.zeros(len(table), np.bool_))
         is_unlabelled[positions] = False
         filtered, unlabelled = {name: mask[positions] for name, mask in masks.items()}, np.sort(table[is_unlabelled])
+    if not analyses:
+        schema = Schema.from_bytes(shard.schema)
+        trained = (schema.target, *(column.name for column in schema.columns))
+        return Use(shard, Columns(shard, keys, salt), overlaps, actual, actual, unlabelled, trained)
     filled = without_empty_cells(shard, overlaps.columns, filtered)
     sets = actual if filled is shard else overlaps.masks(filled)
     return Use(shard, Columns(shard, keys, salt), overlaps, sets, actual, unlabelled)

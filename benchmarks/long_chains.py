@@ -178,7 +178,7 @@ def new_home(folder: Path, edition: int) -> Home:
     genesis = home.load_genesis()
     accounts = (*genesis.accounts, *(GenesisAccount(key.account, 10**4 * TOKEN) for key in REQUESTERS))
     accounts = tuple(sorted(accounts, key=lambda entry: entry.account))
-    home.genesis_file.write_text(format_genesis(replace(genesis, accounts=accounts, edition=edition)))
+    home.genesis_file.write_text(format_genesis(replace(genesis, accounts=accounts, edition=edition, members=())))
     shutil.rmtree(home.chain, ignore_errors=True)
     return home
 
@@ -234,10 +234,11 @@ def measure_rounds(ages: Sequence[int], past_rounds: int, rounds: int, edition: 
 @main.command("blocks")
 @click.option("--blocks", "heights", multiple=True, default=(10_000, 100_000), help="Chain length; repeatable.")
 @click.option("--keep-blocks", default=5000, help="The setting storage.keep_blocks.")
+@click.option("--snapshot-interval", default=1000, help="The setting sync.snapshot_interval.")
 @click.option("--validators", default=4, help="Number of validators that sign each block.")
-def measure_blocks(heights: Sequence[int], keep_blocks: int, validators: int) -> None:
+def measure_blocks(heights: Sequence[int], keep_blocks: int, snapshot_interval: int, validators: int) -> None:
     """Size of chain and snapshots, and CPU time to open and check them, by the number of idle blocks."""
-    keys, settings = make_keys(validators), Synchronisation()
+    keys, settings = make_keys(validators), Synchronisation(snapshot_interval=snapshot_interval)
     genesis = make_setup(actors=validators, stakes=(10,) * validators, specifications=()).genesis(keys)
     with tempfile.TemporaryDirectory() as folder:
         home = home_with(Path(folder) / "home", genesis, keys[0])

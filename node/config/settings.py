@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Annotated, Any, Literal
 
 import tomli_w
-from pydantic import AfterValidator, ByteSize, ConfigDict, Field, ValidationError
+from pydantic import AfterValidator, ByteSize, ConfigDict, Field, ValidationError, ValidationInfo, field_validator
 from pydantic.fields import FieldInfo
 from pydantic_settings import (
     BaseSettings,
@@ -136,13 +136,15 @@ class Tasks(_Section):
 
 
 class Storage(_Section):
-    """What stays on this disk; the chain itself always does."""
+    """What stays on this disk."""
 
     keep_rounds: Annotated[int, Field(ge=0, le=1_000_000)] = 50
     """Settled learning rounds of each task whose models and journal entries stay, 0 for all. 50 are a whole task of the
     paper: it can be executed again from the first round on, and a node that runs for years fills no disk."""
     blob_quota: Annotated[ByteSize, Field(ge=0)] = ByteSize(0)
     """Most bytes of models, such as "10GiB"; 0 for as many as the disk holds."""
+    keep_blocks: Annotated[int, Field(ge=0)] = 0
+    """The latest blocks that stay, 0 for all. Older ones are deleted up to a snapshot, from which the chain starts."""
 
 
 class Synchronisation(_Section):
@@ -197,6 +199,13 @@ class Configuration(Table, BaseSettings):
     tasks: Tasks = Tasks()
     storage: Storage = Storage()
     sync: Synchronisation = Synchronisation()
+
+    @field_validator("sync")
+    @classmethod
+    def _require_snapshots(cls, sync: Synchronisation, info: ValidationInfo) -> Synchronisation:
+        if "storage" in info.data and info.data["storage"].keep_blocks and not sync.snapshot_interval:
+            raise ValueError("storage.keep_blocks prunes up to a snapshot, so sync.snapshot_interval cannot be 0")
+        return sync
 
     @classmethod
     def settings_customise_sources(

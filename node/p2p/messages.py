@@ -83,6 +83,9 @@ FINALS = "/bflnode/finals/1"
 MAX_FOLLOW_BYTES = 32 * 1024
 """Two lists of 256 accounts, and 32 addresses of 256 bytes."""
 
+SNAPSHOTS_IN_PARTS = "/bflnode/snapshots/2"
+"""As SNAPSHOTS, with the snapshots of several parts, which nodes before protocol version 6 cannot read."""
+
 MAX_LISTED_ACCOUNTS = MAX_VALIDATORS
 MAX_ACCOUNT_LIST_BYTES = 40 * MAX_LISTED_ACCOUNTS
 """An account takes 34 bytes; the rest is room for a blob id."""
@@ -130,6 +133,7 @@ RATES = {
     CHUNKS: Rate(32, 1_024, for_members=Rate(512, 4_096)),
     BUNDLES: Rate(16, 128),
     SNAPSHOTS: Rate(0.5, 10),
+    SNAPSHOTS_IN_PARTS: Rate(0.5, 10),
     LIGHT_CHAINS: Rate(2, 64),
     UPGRADES: Rate(1, 20),
     RELAY: Rate(2, 20),

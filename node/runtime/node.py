@@ -45,6 +45,7 @@ from bflnode.node.p2p.messages import (
     PUSHES,
     RATES,
     REQUESTS,
+    SNAPSHOTS_IN_PARTS,
     blocks_topic,
     hello_payload,
     transactions_topic,
@@ -110,7 +111,9 @@ class Node:
         close_to_others(home.private)
         store = stack.enter_context(open_chain(home, self.key.account))
         self.chain = Chain(store)
-        self.snapshots = Snapshots(SnapshotStore(home.snapshots), store, configuration.sync)
+        self.snapshots = Snapshots(
+            SnapshotStore(home.snapshots), store, configuration.sync, configuration.storage.keep_blocks
+        )
         self.blobs = BlobStore(home.blobs)
         self.journal = Journal(home.rounds)
         self.journal.entries()  # which takes a second for ten thousand rounds: while nobody waits for a vote
@@ -226,7 +229,7 @@ class Node:
             listen=(f"{host_part(p2p.host)}/tcp/{p2p.port}",),
             topics=(transactions_topic(chain_id), blocks_topic(chain_id)),
             pushes=(*PUSHES, FINALS),
-            requests=(*REQUESTS, *OPTIONAL_REQUESTS, FOLLOW),
+            requests=(*REQUESTS, *OPTIONAL_REQUESTS, FOLLOW, SNAPSHOTS_IN_PARTS),
             max_peers=p2p.max_peers,
             max_followers=p2p.max_followers,
             reserved_peers=RESERVED_FOR_VALIDATORS,

@@ -37,6 +37,7 @@ from bflnode.node.p2p.messages import (
     PROPOSALS,
     RELAY,
     SNAPSHOTS,
+    SNAPSHOTS_IN_PARTS,
     STATUS,
     TRANSACTIONS,
     UPGRADES,
@@ -267,6 +268,7 @@ _FROM_MEMORY: Mapping[str, Callable[[Switchboard, bytes], bytes]] = {
 _FROM_DISK: Mapping[str, Callable[[Switchboard, bytes], bytes]] = {
     BLOCKS: lambda parts, data: serve_blocks(parts.chain.store, data),
     SNAPSHOTS: lambda parts, data: parts.snapshots.serve(data),
+    SNAPSHOTS_IN_PARTS: lambda parts, data: parts.snapshots.serve(data, in_parts=True),
     LIGHT_CHAINS: lambda parts, data: serve_light_chain(parts.chain.store, data),
     MANIFESTS: lambda parts, data: parts.exchange.serve_manifest(data),
 }

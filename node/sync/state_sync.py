@@ -15,7 +15,7 @@ import logging
 import os
 import shutil
 from collections.abc import Callable, Iterable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from importlib.metadata import version
 
@@ -43,6 +43,7 @@ from bflnode.node.p2p.messages import (
     RATES,
     REQUESTS,
     SNAPSHOTS,
+    SNAPSHOTS_IN_PARTS,
     LightChainRequest,
     SnapshotOffers,
     SnapshotsRequest,
@@ -75,7 +76,7 @@ GATHER_S = 1.0
 """Once one peer is there, others get this long before the first offers are compared: a file has several holders."""
 
 MAX_UNFINISHED = 4
-"""States of which a part is kept to go on with: offers cost nothing, and each part may have a gigabyte."""
+"""States whose unfinished download is kept to go on with: offers cost nothing, and each state may have gigabytes."""
 
 COMPLAIN_S = 30.0
 """How often the log repeats why nothing happens."""
@@ -213,7 +214,7 @@ def _network_config(home: Home, configuration: Configuration) -> NetworkConfig:
         listen=("/ip4/127.0.0.1/tcp/0",),
         topics=(),
         pushes=PUSHES,
-        requests=(*REQUESTS, MEMBERSHIP),
+        requests=(*REQUESTS, MEMBERSHIP, SNAPSHOTS_IN_PARTS),
         max_peers=configuration.p2p.max_peers,
         network_key=load_network_key(home, configuration),
         rates=RATES,
@@ -267,7 +268,7 @@ class _Search:
         self._credential = home.load_credential()
         self._joined = trio.Event()
         self._ignored: set[PeerId] = set()
-        self._unfinished: dict[BlobId, None] = {}
+        self._unfinished: dict[tuple[BlobId, ...], None] = {}
         self._fault = "no peer has one"
         self._complained_s = float("-inf")
 
@@ -305,7 +306,11 @@ class _Search:
 
         async def ask(peer: PeerId) -> None:
             with self._blaming(peer, "offers of snapshots"):
-                offers.extend((peer, snapshot) for snapshot in await self._request_offers(peer))
+                found = await self._request_offers(peer, SNAPSHOTS)
+                if not found:
+                    with suppress(TransportError):  # versions before 0.4.0 do not know this request
+                        found = await self._request_offers(peer, SNAPSHOTS_IN_PARTS)
+                offers.extend((peer, snapshot) for snapshot in found)
 
         async with trio.open_nursery() as nursery:
             for peer in self.peers.ids():
@@ -313,9 +318,9 @@ class _Search:
                     nursery.start_soon(ask, peer)
         return offers
 
-    async def _request_offers(self, peer: PeerId) -> list[Snapshot]:
+    async def _request_offers(self, peer: PeerId, protocol: str) -> list[Snapshot]:
         request = SnapshotsRequest(self._trust.height).to_bytes()
-        answer = await self._request(peer, SNAPSHOTS, request, MAX_OFFERS_BYTES)
+        answer = await self._request(peer, protocol, request, MAX_OFFERS_BYTES)
         encoded = SnapshotOffers.from_bytes(answer, max_bytes=MAX_OFFERS_BYTES).snapshots
         snapshots = [Snapshot.from_bytes(data, max_bytes=MAX_SNAPSHOT_BYTES) for data in encoded]
         for snapshot in snapshots:
@@ -352,28 +357,31 @@ class _Search:
         holders = [peer for peer in candidate.offers if peer not in self._ignored]
         _log.info("fetching the state of height %d from %d peers", snapshot.height, len(holders))
         exchange = Exchange(self.network, self._store.blobs, lambda: holders)
-        if not await exchange.attempt(snapshot.state, max_bytes=MAX_BLOB_BYTES):
-            self._fault = f"the state of height {snapshot.height} is incomplete; the downloaded chunks are kept"
-            await trio.to_thread.run_sync(self._keep_unfinished, snapshot.state)
-            return None
+        for part in snapshot.parts:
+            if not await exchange.attempt(part, max_bytes=MAX_BLOB_BYTES):
+                self._fault = f"the state of height {snapshot.height} is incomplete; the downloaded chunks are kept"
+                await trio.to_thread.run_sync(self._keep_unfinished, snapshot.parts)
+                return None
         try:
             tree = await trio.to_thread.run_sync(self._read, snapshot)
         except Rejection as rejection:
-            await trio.to_thread.run_sync(self._store.blobs.delete, snapshot.state)
+            for part in snapshot.parts:
+                await trio.to_thread.run_sync(self._store.blobs.delete, part)
             for peer in holders:
                 with self._blaming(peer, f"the state of height {snapshot.height}"):
                     raise rejection from None
             return None
         return self._with_good_commit(candidate, tree)
 
-    def _keep_unfinished(self, state: BlobId) -> None:
+    def _keep_unfinished(self, state: tuple[BlobId, ...]) -> None:
         """Keep what came of a state, and of the last ones before it."""
         self._unfinished.pop(state, None)
         self._unfinished[state] = None
         while len(self._unfinished) > MAX_UNFINISHED:
             oldest = next(iter(self._unfinished))
-            self._store.blobs.delete(oldest)
             del self._unfinished[oldest]
+            for part in set(oldest).difference(*self._unfinished):
+                self._store.blobs.delete(part)
 
     def _read(self, snapshot: Snapshot) -> StateTree:
         """The state in a file that is here; one that is too large for the memory is refused before it is there."""
@@ -436,17 +444,20 @@ class _Search:
         self.peers.forget(peer)
 
 
+_OfferKey = tuple[int, BlockId, tuple[BlobId, ...], int]
+
+
 def ranked(offers: Iterable[tuple[PeerId, Snapshot]], worth_of: Callable[[PeerId], Worth]) -> list[Candidate]:
     """What is offered, best first: by peers that the operator named, lest strangers' offers without end be tried first.
 
     Then the latest block, and of several states of one block that with most holders.
     """
-    candidates: dict[tuple[int, BlockId, BlobId, int], dict[PeerId, Snapshot]] = {}
+    candidates: dict[_OfferKey, dict[PeerId, Snapshot]] = {}
     for peer, snapshot in sorted(offers, key=lambda offer: -worth_of(offer[0])):
-        key = (snapshot.height, snapshot.header.id, snapshot.state, snapshot.entries)
+        key = (snapshot.height, snapshot.header.id, snapshot.parts, snapshot.entries)
         candidates.setdefault(key, {})[peer] = snapshot
 
-    def rank(entry: tuple[tuple[int, BlockId, BlobId, int], dict[PeerId, Snapshot]]) -> tuple[int, int, int]:
+    def rank(entry: tuple[_OfferKey, dict[PeerId, Snapshot]]) -> tuple[int, int, int]:
         (height, *_), holders = entry
         return -max(map(worth_of, holders)), -height, -len(holders)
 

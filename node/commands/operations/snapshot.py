@@ -114,19 +114,20 @@ def _opened(home: "Home", *, to_read: bool = False) -> Iterator[_Snapshots]:
         if client is not None:
             yield client
             return
-    kept = load_configuration(home).sync.snapshots_kept
+    settings = load_configuration(home)
     lock, store = (lock_to_read, store_to_read) if to_read else (HomeLock, open_store)
     with lock(home.root), store(home) as chain:
-        yield _OfHome(SnapshotStore(home.snapshots), chain, kept)
+        yield _OfHome(SnapshotStore(home.snapshots), chain, settings.sync.snapshots_kept, settings.storage.keep_blocks)
 
 
 class _OfHome:
     """Works on the files of a stopped home; the caller holds its lock."""
 
-    def __init__(self, store: "SnapshotStore", chain: "ChainStore", kept: int) -> None:
+    def __init__(self, store: "SnapshotStore", chain: "ChainStore", kept: int, keep_blocks: int) -> None:
         self._store = store
         self._chain = chain
         self._kept = kept
+        self._keep_blocks = keep_blocks
 
     def snapshots(self) -> "list[chain_types.Snapshot]":
         from bflnode.node.sync.snapshots import describe
@@ -138,7 +139,7 @@ class _OfHome:
 
         with freeze(self._chain) as frozen:
             made = self._store.create(frozen.header, frozen.commit, frozen.entries())
-        prune(self._store, self._chain, self._kept)
+        prune(self._store, self._chain, self._kept, keep_blocks=self._keep_blocks)
         return describe(self._store, made)
 
     def delete_snapshot(self, height: int) -> dict[str, Any]:

@@ -15,7 +15,7 @@ from bflnode.consensus.codec.blob import manifest_of
 from bflnode.consensus.codec.rejection import Reason, Rejection
 from bflnode.consensus.codec.types import BlobId, BlockId
 from bflnode.consensus.lightclient.verifier import Trust, make_light_chain
-from bflnode.consensus.store.snapshot import Snapshot, write_entries
+from bflnode.consensus.store.snapshot import Snapshot, read_entries, write_entries
 from bflnode.consensus.store.tables import current_validators
 from bflnode.node import clock as node_clock
 from bflnode.node.config.home import Home, HomeError
@@ -30,6 +30,7 @@ from bflnode.node.p2p.messages import (
     SNAPSHOTS,
     ManifestRequest,
     SnapshotOffers,
+    SnapshotsRequest,
 )
 from bflnode.node.p2p.network import NetworkConfig, PeerId, open_network
 from bflnode.node.p2p.protection.peer_slots import Worth
@@ -227,7 +228,9 @@ async def test_a_peer_that_offers_a_state_and_does_not_give_it_costs_nothing_but
     assert base_of(network.newcomer) == (LATER, LATER)
 
 
-async def test_parts_of_states_that_never_come_whole_do_not_fill_the_disk(network: Network) -> None:
+async def test_parts_of_states_that_never_come_whole_do_not_fill_the_disk(
+    network: Network, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Each offer may begin a gigabyte: of the last few what came is kept, to go on with."""
     manifests = {manifest.id: manifest for manifest in (manifest_of([bytes([part])]) for part in range(10))}
 
@@ -238,7 +241,11 @@ async def test_parts_of_states_that_never_come_whole_do_not_fill_the_disk(networ
                 return manifests[ManifestRequest.from_bytes(data, max_bytes=64).blob].to_bytes()
             return await super().on_request(protocol, sender, data)
 
-    later = snapshot_at(network, LATER)
+    def unfinished() -> int:
+        return len(list(network.newcomer.snapshots.rglob("partial/*")))
+
+    later, adopt, before_adopting = snapshot_at(network, LATER), state_sync.adopt, []
+    monkeypatch.setattr(state_sync, "adopt", lambda *found: before_adopting.append(unfinished()) or adopt(*found))
     async with opened(network.helpers[:1]) as helpers, lying(network, Beginner) as liar:
         helpers[0].snapshots.store.delete(LATER)
         steps = make_light_chain(helpers[0].chain.store, network.harness.genesis, EARLIER, LATER)
@@ -247,7 +254,7 @@ async def test_parts_of_states_that_never_come_whole_do_not_fill_the_disk(networ
         await join(network, network.trust(EARLIER), [liar.address, *addresses_of(helpers)])
     assert base_of(network.newcomer) == (EARLIER, EARLIER)
     assert liar.asked.count(MANIFESTS) == len(manifests)
-    assert len(list(network.newcomer.snapshots.rglob("partial/*"))) == state_sync.MAX_UNFINISHED
+    assert (before_adopting, unfinished()) == ([state_sync.MAX_UNFINISHED], 0)
 
 
 async def test_a_claim_of_a_later_block_that_does_not_follow_is_not_believed(network: Network) -> None:
@@ -369,3 +376,21 @@ def test_what_a_peer_offers_that_the_operator_named_is_tried_before_all_that_str
     found = ranked([(stranger, later), (stranger, earlier), (named, earlier)], worths.__getitem__)
     assert [candidate.snapshot for candidate in found] == [earlier, later]
     assert list(found[0].offers) == [named, stranger]
+
+
+async def test_a_snapshot_in_parts_is_fetched_and_not_offered_to_older_peers(
+    network: Network, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    whole = snapshot_at(network, LATER)
+    stores = [SnapshotStore(home.snapshots) for home in network.helpers]
+    file = b"".join(stores[0].pieces(whole))
+    monkeypatch.setattr("bflnode.storage.snapshot_store.PART_BYTES", len(file) // 3 + 1)
+    for store in stores:
+        made = store.create(whole.header, whole.commit, read_entries([file]))
+        assert (len(made.parts), b"".join(store.pieces(made)), store.size(made)) == (3, file, len(file))
+    async with opened(network.helpers) as helpers:
+        assert helpers[0].snapshots.serve(SnapshotsRequest(LATER).to_bytes()) == SnapshotOffers(()).to_bytes()
+        await join(network, network.trust(LATER), addresses_of(helpers))
+    assert base_of(network.newcomer) == (LATER, LATER)
+    kept = SnapshotStore(network.newcomer.snapshots)
+    assert (kept.list(), set(kept.blobs.list())) == ((made,), set(made.parts))

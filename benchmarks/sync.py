@@ -121,13 +121,13 @@ def verify_alone(chain: MadeChain, folder: Path, *, stores: bool) -> Cost:
 
 
 @contextmanager
-def serving(homes: Sequence[Home], delay_ms: int = 0) -> Iterator[list[str]]:
-    """Processes that have these homes open and answer peers, chunks after a delay; gives their addresses."""
+def serving(homes: Sequence[Home]) -> Iterator[list[str]]:
+    """Processes that have these homes open and answer peers; gives their addresses."""
     with ExitStack() as stack:
         addresses = []
         for home in homes:
             process = subprocess.Popen(
-                [sys.executable, "-P", __file__, "serve", str(home.root), str(delay_ms)],
+                [sys.executable, "-P", __file__, "serve", str(home.root)],
                 stdin=subprocess.PIPE,
                 stdout=subprocess.PIPE,
                 text=True,
@@ -255,8 +255,7 @@ def _measure_large(folder: Path, like: Snapshot, count: int) -> None:
 @click.option("--megabytes", default=45, show_default=True)
 @click.option("--repeats", default=3, show_default=True)
 @click.option("--peers", default="1,4", show_default=True, help="Numbers of peers.")
-@click.option("--delay-ms", default=0, show_default=True, help="How far away the peers are: before each chunk.")
-def blobs(megabytes: int, repeats: int, peers: str, delay_ms: int) -> None:
+def blobs(megabytes: int, repeats: int, peers: str) -> None:
     """A model from one peer and from several."""
     data = os.urandom(megabytes * 1_000_000)
     numbers = [int(number) for number in peers.split(",")]
@@ -271,14 +270,14 @@ def blobs(megabytes: int, repeats: int, peers: str, delay_ms: int) -> None:
             for repeat in range(repeats):
                 name = f"joiner {number} {repeat}"
                 joiner = home_with(root / name, chain.harness.genesis, make_keys(1, name)[0])
-                with serving(homes[:number], delay_ms) as addresses:
+                with serving(homes[:number]) as addresses:
                     cost = trio.run(_fetch, joiner, addresses, blob, len(data))
                 rates.append(megabytes / cost.wall_s)
                 cpu_s.append(cost.cpu_s)
                 shutil.rmtree(joiner.root)
             shown = ", ".join(f"{rate:.0f}" for rate in sorted(rates))
             click.echo(
-                f"{megabytes} MB from {number} peers, {delay_ms} ms away: {sorted(rates)[len(rates) // 2]:.0f} MB/s "
+                f"{megabytes} MB from {number} peers: {sorted(rates)[len(rates) // 2]:.0f} MB/s "
                 f"(of {shown}), {sorted(cpu_s)[len(cpu_s) // 2]:.1f} s of CPU"
             )
 
@@ -346,22 +345,15 @@ async def _receive(home: Home, address: str, blob: BlobId, size_bytes: int) -> N
 
 @main.command(hidden=True)
 @click.argument("root", type=click.Path(path_type=Path))
-@click.argument("delay_ms", type=int)
-def serve(root: Path, delay_ms: int) -> None:
+def serve(root: Path) -> None:
     """Answer peers until standard input ends; a process of the above."""
-    trio.run(_serve, Home(root), delay_ms)
+    trio.run(_serve, Home(root))
 
 
-async def _serve(home: Home, delay_ms: int) -> None:
+async def _serve(home: Home) -> None:
     async with open_node(home, load_configuration(home, {"p2p": {"port": 0}})) as node:
-        answer = node.exchange.answer_chunk
-
-        async def answer_late(data: bytes, threads: trio.CapacityLimiter) -> bytes:
-            await trio.sleep(delay_ms / 1000)
-            return await answer(data, threads)
-
-        if delay_ms:
-            node.exchange.answer_chunk = answer_late
+        for blob in node.blobs.list():  # hashed beforehand, as at a model's author
+            node.blobs.manifest(blob)
         click.echo(node.network.addresses[0])
         await trio.to_thread.run_sync(sys.stdin.read, abandon_on_cancel=True)
 

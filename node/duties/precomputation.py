@@ -18,6 +18,7 @@ from bflnode.consensus.codec.types import AccountId, BlobId, Hash
 from bflnode.consensus.rounds.duties import Aggregate, AttestTo, expected_aggregations
 from bflnode.consensus.store.tables import SETTLED, round_of, settled_key
 from bflnode.consensus.store.tree import StateReader
+from bflnode.node.sync.scheduling import DOWNLOAD_TASK
 from bflnode.storage.blob_files import StagedBlob
 from bflnode.storage.blob_store import BlobStore
 from bflnode.storage.errors import StorageError
@@ -138,6 +139,7 @@ class Precomputations:
         def has_inputs() -> None:
             run.computing_since_s = trio.current_time()
 
+        DOWNLOAD_TASK.set(run.duty.slot.task)
         try:
             if earlier is not None:
                 await earlier.closed.wait()  # both use the same scratch files

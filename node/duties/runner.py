@@ -65,6 +65,7 @@ from bflnode.node.privacy.history import import_history
 from bflnode.node.state.chain import Chain
 from bflnode.node.state.participation import registration_refusal
 from bflnode.node.state.privacy_ledger import Event
+from bflnode.node.sync.scheduling import DOWNLOAD_TASK
 from bflnode.node.task_profile import task_profile
 from bflnode.node.tasks.policy import TaskPolicy
 from bflnode.node.workers.trainer import JobError, TrainerError
@@ -353,6 +354,7 @@ class DutyRunner:
 
     async def _fulfil(self, duty: Duty, progress: _Progress) -> None:
         """Work on a duty until the state no longer asks for it."""
+        DOWNLOAD_TASK.set(task_of(duty))
         pause_s = RETRY_S
         with progress.scope:
             while self._running.get(duty) is progress:

@@ -95,6 +95,8 @@ class Sessions(Mapping[PeerId, PeerSession]):
         async with trio.open_nursery() as nursery:
             for protocol in self._pushes:
                 nursery.start_soon(session.write_pushes, protocol)
+            for pipeline in session.pipelines:
+                nursery.start_soon(pipeline.run)
             nursery.start_soon(self._guarded, self._handlers.on_connected, peer)
             await session.ended.wait()
             nursery.cancel_scope.cancel()

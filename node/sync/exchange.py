@@ -20,6 +20,7 @@ from bflnode.storage.blob_store import BlobStore
 from bflnode.storage.errors import CorruptBlobError, MissingError
 
 from .bundles import Bundles
+from .scheduling import AdaptiveWindow, Slots
 from .transfer import PATIENCE_S, SLOWEST_CHUNK_S, Outlets, Transfer
 
 _log = logging.getLogger(__name__)
@@ -31,7 +32,7 @@ RETRY_DELAY_S = 0.25
 """Pause after all peers were asked in vain: a model may be on its way to one of them."""
 
 MAX_PARALLEL_BLOBS = 8
-"""Blobs fetched at once: more only compete for the one receiving thread, fewer could all wait for dead peers."""
+"""Blobs fetched at once for one task: more only compete for the link, fewer could all wait for dead peers."""
 
 MAX_REQUEST_BYTES = 256
 
@@ -62,7 +63,8 @@ class Exchange:
         self._blobs = blobs
         self._served = (blobs, *also_served)
         self._peers = peers
-        self._slots = trio.CapacityLimiter(MAX_PARALLEL_BLOBS)
+        self._slots = Slots(MAX_PARALLEL_BLOBS)
+        self._windows: dict[PeerId, AdaptiveWindow] = {}
         self._running: dict[BlobId, trio.Event] = {}
         self._announced = trio.Event()
         self._recent: dict[bytes, bytes] = {}
@@ -72,6 +74,8 @@ class Exchange:
         self, blob: BlobId, *, max_bytes: int, first: PeerId | None = None, is_durable: bool = True
     ) -> None:
         """Have a blob in the store, from any peer; waits as long as nobody has it, so callers cancel.
+
+        The download uses a slot of the task in `scheduling.DOWNLOAD_TASK`.
 
         Args:
             blob: its id.
@@ -92,7 +96,7 @@ class Exchange:
             if not is_durable:
                 self._expect_unsynced([blob])
             try:
-                async with self._slots:
+                async with self._slots.slot():
                     fetched = await self._try_peers(blob, max_bytes, first, is_durable=is_durable)
             finally:
                 del self._running[blob]
@@ -166,6 +170,7 @@ class Exchange:
         return False
 
     async def _request_manifest(self, peer: PeerId, blob: BlobId, max_bytes: int) -> BlobManifest:
+        start_s = trio.current_time()
         response = await self._network.request(
             peer,
             MANIFESTS,
@@ -173,6 +178,7 @@ class Exchange:
             timeout_s=REQUEST_TIMEOUT_S,
             max_response_bytes=MAX_MANIFEST_BYTES,
         )
+        self._window(peer).note_latency(trio.current_time() - start_s)
         manifest = BlobManifest.from_bytes(response, max_bytes=MAX_MANIFEST_BYTES)
         if manifest.id != blob:
             raise Rejection(
@@ -192,11 +198,18 @@ class Exchange:
             self._network.punish,
             patience_s=REQUEST_TIMEOUT_S,
             slowest_chunk_s=SLOWEST_CHUNK_S,
+            window=self._window,
         )
         if not await Transfer(download, peers, outlets).run():
             return False
         await trio.to_thread.run_sync(partial(download.finish, is_durable=is_durable))
         return True
+
+    def _window(self, peer: PeerId) -> AdaptiveWindow:
+        if peer not in self._windows or self._windows[peer].is_expired:
+            self._windows = {known: window for known, window in self._windows.items() if not window.is_expired}
+            self._windows[peer] = AdaptiveWindow()
+        return self._windows[peer]
 
     async def _request_chunk(self, peer: PeerId, blob: BlobId, index: int) -> bytes:
         request = ChunkRequest(blob, index).to_bytes()

@@ -10,14 +10,18 @@ Which blobs are wanted, and from whom they might come, is `exchange`'s.
 
 import logging
 from collections.abc import Awaitable, Callable, Iterable
-from dataclasses import dataclass
+from dataclasses import dataclass, field
+from functools import partial
 
 import trio
 
+from bflnode.consensus.codec.blob import CHUNK_BYTES
 from bflnode.consensus.codec.rejection import Rejection
 from bflnode.node.p2p.network import PeerId, TransportError
 from bflnode.storage.blob_files import Download
 from bflnode.storage.errors import StorageError
+
+from .scheduling import Window
 
 _log = logging.getLogger(__name__)
 
@@ -28,8 +32,7 @@ CHUNKS_PER_SOURCE = 8
 """A second peer is worth a request that it may refuse when there are as many chunks to share."""
 
 CHUNKS_IN_FLIGHT = 4
-"""Chunks asked for at once from one peer, a megabyte: what a link of 80 Mbit/s carries in the tenth of a second that an
-answer from another continent takes."""
+"""Chunks asked for at once from a peer that has not sent one of this blob yet; after that, its window decides."""
 
 PATIENCE_S = 10.0
 """What a peer may take for its first chunks before its rate counts."""
@@ -50,12 +53,14 @@ class Outlets:
         punish: counts a misdeed of a peer, with the reason.
         patience_s: see `PATIENCE_S`.
         slowest_chunk_s: see `SLOWEST_CHUNK_S`.
+        window: gives a peer's window, shared by all transfers; without it, each source has `CHUNKS_IN_FLIGHT`.
     """
 
     request: Callable[[PeerId, int], Awaitable[bytes]]
     punish: Callable[[PeerId, str], None]
     patience_s: float = PATIENCE_S
     slowest_chunk_s: float = SLOWEST_CHUNK_S
+    window: Callable[[PeerId], Window] | None = None
 
 
 @dataclass(slots=True)
@@ -73,14 +78,18 @@ class _Source:
     Attributes:
         id: whose.
         started_s: when it was asked first.
+        requests: how many chunks it was asked for.
         chunks: how many it sent.
         is_dropped: whether it isn't asked any more.
+        window: used if the outlets have none.
     """
 
     id: PeerId
     started_s: float
+    requests: int = 0
     chunks: int = 0
     is_dropped: bool = False
+    window: Window = field(default_factory=lambda: Window(CHUNKS_IN_FLIGHT))
 
 
 class Transfer:
@@ -121,54 +130,66 @@ class Transfer:
         while self._waiting:
             source = _Source(self._waiting.pop(0), trio.current_time())
             async with trio.open_nursery() as nursery:
-                for _ in range(CHUNKS_IN_FLIGHT):
-                    nursery.start_soon(self._ask, source, nursery.cancel_scope)
+                await self._dispatch(source, nursery)
             if self._is_complete or self._failure is not None:
                 whole.cancel()
                 return
 
-    async def _ask(self, source: _Source, scope: trio.CancelScope) -> None:
-        """Ask a peer for chunk after chunk, until all is there or the peer is dropped."""
-        while not source.is_dropped:
-            index = self._claim(source)
-            if index is None:
-                if self._is_complete:
-                    scope.cancel()
-                    return
+    async def _dispatch(self, source: _Source, nursery: trio.Nursery) -> None:
+        """Request chunks from a peer as its window allows, until all is there or the peer is dropped."""
+        while not (self._is_complete or source.is_dropped):
+            # Until a peer has sent a chunk, it may not have the blob.
+            if self._next_chunk(source) is None or (not source.chunks and source.requests >= CHUNKS_IN_FLIGHT):
                 await self._wait()
                 continue
-            try:
-                self._take(index, await self._outlets.request(source.id, index), source)
-            except TransportError as error:
-                _log.debug("chunk %d could not be fetched from %s: %s", index, source.id, error)
-                source.is_dropped = True
-            except Rejection as rejection:
-                self._outlets.punish(source.id, f"blob {self._download.blob.hex()[:12]}: {rejection}")
-                source.is_dropped = True
-            except StorageError as error:
-                self._failure = error
-                source.is_dropped = True
-            finally:
-                self._release(index, source)
-            if source.is_dropped:
-                scope.cancel()
+            window = self._outlets.window(source.id) if self._outlets.window else source.window
+            permit = await window.acquire()
+            if (index := self._claim(source)) is None:
+                window.release(permit)
+            else:
+                source.requests += 1
+                nursery.start_soon(self._ask, source, index, partial(window.release, permit), nursery.cancel_scope)
+        nursery.cancel_scope.cancel()
 
-    def _claim(self, source: _Source) -> int | None:
+    async def _ask(self, source: _Source, index: int, release: Callable[..., None], scope: trio.CancelScope) -> None:
+        """Fetch one chunk, and release its place in the window."""
+        data = b""
+        try:
+            data = await self._outlets.request(source.id, index)
+            self._take(index, data, source)
+        except TransportError as error:
+            _log.debug("chunk %d could not be fetched from %s: %s", index, source.id, error)
+            source.is_dropped = True
+        except Rejection as rejection:
+            self._outlets.punish(source.id, f"blob {self._download.blob.hex()[:12]}: {rejection}")
+            source.is_dropped = True
+        except StorageError as error:
+            self._failure = error
+            source.is_dropped = True
+        finally:
+            release(has_chunk=len(data) == CHUNK_BYTES)
+            self._release(index, source)
+        if source.is_dropped or self._is_complete:
+            scope.cancel()
+
+    def _next_chunk(self, source: _Source) -> int | None:
         """The next chunk to ask a peer for: one that nobody was asked for, else one that somebody is late with."""
-        now_s = trio.current_time()
         if self._unclaimed:
-            index = self._unclaimed.pop()
-            self._claims[index] = _Claim([source.id], now_s)
-            return index
+            return self._unclaimed[-1]
+        now_s = trio.current_time()
         late = [
             (claim.since_s, index)
             for index, claim in self._claims.items()
             if len(claim.peers) == 1 and source.id not in claim.peers and claim.since_s + STEAL_AFTER_S <= now_s
         ]
-        if not late:
-            return None
-        _, index = min(late)
-        self._claims[index].peers.append(source.id)
+        return min(late)[1] if late else None
+
+    def _claim(self, source: _Source) -> int | None:
+        index = self._next_chunk(source)
+        if self._unclaimed:
+            self._claims[self._unclaimed.pop()] = _Claim([source.id], trio.current_time())
+        elif index is not None:
+            self._claims[index].peers.append(source.id)
         return index
 
     def _take(self, index: int, data: bytes, source: _Source) -> None:

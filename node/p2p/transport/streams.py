@@ -16,6 +16,7 @@ from collections import Counter, deque
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
 from enum import IntEnum
+from functools import partial
 from typing import NewType
 
 import trio
@@ -26,8 +27,9 @@ from bflnode.consensus.codec.rejection import Reason, Rejection
 from bflnode.storage.failpoints import Operation, after, before
 
 from .failures import LIBRARY_FAILURES
-from .libp2p_streams import read_exactly, reset_stream, write_fully
+from .libp2p_streams import muxed, read_exactly, reset_stream, write_fully
 from .peer_text import printable
+from .pipelining import Pipeline
 
 logger = logging.getLogger(__name__)
 
@@ -62,7 +64,13 @@ PUSH_RETRY_S = 0.5
 """Pause after a push stream couldn't be opened; the peer may be closing, or not speak the protocol."""
 
 MAX_CONCURRENT_REQUESTS = 4
-"""Streams per peer and request protocol, so also chunks in flight from one peer."""
+"""Streams per peer and request protocol."""
+
+PIPELINED_PROTOCOL = "/bflnode/chunks/1"
+"""Its requests do not wait for an idle stream; `sync.scheduling` limits their number."""
+
+PIPELINE_WINDOW_BYTES = 8 * 1024 * 1024
+"""Yamux receive window of a pipelined stream: twice its share of the largest transfer window."""
 
 
 class TransportError(Exception):
@@ -239,6 +247,7 @@ class PeerSession:
 
     Attributes:
         dialled: the address at which it was dialled; None where it came by itself.
+        pipelines: the streams of `PIPELINED_PROTOCOL`, which the session's owner runs.
     """
 
     def __init__(self, peer: PeerId, pushes: tuple[str, ...], open_stream: OpenStream, traffic: Traffic) -> None:
@@ -252,6 +261,18 @@ class PeerSession:
         self._outboxes = {protocol: Outbox() for protocol in pushes}
         self._idle: dict[str, list[FrameStream]] = {}
         self._limits: dict[str, trio.CapacityLimiter] = {}
+        on_sent = partial(traffic.sent, PIPELINED_PROTOCOL)
+        self.pipelines = tuple(
+            Pipeline(self._open_pipelined, on_sent, (TransportError, Rejection)) for _ in range(MAX_CONCURRENT_REQUESTS)
+        )
+
+    async def _open_pipelined(self) -> FrameStream:
+        stream = await self._open_stream(PIPELINED_PROTOCOL)
+        try:
+            muxed(stream).widen_window(PIPELINE_WINDOW_BYTES)
+        except LIBRARY_FAILURES as failure:
+            raise TransportError(f"the stream broke while opening: {_cause(failure)}") from failure
+        return FrameStream(stream)
 
     def push(self, protocol: str, data: bytes) -> bool:
         """Queue a frame for the peer; False when its queue is full or it is gone."""
@@ -294,6 +315,11 @@ class PeerSession:
             TransportError: the stream broke; RemoteRefusal: the peer said no.
             Rejection: the answer is malformed or larger than allowed.
         """
+        if protocol == PIPELINED_PROTOCOL:
+            # Idle streams come first, because a relay answers each stream serially. Runs of four share a write.
+            pipeline = min(self.pipelines, key=lambda pipeline: (len(pipeline) + 3) // 4)
+            answer = await pipeline.request(data, max(max_answer_bytes, MAX_REASON_BYTES) + 1)
+            return self._body(protocol, answer, max_answer_bytes)
         limiter = self._limits.setdefault(protocol, trio.CapacityLimiter(MAX_CONCURRENT_REQUESTS))
         async with limiter:
             idle = self._idle.setdefault(protocol, [])
@@ -318,9 +344,13 @@ class PeerSession:
         finally:
             if answer is None:
                 await stream.abort()
+        if answer is not None:
+            self._idle[protocol].append(stream)
+        return self._body(protocol, answer, max_answer_bytes)
+
+    def _body(self, protocol: str, answer: bytes | None, max_answer_bytes: int) -> bytes:
         if answer is None:
             raise TransportError(f"{self.peer} closed the stream without an answer")
-        self._idle[protocol].append(stream)
         self._traffic.received(protocol, len(answer))
         if not answer or answer[0] not in list(AnswerStatus):
             raise Rejection(Reason.MALFORMED, answer=answer[:16], protocol=protocol)

@@ -190,6 +190,11 @@ class YamuxStream(IMuxedStream):
             self._give_window_back()
         return data
 
+    def widen_window(self, size_bytes: int) -> None:
+        """Let the peer send this much at once, without the round trips in which a window grows by itself."""
+        self._window = min(max(self._window, size_bytes), MAX_WINDOW_BYTES)
+        self._give_window_back()
+
     def _give_window_back(self) -> None:
         if self._was_used_up and not self.unread:
             self._was_used_up = False
@@ -233,6 +238,8 @@ class YamuxStream(IMuxedStream):
         Raises:
             MuxedStreamClosed, MuxedStreamReset: the stream is over, or the peer read nothing for `WINDOW_PATIENCE_S`.
         """
+        if len(data) > MAX_DATA_BYTES and self._connection.is_congested:
+            await self._connection.wait_for_turn(len(data))
         position = self._write_now(data, 0)
         if position < len(data):
             self._connection.hold(COPIES * len(data))
@@ -360,6 +367,7 @@ class YamuxConnection(IMuxedConn):
         self._next_id = 1 if is_initiator else 2
         self._channel = SecureChannel(secured_conn)
         self._new, self._to_accept = trio.open_memory_channel[YamuxStream](MAX_NEW_STREAMS)
+        self._large_writes = trio.Lock()
         self._header = b""
         self._body_bytes = 0
         self._body_stream: YamuxStream | None = None
@@ -534,6 +542,20 @@ class YamuxConnection(IMuxedConn):
     async def wait_for_room(self) -> None:
         """Wait while the peer takes data more slowly than it is sent."""
         await self._channel.wait_for_room()
+
+    @property
+    def is_congested(self) -> bool:
+        """Whether data is waiting for the socket."""
+        return self._channel.waiting_bytes > 0 or self._large_writes.locked()
+
+    async def wait_for_turn(self, size_bytes: int) -> None:
+        """Admit large writes one at a time to an empty queue, so that a small message waits behind one at most."""
+        self.hold(COPIES * size_bytes)
+        try:
+            async with self._large_writes:
+                await self._channel.wait_for_room(0)
+        finally:
+            self.hold(-COPIES * size_bytes)
 
     async def open_stream(self) -> YamuxStream:
         """Begin a stream, of which the peer hears with what is written first.

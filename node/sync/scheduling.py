@@ -1,0 +1,165 @@
+"""Decides when a download may start, and how many chunks may be in flight from a peer.
+
+Each task has its own download slots, and gets an equal share of each peer's window, so that a small task does not wait
+behind a large one.
+"""
+
+import math
+import random
+from collections import Counter
+from collections.abc import AsyncIterator, Hashable
+from contextlib import asynccontextmanager
+from contextvars import ContextVar
+from dataclasses import dataclass, field
+
+import trio
+
+DOWNLOAD_TASK: ContextVar[Hashable] = ContextVar("download_task", default=None)
+"""The id of the task for which the current trio task and its children download; None for the node's other files."""
+
+INITIAL_WINDOW = 4
+"""Chunks in flight from a peer whose link has not been measured: 1 MiB."""
+
+MIN_WINDOW = 2
+"""One chunk arrives while the request for the next one travels."""
+
+MAX_WINDOW = 64
+"""16 MiB, which fill a link of 900 Mbit/s with a round trip of 150 ms."""
+
+JITTER_S = 0.05
+"""Latency that is not taken for a queue on the link: either node's event loop may be busy."""
+
+IDLE_S = 60.0
+"""After this time without requests, a link is measured again."""
+
+
+class Slots:
+    """Limits the parallel downloads of each task, and starts waiting ones in random order.
+
+    In a fixed order, all validators would ask the same few clients at once, while the other uplinks stay idle.
+    """
+
+    def __init__(self, per_task: int) -> None:
+        self._per_task = per_task
+        self._used: Counter[Hashable] = Counter()
+        self._waiting: dict[Hashable, list[trio.Event]] = {}
+
+    @asynccontextmanager
+    async def slot(self) -> AsyncIterator[None]:
+        """Hold one of the current task's slots."""
+        task, granted = DOWNLOAD_TASK.get(), trio.Event()
+        self._waiting.setdefault(task, []).append(granted)
+        try:
+            await trio.lowlevel.checkpoint()  # downloads that start together all take part in the draw
+            self._grant(task)
+            await granted.wait()
+            yield
+        finally:
+            if granted.is_set():
+                self._used[task] -= 1
+            else:
+                self._waiting[task].remove(granted)
+            self._grant(task)
+
+    def _grant(self, task: Hashable) -> None:
+        waiting = self._waiting.get(task, [])
+        while waiting and self._used[task] < self._per_task:
+            self._used[task] += 1
+            waiting.pop(random.randrange(len(waiting))).set()
+        if not waiting and not self._used[task]:
+            self._waiting.pop(task, None)
+            del self._used[task]
+
+
+@dataclass(slots=True, eq=False)
+class Permit:
+    """The right to have one request in flight; `position` counts those in flight when it was granted, with itself."""
+
+    task: Hashable
+    granted: trio.Event = field(default_factory=trio.Event)
+    granted_s: float = 0.0
+    position: int = 0
+
+
+class Window:
+    """A fixed limit on the requests in flight to one peer. A task that has none in flight may always send one.
+
+    Attributes:
+        size: the limit, in chunks.
+    """
+
+    def __init__(self, size: float = INITIAL_WINDOW) -> None:
+        self.size = size
+        self._in_flight: Counter[Hashable] = Counter()
+        self._waiting: list[Permit] = []
+
+    async def acquire(self) -> Permit:
+        """Wait for room; the permit must be released."""
+        permit = Permit(DOWNLOAD_TASK.get())
+        self._waiting.append(permit)
+        self._grant()
+        if not permit.granted.is_set():
+            try:
+                await permit.granted.wait()
+            except BaseException:
+                if permit.granted.is_set():
+                    self.release(permit)
+                else:
+                    self._waiting.remove(permit)
+                raise
+        permit.granted_s = trio.current_time()
+        return permit
+
+    def release(self, permit: Permit, *, has_chunk: bool = False) -> None:  # noqa: ARG002 - for subclasses
+        """Return a permit; `has_chunk` says that its request was answered with a full chunk."""
+        self._in_flight[permit.task] -= 1
+        if not self._in_flight[permit.task]:
+            del self._in_flight[permit.task]
+        self._grant()
+
+    def _grant(self) -> None:
+        while self._waiting:
+            permit = min(self._waiting, key=lambda waiting: self._in_flight[waiting.task])
+            if self._in_flight[permit.task] and self._in_flight.total() + 1 > self.size:
+                return
+            self._waiting.remove(permit)
+            self._in_flight[permit.task] += 1
+            permit.position = self._in_flight.total()
+            permit.granted.set()
+
+
+class AdaptiveWindow(Window):
+    """A window that follows the link's bandwidth-delay product, by delay-based congestion control as in FAST TCP.
+
+    Each answer gives a rate: the chunks that were in flight, divided by its latency. The window moves towards twice
+    that rate times the shortest latency seen. It doubles per round trip until the link is full, and consensus messages
+    on the same connection then wait about one more round trip.
+    """
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._shortest_s = math.inf
+        self._used_s = trio.current_time()
+
+    @property
+    def is_expired(self) -> bool:
+        """Whether the window has been unused for so long that its measurements are outdated."""
+        return not self._in_flight and trio.current_time() > self._used_s + IDLE_S
+
+    def note_latency(self, latency_s: float) -> None:
+        """Record the time that an answered request took, which bounds the round-trip time."""
+        self._shortest_s = min(self._shortest_s, latency_s)
+
+    def release(self, permit: Permit, *, has_chunk: bool = False) -> None:
+        """Return a permit, and adapt the size to the time that its request took."""
+        self._used_s = trio.current_time()
+        latency_s = max(self._used_s - permit.granted_s, 1e-6)
+        if has_chunk:
+            self.note_latency(latency_s)
+        wanted_s = 2 * self._shortest_s + JITTER_S
+        target = permit.position * wanted_s / latency_s
+        if latency_s > wanted_s + JITTER_S:
+            self.size = max(MIN_WINDOW, self.size - 0.5, min(self.size, target))
+        elif has_chunk and target > self.size:
+            self.size = min(MAX_WINDOW, self.size + 2, target)
+        super().release(permit)

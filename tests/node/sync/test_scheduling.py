@@ -1,0 +1,124 @@
+"""The transfer window and download slots, on the virtual clock."""
+
+import random
+
+import pytest
+import trio
+
+from bflnode.consensus.codec.blob import CHUNK_BYTES
+from bflnode.node.sync.scheduling import DOWNLOAD_TASK, IDLE_S, MAX_WINDOW, Slots, Window
+from tests.node.sync.simulated_links import SimulatedLinks
+
+MB, MIB = 10**6, 2**20
+
+
+@pytest.fixture(autouse=True)
+def reproducible(monkeypatch, autojump_clock):
+    async def inline(function, *arguments):  # the virtual clock would run on while a thread works
+        return function(*arguments)
+
+    monkeypatch.setattr(trio.to_thread, "run_sync", inline)
+    monkeypatch.setattr("bflnode.node.sync.scheduling.random", random.Random(1))
+    monkeypatch.setattr("trio._core._run._ALLOW_DETERMINISTIC_SCHEDULING", True)
+    monkeypatch.setattr("trio._core._run._r", random.Random(1))
+
+
+async def rate_of(links, size_bytes):
+    return size_bytes / await links.host("here").fetch(links.blob("there", size_bytes), "there")
+
+
+@pytest.mark.parametrize(("mbit", "round_trip_s"), [(1000, 0.15), (1000, 0.3), (100, 0.15), (10, 0.15), (1000, 0.02)])
+async def test_a_download_gets_8_mib_per_round_trip_or_most_of_the_link(mbit, round_trip_s):
+    links = SimulatedLinks(mbit, round_trip_s)
+    rate = await rate_of(links, min(200, 2 * mbit) * MB)
+    assert rate >= min(8 * MIB / round_trip_s, 0.8 * links.rate)
+    assert links.host("here").most_in_flight <= MAX_WINDOW
+
+
+async def test_the_next_download_starts_with_the_measured_window_unless_that_is_outdated():
+    links = SimulatedLinks(1000, 0.15)
+    first, second = await rate_of(links, 45 * MB), await rate_of(links, 45 * MB)
+    assert second > 1.25 * first
+    await trio.sleep(IDLE_S + 1)
+    assert await rate_of(links, 45 * MB) == pytest.approx(first)
+
+
+@pytest.mark.parametrize("was_fast", [False, True])
+async def test_a_vote_waits_behind_few_chunks_on_a_slow_link(was_fast):
+    links = SimulatedLinks(1000, 0.15)
+    if was_fast:
+        await rate_of(links, 45 * MB)
+    links.rate = 10 * MB / 8
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(rate_of, links, 100 * MB)
+        await trio.sleep(45 if was_fast else 2)
+        for _ in range(10):
+            with trio.fail_after(0.15 + 3 * CHUNK_BYTES / links.rate):
+                await links.answer("there", "here", 150)
+        nursery.cancel_scope.cancel()
+
+
+async def exchange_all(links, names, size_bytes, task):
+    """Each host downloads a blob of each other one; the seconds until the last has all."""
+    blobs, start_s = {name: links.blob(name, size_bytes) for name in names}, trio.current_time()
+    async with trio.open_nursery() as nursery:
+        for name in names:
+            for holder, blob in blobs.items():
+                nursery.start_soon(links.host(name).fetch, blob, holder, task)
+    return trio.current_time() - start_s
+
+
+@pytest.mark.parametrize("files", [1, 4])
+@pytest.mark.parametrize("task", ["small", "large"])
+async def test_a_small_task_does_not_wait_behind_a_large_one(task, files):
+    links = SimulatedLinks(100, 0.02)
+    here = links.host("validator")
+    async with trio.open_nursery() as nursery:
+        for client in range(24):
+            nursery.start_soon(here.fetch, links.blob(client, 17 * MB), client, "large")
+        await trio.sleep(2)
+        with trio.move_on_after(2) as limit:
+            async with trio.open_nursery() as small:
+                for client in range(files):
+                    small.start_soon(here.fetch, links.blob(client, 2 * MB // files), client, task)
+        nursery.cancel_scope.cancel()
+    assert limit.cancelled_caught == (task == "large")
+
+
+async def test_downloads_start_in_a_different_order_each_time_and_leave_nothing_behind():
+    slots, started = Slots(2), []
+
+    async def download(number):
+        async with slots.slot():
+            started.append(number)
+            await trio.sleep(1)
+
+    firsts = set()
+    for _ in range(20):
+        started.clear()
+        with trio.move_on_after(1.5):
+            async with trio.open_nursery() as nursery:
+                for number in range(10):
+                    nursery.start_soon(download, number)
+        assert len(started) == 4
+        firsts.add(started[0])
+    assert len(firsts) > 5
+    assert (slots._waiting, dict(slots._used)) == ({}, {})
+
+
+async def test_tasks_share_a_window_equally_however_many_files_each_has():
+    window, served = Window(4), []
+
+    async def download(task):
+        DOWNLOAD_TASK.set(task)
+        while True:
+            permit = await window.acquire()
+            await trio.sleep(1)
+            served.append(task)
+            window.release(permit)
+
+    with trio.move_on_after(50):
+        async with trio.open_nursery() as nursery:
+            for task in ["large"] * 20 + ["small"] * 3:
+                nursery.start_soon(download, task)
+    assert served.count("small") / len(served) == pytest.approx(0.5, abs=0.05)

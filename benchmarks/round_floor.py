@@ -4,7 +4,8 @@ Run with `python -m benchmarks.round_floor`. One process per node passes each ot
 download, in a plain loop. Then it aggregates, and stores the outputs. Files stay until the end, as in a testnet.
 
 Recorded for ResNet-18 on two cores: 2.3 s (2.3 to 2.7) with 4 nodes, and 9.1 s (8.1 to 9.3) with 8 (medians of three
-rounds). A real round also has five blocks, builds the models that training starts from, and requests each chunk singly.
+rounds). A real round also has five blocks, builds the models that training starts from, and checks each update.
+With --compare, a testnet then runs as many rounds, and its round time without training is divided by the floor.
 """
 
 import multiprocessing
@@ -23,9 +24,11 @@ from typing import Any
 import click
 from cryptography.hazmat.primitives.ciphers.aead import ChaCha20Poly1305
 
+from benchmarks.network import run_testnet
 from benchmarks.validator_memory import jobs, write_models
 from bflnode.consensus.codec.blob import CHUNK_BYTES
 from bflnode.node.p2p.transport.secure_channel import MAX_PLAIN_BYTES
+from bflnode.node.testnets.folder import TestnetOptions
 from bflnode.node.workers.worker_jobs import run_job
 from bflnode.node.workers.worker_protocol import AggregateJob
 from bflnode.storage.blob_files import stage
@@ -88,10 +91,23 @@ def node(folder: Path, name: str, nodes: int) -> Counter[str]:
     return steps.seconds
 
 
+def compare_with_testnet(folder: Path, nodes: int, rounds: int, floor_s: float) -> None:
+    """Run a testnet, whose first round warms up, and print its round time against the floor."""
+    os.sync()  # the floor's files would be written to disk during the rounds
+    options = TestnetOptions(
+        validators=nodes, architecture=ARCHITECTURE, samples=400, alpha=0, epochs=1, rounds=rounds + 1, control=False
+    )
+    found = run_testnet(replace(options, clusters=2, seed=1), folder, transfers=1)
+    phases = ", ".join(f"{name} {seconds:.2f}" for name, seconds in found.phases_s.items())
+    click.echo(f"  real round without training: {found.protocol_s:.2f} s, {found.protocol_s / floor_s:.2f} x the floor")
+    click.echo(f"  phases: {phases}; training {found.training_s:.2f}; {found.cpu_s:.2f} CPU s per node without worker")
+
+
 @click.command(help=__doc__)
 @click.option("--nodes", default=[4, 8], type=click.IntRange(2), multiple=True, help="Repeatable.")
 @click.option("--rounds", default=3, type=click.IntRange(1), help="The figures are medians over these.")
-def main(nodes: tuple[int, ...], rounds: int) -> None:
+@click.option("--compare", is_flag=True, help="Also measure a real round, and print its ratio to the floor.")
+def main(nodes: tuple[int, ...], rounds: int, compare: bool) -> None:
     with tempfile.TemporaryDirectory(prefix="bflnode-bench-") as name:
         write_models(folder := Path(name), ARCHITECTURE, is_compressed=False)
         for count in nodes:
@@ -104,6 +120,8 @@ def main(nodes: tuple[int, ...], rounds: int) -> None:
             click.echo(f"{count} nodes: {statistics.median(walls):.2f} s ({min(walls):.2f} to {max(walls):.2f})")
             for step in found[0]:
                 click.echo(f"  {step}: {statistics.median(one[step] for one in found):.2f} CPU s per node")
+            if compare:
+                compare_with_testnet(folder / f"testnet-{count}", count, rounds, statistics.median(walls))
 
 
 if __name__ == "__main__":

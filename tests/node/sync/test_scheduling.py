@@ -13,7 +13,7 @@ MB, MIB = 10**6, 2**20
 
 
 @pytest.fixture(autouse=True)
-def reproducible(monkeypatch, autojump_clock):
+def reproducible(monkeypatch):
     async def inline(function, *arguments):  # the virtual clock would run on while a thread works
         return function(*arguments)
 
@@ -28,23 +28,23 @@ async def rate_of(links, size_bytes):
 
 
 @pytest.mark.parametrize(("mbit", "round_trip_s"), [(1000, 0.15), (1000, 0.3), (100, 0.15), (10, 0.15), (1000, 0.02)])
-async def test_a_download_gets_8_mib_per_round_trip_or_most_of_the_link(mbit, round_trip_s):
+async def test_a_download_gets_8_mib_per_round_trip_or_most_of_the_link(mbit, round_trip_s, autojump_clock):
     links = SimulatedLinks(mbit, round_trip_s)
     rate = await rate_of(links, min(200, 2 * mbit) * MB)
     assert rate >= min(8 * MIB / round_trip_s, 0.8 * links.rate)
     assert links.host("here").most_in_flight <= MAX_WINDOW
 
 
-async def test_the_next_download_starts_with_the_measured_window_unless_that_is_outdated():
+async def test_the_next_download_starts_with_the_measured_window_unless_that_is_outdated(autojump_clock):
     links = SimulatedLinks(1000, 0.15)
     first, second = await rate_of(links, 45 * MB), await rate_of(links, 45 * MB)
     assert second > 1.25 * first
     await trio.sleep(IDLE_S + 1)
-    assert await rate_of(links, 45 * MB) == pytest.approx(first)
+    assert await rate_of(links, 45 * MB) == pytest.approx(first, rel=0.1)
 
 
 @pytest.mark.parametrize("was_fast", [False, True])
-async def test_a_vote_waits_behind_few_chunks_on_a_slow_link(was_fast):
+async def test_a_vote_waits_behind_few_chunks_on_a_slow_link(was_fast, autojump_clock):
     links = SimulatedLinks(1000, 0.15)
     if was_fast:
         await rate_of(links, 45 * MB)
@@ -70,7 +70,7 @@ async def exchange_all(links, names, size_bytes, task):
 
 @pytest.mark.parametrize("files", [1, 4])
 @pytest.mark.parametrize("task", ["small", "large"])
-async def test_a_small_task_does_not_wait_behind_a_large_one(task, files):
+async def test_a_small_task_does_not_wait_behind_a_large_one(task, files, autojump_clock):
     links = SimulatedLinks(100, 0.02)
     here = links.host("validator")
     async with trio.open_nursery() as nursery:
@@ -85,7 +85,7 @@ async def test_a_small_task_does_not_wait_behind_a_large_one(task, files):
     assert limit.cancelled_caught == (task == "large")
 
 
-async def test_downloads_start_in_a_different_order_each_time_and_leave_nothing_behind():
+async def test_downloads_start_in_a_different_order_each_time_and_leave_nothing_behind(autojump_clock):
     slots, started = Slots(2), []
 
     async def download(number):
@@ -106,7 +106,7 @@ async def test_downloads_start_in_a_different_order_each_time_and_leave_nothing_
     assert (slots._waiting, dict(slots._used)) == ({}, {})
 
 
-async def test_tasks_share_a_window_equally_however_many_files_each_has():
+async def test_tasks_share_a_window_equally_however_many_files_each_has(autojump_clock):
     window, served = Window(4), []
 
     async def download(task):

@@ -2,14 +2,11 @@
 
 from contextlib import asynccontextmanager
 
-import pytest
 import trio
 
 from bflnode.node.p2p.messages import CHUNKS
 from bflnode.node.p2p.transport.pipelining import STALL_S, Pipeline
 from bflnode.node.p2p.transport.streams import PIPELINED_PROTOCOL, TransportError
-
-pytestmark = pytest.mark.usefixtures("autojump_clock")
 
 
 class Responder:
@@ -72,14 +69,14 @@ def test_chunks_are_pipelined():
     assert PIPELINED_PROTOCOL == CHUNKS
 
 
-async def test_requests_share_a_round_trip_and_a_cancelled_one_does_not_disturb_the_others():
+async def test_requests_share_a_round_trip_and_a_cancelled_one_does_not_disturb_the_others(autojump_clock):
     async with running(responder := Responder()) as pipeline:
         assert await ask(pipeline, a=0.5, b=1.1, c=0.5, d=1.1) == {"b": b"b", "d": b"d"}
         assert await ask(pipeline, e=1.1) == {"e": b"e"}
     assert len(responder.streams) == 1
 
 
-async def test_an_unanswered_request_blocks_later_ones_only_until_it_times_out():
+async def test_an_unanswered_request_blocks_later_ones_only_until_it_times_out(autojump_clock):
     async with running(responder := Responder()) as pipeline:
         assert await ask(pipeline, never=STALL_S, b=STALL_S + 2) == {"b": b"b"}
         assert await ask(pipeline, never=2) == {}
@@ -87,14 +84,14 @@ async def test_an_unanswered_request_blocks_later_ones_only_until_it_times_out()
     assert len(responder.streams) == 3
 
 
-async def test_requests_are_repeated_once_when_a_stream_breaks():
+async def test_requests_are_repeated_once_when_a_stream_breaks(autojump_clock):
     responder = Responder()
     responder.answers_per_stream = 1
     async with running(responder) as pipeline:
         assert await ask(pipeline, a=9, b=9, c=9) == {"a": b"a", "b": b"b", "c": "the stream broke"}
 
 
-async def test_requests_end_with_the_session():
+async def test_requests_end_with_the_session(autojump_clock):
     async with trio.open_nursery() as nursery, running(Responder()) as pipeline:
         nursery.start_soon(pipeline.request, b"never", 100)
         await trio.sleep(1)

@@ -98,7 +98,8 @@ def _founded(agreement: Agreement, members: tuple[SignedMember, ...], beacon: Ha
     participants = sum(signed.member.rows > 0 for signed in members)
     rules, seed = rules_of(edition), int.from_bytes(beacon[:7], "big")
     # `join` must find the genesis again that an earlier release made, whose deadlines did not grow with the model.
-    venue = replace(FOUNDING, sizes_deadlines=rules.scales_founding_deadlines)
+    validators = len(network.validating) if rules.has_member_votes else 0
+    venue = replace(FOUNDING, sizes_deadlines=rules.scales_founding_deadlines, validators=validators)
     task = first_task(
         network,
         agreement.folder,
@@ -109,6 +110,8 @@ def _founded(agreement: Agreement, members: tuple[SignedMember, ...], beacon: Ha
         venue=venue,
     )
     task = with_analysis_version(task, rules)
+    if network.links.model_fields_set and not venue.sizes_deadlines:
+        raise FoundingError(f"edition {edition} does not support links in a founding task: use the latest edition")
     if setting := unsupported_setting(task.body.terms, rules):
         setting = manifest_setting(network) or setting
         raise FoundingError(f"edition {edition} does not support {setting}: use the latest edition")

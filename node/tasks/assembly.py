@@ -112,7 +112,7 @@ def assemble(settings: TaskSettings, inputs: TaskInputs, venue: Venue) -> tuple[
     """
     if settings.needs_code_approval:  # its models may take minutes to transfer and aggregate, even on one machine
         venue = replace(venue, deadlines=STANDARD_TASK.deadlines, valuation_deadlines={})
-    specification = build_specification(settings, inputs, venue.deadlines)
+    specification = build_specification(settings, inputs, venue.deadlines, venue.validators)
     if not venue.sizes_deadlines:
         specification = replace(specification, deadlines=task_deadlines(settings, 0, venue.deadlines))
     terms = _terms(settings, inputs, venue, specification)

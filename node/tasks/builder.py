@@ -44,7 +44,7 @@ from bflnode.node.task_profile import task_profile
 from bflnode.node.workers.aggregation_jobs import choice_value
 
 from .selection_settings import selection_terms
-from .sizing import sized_deadlines
+from .sizing import LinkRates, sized_deadlines
 from .task_file import MICRO, MILLI, PERCENT, STANDARD_TASK, TERM_FIELDS, TaskSettings
 
 MOST_PARTICIPANTS = STANDARD_TASK.clients_max
@@ -205,7 +205,7 @@ def aggregation_fields(settings: TaskSettings) -> dict[str, Any]:
 
 
 def build_specification(
-    settings: TaskSettings, inputs: TaskInputs, deadlines: Deadlines = STANDARD_TASK.deadlines
+    settings: TaskSettings, inputs: TaskInputs, deadlines: Deadlines = STANDARD_TASK.deadlines, validators: int = 0
 ) -> TaskSpecification:
     """The specification of a task; `deadlines` apply where neither the settings nor the model's size need others."""
     return replace(
@@ -225,7 +225,7 @@ def build_specification(
         rho=settings.rho,
         psi=settings.psi,
         probe_mode=ProbeMode[choice_value(settings.probe_mode)],
-        deadlines=task_deadlines(settings, inputs.model_bytes, deadlines),
+        deadlines=task_deadlines(settings, inputs.model_bytes, deadlines, validators),
         epochs=settings.training.epochs,
         batch_size=settings.training.batch_size,
         learning_rate_micro=round(settings.training.learning_rate * MICRO),
@@ -234,7 +234,7 @@ def build_specification(
 
 
 def task_deadlines(
-    settings: TaskSettings, model_bytes: int, deadlines: Deadlines = STANDARD_TASK.deadlines
+    settings: TaskSettings, model_bytes: int, deadlines: Deadlines = STANDARD_TASK.deadlines, validators: int = 0
 ) -> Deadlines:
     """The deadlines for the settings and the model's size; a size of 0 gives those of the released versions."""
     if settings.needs_code_approval:
@@ -247,7 +247,7 @@ def task_deadlines(
             reveal_ms=max(deadlines.reveal_ms, MASKED_REVEAL_MS),
             available_ms=max(deadlines.available_ms, STANDARD_TASK.deadlines.available_ms),
         )
-    times = settings.times.model_dump(exclude_unset=True)
+    times, links = settings.times.model_dump(exclude_unset=True), settings.links
     phases = {"registration": "registration_ms", "training": "commit_ms"}
     chosen = {phase: MILLI * times[key] for key, phase in phases.items() if key in times}
     deadlines = sized_deadlines(
@@ -257,6 +257,7 @@ def task_deadlines(
         expected=settings.participants,
         most=_most_participants(settings),
         keeps_commit="training" in times,
+        links=LinkRates(links.client_mbit, links.validator_mbit or links.client_mbit, validators),
     )
     return replace(deadlines, **chosen)
 

@@ -152,6 +152,7 @@ _FOR_CLASS_MEANS = "{setting} builds the head from class means, which "
 _NO_MODEL = "{setting} trains no model, so it cannot use {other}: leave that out"
 _NO_EFFECT = "{setting} has no effect without {other}: set that, or leave it out"
 _USE_SITES = ": name their folder with --sites"
+_LINKS = Condition("<links>", lambda s: s.links.model_fields_set)
 _USE_TESTNET = ": leave it out, or use `bflnode testnet run`"
 _TOO_MANY = f"more than {MAX_COHORT} sites"
 _ONLY_GRADIENTS = "experiments simulate only unmasked gradient steps"
@@ -586,7 +587,7 @@ CONFLICTS: Mapping[Scope, tuple[Conflict, ...]] = {
     ),
     Scope.SIMULATION: (
         Conflict(
-            (Condition("<times>", lambda s: s.times.model_fields_set), *used("wait_for_all")),
+            (Condition("<times>", lambda s: s.times.model_fields_set), *used("wait_for_all"), _LINKS),
             (ALWAYS,),
             "simulated clients are never late",
             "{setting} has no effect in an experiment, whose clients are never late" + _USE_TESTNET,

@@ -37,8 +37,8 @@ def publishing_notes(specification: TaskSpecification, terms: Terms) -> Iterator
     """Warnings about settings that keep nodes away from a published task, or weaken its result."""
     for reason in costs_against(Tasks(), specification, terms):
         yield (
-            f"Warning: nodes with default settings refuse this task, because {reason}. Lower times.training, or ask "
-            "validators and participants to raise their limit."
+            f"Warning: nodes with default settings refuse this task, because {reason}. Lower times.training, state "
+            "faster [links] if the sites have them, or ask validators and participants to raise their limit."
         )
     if terms.sums is not None and terms.sums.is_analysis and terms.sums.version == FIRST_VERSION:
         curves = "its Kaplan-Meier curves can be wrong, and are marked or omitted, and "

@@ -23,6 +23,9 @@ from bflnode.node.state.privacy_ledger import Approval, Event, Ledger
 
 _log = logging.getLogger(__name__)
 
+BYTES_PER_MS_PER_MBIT = 100
+"""Payload of a link of 1 Mbit/s: 80 % of its rate."""
+
 
 class TaskPolicy:
     """The choices of one node.
@@ -88,6 +91,11 @@ class TaskPolicy:
                 f"its requester is unknown here and pays for contributions only after {unpaid} learning rounds, "
                 f"tasks.most_unpaid is {settings.most_unpaid}"
             )
+
+
+def transfer_time_ms(size_bytes: int, mbit: int) -> int:
+    """The time that so many bytes take on a link with this rate."""
+    return size_bytes // (BYTES_PER_MS_PER_MBIT * mbit)
 
 
 def costs_against(settings: Tasks, specification: TaskSpecification, terms: Terms | None = None) -> Iterator[str]:

@@ -106,6 +106,7 @@ def draft(
     has_class_means: bool = False,
     input_version: int = ANY_VERSION,
     node_config: Mapping[str, object] | None = None,
+    validators: int = 0,
 ) -> Draft:
     """Build a task and its files without publishing anything. This runs the task's recipe, if it has one.
 
@@ -120,22 +121,26 @@ def draft(
         has_class_means: likewise for class means, the default for an encoder with an epsilon.
         input_version: the version of the image readers that the chain will give the task.
         node_config: the recipe's settings while it builds its model.
+        validators: the chain's number of validators, for the deadlines; 0 if unknown.
 
     Raises:
         OrderError: the settings conflict, or the samples or the initial model cannot be used.
     """
     order = resolve(with_evaluated_model(order, folder), PUBLISHED, has_sums, has_class_means=has_class_means)
     warn_of_unused(order)
+    venue = replace(PUBLISHED, validators=validators)
     if order.needs_code_approval:
         validation = recipe_validation(order, folder)
         start = start_recipe(order, folder, RecipeSite(python, recipe_data, node_config or {}))
         declared = declared_settings(start.declaration, order)
         with explaining(declared):
             order = resolve(order.model_copy(update=declared.settings), PUBLISHED, has_sums)
-            task = draft_recipe(order, start.spec, start.weights, validation)
+            task = draft_recipe(order, start.spec, start.weights, validation, venue=venue)
         return replace(task, warnings=(*start.warnings, *declared.notes))
     samples = read_samples(order, folder, progress, input_version)
-    return draft_with_samples(order, folder, samples, has_manifests=has_manifests, input_version=input_version)
+    return draft_with_samples(
+        order, folder, samples, has_manifests=has_manifests, input_version=input_version, venue=venue
+    )
 
 
 def warn_of_unused(settings: TaskSettings, spell: Spelling = toml_spelling) -> None:

@@ -4,11 +4,17 @@ from dataclasses import dataclass, replace
 
 from bflnode.consensus.chain.genesis import default_deadlines
 from bflnode.consensus.chain.specification import MAX_PHASE_MS, PERMILLE, STRATEGY_RULES, Deadlines, TaskSpecification
-from bflnode.consensus.chain.terms import FETCHED_BYTES_PER_MS, Terms, update_bytes, valued_round_count
+from bflnode.consensus.chain.terms import (
+    FETCHED_BYTES_PER_MS,
+    LEAST_AVAILABLE_MS,
+    Terms,
+    update_bytes,
+    valued_round_count,
+)
 from bflnode.node.config.settings import Tasks
 from bflnode.node.task_profile import task_profile
 
-from .policy import longest_round_ms
+from .policy import BYTES_PER_MS_PER_MBIT, longest_round_ms, transfer_time_ms
 
 AGGREGATED_BYTES_PER_MS = 50_000
 """Bytes of clients' models that a slow validator compares and aggregates; a core with cached files does 500,000."""
@@ -23,26 +29,63 @@ MARGIN = 2
 """A deadline is this multiple of the estimated time. Validators vote after 60 % of AVAILABLE at the latest."""
 
 
+@dataclass(frozen=True, slots=True)
+class LinkRates:
+    """The links for which deadlines are sized, in Mbit/s.
+
+    Attributes:
+        validators: their number; 0 if unknown, which leaves the clients' uploads and base models out.
+    """
+
+    client_mbit: int = FETCHED_BYTES_PER_MS // BYTES_PER_MS_PER_MBIT
+    validator_mbit: int = FETCHED_BYTES_PER_MS // BYTES_PER_MS_PER_MBIT
+    validators: int = 0
+
+    def updates_ms(self, clients: int, size_bytes: int) -> int:
+        """Time for each validator to download all updates, and for each client to upload its own to all validators."""
+        return max(
+            transfer_time_ms(clients * size_bytes, self.validator_mbit),
+            transfer_time_ms(max(1, self.validators) * size_bytes, self.client_mbit),
+        )
+
+    def base_model_ms(self, clients: int, size_bytes: int) -> int:
+        """Time for the clients that do not validate to download a model, which the validators upload."""
+        served_bytes = max(0, clients - self.validators) * size_bytes // self.validators if self.validators else 0
+        return max(transfer_time_ms(size_bytes, self.client_mbit), transfer_time_ms(served_bytes, self.validator_mbit))
+
+
+DEFAULT_LINKS = LinkRates()
+
+
 def sized_deadlines(
-    least: Deadlines, model_bytes: int, revealed_bytes: int, *, expected: int, most: int, keeps_commit: bool
+    least: Deadlines,
+    model_bytes: int,
+    revealed_bytes: int,
+    *,
+    expected: int,
+    most: int,
+    keeps_commit: bool,
+    links: LinkRates = DEFAULT_LINKS,
 ) -> Deadlines:
-    """Deadlines that suffice on links of 100 Mbit/s; for small models they are `least` itself.
+    """Deadlines that suffice on the given links; for small models they are `least` itself.
 
     Nodes refuse rounds that may take over an hour. To stay below that, the deadlines are sized for the `expected`
     clients instead of the `most`, and then take time from a long COMMIT, unless the user has set it (`keeps_commit`).
     """
     limit_ms = 1000 * Tasks().longest_round
     for clients in (most, expected):
-        transfer_ms = MARGIN * clients * revealed_bytes // FETCHED_BYTES_PER_MS
+        transfer_ms = links.updates_ms(clients, MARGIN * revealed_bytes)
+        if links != DEFAULT_LINKS:  # the chain's minimum does not shrink with faster links
+            transfer_ms = max(transfer_ms, LEAST_AVAILABLE_MS + revealed_bytes // FETCHED_BYTES_PER_MS)
         compute_ms = MARGIN * clients * model_bytes // AGGREGATED_BYTES_PER_MS
-        download_ms = model_bytes // FETCHED_BYTES_PER_MS
+        download_ms = transfer_time_ms(model_bytes, min(links.client_mbit, links.validator_mbit))
         sized = replace(
             least,
-            registration_ms=max(least.registration_ms, MARGIN * clients * download_ms),
+            registration_ms=max(least.registration_ms, MARGIN * max(clients, links.validators) * download_ms),
             available_ms=max(least.available_ms, transfer_ms),
             aggregate_ms=max(least.aggregate_ms, compute_ms),
             attest_ms=max(least.attest_ms, compute_ms),
-            grace_floor_ms=max(least.grace_floor_ms, download_ms),  # a client may have to download its base model
+            grace_floor_ms=max(least.grace_floor_ms, links.base_model_ms(expected, model_bytes)),
         )
         if longest_round_ms(sized) <= max(limit_ms, longest_round_ms(least)):
             return sized
@@ -66,7 +109,7 @@ class Footprint:
     """A validator's traffic and disk use for one task.
 
     Attributes:
-        download_bytes: per round, at a validator that is no client. Each client uploads about as much.
+        download_bytes: per round, at a validator that is no client. A client uploads one update to each validator.
         disk_bytes: the most that the task's models take in the blob store at any time.
         kept_rounds: the rounds whose models are stored then, including the running one.
     """

@@ -145,6 +145,12 @@ class Training(Section):
     learning_rate: Annotated[float, Field(ge=1e-6, le=1000)] = STANDARD_TASK.learning_rate_micro / MICRO
 
 
+DEFAULT_LINK_MBIT = 100
+
+LinkRate = Annotated[int, Field(ge=5, le=100_000)]
+"""Below 5 Mbit/s, a chunk times out when twenty peers share the link."""
+
+
 class Times(Section):
     """Longest times in seconds; a phase ends as soon as everybody has acted."""
 
@@ -160,6 +166,15 @@ class Times(Section):
         if self.approval is not None and self.approval < self.registration:
             raise ValueError(f"approval includes the {self.registration} s of registration: make it at least as long")
         return self
+
+
+class Links(Section):
+    """The slowest link rates, in Mbit/s and in each direction, for which the deadlines must suffice."""
+
+    client_mbit: LinkRate = DEFAULT_LINK_MBIT
+    """Rate of the participants' links."""
+    validator_mbit: LinkRate | None = None
+    """Rate of the validators' links; `client_mbit` by default."""
 
 
 class Split(Section):
@@ -336,6 +351,7 @@ class TaskSettings(Section):
     min_participants: Participants | None = None
     max_participants: Participants | None = None
     times: Times = Times()
+    links: Links = Links()
     wait_for_all: bool = False
     """Whether each round waits for every participant until the deadline."""
 

@@ -30,6 +30,7 @@ class Venue:
         deadlines: of a round, where neither the settings nor the model need longer ones.
         valuation_deadlines: fields of `Terms` that replace the usual deadlines of contribution evaluation.
         sizes_deadlines: whether deadlines grow with the model.
+        validators: the number of validators, to each of which a client uploads; 0 if unknown.
         omits_default_terms: whether a task with only default terms gets none, and so runs on every edition.
         unsupported: the settings that it refuses.
         required: the settings that it needs because it cannot supply them, checked after all other conflicts.
@@ -42,6 +43,7 @@ class Venue:
     deadlines: Deadlines = STANDARD_TASK.deadlines
     valuation_deadlines: Mapping[str, Any] = field(default_factory=dict)
     sizes_deadlines: bool = True
+    validators: int = 0
     omits_default_terms: bool = False
     unsupported: tuple[Conflict, ...] = ()
     required: tuple[Conflict, ...] = ()

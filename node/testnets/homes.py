@@ -382,7 +382,8 @@ def _make_genesis(
         requester = next(home for home in homes if home.load_account() == accounts[0])
         SealKeys(requester.seals).keep(key)
     inputs = task_inputs(settings, data.model, data.initial, data.probe, validation, key)
-    specification, terms = assemble(settings, inputs, _venue(options.nodes, data.test.preprocessing.version))
+    venue = replace(_venue(options.nodes, data.test.preprocessing.version), validators=options.validators)
+    specification, terms = assemble(settings, inputs, venue)
     for _, content in inputs.files:
         blobs.put(content)
     _save_test_set(directory / "test.npz", data.test)

@@ -65,7 +65,8 @@ def draft_for_chain(
         raise click.UsageError("--node-config, --python and --recipe-data are for a task file that names a recipe.")
     with reading(home) as reader:
         rules = rules_of(reader.edition()["edition"])
-        sites = max([reader.publishing(architecture=settings.architecture)["validators"], *_client_counts(reader)])
+        validators = reader.publishing(architecture=settings.architecture)["validators"]
+        sites = max([validators, *_client_counts(reader)])
         settings = with_propensity_models(reader, settings)
     settings, has_manifests = with_default_participants(settings, sites), rules.has_manifests
     if manifest_setting(settings) and not (has_manifests or dry_run):
@@ -87,6 +88,7 @@ def draft_for_chain(
             has_sums=rules.has_sums,
             has_class_means=rules.has_class_means,
             input_version=version,
+            validators=validators,
             **for_recipe,
         )
         return with_analysis_version(order, rules)

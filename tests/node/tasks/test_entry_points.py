@@ -229,6 +229,7 @@ REFUSED: Mapping[tuple[str, object], str] = {
 def test_the_cases_cover_the_model() -> None:
     in_test_models = {"encoder", "text", "target", "recipe"}
     in_test_models |= {"settings"}  # in test_recipe_sweeps
+    in_test_models |= {"links.client_mbit", "links.validator_mbit"}  # in test_sizing
     in_test_sums = {"solver", "secure_aggregation", "colluders", "shared_noise"}
     in_test_sums |= {"analysis", "columns", "site_effects", "report_times", "evaluate"}
     in_test_sums |= {*PLAN_KEYS, "analyses"}  # in test_plans
@@ -267,6 +268,11 @@ def test_aggregation_settings_change_the_models_of_an_experiment(folder: Path) -
         next(started.rounds())
         models.add(started.chain and started.chain.base(0))
     assert len(models) == len(changes)
+
+
+def test_an_experiment_refuses_link_rates(folder: Path) -> None:
+    with pytest.raises(HomeError, match="links has no effect in an experiment"):
+        experiment(folder, {"links.client_mbit": 10})
 
 
 def test_an_experiment_refuses_two_values_for_a_setting(folder: Path) -> None:

@@ -62,6 +62,45 @@ def test_a_genesis_of_an_earlier_edition_keeps_the_released_deadlines(tmp_path):
     assert old == default_deadlines() != new
 
 
+@pytest.mark.parametrize(
+    ("clients", "validators", "links", "available_s", "grace_s"),
+    [
+        (20, 4, {}, 400, 40),  # validators download 20 updates, and each serves 4 base models
+        (2, 20, {}, 400, 10),  # each client uploads 20 times
+        (20, 4, {"client_mbit": 20}, 2000, 200),
+        (20, 4, {"client_mbit": 20, "validator_mbit": 1000}, 400, 50),
+        (200, 4, {"validator_mbit": 1000}, 400, 49),
+    ],
+)
+def test_deadlines_count_both_directions_at_the_stated_rates(clients, validators, links, available_s, grace_s):
+    given = settings(participants=clients, max_participants=clients, links=links)
+    times = build_specification(given, TaskInputs("any", 1, 100 * MB, NO_BLOB), validators=validators).deadlines
+    usual = default_deadlines()
+    assert times.available_ms == max(usual.available_ms, 1000 * available_s)
+    assert times.grace_floor_ms == max(usual.grace_floor_ms, 1000 * grace_s)
+
+
+def test_faster_links_bring_a_large_round_within_the_default_limit():
+    slow, fast = (specification(500 * MB, participants=40, links={"client_mbit": mbit}) for mbit in (100, 1000))
+    assert [bool(list(costs_against(Tasks(), task))) for task in (slow, fast)] == [True, False]
+
+
+def test_faster_links_keep_the_deadline_that_the_chain_requires():
+    given = settings(participants=1, max_participants=1, links={"client_mbit": 100_000})
+    task = build_specification(
+        given, TaskInputs("any", 1, 1000 * MB, NO_BLOB), replace(default_deadlines(), available_ms=1)
+    )
+    assert "specification.deadlines.available_ms" not in [fault.field for fault in contract_faults(task, BFLN_TERMS)]
+
+
+def test_a_founding_task_takes_the_link_rates(tmp_path):
+    text = NETWORK.replace("mlp/1x2x2/2", "resnet18/1x8x8/2")
+    agreed = agreement(tmp_path, f"links.client_mbit = 10\n{text}")
+    members = [member(agreed.hash, name) for name in ("north", "south", "east")]
+    task = found(agreed, members).genesis.tasks[0].specification
+    assert task.deadlines.available_ms == 2 * task.clients_max * task.model_bytes // 1000
+
+
 def test_a_given_training_time_is_kept():
     assert seconds(specification(500 * MB, participants=12, times={"training": 2400}))[0] == 2400
 

@@ -104,6 +104,35 @@ def dirichlet(shard: Shard, alpha: float, spread: Spread) -> tuple[Assignment, .
     )
 
 
+def dirichlet_topped_up(shard: Shard, alpha: float, spread: Spread) -> tuple[Assignment, ...]:
+    """As `dirichlet`, for so many clients that hardly any draw gives each of them enough samples.
+
+    It takes the first draw, and moves random samples from the largest clients to those below the minimum. The smallest
+    clients are therefore less skewed than `alpha` says.
+
+    Raises:
+        DatasetError: there are too many clients for the data, or no such alpha.
+    """
+    check_alpha(alpha)
+    _refuse_too_many_clients(shard, spread)
+    generator = np.random.default_rng(spread.seed)
+    draws = (_draw_dirichlet(shard, alpha, spread.clients, generator) for _ in range(MAX_DRAWS))
+    if (drawn := next(filter(None, draws), None)) is None:
+        raise DatasetError(f"every draw with alpha {alpha} left a class without a client: use a larger alpha")
+    train = _topped_up([part.train for part in drawn], spread.min_train, generator)
+    test = _topped_up([part.test for part in drawn], spread.min_test, generator)
+    return tuple(map(Assignment, train, test))
+
+
+def _topped_up(parts: list[Indices], minimum: int, generator: np.random.Generator) -> list[Indices]:
+    """There are enough samples in all, so the largest part is above the minimum while another is below it."""
+    shuffled = [list(generator.permutation(part)) for part in parts]
+    for part in shuffled:
+        while len(part) < minimum:
+            part.append(max(shuffled, key=len).pop())
+    return [np.sort(np.array(part, dtype=parts[0].dtype)) for part in shuffled]
+
+
 def check_alpha(alpha: float) -> None:
     """Refuse a concentration that no Dirichlet distribution has, or none that can be drawn from.
 

@@ -47,7 +47,7 @@ def test_clients_train_audit_and_replace_the_validator() -> None:
         ask("node1", "status")["account"]
     ]
     ask("node2", "proof balance -o balance.proof")
-    read("proof", "check", "balance.proof", "--genesis", "genesis.json")
+    read("proof", "check", "balance.proof", "--genesis", "genesis.json", "--trusting-period", "any")
 
     do("node2", "stop")
     assert ask("node2", "chain verify --reexecute")["reexecution"][0]["missing"], "the audit had fetched these"

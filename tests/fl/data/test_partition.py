@@ -3,7 +3,17 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from bflnode.fl.data.partition import MAX_ALPHA, Assignment, Spread, dirichlet, hold_out, iid, shards_of, subset
+from bflnode.fl.data.partition import (
+    MAX_ALPHA,
+    Assignment,
+    Spread,
+    dirichlet,
+    dirichlet_topped_up,
+    hold_out,
+    iid,
+    shards_of,
+    subset,
+)
 from bflnode.fl.data.samples import DatasetError, LabelledData, Shard, numbered_classes
 from bflnode.fl.loaders.datasets import load_digits
 
@@ -185,3 +195,16 @@ def test_subset_has_the_classes_in_proportion() -> None:
     np.testing.assert_array_equal(subset(data, len(data), 0).inputs, data.inputs)
     with pytest.raises(DatasetError, match="give 1 to"):
         subset(data, len(data) + 1, 0)
+
+
+@pytest.mark.parametrize("clients", [25, 40])
+def test_a_topped_up_partition_gives_every_client_its_minimum_and_stays_skewed(clients: int) -> None:
+    shard = some_shard()
+
+    parts = dirichlet_topped_up(shard, 0.1, Spread(clients=clients, seed=1, min_train=10, min_test=2))
+
+    assert_is_partition(shard, parts)
+    assert min(len(part.train) for part in parts) == 10
+    assert min(len(part.test) for part in parts) == 2
+    majorities = [np.bincount(shard.train.labels[part.train]).max() / len(part.train) for part in parts]
+    assert np.mean(majorities) > 0.45, "an IID partition of five classes has about 0.35"

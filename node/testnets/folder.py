@@ -4,6 +4,7 @@ What belongs here: all that makers of testnets share. What is in the homes is `h
 """
 
 import json
+import logging
 import os
 import secrets
 import shlex
@@ -25,6 +26,8 @@ from bflnode.node.tasks.venues import TESTNET
 from bflnode.node.workers.aggregation_jobs import choice_name
 from bflnode.node.workers.process_messages import MAX_SOCKET_PATH_BYTES
 
+_log = logging.getLogger(__name__)
+
 RUN_FOLDER = "run"
 """The launcher may be starting while the homes are made: its folder doesn't make a testnet's folder one in use."""
 
@@ -40,6 +43,9 @@ MAX_PORT = 65_535
 
 MAX_TESTNET_FILE_BYTES = 1024 * 1024
 """Far more than options and the names of nodes take."""
+
+NODE_MEMORY_BYTES = 100 * 2**20
+"""What a node with a small model takes besides the memory that it shares with the others."""
 
 PORT_ATTEMPTS = 100
 """Random places to try before saying that no ports are free."""
@@ -198,6 +204,14 @@ def load_testnet(directory: Path) -> Testnet:
 def settings_to_look_at(options: TestnetOptions) -> dict[str, dict[str, Any]]:
     """A testnet is there to be looked at, and its report executes every round again."""
     return {"training": {"control": options.control}, "storage": {"keep_rounds": 0}}
+
+
+def warn_of_memory(nodes: int) -> None:
+    """Say so if this machine is too small to run a testnet's nodes."""
+    needed, installed = nodes * NODE_MEMORY_BYTES, os.sysconf("SC_PAGE_SIZE") * os.sysconf("SC_PHYS_PAGES")
+    if needed > installed:
+        text = "%d nodes need about %.0f GiB of memory, and this machine has %.0f: run fewer"
+        _log.warning(text, nodes, needed / 2**30, installed / 2**30)
 
 
 def connection_limits(nodes: int) -> dict[str, int]:

@@ -93,6 +93,7 @@ from .folder import (
     require_unused,
     save_testnet,
     settings_to_look_at,
+    warn_of_memory,
 )
 from .models import (
     approve_recipe,
@@ -156,6 +157,7 @@ def make_testnet(directory: Path, options: TestnetOptions, progress: Progress = 
 
 def _write(directory: Path, options: TestnetOptions, data: "_Data") -> Testnet:
     """Fill a testnet's folder."""
+    warn_of_memory(options.nodes)
     for name in PRIVATE_FOLDERS:
         make_private_folder(directory / name)
     homes = [make_home(directory / f"node{index}") for index in range(options.nodes)]
@@ -340,7 +342,9 @@ def _partition(
     clients = options.nodes + SPARE_SHARDS
     spread = partition.Spread(clients=clients, seed=options.seed, min_train=MIN_SHARD_TRAIN)
     try:
-        if options.alpha > 0:
+        if options.alpha > 0 and options.clients:  # with many nodes, hardly any draw gives each its minimum
+            parts = partition.dirichlet_topped_up(held.rest, options.alpha, spread)
+        elif options.alpha > 0:
             parts = partition.dirichlet(held.rest, options.alpha, spread)
         else:
             parts = partition.iid(held.rest, spread)

@@ -57,6 +57,7 @@ from .folder import (
     nothing_half_made,
     save_testnet,
     settings_to_look_at,
+    warn_of_memory,
 )
 from .models import approve_recipe, fetch_if_missing, log_notes, require_approval, start_with_dataset
 from .task import flag_spelling, option_values
@@ -82,6 +83,7 @@ def make_of_sites(directory: Path, options: TestnetOptions, progress: Progress) 
     )
     stated = stated_settings(folder, wish)
     named = _named_validators(options.clients, sites, stated)
+    warn_of_memory(len(sites))
     require_approval(options, stated)
     settings = model_settings(stated, flag_spelling)
     _check_columns(options, settings, sites)

@@ -112,7 +112,7 @@ def draft(out: Path, force: bool, home: "Home", as_json: bool, **given: Any) -> 
 
     require_free(out, force)
     with reading(home) as reader:
-        chain = reader.decisions()
+        chain = _consortium(reader)
         actions = tuple(_actions(reader, chain, member_names(home, chain), given))
         if not 1 <= len(actions) <= MAX_ACTIONS:
             raise click.UsageError(f"give 1 to {MAX_ACTIONS} actions, such as --add-member or --remove.")
@@ -124,6 +124,16 @@ def draft(out: Path, force: bool, home: "Home", as_json: bool, **given: Any) -> 
     if not as_json:
         voter = "member" if chain["has_member_votes"] else "validator"
         click.echo(f"wrote {out}: each {voter} runs `bflnode decision approve {out.name} -o ITS-NAME.json`")
+
+
+def _consortium(reader: "Reader") -> "Decisions":
+    """The members and decisions. A running node of version 0.3.0 does not report votes: there, stake votes."""
+    chain = reader.decisions()
+    chain.setdefault("has_member_votes", False)
+    chain.setdefault("is_bonding_closed", chain["is_retired"])
+    for member in chain["members"]:
+        member.setdefault("votes", member["stake"])
+    return chain
 
 
 def _actions(reader: "Reader", chain: "Decisions", names: dict[str, str], given: dict[str, Any]) -> Iterator["Action"]:
@@ -289,7 +299,7 @@ def approve(path: Path, out: Path | None, force: bool, yes: bool, home: "Home", 
     if home.account_key_file.exists():
         own = account_text(home.load_account())
         with reading(home) as reader:
-            chain = reader.decisions()
+            chain = _consortium(reader)
             lacking = "vote" if chain["has_member_votes"] else "stake"
             if any(one["account"] == own and one["votes"] for one in chain["members"]):
                 answer, keys = _review(reader, home, file), [*keys, home.account_key_file]
@@ -377,7 +387,7 @@ def _show_applied(answer: dict[str, Any]) -> None:
 def list_decisions(home: "Home", as_json: bool) -> None:
     """List the members and the applied decisions."""
     with reading(home) as reader:
-        chain = reader.decisions()
+        chain = _consortium(reader)
     emit(chain, as_json, lambda _: _show_list(chain, member_names(home, chain)))
 
 

@@ -23,10 +23,10 @@ Function = TypeVar("Function", bound=Callable[..., Any])
 DATASETS = ("digits", "fashion-mnist", "mnist", "cifar10", "cifar100", "svhn", "imagefolder", "npz")
 
 COMMON_OPTIONS = (
-    *("validators", "clients", "rounds", "dataset", "dataset_path", "sites", "target"),
+    *("validators", "rounds", "dataset", "dataset_path", "sites", "target"),
     *("epsilon", "secure_aggregation", "encoder", "recipe", "task", "assignments"),
 )
-"""The options in `--help`, by parameter name. A new task setting needs no option: `--set` takes every one."""
+"""The dozen options in `--help`, by parameter name. A new task setting needs no option: `--set` takes every one."""
 
 MAX_NODES = 64
 """Validators on one machine: their traffic grows with the square of their number."""

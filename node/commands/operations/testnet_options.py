@@ -104,12 +104,13 @@ def option_groups(datasets: Sequence[str], max_nodes: int) -> OptionGroups:
 
 def _network_options(max_nodes: int) -> list[click.Option]:
     editions, ports = click.IntRange(FIRST_EDITION, LATEST_EDITION), click.IntRange(0, MAX_PORT)
+    validators = "Number of validators, which also train. --clients N adds nodes that do not validate."
     clients = (
         "Number of further nodes that train and vote in decisions without validating. With --sites: the last N sites "
         "by name."
     )
     return [
-        _option("-v --validators", "validators", click.IntRange(1, max_nodes), "Number of validators; they train too."),
+        _option("-v --validators", "validators", click.IntRange(1, max_nodes), validators),
         _option("--clients", "clients", click.IntRange(0, MAX_CLIENTS - 1), clients),
         _option("--base-port", "base_port", ports, "First of the nodes' consecutive ports. Default: free ports."),
         _option("--edition", "edition", editions, "Consensus rules version; nodes of version 0.1 need edition 1."),

@@ -64,9 +64,11 @@ def draft_for_chain(
     if any(for_recipe.values()) and not settings.needs_code_approval:
         raise click.UsageError("--node-config, --python and --recipe-data are for a task file that names a recipe.")
     with reading(home) as reader:
-        rules = rules_of(reader.edition()["edition"])
+        chain = reader.edition()
+        rules = rules_of(chain["edition"])
         validators = reader.publishing(architecture=settings.architecture)["validators"]
-        sites = max([validators, *_client_counts(reader)])
+        # Until sites have registered for a task, as after a continuation, all members are expected.
+        sites = max(validators, max(_client_counts(reader), default=0) or len(chain.get("members") or ()))
         settings = with_propensity_models(reader, settings)
     settings, has_manifests = with_default_participants(settings, sites), rules.has_manifests
     if manifest_setting(settings) and not (has_manifests or dry_run):

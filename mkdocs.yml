@@ -68,6 +68,7 @@ nav:
   - Concepts:
       - explanation/learning.md
       - explanation/tabular-models.md
+      - explanation/boosted-trees.md
       - explanation/private-heads.md
       - privacy.md
       - explanation/secure-aggregation.md

@@ -24,6 +24,7 @@ from bflnode.fl.models.forest import DEFAULT_DEPTH, DEFAULT_LEARNING_RATE, DEFAU
 from bflnode.fl.sums import ring
 from bflnode.fl.sums.engine import RoundResult, RoundStart
 from bflnode.fl.sums.task import SumTask
+from bflnode.fl.sums.trees import histograms
 from bflnode.fl.sums.trees.engine import TreesEngine, trees_engine
 from bflnode.fl.sums.trees.histograms import probabilities
 from bflnode.fl.tables.schemas.columns import CategoryColumn, NumberColumn, TargetClass
@@ -102,6 +103,7 @@ def load_table(folders: Sequence[Path], name: str) -> tuple[Schema, list[Labelle
 
 
 def accuracy(folders: Sequence[Path], names: Sequence[str], splits: int) -> None:
+    histograms.MAX_REMEMBERED = 64  # this process stands for all sites
     print("| table | rows | sites | trees | pooled boosting | difference ± SD | MiB per vector |\n" + "|---" * 7 + "|")
     for name in names:
         schema, tables = load_table(folders, name)

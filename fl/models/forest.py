@@ -17,8 +17,9 @@ separate cases. A node that does not split sends all rows left, and a tree that 
 Any finite tensors give a prediction: column numbers are clipped, and edges are sorted.
 """
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
+from functools import partial
 from typing import TypeAlias
 
 import numpy as np
@@ -47,6 +48,9 @@ MAX_CLASSES = 20
 
 BLOCK_ROWS = 16_384
 """Rows that are processed at once, so that their temporary arrays stay in the CPU cache."""
+
+_STEPS_PER_UNIT = 64
+"""The resolution of the table in `_binner`. A power of two, so that scaling by it is exact."""
 
 Bins: TypeAlias = NDArray[np.uint8]
 """(columns, rows)."""
@@ -127,11 +131,12 @@ class Forest:
     def bins(self, inputs: Inputs) -> Bins:
         """The bins of encoded rows."""
         bins = np.empty((len(self.edges), len(inputs)), np.uint8)
+        binners = [_binner(edges, len(inputs)) for edges in self.edges]
         for start in range(0, len(inputs), BLOCK_ROWS):
             span = slice(start, start + BLOCK_ROWS)
             values = column_values(inputs[span], self.input_columns, self.input_weights)
-            for column, edges in enumerate(self.edges):
-                bins[column, span] = _edges_reached(edges, values[column])
+            for column, binner in enumerate(binners):
+                bins[column, span] = binner(values[column])
         return bins
 
     def nodes(self, bins: Bins, tree: int, level: int) -> Nodes:
@@ -162,14 +167,22 @@ def column_values(inputs: Inputs, columns: NDArray[np.int64], weights: NDArray[n
     return values
 
 
-def _edges_reached(edges: NDArray[np.float32], values: NDArray[np.float32]) -> NDArray[np.uint8]:
-    """As `searchsorted(side="right")`. Vectorised comparisons are several times faster than its branches."""
-    distinct, repeats = np.unique(edges[edges <= values.max()], return_counts=True)
-    reached = np.zeros(len(values), np.uint8)
-    for edge, count in zip(distinct, repeats.tolist(), strict=True):
-        is_reached = (values >= edge).view(np.uint8)
-        reached += is_reached if count == 1 else is_reached * np.uint8(count)
-    return reached
+def _binner(edges: NDArray[np.float32], rows: int) -> Callable[[NDArray[np.float32]], NDArray[np.intp]]:
+    """A function from values to bins. For many rows, a table gives the bin to start from: bisection is much slower."""
+    if rows < BLOCK_ROWS:
+        return partial(edges.searchsorted, side="right")
+    reach = BINS * _STEPS_PER_UNIT
+    starts = edges.searchsorted((np.arange(2 * reach + 1, dtype=np.float32) - reach) / _STEPS_PER_UNIT, side="right")
+    starts[0], ends = 0, np.append(edges, np.float32("nan"))
+
+    def bins_of(values: NDArray[np.float32]) -> NDArray[np.intp]:
+        cells = np.floor(np.fmin(np.fmax(values, -BINS), BINS) * _STEPS_PER_UNIT).astype(np.intp)
+        bins: NDArray[np.intp] = starts.take(cells + reach)
+        while (is_beyond := values >= ends.take(bins)).any():
+            bins += is_beyond
+        return bins
+
+    return bins_of
 
 
 def decided(model: Tensors, scores: NDArray[np.float64]) -> NDArray[np.float64]:

@@ -8,7 +8,7 @@ The entry points differ only in their `Venue`. Nothing here reads a disk or draw
 from dataclasses import replace
 
 from bflnode.consensus.chain.specification import TaskSpecification
-from bflnode.consensus.chain.terms import BFLN_TERMS, NO_BLOB, Terms
+from bflnode.consensus.chain.terms import BFLN_TERMS, NO_BLOB, Terms, update_bytes
 from bflnode.consensus.codec.blob import manifest_of
 from bflnode.consensus.codec.types import Hash
 from bflnode.fl.models.task_model import TaskModel, compressed_format, manifest_bytes
@@ -116,6 +116,10 @@ def assemble(settings: TaskSettings, inputs: TaskInputs, venue: Venue) -> tuple[
     if not venue.sizes_deadlines:
         specification = replace(specification, deadlines=task_deadlines(settings, 0, venue.deadlines))
     terms = _terms(settings, inputs, venue, specification)
+    if settings.grows_trees and venue.sizes_deadlines:  # the histograms are larger than the model
+        size = round(update_bytes(specification, terms) / settings.update_share)
+        deadlines = task_deadlines(settings, size, specification.deadlines, venue.validators)
+        specification = replace(specification, deadlines=deadlines)
     check_task(specification, terms)
     return specification, terms
 

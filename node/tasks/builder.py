@@ -150,7 +150,7 @@ def unsupported_setting(terms: Terms | None, rules: Rules) -> str:
         method = "secure_aggregation" if profile.needs_all_updates else "Newton's method (solver, or a numeric target)"
         return method if profile.has_model else "analysis"
     if term == "sums.method" and (profile := task_profile(STANDARD_TASK, terms)).has_model:
-        return toml_spelling("solver", profile.method)
+        return toml_spelling("architecture" if profile.reveals_rows else "solver", profile.method)
     keys = {name: key for key, (name, _) in TERM_FIELDS.items()}
     keys |= {"waits_for_all": "wait_for_all", "sums.method": "analysis", "optimiser": "server_optimiser"}
     keys |= {"sums.epsilon": "an analysis with an epsilon", "selection": "select"}

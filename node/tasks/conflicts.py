@@ -15,6 +15,7 @@ from bflnode.consensus.chain.sum_terms import CLASS_MEANS_ROUNDS, MAX_COHORT
 from bflnode.fl.aggregate.registry import SERVER_OPTIMISERS, STRATEGIES, combinations_with
 from bflnode.fl.formulas import additive
 from bflnode.fl.models.architectures import DENSE, NAMES, SPLINES
+from bflnode.fl.models.forest import MAX_TREES
 from bflnode.fl.sums import newton
 from bflnode.fl.sums.analysis_registry import PRIVATE_ANALYSES, analyses_with
 from bflnode.fl.sums.plans.keys import PLAN_KEYS
@@ -48,6 +49,8 @@ class Scope(Enum):
 
     MODEL = auto()
     """Everywhere, before any data is read."""
+    TREES = auto()
+    """Everywhere, before the rows of `METHOD`, whose advice does not suit boosted trees."""
     METHOD = auto()
     """Everywhere, before the method is chosen, which changes defaults."""
     NEWTON = auto()
@@ -113,6 +116,7 @@ _MANIFEST = (
 )
 
 _SPLINES = Condition("<architecture=splines>", lambda s: s.model_kind == SPLINES)
+_TREES = Condition("<architecture=trees>", lambda s: s.grows_trees)
 _NEEDS_NEWTON = (
     replace(_SPLINES, holds=lambda s: s.model_kind == SPLINES and not s.evaluate),
     equals("solver", "newton"),
@@ -209,6 +213,47 @@ CONFLICTS: Mapping[Scope, tuple[Conflict, ...]] = {
             (Condition("a convolutional <architecture>", lambda s: s.model_kind not in DENSE),),
             f"an encoder's head is {' or '.join(DENSE)}",
             "{reason}: change <architecture>, or leave it out",
+        ),
+    ),
+    Scope.TREES: (
+        Conflict(given("depth"), (without(_TREES),), "", "{setting} is only for {other}: leave it out"),
+        Conflict(
+            (_TREES,),
+            (_EPSILON, *used("shared_noise")),
+            "noise removes their advantage over splines",
+            "{setting} has no differential privacy, because {reason}: leave out {other}, or use <architecture=splines>",
+        ),
+        Conflict(
+            (_TREES,),
+            (without(_SCHEMA),),
+            "",
+            "{setting} is for tables: give their schema, which `bflnode data schema` drafts",
+        ),
+        Conflict(
+            (_TREES,),
+            (without(_MASKED),),
+            "a single site's histograms would show its rows",
+            "{setting} needs secure aggregation, because {reason}: leave out <secure_aggregation>, or turn it on",
+        ),
+        Conflict(
+            (_TREES,),
+            (
+                _INITIAL,
+                *given("solver"),
+                *(one for one in _GRADIENT_SETTINGS[1:] if one.label != "<training.learning_rate>"),
+            ),
+            "trees are grown from summed histograms alone; of <training>, they take only the learning rate",
+            "{setting} cannot be combined with {other}, because trees are grown from summed histograms: leave that out",
+        ),
+        Conflict(
+            (_TREES,),
+            (
+                Condition("<rounds> below 2", lambda s: s.rounds < 2),
+                Condition(f"<rounds> above {MAX_TREES + 1}", lambda s: s.rounds > MAX_TREES + 1),
+                Condition("<training.learning_rate> above 1", lambda s: s.training.learning_rate > 1),
+            ),
+            "each round after the first adds a tree, which the learning rate shrinks",
+            "{setting} cannot be used with {other}, because {reason}: change that",
         ),
     ),
     Scope.METHOD: (
@@ -594,12 +639,14 @@ CONFLICTS: Mapping[Scope, tuple[Conflict, ...]] = {
         ),
         Conflict(
             (
+                _TREES,
                 *used("evaluate", "analysis", "shared_noise", "secure_aggregation"),
                 *given("colluders", "columns", "site_effects"),
                 *used("report_times", "analyses"),
                 *given(*PLAN_KEYS),
                 equals("solver", "newton"),
                 equals("solver", "class-means"),
+                *given("depth"),
             ),
             (ALWAYS,),
             _ONLY_GRADIENTS,
@@ -652,6 +699,7 @@ NEEDED_RULES: Mapping[str, tuple[Condition, ...]] = {
     ),
     "has_analysis_versions": used("report_times"),
     "has_server_optimisers": (_OPTIMISER,),
+    "has_trees": (_TREES,),
     "has_selection": (_SELECT, _SPLINES),
     "has_class_means": (equals("solver", "class-means"),),
     "has_contracts": (_TERMS,),

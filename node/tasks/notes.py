@@ -52,6 +52,12 @@ def publishing_notes(specification: TaskSpecification, terms: Terms) -> Iterator
             f"The rounds and the escrow include {stages} for the stages of disclosure checks, on top of rounds = "
             f"{specification.rounds - stages}. Unused rounds are refunded."
         )
+    if terms.sums is not None and terms.sums.method is Method.TREES:
+        yield (
+            "Members can read single rows in the histograms of deep tree nodes. So each site must allow training "
+            "without noise (`bflnode data policy NAME --privacy optional`), and consent to this task with `bflnode "
+            "task approve TASK --exact --allow histograms`."
+        )
     if terms.selection is not None:
         yield (
             "Each site must consent to reporting its metric, with `bflnode task approve --share-metrics`. "

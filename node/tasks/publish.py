@@ -23,6 +23,7 @@ from bflnode.fl.encoders.catalogue import built_in
 from bflnode.fl.loaders.datasets import KINDS
 from bflnode.fl.loaders.options import LoadOptions
 from bflnode.fl.models.architectures import ALL_NAMES, Architecture, UnknownArchitecture, architecture
+from bflnode.fl.models.forest import DEFAULT_DEPTH, TREES
 from bflnode.fl.models.task_model import RecipeModel, TaskModel, manifest_bytes, task_model
 from bflnode.fl.serving.warm_start import ModelInterface
 from bflnode.fl.support.progress import Progress, silent
@@ -307,6 +308,10 @@ def _architecture(
     if order.columns is not None:
         kind, _, rest = order.architecture.partition("/")
         shape = f"1x1x{order.columns.features}/{len(order.columns.class_names)}"
+        if order.grows_trees:
+            shape += f"/{order.rounds - 1}x{order.depth or DEFAULT_DEPTH}"
+        elif kind == TREES and rest.startswith(f"{shape}/"):  # the model to evaluate has its own size
+            shape = rest
         if rest not in ("", shape):
             raise OrderError(
                 f"architecture {order.architecture} does not fit the schema: write {kind}, or {kind}/{shape}"

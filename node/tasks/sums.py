@@ -47,10 +47,11 @@ def resolve_method(
     Raises:
         OrderError: names a setting that the method cannot honour.
     """
-    refuse(CONFLICTS[Scope.METHOD], settings, spell)
+    refuse(CONFLICTS[Scope.TREES] + CONFLICTS[Scope.METHOD], settings, spell)
     if not settings.analysis and _uses_class_means(settings, has_class_means, spell):
         settings = settings.model_copy(update={"solver": "class-means", "rounds": CLASS_MEANS_ROUNDS})
-    is_newton = settings.solver != "class-means" and not settings.analysis and _uses_newton(settings, has_sums, spell)
+    is_open = settings.solver != "class-means" and not (settings.analysis or settings.grows_trees)
+    is_newton = is_open and _uses_newton(settings, has_sums, spell)
     if settings.trains_locally and not (is_newton or settings.secure_aggregation):
         return settings
     changes: dict[str, Any] = {"rule": "paa", "similarity": "updates"}
@@ -100,8 +101,9 @@ def with_sum_terms(
     """
     if settings.trains_locally and not settings.secure_aggregation:
         return terms
+    named = settings.analysis or settings.solver or settings.model_kind
     sums = SumTerms(
-        method=Method["MEAN" if settings.trains_locally else choice_value(settings.analysis or settings.solver or "")],
+        method=Method["MEAN" if settings.trains_locally else choice_value(named)],
         update_bytes=1,  # the method computes it from the other fields
         is_masked=settings.secure_aggregation,
         colluders=settings.colluders,

@@ -43,6 +43,7 @@ from bflnode.fl.data.manifest import MAX_NAME, Preprocessing
 from bflnode.fl.data.recipe_settings import setting_values
 from bflnode.fl.formulas.plan import MAX_ANALYSES, MAX_IMPUTATIONS
 from bflnode.fl.models.architectures import MAX_CLASSES
+from bflnode.fl.models.forest import DEFAULT_LEARNING_RATE, DEFAULT_TREES, MAX_DEPTH, TREES
 from bflnode.fl.sums.analysis_registry import ANALYSIS_KINDS, AnalysisKind
 from bflnode.fl.sums.plans.keys import PLAN_KEYS
 from bflnode.fl.tables.schemas.schema import Schema
@@ -228,6 +229,9 @@ FOR_ENCODERS: Mapping[str, object] = {"architecture": "linear", "rounds": 10}
 FOR_RECIPES: Mapping[str, object] = {"architecture": "", "rule": "paa", "rounds": 10}
 """Defaults with a recipe: PAA with one cluster is FedAvg."""
 
+FOR_TREES: Mapping[str, object] = {"rounds": DEFAULT_TREES + 1, "epsilon": 0, "secure_aggregation": True}
+"""Defaults for boosted trees, which come before `FOR_TABLES`."""
+
 FOR_OPTIMISERS: Mapping[str, object] = {"rule": "paa", "similarity": "updates"}
 """Defaults with a server optimiser, which follows FedAvg and needs no probe."""
 
@@ -236,7 +240,13 @@ FOR_SCORING: Mapping[str, object] = {**FOR_RECIPES, "rounds": 1, "wait_for_all":
 """Defaults with `evaluate` and `select`: a recipe's model gets one evaluation round, and no training."""
 
 
+def _grows_trees(values: Mapping[str, Any]) -> bool:
+    return str(values.get("architecture")).partition("/")[0] == TREES and not values.get("analysis")
+
+
 def _training_defaults(values: Mapping[str, Any]) -> Mapping[str, object]:
+    if _grows_trees(values):
+        return {"learning_rate": DEFAULT_LEARNING_RATE}
     if not values.get("epsilon"):
         return ENCODER_TRAINING if values.get("encoder") else {}
     return PRIVATE_TRAINING if "schema" in values else PRIVATE_TEXT if values.get("text") else PRIVATE_IMAGES
@@ -246,6 +256,8 @@ def _with_defaults(values: Mapping[str, Any]) -> dict[str, Any]:
     implied = implied_settings(values)
     if values.get("evaluate") and values.get("select"):
         implied = {**FOR_SCORING, "initial": values["evaluate"]}
+    if _grows_trees({**implied, **values}):
+        implied = {**FOR_TREES, **implied}
     said = {**(FOR_TABLES if "schema" in values else {}), **implied, **values}
     if said.get("server_optimiser"):
         said = {**FOR_OPTIMISERS, **said}
@@ -297,6 +309,8 @@ class TaskSettings(Section):
     training: Training = Training()
     solver: Annotated[Literal["newton", "class-means", "gradient"] | None, _ANY_CASE] = None
     """Newton's method or class means on sums, or local gradient steps; `sums.resolve_method` chooses the default."""
+    depth: Annotated[int, Field(ge=1, le=MAX_DEPTH)] | None = None
+    """The levels of splits in each boosted tree."""
     compression: Literal["none", "int8"] = "none"
     """With int8, clients send 8-bit differences from their base model, a quarter of its size."""
 
@@ -468,7 +482,12 @@ class TaskSettings(Section):
     @property
     def trains_locally(self) -> bool:
         """As in `TaskProfile`, once the method is resolved: a round starts with local training."""
-        return self.analysis is None and self.solver in (None, "gradient")
+        return self.analysis is None and self.solver in (None, "gradient") and not self.grows_trees
+
+    @property
+    def grows_trees(self) -> bool:
+        """Whether the task fits boosted trees, and does not merely evaluate them."""
+        return self.has_model and self.model_kind == TREES
 
     @property
     def needs_all_updates(self) -> bool:

@@ -136,6 +136,12 @@ CASES: Mapping[str, Mapping[str, tuple[Any, str, Any]]] = {
         "schema": (SCHEMA, "terms.schema", model_id(Schema.from_document(SCHEMA).to_bytes())),
         "architecture": ("linear", "specification.clusters", 1),
     },
+    "trees": {
+        "schema": (SCHEMA, "terms.sums.is_masked", True),
+        "architecture": ("trees", "specification.rounds", 50),
+        "depth": (3, "specification.architecture", "trees/1x1x3/2/49x3"),
+        "training.learning_rate": (0.1, "specification.learning_rate_micro", 100_000),
+    },
 }
 """Settings that go together: each with its value, and the attribute of the task that shows it with its value."""
 
@@ -220,6 +226,8 @@ REFUSED: Mapping[tuple[str, object], str] = {
     ("selection", experiment): "metrics of every round",
     ("optimiser", experiment): "do not simulate server optimisers",
     ("table", experiment): 'set data.kind = "sites"',
+    ("trees", experiment): "is for tasks on sums",
+    ("trees", partitioned): "with --sites",
     ("table", partitioned): "with --sites",
     **{("shapley", entry): "needs a requester" for entry in (network_file, sites)},
     **{("own probe", entry): "could cancel a round" for entry in (task_file, network_file, sites)},

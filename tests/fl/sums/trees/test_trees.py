@@ -163,7 +163,14 @@ def test_the_model_has_the_same_bits_on_every_machine():
     """A numeric target needs no exp at the sites either, so the whole task is exact."""
     schema = schema_of(1, tuple(replace(one, transform="") if one.name == "cost" else one for one in COLUMNS))
     *_, last = run_task(engine_of(schema, 8, 3), sites_of(schema, 200))
-    assert hashlib.sha256(serialize(last.model)).hexdigest()[:16] == "DIGEST"
+    assert hashlib.sha256(serialize(last.model)).hexdigest()[:16] == "0df8f55d807df4b6"
+
+
+def test_many_rows_get_the_same_bins_as_few():
+    engine, _, results = fitted(2)
+    forest, inputs = Forest.of(results[0].model), rows(engine.layout.schema, 20_000, 5).inputs
+    inputs[:100, 0, 0, 0] = np.clip(forest.edges[0, :100], -200, 200)
+    assert (forest.bins(inputs) == np.hstack([forest.bins(part) for part in np.split(inputs, 4)])).all()
 
 
 def test_the_logarithm_is_accurate():

@@ -168,6 +168,9 @@ class Rules:
     has_class_means: bool = False
     """A private encoder task may build its head from noisy class means. Else it trains the head with DP-SGD."""
 
+    has_splines: bool = False
+    """Newton's method may fit a spline for each numeric column. Else its models are linear."""
+
 
 _SECOND = Rules(
     waits_by_heads=True,
@@ -222,6 +225,7 @@ _FIFTH = replace(
     archives_tasks=True,
     jails_only_for_tolerance=True,
     has_member_votes=True,
+    has_splines=True,
 )
 
 _RULES: Mapping[int, Rules] = MappingProxyType({FIRST_EDITION: Rules(), 2: _SECOND, 3: _THIRD, 4: _FOURTH, 5: _FIFTH})

@@ -30,7 +30,10 @@ CLEAR_LEAD = 0.03
 """The share of the loss by which boosting must lead at one site: the other sites' rows make up for about as much."""
 
 MIN_SIGNAL = 20.0
-"""Below this `signal`, noise usually cancels the gain from the other sites' rows."""
+"""Below this `signal`, noise often cancels the gain from the other sites' rows."""
+
+AMPLE_SIGNAL = 200.0
+"""The advised epsilon reaches this: one that only just ends the warning does not help reliably."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -111,7 +114,7 @@ def doubt_about(task: Proposal, schema: Schema, train: LabelledData, leads: Lead
         return Doubt("boosting", "splines" if is_enough else "trees", lead)
     if not is_noisy(task):
         return None
-    needed = ceil(task.epsilon * sqrt(MIN_SIGNAL / signal(task, schema, train)))
+    needed = ceil(task.epsilon * sqrt(AMPLE_SIGNAL / signal(task, schema, train)))
     if task.sites >= 3 and not is_noisy(replace(task, shares_noise=True)):
         return Doubt("noise", "shared_noise", needed)
     return Doubt("noise", "epsilon", needed)

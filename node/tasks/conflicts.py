@@ -700,7 +700,8 @@ NEEDED_RULES: Mapping[str, tuple[Condition, ...]] = {
     "has_analysis_versions": used("report_times"),
     "has_server_optimisers": (_OPTIMISER,),
     "has_trees": (_TREES,),
-    "has_selection": (_SELECT, _SPLINES),
+    "has_splines": (_SPLINES,),
+    "has_selection": (_SELECT,),
     "has_class_means": (equals("solver", "class-means"),),
     "has_contracts": (_TERMS,),
 }

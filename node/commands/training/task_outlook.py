@@ -45,7 +45,8 @@ def outlook_notes(home: Home, order: Draft) -> Iterator[str]:
     shares_noise = terms.sums is not None and terms.sums.shares_noise
     task = Proposal(kind == SPLINES, specification.clients_start, terms.epsilon_milli / MILLI, shares_noise)
     if doubt := doubt_about(task, schema, train, boosting_leads(schema, train)):
-        yield f"Warning: this task is unlikely to beat training alone: {_reason(doubt, task, name)} {_advice(doubt)}"
+        chance = "is unlikely to" if doubt.cause == "boosting" else "may well not"
+        yield f"Warning: this task {chance} beat training alone: {_reason(doubt, task, name)} {_advice(doubt)}"
 
 
 def _training_rows(home: Home, order: Draft, schema: Schema) -> tuple[str, LabelledData] | None:

@@ -265,7 +265,7 @@ def plan_for(reader: Reader, order: Draft, keep_rounds: int = Storage().keep_rou
     }
     plan["obstacle"] = NO_MANIFESTS if order.manifest and not rules_of(edition).has_manifests else _obstacle(plan)
     setting = unsupported_setting(terms, rules_of(edition)) or unsupported_choice(specification, rules_of(edition))
-    if order.model.id.startswith(f"{SPLINES}/") and not rules_of(edition).has_selection:
+    if order.model.id.startswith(f"{SPLINES}/") and not rules_of(edition).has_splines:
         setting = f'architecture = "{SPLINES}"'
     if not plan["obstacle"] and setting:
         needed = "a later edition" if edition >= 4 or setting in ("rule", "combination") else "edition 4"

@@ -131,6 +131,9 @@ class Tasks(_Section):
     """Seconds that the phases of a learning round may take in all."""
     largest_model: Annotated[ByteSize, Field(ge=0)] = ByteSize(0)
     """Such as "50MiB"; 0 for any."""
+    link_mbit: Annotated[int, Field(ge=0)] = 0
+    """This node's link rate in Mbit/s, or 0. Tasks whose deadlines it cannot meet are refused, and `longest_round` is
+    extended by twice the time that a round's updates take on it."""
     most_unpaid: Annotated[int, Field(ge=0)] = 1_000_000
     """Learning rounds that this node works for a requester that it doesn't know before models are paid by worth."""
 

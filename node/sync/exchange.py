@@ -11,7 +11,7 @@ from functools import partial
 
 import trio
 
-from bflnode.consensus.codec.blob import CHUNK_BYTES, MAX_MANIFEST_BYTES, BlobManifest, manifest_of
+from bflnode.consensus.codec.blob import CHUNK_BYTES, MAX_CHUNKS, MAX_MANIFEST_BYTES, BlobManifest, manifest_of
 from bflnode.consensus.codec.rejection import Reason, Rejection
 from bflnode.consensus.codec.types import BlobId
 from bflnode.node.p2p.messages import CHUNKS, MANIFESTS, ChunkRequest, ManifestRequest
@@ -251,10 +251,9 @@ class Exchange:
             StorageError: the disk is at fault.
         """
         request = ChunkRequest.from_bytes(data, max_bytes=MAX_REQUEST_BYTES)
-        chunks = len(self._manifest(request.blob).chunks)
-        if request.index >= chunks:
-            raise Rejection(Reason.LIMIT, chunk=request.index, chunks=chunks)
         try:
+            if request.index >= MAX_CHUNKS:  # its offset may be no valid file position; `read_chunk` checks the others
+                raise Rejection(Reason.LIMIT, chunk=request.index, chunks=len(self._manifest(request.blob).chunks))
             return self._store_of(request.blob).read_chunk(request.blob, request.index, trusts_fresh=True)
         except MissingError as error:
             raise _not_here(request.blob, error) from error

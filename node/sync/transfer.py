@@ -41,7 +41,7 @@ SLOWEST_CHUNK_S = 0.5
 """A peer that takes longer for a chunk, on average, gives way to one that hasn't been asked yet: 500 kB/s."""
 
 STEAL_AFTER_S = 1.0
-"""When nothing else is left, a chunk that takes this long is asked for a second time, from another peer."""
+"""When nothing else is left, a chunk is asked for a second time if its peer has sent nothing for this long."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -101,6 +101,7 @@ class Transfer:
         self._outlets = outlets
         self._unclaimed = list(reversed(download.missing()))
         self._claims: dict[int, _Claim] = {}
+        self._heard_s: dict[PeerId, float] = {}
         self._changed = trio.Event()
         self._failure: StorageError | None = None
 
@@ -180,7 +181,9 @@ class Transfer:
         late = [
             (claim.since_s, index)
             for index, claim in self._claims.items()
-            if len(claim.peers) == 1 and source.id not in claim.peers and claim.since_s + STEAL_AFTER_S <= now_s
+            if len(claim.peers) == 1
+            and source.id not in claim.peers
+            and max(claim.since_s, self._heard_s.get(claim.peers[0], claim.since_s)) + STEAL_AFTER_S <= now_s
         ]
         return min(late)[1] if late else None
 
@@ -205,6 +208,7 @@ class Transfer:
             self._claims.clear()
             self._unclaimed.clear()
         source.chunks += 1
+        self._heard_s[source.id] = trio.current_time()
         self._tell()
         allowed_s = self._outlets.patience_s + source.chunks * self._outlets.slowest_chunk_s
         if self._waiting and trio.current_time() > source.started_s + allowed_s:

@@ -14,7 +14,7 @@ from bflnode.consensus.codec.types import TOKEN, AccountId, Hash
 from bflnode.consensus.economy.payment import net_round_pay
 from bflnode.consensus.economy.reputation import present_entry
 from bflnode.consensus.rounds.duties import AcceptTask, Duty, Register
-from bflnode.consensus.store.tables import PARTICIPANTS, TASKS, participant_key
+from bflnode.consensus.store.tables import PARTICIPANTS, TASKS, current_validators, participant_key
 from bflnode.consensus.store.tree import StateReader
 from bflnode.node.config.home import HomeError
 from bflnode.node.config.settings import Tasks
@@ -25,6 +25,9 @@ _log = logging.getLogger(__name__)
 
 BYTES_PER_MS_PER_MBIT = 100
 """Payload of a link of 1 Mbit/s: 80 % of its rate."""
+
+VOTE_SHARE = 0.6
+"""Share of the AVAILABLE phase after which validators vote with the updates that they have."""
 
 
 class TaskPolicy:
@@ -57,7 +60,9 @@ class TaskPolicy:
         """What speaks against a duty; empty if nothing does."""
         task = TASKS.get(reader, duty.task)
         assert task is not None, "a duty's task is there"
-        reasons = costs_against(self._settings, duty.specification, task.terms)
+        is_judging = isinstance(duty, AcceptTask)
+        updates = duty.specification.clients_start if is_judging else len(current_validators(reader).validators)
+        reasons = costs_against(self._settings, duty.specification, task.terms, updates=updates)
         if isinstance(duty, AcceptTask):
             return next(reasons, "")
         try:
@@ -98,10 +103,21 @@ def transfer_time_ms(size_bytes: int, mbit: int) -> int:
     return size_bytes // (BYTES_PER_MS_PER_MBIT * mbit)
 
 
-def costs_against(settings: Tasks, specification: TaskSpecification, terms: Terms | None = None) -> Iterator[str]:
-    """What speaks against judging a task's models."""
-    round_ms = longest_round_ms(specification.deadlines)
-    if round_ms > 1000 * settings.longest_round:
+def costs_against(
+    settings: Tasks, specification: TaskSpecification, terms: Terms | None = None, *, updates: int = 0
+) -> Iterator[str]:
+    """The reasons to refuse a task's rounds, in each of which this node would download or upload `updates` updates."""
+    round_ms, limit_ms = longest_round_ms(specification.deadlines), 1000 * settings.longest_round
+    if mbit := settings.link_mbit:
+        size, available_ms = update_bytes(specification, terms), specification.deadlines.available_ms
+        if (needed_ms := transfer_time_ms(updates * size, mbit)) > VOTE_SHARE * available_ms:
+            yield (
+                f"a round's updates take {needed_ms // 1000} s at tasks.link_mbit = {mbit}, but validators vote after "
+                f"{VOTE_SHARE * available_ms / 1000:.0f} s; the task needs lower rates in [links]"
+            )
+        # The owner's rate extends the limit, never the requester's.
+        limit_ms += min(available_ms, transfer_time_ms(2 * max(updates, specification.clients_start) * size, mbit))
+    if round_ms > limit_ms:
         yield f"a learning round may take {round_ms // 1000} s, tasks.longest_round is {settings.longest_round}"
     if 0 < settings.largest_model < specification.model_bytes:
         yield f"its models have {specification.model_bytes} bytes, tasks.largest_model is {settings.largest_model}"

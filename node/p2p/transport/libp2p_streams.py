@@ -1,8 +1,6 @@
 """Reading and writing streams as the library gives them: whole pieces, in the library's own words where it fails."""
 
 import logging
-from collections.abc import Iterator
-from contextlib import contextmanager
 
 from libp2p.abc import INetStream
 from libp2p.io.exceptions import MessageTooLarge
@@ -28,20 +26,16 @@ def muxed(stream: INetStream) -> YamuxStream:
     return carrier
 
 
-@contextmanager
-def _in_words_of_the_library() -> Iterator[None]:
-    try:
-        yield
-    except MuxedStreamEOF as error:
-        raise StreamEOF(str(error)) from error
-    except (MuxedStreamError, MuxedConnError) as error:
-        raise StreamError(str(error)) from error
+def _library_error(error: Exception) -> StreamError:
+    return StreamEOF(str(error)) if isinstance(error, MuxedStreamEOF) else StreamError(str(error))
 
 
 async def write_fully(stream: INetStream, data: bytes) -> None:
     """Write all bytes, waiting for the reader [7]. One writer at a time."""
-    with _in_words_of_the_library():
+    try:  # a context manager would cost as much as a small write
         await muxed(stream).write(data)
+    except (MuxedStreamError, MuxedConnError) as error:
+        raise _library_error(error) from error
 
 
 async def read_exactly(stream: INetStream, size: int) -> bytes:
@@ -51,8 +45,10 @@ async def read_exactly(stream: INetStream, size: int) -> bytes:
         StreamEOF: the stream ended before the first byte.
         StreamError: the stream broke, or ended in the middle.
     """
-    with _in_words_of_the_library():
+    try:
         return await muxed(stream).read_exactly(size)
+    except (MuxedStreamError, MuxedConnError) as error:
+        raise _library_error(error) from error
 
 
 async def read_prefixed(stream: INetStream, limit_bytes: int) -> bytes:
@@ -63,7 +59,7 @@ async def read_prefixed(stream: INetStream, limit_bytes: int) -> bytes:
         StreamEOF, StreamError: as `read_exactly`.
     """
     size, carrier = 0, muxed(stream)
-    with _in_words_of_the_library():
+    try:
         for position in range(MAX_PREFIX_BYTES):
             byte = (await carrier.read_exactly(1))[0]
             size |= (byte & 0x7F) << 7 * position
@@ -72,6 +68,8 @@ async def read_prefixed(stream: INetStream, limit_bytes: int) -> bytes:
         if size > limit_bytes:
             raise MessageTooLarge(f"{size} bytes are announced, at most {limit_bytes} are allowed")
         return await carrier.read_exactly(size) if size else b""
+    except (MuxedStreamError, MuxedConnError) as error:
+        raise _library_error(error) from error
 
 
 async def reset_stream(stream: INetStream) -> None:

@@ -182,6 +182,8 @@ class FrameStream:
             TransportError: the stream broke or stalled.
         """
         try:
+            if 0 < size <= len(muxed(self._stream).unread):  # no timer for a frame that has arrived
+                return await read_exactly(self._stream, size)
             with trio.fail_after(FRAME_TIMEOUT_S):
                 return await read_exactly(self._stream, size) if size else b""
         except trio.TooSlowError as error:
@@ -352,7 +354,7 @@ class PeerSession:
         if answer is None:
             raise TransportError(f"{self.peer} closed the stream without an answer")
         self._traffic.received(protocol, len(answer))
-        if not answer or answer[0] not in list(AnswerStatus):
+        if not answer or answer[0] > AnswerStatus.FAILED:
             raise Rejection(Reason.MALFORMED, answer=answer[:16], protocol=protocol)
         body = answer[1:]
         if answer[0] == AnswerStatus.OK:

@@ -58,16 +58,6 @@ async def test_a_vote_waits_behind_few_chunks_on_a_slow_link(was_fast, autojump_
         nursery.cancel_scope.cancel()
 
 
-async def exchange_all(links, names, size_bytes, task):
-    """Each host downloads a blob of each other one; the seconds until the last has all."""
-    blobs, start_s = {name: links.blob(name, size_bytes) for name in names}, trio.current_time()
-    async with trio.open_nursery() as nursery:
-        for name in names:
-            for holder, blob in blobs.items():
-                nursery.start_soon(links.host(name).fetch, blob, holder, task)
-    return trio.current_time() - start_s
-
-
 @pytest.mark.parametrize("files", [1, 4])
 @pytest.mark.parametrize("task", ["small", "large"])
 async def test_a_small_task_does_not_wait_behind_a_large_one(task, files, autojump_clock):

@@ -134,6 +134,20 @@ async def test_a_silent_peer_holds_up_the_end_for_a_moment_only(blobs: BlobStore
     assert peers.sent["silent"] == 0
 
 
+async def test_chunks_that_wait_in_a_moving_queue_are_not_requested_twice(
+    blobs: BlobStore, autojump_clock: object
+) -> None:
+    link = trio.Lock()
+
+    async def queued(index: int) -> bytes:
+        async with link:
+            return await after(0.7 * STEAL_AFTER_S)(index)
+
+    peers = Peers(blobs, queued=queued, quick=after(0.2))
+    assert await peers.fetch()
+    assert peers.asked.total() == CHUNKS
+
+
 async def test_a_peer_that_dribbles_gives_way_to_one_that_has_not_been_asked(
     blobs: BlobStore, autojump_clock: object
 ) -> None:

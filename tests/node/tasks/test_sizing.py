@@ -85,6 +85,18 @@ def test_faster_links_bring_a_large_round_within_the_default_limit():
     assert [bool(list(costs_against(Tasks(), task))) for task in (slow, fast)] == [True, False]
 
 
+def test_the_owners_link_rate_decides_which_tasks_a_node_takes():
+    usual, slow = (specification(500 * MB, max_participants=5, links={"client_mbit": mbit}) for mbit in (100, 10))
+
+    def reasons(task, updates, **limits):
+        return list(costs_against(Tasks(**limits), task, updates=updates))
+
+    assert reasons(usual, 5, link_mbit=100) == reasons(slow, 5, link_mbit=10) == []
+    assert "take 2500 s at tasks.link_mbit = 10, but validators vote after 300 s" in reasons(usual, 5, link_mbit=10)[0]
+    for limits in ({}, {"link_mbit": 1000}):  # the requester's rate alone extends no limit
+        assert "tasks.longest_round is 3600" in reasons(slow, 5, **limits)[0]
+
+
 def test_faster_links_keep_the_deadline_that_the_chain_requires():
     given = settings(participants=1, max_participants=1, links={"client_mbit": 100_000})
     task = build_specification(

@@ -84,7 +84,7 @@ def _only_for_analyses(setting: tuple[Condition, ...], key: str) -> Conflict:
 
 
 def _shares_head_noise(settings: TaskSettings) -> bool:
-    return bool(settings.shared_noise and settings.encoder and settings.solver != "newton")
+    return bool(settings.shared_noise and settings.encoder)
 
 
 _MIXING = tuple(name for name, strategy in STRATEGIES.items() if strategy.mixes_global_model)
@@ -456,6 +456,7 @@ CONFLICTS: Mapping[Scope, tuple[Conflict, ...]] = {
                 *_BEYOND_LINEAR,
                 *_GRADIENT_SETTINGS,
                 *(setting for setting, _ in _SINGLE_UPDATES),
+                equals("solver", "newton"),
                 _SELECT,
                 _SHAPLEY,
             ),

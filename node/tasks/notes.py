@@ -94,10 +94,8 @@ def _sum_notes(specification: TaskSpecification, terms: Terms) -> Iterator[str]:
 
 
 def _class_means_notes(shares_noise: bool) -> Iterator[str]:
-    yield (
-        "The head is built from class means in three rounds, and each site blends it with its own data; "
-        'solver = "gradient" selects DP-SGD instead.'
-    )
+    alternative = "" if shares_noise else '; solver = "gradient" selects DP-SGD instead'
+    yield f"The head is built from class means in three rounds, and each site blends it with its own data{alternative}."
     if not shares_noise:
         yield (
             "Warning: with local noise and a few hundred samples per site, personalised models merely tie with "

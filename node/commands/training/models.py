@@ -168,7 +168,7 @@ def model_get(
     answer = {**found, **(predictor.to_json() if predictor else {}), "output": str(output)}
     if "base_path" in found and not compressed:
         answer["path"] = str(output)  # the decoded file is temporary
-    label = found.get("model_label", found["architecture"])
+    label = found.get("model_label", found["architecture"]) + ("; personalised: do not share it" if prior else "")
     emit(
         answer,
         as_json,

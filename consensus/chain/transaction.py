@@ -235,7 +235,7 @@ class ActionKind(IntEnum):
 
     ADD_MEMBER = 1
     """Open `account` if necessary, call it `name`, and set its bonded stake to `amount`, which may be 0. Where
-    members vote, it has a vote."""
+    members vote, stake comes with a vote; without stake, a new vote needs `GIVE_VOTE`."""
     REMOVE_MEMBER = 2
     """Bar `account` permanently; its tokens go to the admission pool."""
     REPLACE_KEY = 3
@@ -248,6 +248,8 @@ class ActionKind(IntEnum):
     """Refuse ADMIT and BOND from now on."""
     MEMBER_VOTES = 7
     """End voting by stake: founders and members that a decision added have one vote each from now on."""
+    GIVE_VOTE = 8
+    """Give `account` one vote, where members vote. A separate action, because ADD_MEMBER was released without it."""
 
 
 @dataclass(frozen=True, slots=True)

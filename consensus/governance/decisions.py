@@ -56,6 +56,7 @@ _FIELDS: Mapping[ActionKind, tuple[str, ...]] = {
     ActionKind.STOP_TASK: ("task",),
     ActionKind.RETIRE_ADMISSION: (),
     ActionKind.MEMBER_VOTES: (),
+    ActionKind.GIVE_VOTE: ("account",),
 }
 
 _REMOVALS = (ActionKind.REMOVE_MEMBER, ActionKind.REPLACE_KEY)
@@ -208,10 +209,11 @@ def _check_action(work: Workspace, action: Action, actions: Sequence[Action]) ->
         case ActionKind.GRANT:
             fault = "granted tokens could be bonded to buy votes: add --retire-admission"
             _require(is_bonding_closed(view) or _is_retired(view, actions), Reason.UNSUPPORTED, fault)
-            kinds = {other.kind for other in actions if other.account == action.account}
-            is_opened = ActionKind.ADD_MEMBER in kinds or any(other.heir == action.account for other in actions)
-            is_member = (exists or is_opened) and kinds.isdisjoint(_REMOVALS)
-            _require(is_member, Reason.UNKNOWN_ACCOUNT, f"{unknown}: add it with --add-member")
+            _require_account(view, action.account, actions)
+        case ActionKind.GIVE_VOTE:
+            has_members = work.rules.has_member_votes and members_after(work.genesis, view, actions) is not None
+            _require(has_members, Reason.UNSUPPORTED, "this chain votes by stake: add --member-votes")
+            _require_account(view, action.account, actions)
         case ActionKind.STOP_TASK:
             task, what = TASKS.get(view, action.task), f"task {_short(action.task)}"
             _require(task is not None, Reason.UNKNOWN_TASK, f"there is no {what}: see `bflnode task list`")
@@ -225,6 +227,14 @@ def _check_action(work: Workspace, action: Action, actions: Sequence[Action]) ->
             _require(voting_members(view) is None, Reason.DUPLICATE, fault)
         case _:
             assert_never(action.kind)
+
+
+def _require_account(reader: StateReader, account: AccountId, actions: Sequence[Action]) -> None:
+    """Check that an account exists after the decision."""
+    kinds = {action.kind for action in actions if action.account == account}
+    is_opened = ActionKind.ADD_MEMBER in kinds or any(action.heir == account for action in actions)
+    is_member = (is_opened or ACCOUNTS.get(reader, account) is not None) and kinds.isdisjoint(_REMOVALS)
+    _require(is_member, Reason.UNKNOWN_ACCOUNT, f"account {_short(account)} is not a member: add it with --add-member")
 
 
 def _fund(work: Workspace, actions: Sequence[Action]) -> None:
@@ -251,7 +261,7 @@ def _apply(work: Workspace, action: Action) -> None:
             stop_task(work, action.task)
         case ActionKind.RETIRE_ADMISSION:
             GOVERNANCE.put(work.view, replace(governance(work.view), is_retired=True))
-        case ActionKind.MEMBER_VOTES:
+        case ActionKind.MEMBER_VOTES | ActionKind.GIVE_VOTE:
             pass  # `decide` has written the members
         case _:
             assert_never(action.kind)

@@ -49,8 +49,8 @@ def members_after(genesis: Genesis, reader: StateReader, actions: Sequence[Actio
     if before is None and all(action.kind is not ActionKind.MEMBER_VOTES for action in actions):
         return None
     members = _members_so_far(genesis, reader) if before is None else set(before)
-    for action in actions:  # `check_form` allows each key once, so their order does not matter
-        if action.kind is ActionKind.ADD_MEMBER:
+    for action in actions:  # no valid decision both adds and removes a key, so their order does not matter
+        if action.kind is ActionKind.GIVE_VOTE or (action.kind is ActionKind.ADD_MEMBER and action.amount):
             members.add(action.account)
         elif action.kind in (ActionKind.REMOVE_MEMBER, ActionKind.REPLACE_KEY) and action.account in members:
             members.remove(action.account)

@@ -108,6 +108,8 @@ def describe(action: Action) -> str:
             return "Retire admission credentials and bonding permanently: only decisions add members or stake."
         case ActionKind.MEMBER_VOTES:
             return "End voting by stake permanently: founders and members added by a decision have one vote each."
+        case ActionKind.GIVE_VOTE:
+            return f"Give {who} one vote in decisions and upgrades."
         case _:
             assert_never(action.kind)
 

@@ -56,7 +56,7 @@ def decision() -> None:
 @decision.command(
     epilog=examples(
         "bflnode decision draft --add-member west 3fa9… equal -o west.json",
-        "bflnode decision draft --add-member pharma 77c1… 0 --grant pharma 500 --retire-admission -o pharma.json",
+        "bflnode decision draft --add-member pharma 77c1… 0 --no-vote --grant pharma 500 --retire-admission -o a.json",
         "bflnode decision draft --add-validator west --remove-validator south -o validators.json",
         "bflnode decision draft --replace-key south 90be… -o key.json",
         "bflnode decision draft --remove east --stop-task 7 -o east.json",
@@ -70,6 +70,7 @@ def decision() -> None:
     help=f"Add a member, or change a member's stake. STAKE is in tokens; `{EQUAL}` matches the other validators, and 0 "
     "makes a member that does not validate.",
 )
+@click.option("--no-vote", is_flag=True, help="Give the new members of --add-member no vote; their STAKE must be 0.")
 @click.option("--add-validator", multiple=True, metavar="MEMBER", help="Give a member the other validators' stake.")
 @click.option(
     "--remove-validator",
@@ -141,6 +142,8 @@ def _actions(reader: "Reader", chain: "Decisions", names: dict[str, str], given:
     from bflnode.consensus.codec.keys import account_text
     from bflnode.consensus.codec.types import Hash
 
+    if given.get("no_vote") and not given["add_member"]:
+        raise click.UsageError("--no-vote is for --add-member.")
     for name, reference, stake in given["add_member"]:
         account = find_member(reference, names, chain)
         if not (name.isascii() and 0 < len(name) <= MAX_MEMBER_NAME and name == name.strip() and "," not in name):
@@ -150,6 +153,10 @@ def _actions(reader: "Reader", chain: "Decisions", names: dict[str, str], given:
             raise CommandError(f"another member is named {name}: choose another name, or use --replace-key")
         amount = _equal_stake(chain, names[name]) if stake == EQUAL else _tokens(stake, "--add-member")
         yield Action(ActionKind.ADD_MEMBER, account, amount, name)
+        if amount and given.get("no_vote"):
+            raise click.UsageError("stake comes with a vote: give --add-member the stake 0, or leave out --no-vote.")
+        if not amount and (chain["has_member_votes"] or given.get("member_votes")) and not given.get("no_vote"):
+            yield Action(ActionKind.GIVE_VOTE, account)
     yield from _validator_changes(chain, names, given)
     for reference in given["remove"]:
         yield Action(ActionKind.REMOVE_MEMBER, find_member(reference, names, chain))

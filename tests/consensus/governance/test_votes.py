@@ -28,6 +28,10 @@ def chain(**changes: Any) -> Harness:
     return Harness(**{"specifications": (), "actors": 9, "members": 9, "has_fixed_validators": True, **changes})
 
 
+def voting_member(harness: Harness, actor: int) -> tuple[Action, Action]:
+    return member(harness, actor), Action(ActionKind.GIVE_VOTE, harness.account(actor))
+
+
 def voters(harness: Harness) -> set[int]:
     return {*map(harness.actor, decision_votes(harness.tree))}
 
@@ -72,9 +76,12 @@ def test_an_admitted_account_has_no_vote_even_as_a_validator() -> None:
 
 def test_an_added_member_gets_a_vote_an_heir_inherits_it_and_removal_ends_it() -> None:
     harness = chain()
-    added, heir = new_actor(harness), new_actor(harness)
+    added, heir, requester = (new_actor(harness) for _ in range(3))
+    vote = voting_member(harness, added)[1]
+    assert harness.rejection(decision(harness, vote, by=ALL)).reason is Reason.UNKNOWN_ACCOUNT
+    additions = *voting_member(harness, added), member(harness, requester)
 
-    harness.block(decision(harness, member(harness, added), removal(harness, 7, heir), removal(harness, 8), by=ALL))
+    harness.block(decision(harness, *additions, removal(harness, 7, heir), removal(harness, 8), by=ALL))
 
     assert voters(harness) == {*range(7), added, heir}
     assert harness.replayed().root == harness.tree.root
@@ -126,7 +133,8 @@ def test_an_upgraded_chain_votes_by_stake_until_a_decision_changes_that() -> Non
     harness.block(harness.admit(harness.keys[guest]), decision(harness, member(harness, added)))
     harness.block(harness.bond(guest, 1))
     harness.block(decision(harness, removal(harness, 3, heir)))
-    assert harness.rejection(decision(harness, SWITCH)).reason is Reason.UNSUPPORTED
+    for action in (SWITCH, voting_member(harness, added)[1]):
+        assert harness.rejection(decision(harness, action)).reason is Reason.UNSUPPORTED
     harness.block(harness.sign(0, Upgrade(5, LAST_HEIGHT, approvals(harness, by_key(harness, range(3)), 5))))
     assert (current_edition(harness.tree), voters(harness)) == (5, {0, 1, 2, heir, guest})
 
@@ -156,7 +164,7 @@ def test_256_members_decide_and_finish_a_round_with_four_validators() -> None:
     count = MAX_MEMBERS
     harness = Harness(actors=count, members=count, clients_min=count, clients_max=count, has_fixed_validators=True)
     everybody = range(count)
-    too_many = decision(harness, member(harness, new_actor(harness)), by=everybody)
+    too_many = decision(harness, *voting_member(harness, new_actor(harness)), by=everybody)
     assert harness.rejection(too_many).reason is Reason.LIMIT
     harness.block(decision(harness, RETIRE, by=everybody), *map(harness.register, everybody))
 

@@ -141,6 +141,11 @@ def test_a_client_drafts_and_approves_a_change_of_validators(tmp_path: Path, mon
     assert "has stake already" in complaint(run(*draft, "--add-validator", ids[0]), 1)
     assert "not a member with a vote" in complaint(run(*draft, "--add-validator", ids[6]), 1)
 
+    for option, has_vote in (("--force", True), ("--no-vote", False)):
+        effects = read(*draft, "--add-member", "guest", ids[6], 0, option)["effects"]
+        assert any(line.startswith("One vote") for line in effects) == has_vote
+        Path("draft.json").unlink()
+
     drafted = read(*draft, "--add-validator", ids[5], "--remove-validator", ids[0])
 
     assert drafted["obstacle"].startswith("0 of 6 members have approved")

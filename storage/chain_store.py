@@ -29,7 +29,7 @@ from typing import Self, TypeVar
 import plyvel
 
 from bflnode.consensus.chain.block import MAX_BLOCK_BYTES, Block, BlockCommit, Header, genesis_commit
-from bflnode.consensus.chain.genesis import MAX_GENESIS_BYTES, Genesis
+from bflnode.consensus.chain.genesis import MAX_GENESIS_BYTES, MAX_PAST_BYTES, Genesis
 from bflnode.consensus.chain.quorum import ValidatorSet
 from bflnode.consensus.chain.transaction import Transaction
 from bflnode.consensus.codec.records import Record
@@ -570,7 +570,7 @@ def _read_genesis(path: Path, database: "plyvel.DB") -> Genesis:
         cause = f"it has schema {schema.decode(errors='replace')}, this version reads {SCHEMA.decode()}"
         raise StorageError(path, cause, "Run the version of bflnode that made it, or move it aside and sync again")
     try:
-        genesis = Genesis.from_bytes(data, max_bytes=MAX_GENESIS_BYTES)
+        genesis = Genesis.from_bytes(data, max_bytes=MAX_GENESIS_BYTES + MAX_PAST_BYTES)
     except Rejection as rejection:
         raise CorruptStore(path, f"its genesis cannot be read: {rejection}", START_OVER) from rejection
     if genesis.chain_id != chain_id:

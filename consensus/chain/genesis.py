@@ -4,8 +4,9 @@ People read and write it as JSON; its canonical bytes, and nothing else, give th
 network starts with are here too: BFLN's for learning, ours for agreement.
 """
 
+import re
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field, replace
 from enum import IntEnum
 from functools import cached_property
 from types import MappingProxyType
@@ -52,6 +53,9 @@ from .terms import Terms, contract_faults, name_faults, unsupported_term
 
 MAX_GENESIS_BYTES = 1024 * 1024
 """Largest canonical genesis: thousands of accounts."""
+
+MAX_PAST_BYTES = 256 * 1024 * 1024
+"""Largest `Genesis.past`, which the limits on a genesis do not count: 70 years of daily tasks with 200 sites."""
 
 MAX_GENESIS_ACCOUNTS = 4096
 """Most accounts: the longest canonical array."""
@@ -205,11 +209,20 @@ class Genesis(Record):
     """The accounts with one vote each in decisions and upgrades, ascending. If empty, bonded stake votes."""
     has_fixed_validators: bool = False
     """Whether BOND is refused, so that only a decision adds a validator."""
+    past_hash: Hash | None = None
+    """Commits to `past`."""
+    past: Annotated[bytes, AtMost(MAX_PAST_BYTES)] = field(default=b"", repr=False)
+    """The tasks after `past_tasks`, where they do not fit there; see the module `past`. A node needs them to start."""
+
+    @property
+    def without_past(self) -> "Genesis":
+        """The genesis as the chain id and proofs have it."""
+        return replace(self, past=b"") if self.past else self
 
     @cached_property
     def chain_id(self) -> ChainId:
         """The chain's id: the tagged hash of the canonical genesis."""
-        return ChainId(tagged_hash("genesis", self.to_bytes()))
+        return ChainId(tagged_hash("genesis", self.without_past.to_bytes()))
 
     @property
     def first_edition(self) -> int:
@@ -235,7 +248,8 @@ def parse_genesis(text: str) -> Genesis:
     Raises:
         GenesisError: with the path in the document, what is wrong there, and what to do about it.
     """
-    if len(text) > MAX_GENESIS_TEXT:
+    past = re.search(r'"past":\s*"([0-9a-f]*)', text)
+    if len(text) - (past.end(1) - past.start(1) if past else 0) > MAX_GENESIS_TEXT:
         raise GenesisError(f"genesis: {len(text)} characters, at most {MAX_GENESIS_TEXT}; is this the right file?")
     try:
         genesis = parse_record(Genesis, text, "genesis")
@@ -285,6 +299,7 @@ def validate_genesis(genesis: Genesis) -> None:
         "make the file again with `bflnode found --continue`",
     )
     _validate_members(genesis)
+    _validate_past(genesis)
     _require(
         parameters.missed_to_jail <= parameters.attendance_window,
         "parameters.missed_to_jail",
@@ -319,6 +334,11 @@ def validate_genesis(genesis: Genesis) -> None:
         f"balances, stakes, pool and escrows add up to {genesis.supply} micro-tokens",
         f"lower them to {MAX_SUPPLY} or less in total",
     )
+
+
+def past_hash(past: bytes) -> Hash:
+    """The `Genesis.past_hash` of these packed tasks."""
+    return tagged_hash("past-tasks", past)
 
 
 def task_id(index: int, task: GenesisTask) -> Hash:
@@ -400,6 +420,17 @@ def default_task(
     )
 
 
+def _validate_past(genesis: Genesis) -> None:
+    is_allowed = rules_of(genesis.edition).archives_tasks or genesis.past_hash is None
+    _require(is_allowed, "past_hash", f"is not supported by edition {genesis.edition}", "name a later edition")
+    _require(
+        genesis.past_hash == (past_hash(genesis.past) if genesis.past else None),
+        "past",
+        "is missing or does not have the hash `past_hash`, so spent privacy would be forgotten",
+        "copy the whole file that `bflnode found --continue` wrote",
+    )
+
+
 def _validate_members(genesis: Genesis) -> None:
     for name in ("members", "has_fixed_validators"):
         is_allowed = rules_of(genesis.edition).has_member_votes or not getattr(genesis, name)
@@ -416,8 +447,8 @@ def _validate_members(genesis: Genesis) -> None:
 def _validate_task(path: str, task: GenesisTask) -> None:
     specification, terms = task.specification, task.terms
     faults = specification_faults(specification) if terms is None else contract_faults(specification, terms)
-    for field, fault, remedy in faults:
-        _require(False, f"{path}.{field}", fault, remedy)
+    for name, fault, remedy in faults:
+        _require(False, f"{path}.{name}", fault, remedy)
     cost = specification.rounds * specification.reward
     _require(
         task.escrow >= cost,

@@ -14,12 +14,12 @@ checked by whoever owns the record.
 """
 
 import json
+import re
 import types
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, fields
 from enum import IntEnum
 from functools import cache
-from string import hexdigits
 from typing import Annotated, Any, TypeAlias, TypeVar, Union, get_args, get_origin, get_type_hints
 
 from .encoding import Value
@@ -255,7 +255,7 @@ def _identifier(kind: Any, node: object, path: str) -> bytes:
 
 def _hexadecimal(text: str, path: str) -> bytes:
     """Hex digits without spaces."""
-    if any(character not in hexdigits for character in text) or len(text) % 2:
+    if not re.fullmatch("[0-9a-fA-F]*", text) or len(text) % 2:
         raise RecordJsonError(path, f"{_shortened(text)} is not hex digits", "write pairs of 0-9 and a-f")
     return bytes.fromhex(text)
 

@@ -245,7 +245,7 @@ def make_light_chain(
     known = () if start else (set_of(_validators(genesis)).hash,)
     needed = [set_hash for set_hash in dict.fromkeys(hashes) if set_hash not in known]
     return LightChain(
-        genesis=b"" if start else genesis.to_bytes(),
+        genesis=b"" if start else genesis.without_past.to_bytes(),
         anchor=source.header(start) if start else None,
         steps=tuple(steps),
         validator_sets=tuple(Validators(_known_set(source, set_hash).validators) for set_hash in needed),

@@ -111,7 +111,8 @@ def summary_of(reader: StateReader, task: Task) -> TaskSummary:
     summariser = _Summariser(task, _empty_summary(reader, task))
     for key, value in entries:
         summariser.add(key, value)
-    if (current := round_of(reader, task.id)) is not None and not task.only_evaluates:
+    current = round_of(reader, task.id)
+    if current is not None and (is_masked(task.terms) or not task.only_evaluates):
         summariser.add_clients(current)
     return summariser.summary(archive_root(entries))
 

@@ -45,7 +45,7 @@ from functools import cache
 from pathlib import Path
 from typing import Self
 
-from bflnode.consensus.chain.genesis import MAX_GENESIS_TEXT, Genesis, GenesisError, parse_genesis
+from bflnode.consensus.chain.genesis import MAX_GENESIS_TEXT, MAX_PAST_BYTES, Genesis, GenesisError, parse_genesis
 from bflnode.consensus.codec.keys import AccountKey, SecretKey, parse_account
 from bflnode.consensus.codec.types import AccountId, Signature
 from bflnode.fl.support.text_file import TextFileError, read_text
@@ -379,7 +379,7 @@ def read_founded_genesis(path: Path) -> tuple[Genesis, object]:
         HomeError: unreadable or not a genesis.
     """
     try:
-        text, founding = _without_founding(read_text(path, MAX_GENESIS_TEXT))
+        text, founding = _without_founding(read_text(path, _genesis_limit(path)))
         return parse_genesis(text), founding
     except OSError as error:
         raise HomeError(f"cannot read the genesis {path}: {error.strerror}") from error
@@ -387,6 +387,15 @@ def read_founded_genesis(path: Path) -> tuple[Genesis, object]:
         raise HomeError(f"the genesis {path} {error}") from error
     except GenesisError as error:
         raise HomeError(f"the genesis {path} is not valid: {error}") from error
+
+
+def _genesis_limit(path: Path) -> int:
+    """The most bytes of a genesis file: only that of a continued network with a long past may be large."""
+    if (size_bytes := path.stat().st_size) <= MAX_GENESIS_TEXT:
+        return MAX_GENESIS_TEXT
+    with path.open("rb") as file:
+        has_past = b'"past_hash"' in file.read(MAX_GENESIS_TEXT)
+    return min(size_bytes, MAX_GENESIS_TEXT + 2 * MAX_PAST_BYTES) if has_past else MAX_GENESIS_TEXT
 
 
 def _without_founding(text: str) -> tuple[str, object]:

@@ -1,14 +1,14 @@
 """The genesis that continues a halted chain: a pure function of its last final state and the remaining founders."""
 
-from collections.abc import Collection, Sequence
+from collections.abc import Collection
 from dataclasses import replace
 
 from bflnode.consensus.chain.block import Validator
 from bflnode.consensus.chain.edition import LATEST_EDITION
-from bflnode.consensus.chain.genesis import MAX_GENESIS_BYTES, Genesis, GenesisAccount, Origin, PastClient, PastTask
-from bflnode.consensus.codec.bitmaps import bitmap
+from bflnode.consensus.chain.genesis import MAX_GENESIS_BYTES, MAX_PAST_BYTES, Genesis, GenesisAccount, Origin
+from bflnode.consensus.chain.past import with_past_tasks
 from bflnode.consensus.codec.encoding import MAX_ITEMS
-from bflnode.consensus.codec.types import AccountId, Hash
+from bflnode.consensus.codec.types import AccountId
 from bflnode.consensus.economy.scheduling import open_tasks
 from bflnode.consensus.economy.treasury import treasury_account
 from bflnode.consensus.economy.valuation import due_payment
@@ -18,10 +18,10 @@ from bflnode.consensus.store.tables import ACCOUNTS, STAKES, current_validators
 from bflnode.consensus.store.tree import StateReader
 from bflnode.consensus.store.workspace import BlockContext, Workspace
 from bflnode.node.formatting import percent, short
-from bflnode.node.privacy.context import ContextReader
 from bflnode.storage.chain_store import Tip
 
 from .genesis import FoundingError
+from .past_tasks import inherited_tasks
 
 
 def continued_genesis(old: Genesis, tip: Tip, state: StateReader, founders: Collection[AccountId]) -> Genesis:
@@ -60,10 +60,12 @@ def continued_genesis(old: Genesis, tip: Tip, state: StateReader, founders: Coll
         tasks=(),
         edition=LATEST_EDITION,
         origin=Origin(old.chain_id, tip.height, tip.block_id, old.first_edition),
-        past_tasks=_past_tasks(old, state, [entry.account for entry in accounts]),
     )
-    if max(len(accounts), len(genesis.past_tasks)) > MAX_ITEMS or len(genesis.to_bytes()) > MAX_GENESIS_BYTES:
-        raise FoundingError("the chain's accounts and tasks do not fit into a genesis: found a new network")
+    if len(accounts) > MAX_ITEMS:
+        raise FoundingError(f"a genesis holds {MAX_ITEMS} accounts, and this chain has more: found a new network")
+    genesis = with_past_tasks(genesis, inherited_tasks(old, state, [entry.account for entry in accounts]))
+    if len(genesis.past) > MAX_PAST_BYTES or len(genesis.without_past.to_bytes()) > MAX_GENESIS_BYTES:
+        raise FoundingError("the chain's tasks do not fit into a genesis: found a new network")
     return genesis
 
 
@@ -88,18 +90,3 @@ def _balances(old: Genesis, state: StateReader, founders: Collection[AccountId])
                 work.credit(account, share.amount)
     ACCOUNTS.delete(work.view, treasury_account(old.beacon))
     return tuple(GenesisAccount(AccountId(key), account.balance) for key, account in ACCOUNTS.scan(work.view))
-
-
-def _past_tasks(old: Genesis, state: StateReader, accounts: Sequence[AccountId]) -> tuple[PastTask, ...]:
-    """The first task, and all with clients. An open one is charged fully: its last releases may be in no block."""
-    tasks: dict[Hash, PastTask] = {}
-    for account in accounts:
-        for view in ContextReader(old, account).read(state).tasks:
-            task = tasks.setdefault(view.id, PastTask(view.id, view.specification, view.terms, view.requester, ()))
-            if (own := view.participant) is not None:
-                rounds = range(1, view.specification.rounds + 1) if view.is_open and view.is_private else view.revealed
-                revealed = bitmap(set(rounds), max(rounds, default=0) + 1)
-                client = PastClient(account, own.samples, own.data_commitment, revealed, bool(view.cohort))
-                cohort = tuple(sorted({*task.cohort, *view.cohort}))
-                tasks[view.id] = replace(task, clients=(*task.clients, client), cohort=cohort)
-    return tuple(task for index, task in enumerate(tasks.values()) if task.clients or index == 0)

@@ -31,7 +31,7 @@ def genesis_parts() -> tuple[str, ...]:
 def genesis_digests(genesis: Genesis) -> tuple[bytes, ...]:
     """A digest of each part of a genesis."""
     names = genesis_parts()
-    values = genesis.to_value()
+    values = genesis.without_past.to_value()
     assert isinstance(values, tuple), "a record is an array"
     return tuple(_digest(name, value) for name, value in zip(names, values, strict=False))
 

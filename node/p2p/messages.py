@@ -19,6 +19,7 @@ from bflnode.consensus.codec.types import (
     Between,
     BlobId,
     ChainId,
+    Hash,
     Milliseconds,
     Signature,
     Unsigned,
@@ -73,8 +74,9 @@ REQUESTS = (
 RELAY = "/bflnode/relay/1"
 LOCATE = "/bflnode/locate/1"
 MEMBERSHIP = "/bflnode/membership/1"
-OPTIONAL_REQUESTS = (RELAY, LOCATE, MEMBERSHIP)
-"""Requests that a peer need not implement; nodes before protocol version 5 do not."""
+ARCHIVES = "/bflnode/archives/1"
+OPTIONAL_REQUESTS = (RELAY, LOCATE, MEMBERSHIP, ARCHIVES)
+"""Requests that a peer need not implement; nodes before protocol version 5 do not, and ARCHIVES came with version 6."""
 
 FOLLOW = "/bflnode/follow/1"
 FINALS = "/bflnode/finals/1"
@@ -139,6 +141,7 @@ RATES = {
     RELAY: Rate(2, 20),
     LOCATE: Rate(16, 256),
     MEMBERSHIP: Rate(1, 20),
+    ARCHIVES: Rate(16, 128),
     FOLLOW: Rate(2, 20),
     FINALS: Rate(64, 256, unit_bytes=64 * 1024),
 }
@@ -162,6 +165,12 @@ BLOCKS_PER_REQUEST = 32
 MAX_BLOCKS_RESPONSE_BYTES = 3 * 512 * 1024
 """A response holds as many blocks as fit, at least one: the largest does, and no answer is larger than 2 MiB."""
 
+MAX_ARCHIVE_PAGE_BYTES = 3 * 512 * 1024
+"""Largest part of a task's archive in one response: the largest record of the state fits."""
+
+MAX_ARCHIVE_PAGE_ENTRIES = 4096
+"""The longest canonical array."""
+
 MAX_OFFERS = 16
 """Snapshots in one answer: as many as a node may keep."""
 
@@ -169,6 +178,8 @@ MAX_OFFERS_BYTES = MAX_OFFERS * (MAX_SNAPSHOT_BYTES + 8)
 
 MAX_LIGHT_CHAIN_BYTES = 2 * 1024 * 1024 - 1024
 """A chain of steps fits into an answer: a hundred with 256 validators."""
+
+_EntryPart = Annotated[bytes, AtMost(MAX_ARCHIVE_PAGE_BYTES)]
 
 
 def transactions_topic(chain_id: ChainId) -> str:
@@ -299,6 +310,21 @@ class SnapshotOffers(Record):
     """Snapshots that a node has, the latest first, each as its own encoding; their files are fetched as blobs."""
 
     snapshots: Annotated[tuple[Annotated[bytes, AtMost(MAX_SNAPSHOT_BYTES)], ...], AtMost(MAX_OFFERS)]
+
+
+@dataclass(frozen=True, slots=True)
+class ArchiveRequest(Record):
+    """Asks for the entries of an archived task, from an index on."""
+
+    task: Hash
+    start: Annotated[int, Between(0, 2**32)]
+
+
+@dataclass(frozen=True, slots=True)
+class ArchivePage(Record):
+    """Consecutive entries of an archive: keys and values."""
+
+    entries: Annotated[tuple[tuple[_EntryPart, _EntryPart], ...], AtMost(MAX_ARCHIVE_PAGE_ENTRIES)]
 
 
 @dataclass(frozen=True, slots=True)

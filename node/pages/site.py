@@ -29,6 +29,7 @@ from bflnode.node.api.methods import Questions
 from bflnode.node.api.named_metrics import format_metric, has_custom_metrics, metric_names, stage_values
 from bflnode.node.api.selection_types import selection_facts
 from bflnode.node.config.account_names import with_names
+from bflnode.storage.task_archives import MissingArchiveError
 
 from . import analysis_files, analysis_plots, contribution, shown
 from .calibration import calibration_plot
@@ -141,6 +142,10 @@ class Pages:
                 return await self._page(template, request, await context(request))
             except (InspectionError, ParameterError) as error:
                 return await self._page("missing.html", request, {"fault": str(error)}, status=404)
+            except MissingArchiveError as error:
+                return await self._page(
+                    "missing.html", request, {"fault": f"{error.cause}. {error.remedy}"}, status=404
+                )
 
         return answer
 
@@ -179,7 +184,7 @@ class Pages:
         """An answer, or None where there is none yet."""
         try:
             return await self._ask(question)
-        except (InspectionError, ParameterError):
+        except (InspectionError, ParameterError, MissingArchiveError):
             return None
 
     async def _home(self, _: Request) -> Context:

@@ -12,6 +12,7 @@ from typing import Annotated, Any, Self
 
 from bflnode.consensus.chain.edition import rules_of
 from bflnode.consensus.chain.genesis import Genesis
+from bflnode.consensus.chain.past import past_tasks_of
 from bflnode.consensus.chain.specification import TaskSpecification
 from bflnode.consensus.chain.sum_terms import FIRST_VERSION, SumTerms
 from bflnode.consensus.chain.task import LearningRound, Participant, SettledRound, Task, TaskStatus
@@ -273,7 +274,7 @@ class ContextReader:
 
     def _past_views(self, state: StateReader) -> Iterator[TaskView]:
         """The tasks of the chains that this one continues."""
-        for task in self._genesis.past_tasks:
+        for task in past_tasks_of(self._genesis, self._keys):
             pinned = tuple(current_key(state, account) for account in task.cohort)
             view = TaskView(task.id, task.specification, task.terms, task.requester, is_open=False, pinned=pinned)
             if own := next((client for client in task.clients if client.account in self._keys), None):

@@ -12,6 +12,7 @@ from dataclasses import dataclass, replace
 from functools import partial
 
 from bflnode.consensus.chain.block import Block
+from bflnode.consensus.chain.past import past_tasks_of
 from bflnode.consensus.chain.task import LearningRound, SettledRound, Task, TaskStatus
 from bflnode.consensus.codec.keys import account_text, parse_account
 from bflnode.consensus.codec.record_json import record_to_json
@@ -22,7 +23,7 @@ from bflnode.consensus.lightclient.proof_file import describe_result
 from bflnode.consensus.rounds.duties import last_part, last_settled
 from bflnode.consensus.rounds.registration import newcomers_base
 from bflnode.consensus.store.archive import History
-from bflnode.consensus.store.membership import REMOVED
+from bflnode.consensus.store.membership import REMOVED, lineage
 from bflnode.consensus.store.tables import (
     ACCOUNTS,
     ADMISSION_POOL,
@@ -277,6 +278,7 @@ class Inspector:
         """
         account = self.resolve_account(reference)
         record = ACCOUNTS.get(self._state, account)
+        past = past_tasks_of(self._store.genesis, lineage(self._state, account))
         queue = current_queue(self._state)
         tasks = (task for task in all_tasks(self._state) if self._store.archives.has(task.id))
         participations = ((task, PARTICIPANTS.get(self._state, participant_key(task.id, account))) for task in tasks)
@@ -291,7 +293,7 @@ class Inspector:
             "unbonding": stake_of(self._state, account).total - stake_of(self._state, account).bonded,
             "queue_position": queue.index(account) if account in queue else None,
             "tasks": [participation(task, entry) for task, entry in participations if entry is not None],
-            "privacy": public_json(exposure(self._state, account, None, past=self._store.genesis.past_tasks)),
+            "privacy": public_json(exposure(self._state, account, None, past=past)),
             "history": [
                 {"height": change.height, "balance": change.balance}
                 for change in self._store.account_history(account, limit=HISTORY_LISTED)

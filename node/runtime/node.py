@@ -64,6 +64,7 @@ from bflnode.node.state.participation import awaited_sites
 from bflnode.node.state.pruning import Pruner
 from bflnode.node.state.recovery import mark_unstarted_home, open_chain, resume_signing
 from bflnode.node.sync.announcements import FinalBlocks
+from bflnode.node.sync.archive_sync import fetch_archives, fetch_queries
 from bflnode.node.sync.blob_relay import RelayingExchange
 from bflnode.node.sync.block_feed import BlockFeed
 from bflnode.node.sync.following import Follower, FollowerParts
@@ -358,6 +359,8 @@ class Node:
             nursery.start_soon(self.participant.run)
             nursery.start_soon(self.scorer.run)
             nursery.start_soon(keep_manifests, self.chain, self.exchange, self.key.account)
+            nursery.start_soon(fetch_archives, self.chain, self.network, self.peers)
+            nursery.start_soon(fetch_queries, self.chain, self.exchange, self.key.account)
             nursery.start_soon(self.peers.run)
             nursery.start_soon(self.relays.run)
             nursery.start_soon(self.access.run)

@@ -18,6 +18,7 @@ from bflnode.node.bft.forwarding import Forwarder
 from bflnode.node.bft.transaction_relay import TransactionRelay
 from bflnode.node.p2p.messages import (
     ABOUT,
+    ARCHIVES,
     BLOCKS,
     BUNDLES,
     CERTIFICATES,
@@ -51,6 +52,7 @@ from bflnode.node.p2p.peers import Peers
 from bflnode.node.p2p.relays import Relays
 from bflnode.node.state.chain import Chain
 from bflnode.node.sync.announcements import FinalBlocks
+from bflnode.node.sync.archive_sync import serve_archive
 from bflnode.node.sync.blob_relay import RelayingExchange
 from bflnode.node.sync.block_feed import BlockFeed
 from bflnode.node.sync.exchange import Exchange
@@ -267,6 +269,7 @@ _FROM_MEMORY: Mapping[str, Callable[[Switchboard, bytes], bytes]] = {
 
 _FROM_DISK: Mapping[str, Callable[[Switchboard, bytes], bytes]] = {
     BLOCKS: lambda parts, data: serve_blocks(parts.chain.store, data),
+    ARCHIVES: lambda parts, data: serve_archive(parts.chain.store, data),
     SNAPSHOTS: lambda parts, data: parts.snapshots.serve(data),
     SNAPSHOTS_IN_PARTS: lambda parts, data: parts.snapshots.serve(data, in_parts=True),
     LIGHT_CHAINS: lambda parts, data: serve_light_chain(parts.chain.store, data),

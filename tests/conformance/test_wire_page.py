@@ -19,7 +19,7 @@ from bflnode.consensus.codec.keys import SecretKey
 from bflnode.consensus.codec.records import Record
 from bflnode.consensus.codec.types import MAX_INTEGER, TOKEN, AccountId, AtMost, Between, ChainId
 from bflnode.consensus.lightclient import verifier as light
-from bflnode.consensus.store import membership, snapshot, state_proof, tables
+from bflnode.consensus.store import archive, membership, snapshot, state_proof, tables
 from bflnode.consensus.store import task_tables as economy_tables
 from bflnode.consensus.store.tree import Cell, Table
 from bflnode.node.p2p import messages
@@ -39,7 +39,7 @@ CHAIN = ChainId(bytes(range(32)))
 
 LAYOUT = [
     entry
-    for module in (tables, economy_tables, membership)
+    for module in (tables, economy_tables, membership, archive)
     for entry in vars(module).values()
     if isinstance(entry, Table | Cell)
 ]

@@ -30,10 +30,10 @@ def begin(harness, terms, clients=(0, 1, 2), **changes):
     harness.block(*(harness.register(actor, task=harness.task_id) for actor in clients))
 
 
-def masked_round(harness, actors=sums.ALL, outcome=SumOutcome.CONTINUES):
+def masked_round(harness, actors=sums.ALL, outcome=SumOutcome.CONTINUES, outputs=None):
     sums.release(harness, actors)
     sums.vote(harness)
-    harness.block(sums.aggregate(harness, outcome))
+    harness.block(sums.aggregate(harness, outcome, outputs))
     harness.block(*(harness.attest(actor) for actor in sums.ALL))
 
 

@@ -356,6 +356,8 @@ def _render_status(answer: "chain_types.Status", home: "Home") -> None:
         *(("learning round", text) for text in _round_texts(answer)),
         ("verification", answer["verification"]),
     ]
+    if missing := answer.get("missing_archives"):
+        lines.append(("archives", f"no peer has sent the records of {missing} old tasks yet, so they cannot be shown"))
     if answer["running"]:
         lines += [
             ("peers", answer["peers"]),

@@ -341,7 +341,7 @@ def _with_genesis(body: "Body", file: Path) -> tuple["Body", "Trust"]:
     from bflnode.node.config.home import read_genesis
 
     genesis = read_genesis(file)
-    chain = replace(body.chain, genesis=genesis.to_bytes())
+    chain = replace(body.chain, genesis=genesis.without_past.to_bytes())
     return replace(body, chain=chain), Trust(0, BlockId(genesis.chain_id))
 
 

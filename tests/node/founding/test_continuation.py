@@ -7,20 +7,31 @@ from pathlib import Path
 import pytest
 from click.testing import Result
 
+from bflnode.consensus.chain import past
 from bflnode.consensus.chain.block import VoteKind
-from bflnode.consensus.chain.genesis import Genesis
-from bflnode.consensus.codec.types import TOKEN, BlockId
+from bflnode.consensus.chain.genesis import (
+    MAX_GENESIS_BYTES,
+    MAX_GENESIS_TEXT,
+    Genesis,
+    GenesisError,
+    PastClient,
+    format_genesis,
+    parse_genesis,
+)
+from bflnode.consensus.codec.types import TOKEN, AccountId, BlockId
 from bflnode.consensus.ledger import genesis_state
 from bflnode.consensus.store.membership import is_members_only
+from bflnode.consensus.store.tree import StateTree
 from bflnode.consensus.tendermint.messages import SignVote
-from bflnode.node.config.home import Home
+from bflnode.node.config.home import Home, read_genesis
 from bflnode.node.founding.continued_genesis import continued_genesis
 from bflnode.node.privacy.context import ContextReader
-from bflnode.storage.chain_store import Tip
+from bflnode.storage.chain_store import ChainStore, Tip
 from bflnode.storage.signer_wal import DoubleSignError, SignerWal
 from tests.consensus.deciding import replace_key
 from tests.consensus.economy.contract_harness import REQUESTER, TERMS, VALUED_TERMS, ordered
 from tests.consensus.harness import Harness, opened
+from tests.consensus.old_tasks import archive_all, push_out, with_history
 from tests.node.command_line import complaint, read, run
 from tests.node.stored_homes import home_of
 
@@ -114,3 +125,48 @@ def test_interrupted_private_task_is_charged_fully_also_to_an_heir() -> None:
 
     view = ContextReader(genesis, heir).read(genesis_state(genesis)).tasks[-1]
     assert (view.id, view.revealed, view.is_open, view.takes_part) == (harness.task_id, (1, 2), False, False)
+
+
+def spent(genesis: Genesis, state: StateTree, account: AccountId) -> list[tuple[object, ...]]:
+    """A genesis has one cohort for all sums of a task, so only that of an exact task stays the same."""
+    views = (view for view in ContextReader(genesis, account).read(state).tasks if view.participant)
+    return [
+        (one.id, one.participant.data_commitment, one.revealed, bool(one.cohort) if one.is_private else one.cohort)
+        for one in views
+    ]
+
+
+@pytest.mark.parametrize("is_packed", [False, True])
+def test_archived_tasks_keep_their_charges_through_two_continuations(is_packed, monkeypatch) -> None:
+    harness = with_history()
+    expected = [spent(harness.genesis, harness.tree, key.account) for key in harness.keys]
+    push_out(harness)
+    archive_all(harness)
+    monkeypatch.setattr(past, "MAX_GENESIS_BYTES", 0 if is_packed else MAX_GENESIS_BYTES)
+
+    first = parse_genesis(format_genesis(continued(harness)))
+    tip = Tip(0, BlockId(first.chain_id), first.time_ms, genesis_state(first).root)
+    second = continued_genesis(first, tip, genesis_state(first), {harness.account(1)})
+
+    for genesis in (first, second):
+        assert (bool(genesis.past), len(genesis.past_tasks)) == ((True, 1) if is_packed else (False, 7))
+        assert [spent(genesis, genesis_state(genesis), key.account) for key in harness.keys] == expected
+
+
+def test_past_beyond_the_size_of_a_genesis_is_stored_and_cannot_be_dropped(harness: Harness) -> None:
+    genesis = continued(harness)
+    clients = tuple(PastClient(bytes([site]) * 32, 100, bytes([site]) * 32, b"\6", False) for site in range(200))
+    tasks = [replace(genesis.past_tasks[0], id=number.to_bytes(32), clients=clients) for number in range(500)]
+
+    large = past.with_past_tasks(genesis, tasks)
+    Path("large.json").write_text(format_genesis(large))
+
+    assert len(large.without_past.to_bytes()) < MAX_GENESIS_BYTES < MAX_GENESIS_TEXT < 2 * len(large.past)
+    ChainStore.create(Path("chain"), read_genesis(Path("large.json"))).close()
+    with ChainStore.open(Path("chain")) as store:
+        found = past.past_tasks_of(store.genesis, {clients[7].account})
+        assert store.genesis.chain_id == large.without_past.chain_id
+    assert found[1:] == tuple(replace(task, clients=clients[7:8]) for task in tasks[1:])
+    for changed in (b"", large.past[:-1]):
+        with pytest.raises(GenesisError, match="spent privacy would be forgotten"):
+            genesis_state(replace(large, past=changed))

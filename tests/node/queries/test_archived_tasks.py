@@ -1,5 +1,6 @@
 """Queries, proofs, audits and privacy accounting give the same answers after a task has left the state."""
 
+import os
 from dataclasses import replace
 
 import plyvel
@@ -10,6 +11,7 @@ from bflnode.consensus.codec.rejection import Reason, Rejection
 from bflnode.consensus.codec.types import BlockId
 from bflnode.consensus.lightclient.proof_file import ResultClaim, check_proof, decode_proof, encode_proof
 from bflnode.consensus.lightclient.verifier import Clock, Trust
+from bflnode.consensus.rounds.sums import sum_outputs
 from bflnode.consensus.store.archive import archived_tasks
 from bflnode.consensus.store.tables import SETTLED, all_tasks, settled_key
 from bflnode.node.api.errors import InspectionError
@@ -19,13 +21,19 @@ from bflnode.node.privacy.context import ContextReader
 from bflnode.node.queries.dispatch import INSPECTIONS
 from bflnode.node.queries.inspector import Inspector, Sources
 from bflnode.node.state.journal import Journal
+from bflnode.node.state.pruning import Pruner
 from bflnode.storage.blob_store import BlobStore
 from bflnode.storage.chain_store import ChainStore
 from bflnode.storage.task_archives import ARCHIVED, MissingArchiveError
 from tests.consensus.deciding import replace_key
-from tests.consensus.economy.contract_harness import REQUESTER
-from tests.consensus.old_tasks import archive_all, push_out, upgrade, with_history
-from tests.node.stored_homes import store_chain
+from tests.consensus.economy.contract_harness import REQUESTER, network
+from tests.consensus.harness import blob
+from tests.consensus.old_tasks import archive_all, begin, masked_round, push_out, upgrade, with_history
+from tests.consensus.rounds import test_selection as selection
+from tests.consensus.rounds import test_sums as sums
+from tests.node.command_line import read
+from tests.node.pages.test_site import visitor
+from tests.node.stored_homes import home_of, home_with, store_chain
 
 OLD = range(1, 7)
 
@@ -165,3 +173,46 @@ def test_node_without_an_archive_says_so_and_answers_the_rest(chain):
     assert synced.tasks() == after.tasks()
     assert synced.publishing("linear/1x1x2/2") == after.publishing("linear/1x1x2/2")
     assert (synced.status()["missing_archives"], after.status()["missing_archives"]) == (6, 0)
+
+
+def from_snapshot(root, harness, actor=0):
+    home = home_with(root, harness.genesis, harness.keys[actor])
+    start = (harness.header, harness.last_commit, harness.tree.entries())
+    ChainStore.create_from_snapshot(home.chain, harness.genesis, *start).close()
+    return home
+
+
+def test_best_round_and_dashboard_pages_of_an_archived_task(tmp_path):
+    harness = selection.selecting(rounds=2, architecture="linear/1x1x2/2")
+    selection.play_values(harness, 0.8, 0.7)
+    before = read("task", "show", 1, "--home", home_of(tmp_path / "before", harness).root)
+    push_out(harness)
+    archive_all(harness)
+    home, pages = home_of(tmp_path / "after", harness), ("/", "/me", "/tasks", f"/tasks/{harness.task_id.hex()}")
+
+    assert read("task", "show", 1, "--home", home.root)["selection"] == before["selection"] is not None
+    with visitor(home) as browser:
+        assert [browser.get(page).status_code for page in pages] == [200] * 4
+    with visitor(from_snapshot(tmp_path / "synced", harness)) as browser:
+        assert [browser.get(page).status_code for page in pages] == [200, 200, 200, 404]
+        assert "no peer has sent its records" in browser.get(pages[-1]).text
+
+
+def test_pruning_keeps_the_result_of_an_archived_task_also_without_its_archive(tmp_path):
+    harness, blobs = network(), BlobStore(tmp_path / "blobs")
+    models = [blobs.put(bytes([number])) for number in range(4)]
+    for outputs in (models[:2], models[2:]):  # the second task is served, and keeps all its rounds
+        begin(harness, sums.terms(), sums.ALL, **sums.SHAPE | {"rounds": 2})
+        for model in outputs:
+            os.utime(blobs.path(model), (harness.now_ms // 1000,) * 2)
+            masked_round(harness, outputs=sum_outputs(model, blob("state")))
+    push_out(harness)
+    archive_all(harness)
+
+    def kept(home):
+        with ChainStore.open(home.chain) as store:
+            Pruner(store, blobs, Journal(home.rounds), 50, home).prune()
+        return [blobs.has(model) for model in models]
+
+    assert kept(from_snapshot(tmp_path / "synced", harness, REQUESTER)) == [True] * 4
+    assert kept(home_of(tmp_path / "whole", harness, REQUESTER)) == [False, True, True, True]

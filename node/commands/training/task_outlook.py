@@ -24,7 +24,7 @@ NO_DATASET = (
 
 REMEDIES = {
     "splines": 'Set architecture = "splines", which closes that gap on this dataset.',
-    "trees": 'Consider architecture = "trees", which has no differential privacy and needs each owner\'s consent.',
+    "trees": 'Consider architecture = "trees" without epsilon: it has no differential privacy, so owners must consent.',
     "shared_noise": "Set shared_noise = true, and ask the sites to allow it.",
 }
 

@@ -10,6 +10,7 @@ What belongs here: finding things and naming them. Learning rounds are in `queri
 
 from dataclasses import dataclass, replace
 from functools import partial
+from threading import Lock
 
 from bflnode.consensus.chain.block import Block
 from bflnode.consensus.chain.past import past_tasks_of
@@ -49,6 +50,7 @@ from bflnode.node.privacy.guarantee import Exposure, epsilons_told, exposure, pu
 from bflnode.node.runtime.standing_advice import advice
 from bflnode.node.state.journal import Journal
 from bflnode.node.state.served_task import last_successful_round, served_task
+from bflnode.node.state.task_history import TaskHistory
 from bflnode.node.task_profile import profile_of
 from bflnode.storage.blob_store import BlobStore
 from bflnode.storage.chain_store import ChainStore
@@ -119,6 +121,7 @@ class Inspector:
         self._sources = sources
         self._store = sources.store
         self._state = sources.history
+        self._counting, self._rounds = Lock(), TaskHistory[int]()
 
     @property
     def sources(self) -> Sources:
@@ -157,10 +160,15 @@ class Inspector:
             "missing_archives": len(self._store.archives.missing()),
             **inspection_rounds.running_json(self._state),
             "running_rounds": inspection_rounds.all_running_json(self._state),
-            "settled_rounds": sum(rounds_ended(self._state, task) for task in all_tasks(self._state)),
+            "settled_rounds": self._settled_rounds(),
             "verification": inspection_rounds.verification_text(len(validators)),
             "accuracy": None if latest is None else inspection_rounds.entry_json(latest),
         }
+
+    def _settled_rounds(self) -> int:
+        with self._counting:
+            self._rounds.update(self._state, lambda task: rounds_ended(self._state, task))
+            return sum(self._rounds.values.values())
 
     def status_and_exposure(self) -> tuple[chain_types.ChainStatus, Exposure]:
         """The status, and this account's privacy loss by the journal and the chain."""

@@ -42,7 +42,7 @@ def outlook_notes(home: Home, order: Draft) -> Iterator[str]:
         yield NO_DATASET
         return
     name, train = found
-    shares_noise = terms.sums is not None and terms.sums.shares_noise
+    shares_noise = profile_of(order.body).offers_shared_noise
     task = Proposal(kind == SPLINES, specification.clients_start, terms.epsilon_milli / MILLI, shares_noise)
     if doubt := doubt_about(task, schema, train, boosting_leads(schema, train)):
         chance = "is unlikely to" if doubt.cause == "boosting" else "may well not"

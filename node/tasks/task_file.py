@@ -307,7 +307,7 @@ class TaskSettings(Section):
     epsilon: Annotated[float, Field(ge=0, le=MAX_EPSILON_MILLI / MILLI)] = 0
     """Privacy budget of all rounds together; 0 trains without differential privacy."""
     training: Training = Training()
-    solver: Annotated[Literal["newton", "class-means", "gradient"] | None, _ANY_CASE] = None
+    solver: Annotated[Literal["newton", "gradient", "class-means"] | None, _ANY_CASE] = None
     """Newton's method or class means on sums, or local gradient steps; `sums.resolve_method` chooses the default."""
     depth: Annotated[int, Field(ge=1, le=MAX_DEPTH)] | None = None
     """The levels of splits in each boosted tree."""

@@ -183,6 +183,10 @@ class ChainStatus(RoundProgress):
     advice: str
     """What to do; empty where there is nothing."""
     validators: int
+    members: int | None
+    """The number of members with one vote each; None where stake votes."""
+    has_vote: bool
+    """Whether this account's approval of a decision counts."""
     away: list[str]
     """Validators that have been in no block's commit for a minute."""
     base: int

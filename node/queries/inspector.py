@@ -20,11 +20,12 @@ from bflnode.consensus.codec.record_json import record_to_json
 from bflnode.consensus.codec.rejection import Rejection
 from bflnode.consensus.codec.types import AccountId, BlockId, Hash, TransactionId
 from bflnode.consensus.economy.reputation import settled_rounds
+from bflnode.consensus.governance.votes import decision_votes
 from bflnode.consensus.lightclient.proof_file import describe_result
 from bflnode.consensus.rounds.duties import last_part, last_settled
 from bflnode.consensus.rounds.registration import newcomers_base
 from bflnode.consensus.store.archive import History
-from bflnode.consensus.store.membership import REMOVED, lineage
+from bflnode.consensus.store.membership import REMOVED, lineage, voting_members
 from bflnode.consensus.store.tables import (
     ACCOUNTS,
     ADMISSION_POOL,
@@ -155,6 +156,8 @@ class Inspector:
             "standing": standing(self._state, self.account_id).value,
             "advice": advice(self._store.genesis, self._state, self.account_id),
             "validators": len(validators),
+            "members": None if (members := voting_members(self._state)) is None else len(members),
+            "has_vote": self.account_id in decision_votes(self._state),
             "away": [account_text(account) for account in validators_away(self._state)],
             "base": self._store.base,
             "missing_archives": len(self._store.archives.missing()),

@@ -336,7 +336,7 @@ def _render_status(answer: "chain_types.Status", home: "Home") -> None:
     from bflnode.node.privacy.guarantee import APPROVALS, budget_text
 
     state = f"running, process {answer['pid']}, up {duration(answer['uptime_ms'])}" if answer["running"] else "stopped"
-    accuracy, trainer = answer["accuracy"], answer["trainer"]
+    accuracy, trainer, members = answer["accuracy"], answer["trainer"], answer.get("members")
     lines: list[tuple[str, object]] = [
         ("node", f"{answer['name']} ({state})"),
         ("home", answer["home"]),
@@ -345,6 +345,7 @@ def _render_status(answer: "chain_types.Status", home: "Home") -> None:
         ("balance", tokens_text(answer["balance"]) + ("" if answer["is_admitted"] else ", not admitted yet")),
         ("stake", tokens_text(answer["stake"])),
         ("validator", {"active": "yes", "none": "no"}.get(answer["standing"], f"no, {answer['standing']}")),
+        *([("vote", f"one of {members}" if answer["has_vote"] else "none")] if members else []),
         *([("next step", answer["advice"])] if answer["advice"] else []),
         ("chain", f"{answer['chain']} {answer['chain_id']}"),
         (

@@ -154,6 +154,8 @@ def test_a_client_drafts_and_approves_a_change_of_validators(tmp_path: Path, mon
     assert "has no vote" in complaint(run("decision", "approve", "draft.json", "--yes", "--home", 6), 1)
     listed = {one["account"]: one["votes"] for one in read("decision", "list", "--home", 5)["members"]}
     assert listed == {**dict.fromkeys(ids, 1), ids[6]: 0}
+    statuses = [read("status", "--home", actor) for actor in (5, 6)]
+    assert [(one["members"], one["has_vote"]) for one in statuses] == [(6, True), (6, False)]
     assert len(read("chain", "upgrade", "status", "--home", 5)["members"]) == 6
 
 

@@ -237,6 +237,8 @@ class Follower:
             sender, encoded = next(iter(self._pushed[height].items()))
             await self._append(sender, height, encoded)
             del self._pushed[height][sender]
+            for other in self._pushed[height] if self._chain.height >= height else ():
+                self._peers.note_height(other, height)
 
     async def _append(self, sender: PeerId, height: int, encoded: bytes) -> None:
         synchroniser = self._parts.synchroniser

@@ -29,6 +29,9 @@ from .toml_file import Table, first_fault, parse_table, read_bytes
 
 Port = Annotated[int, Field(ge=0, le=65_535)]
 
+FOLLOWER_SLOTS = 256
+"""The clients of the largest task."""
+
 
 def _checked_account(text: str) -> str:
     """An account as people write it, with its checksum."""
@@ -67,14 +70,21 @@ class PeerToPeer(_Section):
     private_key_file: str = ""
     """Key of a private network: 64 hexadecimal digits, the same at all its nodes; an open network when empty."""
     max_peers: Annotated[int, Field(ge=1, le=256)] = 64
-    max_followers: Annotated[int, Field(ge=0, le=1024)] = 256
-    """Members without a consensus vote that a validator accepts in addition to `max_peers`."""
+    max_followers: Annotated[int, Field(ge=0, le=1024)] | Literal["auto"] = "auto"
+    """Members without a consensus vote that a validator accepts in addition to `max_peers`; see `follower_slots`."""
     max_connections_per_address: Annotated[int, Field(ge=1, le=1024)] = 64
     """Inbound connections of one IP address; the machines of an organisation may share one."""
     proxy: Annotated[str, AfterValidator(_checked_proxy), Field(repr=False)] = ""
     """URL of the HTTP proxy for dialling peers. If empty, HTTPS_PROXY is the fallback; "none" ignores that too."""
     no_proxy: tuple[str, ...] = ()
     """Domains, addresses and CIDR ranges that are always dialled directly, in addition to NO_PROXY."""
+
+    @property
+    def follower_slots(self) -> int:
+        """`max_followers` as a number. An operator who has lowered `max_peers` wants few connections."""
+        if self.max_followers != "auto":
+            return self.max_followers
+        return FOLLOWER_SLOTS if self.max_peers >= PeerToPeer().max_peers else 0
 
 
 class RemoteProcedureCalls(_Section):

@@ -232,7 +232,7 @@ class Node:
             pushes=(*PUSHES, FINALS),
             requests=(*REQUESTS, *OPTIONAL_REQUESTS, FOLLOW, SNAPSHOTS_IN_PARTS),
             max_peers=p2p.max_peers,
-            max_followers=p2p.max_followers,
+            max_followers=p2p.follower_slots,
             reserved_peers=RESERVED_FOR_VALIDATORS,
             max_connections_per_address=p2p.max_connections_per_address,
             network_key=load_network_key(self.home, self.configuration),
@@ -252,7 +252,7 @@ class Node:
             has_account=self._has_account,
             refusal=lambda account: self.access.refusal(account),  # noqa: PLW0108 - `access` is created later
             max_peers=self.configuration.p2p.max_peers,
-            max_followers=self.configuration.p2p.max_followers,
+            max_followers=self.configuration.p2p.follower_slots,
             external_host=self.configuration.p2p.external_host,
         )
 

@@ -47,7 +47,14 @@ LAYOUT = [
 
 def test_the_page_names_exactly_the_protocols_that_there_are() -> None:
     named = set(re.findall(r"/bflnode/[a-z-]+/\d+", PAGE))
-    assert named == {*messages.PUSHES, *messages.REQUESTS, *messages.OPTIONAL_REQUESTS, NOTICE}
+    assert named == {
+        *messages.PUSHES,
+        *messages.REQUESTS,
+        *messages.OPTIONAL_REQUESTS,
+        messages.FOLLOW,
+        messages.FINALS,
+        NOTICE,
+    }
 
 
 def test_the_page_names_every_kind_of_transaction_with_its_number() -> None:

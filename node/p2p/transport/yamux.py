@@ -204,7 +204,7 @@ class YamuxStream(IMuxedStream):
             self._granted += free
             self._send(WINDOW_UPDATE, 0, free)
 
-    def take_in(self, data: bytes | memoryview) -> None:
+    def take_in(self, data: bytes) -> None:
         """Keep what the peer sent until somebody reads it.
 
         Raises:
@@ -441,7 +441,7 @@ class YamuxConnection(IMuxedConn):
         position = 0
         while position < len(data):
             if self._body_bytes:
-                piece = memoryview(data)[position : position + self._body_bytes]
+                piece = data[position : position + self._body_bytes]
                 position += len(piece)
                 self._body_bytes -= len(piece)
                 self._take_piece(piece)
@@ -474,7 +474,7 @@ class YamuxConnection(IMuxedConn):
             self.send(GO_AWAY, 0, 0, PROTOCOL_ERROR)
         self.abandon(fault)
 
-    def _take_piece(self, piece: memoryview) -> None:
+    def _take_piece(self, piece: bytes) -> None:
         stream = self._body_stream
         if stream is None or stream.is_reset:
             return

@@ -56,7 +56,7 @@ def test_a_spline_model_loads_and_is_evaluated_but_starts_no_training(tmp_path):
     model = load_model(tmp_path / "model", "")
     assert model(model.read(tmp_path / "new.csv")).shape == (1, 2)
     assert drafted(tmp_path, {"schema": None, "evaluate": "model"}).model.id == task.model.id
-    with pytest.raises(HomeError, match="training cannot continue from a spline model"):
+    with pytest.raises(HomeError, match="training cannot continue from splines"):
         drafted(tmp_path, {"initial": "model"})
 
 

@@ -379,7 +379,7 @@ def _show_network(answer: dict[str, Any]) -> None:
     classes = class_list(answer["class_names"]) or "numbered classes"
     if answer["recipe_command"]:
         classes = "its code runs only after you approve it"
-    elif answer["target"] and answer["architecture"].endswith("/1"):
+    elif answer["target"] and answer["architecture"].split("/")[2:3] == ["1"]:
         classes = "a numeric target"
     learnt = f"{printable(answer['target'])} from {answer['columns']} columns, " if answer["target"] else ""
     newcomers = f"{answer['admits']} can admit {answer['newcomers']}" if answer["newcomers"] else "none"

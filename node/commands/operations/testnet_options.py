@@ -190,7 +190,9 @@ def _task_options() -> list[click.Option]:
         _option("--task", "task", OwnPath(), "Task file with settings; other options override it.", metavar="FILE"),
         _option("--set", "assignments", str, assignment, multiple=True, metavar="KEY=VALUE"),
         _setting("rounds", "Number of learning rounds.", maximum=10_000),
-        _setting("architecture", "Model architecture, such as mlp or mlp/1x8x8/10. Default: chosen by the data."),
+        _setting(
+            "architecture", "Model architecture, such as trees, mlp or mlp/1x8x8/10. Default: chosen by the data."
+        ),
         _option("--initial", "initial", OwnPath(), "Pretrained weights. Default: random weights.", metavar="FILE"),
         _setting("seed", "Random seed for the data partition and the initial weights.", maximum=2**31 - 1),
         _setting("min_participants", minimum, minimum=0, maximum=MAX_CLIENTS),

@@ -114,14 +114,15 @@ class Scorer:
         for task in recent_tasks(state):
             if self._done.get(task.id) == task.round:
                 continue
+            if (participant := PARTICIPANTS.get(state, participant_key(task.id, self._tools.key.account))) is None:
+                continue
             profile = task_profile(task.specification, task.terms)
             if not profile.has_model or not (task.status in _ENDED or profile.scores_after_round):
                 continue
             is_closed = task.terms is not None and task.status in (TaskStatus.DONE, TaskStatus.CANCELLED)
             if is_closed and task.id not in task_index(state).ended:  # peers have pruned its files
                 continue
-            participant = PARTICIPANTS.get(state, participant_key(task.id, self._tools.key.account))
-            if participant is not None and (last := settled_rounds(state, task)) > self._done.get(task.id, 0):
+            if (last := settled_rounds(state, task)) > self._done.get(task.id, 0):
                 yield task, last, participant.base
 
     async def _fetch(self, task: Task, model: BlobId) -> bool:

@@ -18,6 +18,7 @@ from bflnode.consensus.economy.scheduling import open_tasks, task_index
 from bflnode.consensus.lightclient.proof_file import analysis_files
 from bflnode.consensus.rounds.duties import last_settled
 from bflnode.consensus.store.tables import SETTLED, TASKS, current_rules, settled_key
+from bflnode.consensus.store.task_tables import OPEN_TASKS
 from bflnode.consensus.store.tree import StateReader
 from bflnode.fl.data.manifest import MAX_MANIFEST_BYTES
 from bflnode.fl.tables.schemas.schema import MAX_BYTES as MAX_SCHEMA_BYTES
@@ -39,12 +40,16 @@ MAX_PAUSE_S = 10.0
 
 async def keep_manifests(chain: Chain, exchange: Exchange, account: AccountId | None = None) -> None:
     """Fetch missing manifests, and the results of the tasks that `account` published, until cancelled."""
-    pause_s = PAUSE_S
+    pause_s, listed_at, limits = PAUSE_S, None, dict[BlobId, int]()
     while True:
         changed, is_complete = chain.changed, True
-        limits = dict.fromkeys(_wanted(chain.tree), MAX_MANIFEST_BYTES) | dict(_own_results(chain.tree, account))
-        limits |= dict.fromkeys(_schemas(chain.tree), MAX_SCHEMA_BYTES)
-        limits.pop(NO_BLOB, None)
+        index = OPEN_TASKS.get(chain.tree)
+        stage = None if index is None else index.ended, [(task.id, task.status) for task in open_tasks(chain.tree)]
+        if stage != listed_at:
+            limits = dict.fromkeys(_wanted(chain.tree), MAX_MANIFEST_BYTES) | dict(_own_results(chain.tree, account))
+            limits |= dict.fromkeys(_schemas(chain.tree), MAX_SCHEMA_BYTES)
+            limits.pop(NO_BLOB, None)
+            listed_at = stage
         for blob, max_bytes in limits.items():
             try:
                 is_complete &= await exchange.attempt(blob, max_bytes=max_bytes)

@@ -24,10 +24,11 @@ from bflnode.consensus.codec.rejection import Reason, Rejection
 from bflnode.consensus.store.snapshot import (
     MAX_ENTRIES,
     MAX_PARTS,
-    MAX_SNAPSHOT_BYTES,
     PIECE_BYTES,
     SNAPSHOT_VERSION,
     Snapshot,
+    SplitSnapshot,
+    parse_snapshot,
     write_entries,
 )
 
@@ -88,7 +89,8 @@ class SnapshotStore:
             staged = stage(paths)
             with self._changing:
                 first, *further = map(self.blobs.adopt, staged)
-                snapshot = Snapshot(SNAPSHOT_VERSION, header, commit, counted.number, first, tuple(further))
+                fields = SNAPSHOT_VERSION, header, commit, counted.number, first
+                snapshot = SplitSnapshot(*fields, tuple(further)) if further else Snapshot(*fields)
                 self._put(snapshot)
         return snapshot
 
@@ -245,6 +247,6 @@ class _Counted:
 def _read(path: Path) -> Snapshot | None:
     """A record; None where it has just been deleted or can't be read."""
     try:
-        return Snapshot.from_bytes(path.read_bytes(), max_bytes=MAX_SNAPSHOT_BYTES)
+        return parse_snapshot(path.read_bytes())
     except (FileNotFoundError, Rejection):
         return None

@@ -2,7 +2,8 @@
 
     file      = entry*                                        keys strictly ascending
     entry     = [u32 size of the key][u32 size of the value][key][value]      big-endian
-    snapshot  = [version, header, commit, number of entries, blob id of the file, further parts?]
+    snapshot  = [version, header, commit, number of entries, blob id of the file]
+    in parts  = [version, header, commit, number of entries, blob id of the first part, those of the others]
 
 All nodes make the same file at one height, so it is a blob that can be fetched in chunks from several of them at once;
 only their commits may differ. A file above the size of a blob is cut into parts of that size.
@@ -61,7 +62,6 @@ class Snapshot(Record):
         commit: that makes the block final.
         entries: how many the state has.
         state: content id of the file with the entries, or of its first part.
-        further_parts: content ids of its other parts. Versions before 0.4.0 cannot read a snapshot that has any.
     """
 
     version: Annotated[int, Between(SNAPSHOT_VERSION, SNAPSHOT_VERSION)]
@@ -69,17 +69,36 @@ class Snapshot(Record):
     commit: BlockCommit
     entries: Annotated[int, Between(1, MAX_ENTRIES)]
     state: BlobId
-    further_parts: Annotated[tuple[BlobId, ...], AtMost(MAX_PARTS - 1)] = ()
+
+    @property
+    def parts(self) -> tuple[BlobId, ...]:
+        """The blobs whose concatenation is the file."""
+        return (self.state,)
+
+    @property
+    def height(self) -> int:
+        """Height of the block."""
+        return self.header.height
+
+
+@dataclass(frozen=True, slots=True)
+class SplitSnapshot(Snapshot):
+    """A snapshot whose file has several parts. Versions before 0.4.0 cannot read it."""
+
+    further_parts: Annotated[tuple[BlobId, ...], AtMost(MAX_PARTS - 1)]
 
     @property
     def parts(self) -> tuple[BlobId, ...]:
         """The blobs whose concatenation is the file."""
         return (self.state, *self.further_parts)
 
-    @property
-    def height(self) -> int:
-        """Height of the block."""
-        return self.header.height
+
+def parse_snapshot(data: bytes) -> Snapshot:
+    """A snapshot of either kind; raises `Rejection`."""
+    try:
+        return Snapshot.from_bytes(data, max_bytes=MAX_SNAPSHOT_BYTES)
+    except Rejection:
+        return SplitSnapshot.from_bytes(data, max_bytes=MAX_SNAPSHOT_BYTES)
 
 
 def write_entries(entries: Iterable[tuple[bytes, bytes]]) -> Iterator[bytes]:

@@ -110,7 +110,7 @@ class Snapshots:
         """
         request = SnapshotsRequest.from_bytes(data, max_bytes=MAX_REQUEST_BYTES)
         tip = self._chain.tip().height  # steps lead no further: a chain that was shortened has snapshots beyond
-        readable = (snapshot for snapshot in self.store.list() if in_parts or not snapshot.further_parts)
+        readable = (snapshot for snapshot in self.store.list() if in_parts or len(snapshot.parts) == 1)
         found = [snapshot.to_bytes() for snapshot in readable if request.lowest <= snapshot.height <= tip]
         return SnapshotOffers(tuple(found[::-1][:MAX_OFFERS])).to_bytes()
 

@@ -26,7 +26,7 @@ from bflnode.consensus.codec.blob import MAX_BLOB_BYTES
 from bflnode.consensus.codec.rejection import Reason, Rejection
 from bflnode.consensus.codec.types import BlobId, BlockId
 from bflnode.consensus.lightclient.verifier import Clock, LightChain, Trust, trusting_period_ms, verify_light_chain
-from bflnode.consensus.store.snapshot import MAX_SNAPSHOT_BYTES, Snapshot, read_state, verify_file, verify_snapshot
+from bflnode.consensus.store.snapshot import Snapshot, parse_snapshot, read_state, verify_file, verify_snapshot
 from bflnode.consensus.store.tree import StateTree
 from bflnode.node.clock import now_ms
 from bflnode.node.config.home import Home, HomeError
@@ -322,7 +322,7 @@ class _Search:
         request = SnapshotsRequest(self._trust.height).to_bytes()
         answer = await self._request(peer, protocol, request, MAX_OFFERS_BYTES)
         encoded = SnapshotOffers.from_bytes(answer, max_bytes=MAX_OFFERS_BYTES).snapshots
-        snapshots = [Snapshot.from_bytes(data, max_bytes=MAX_SNAPSHOT_BYTES) for data in encoded]
+        snapshots = [parse_snapshot(data) for data in encoded]
         for snapshot in snapshots:
             if snapshot.header.chain_id != self._genesis.chain_id:
                 raise Rejection(Reason.WRONG_CHAIN, chain=snapshot.header.chain_id, expected=self._genesis.chain_id)

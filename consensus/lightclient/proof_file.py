@@ -5,7 +5,7 @@ They are for whoever trusts one block of the chain.
     file = ["bflnode proof", version, body]      body 1 = [light chain, kind of claim, claim]
                                                  body 2 = [light chain, claim of a result]
                                                  body 3 = [light chain, claim of an analysis]
-                                                 body 4 = a file of version 1 to 3 about an archived task
+                                                 body 4 = [light chain, claim about an archived task]
 
 The light chain leads to a header (`light`); the claim is proven under that header's roots: the state after the block,
 or the block's transactions. All of it is canonical bytes with bounds, since files come from strangers.
@@ -50,7 +50,7 @@ ANALYSIS_VERSION = 3
 """The file version of proofs of an analysis result."""
 
 ARCHIVE_VERSION = 4
-"""The file version that wraps a proof about an archived task, so that earlier programs ask for an update."""
+"""The file version of proofs about an archived task."""
 
 MAX_PROOF_FILE_BYTES = 8 * 1024 * 1024
 """Largest file: the largest genesis, all steps with 256 validators each, and a record of 256 clients fit."""
@@ -99,6 +99,14 @@ class AnalysisBody(Record):
 
 
 @dataclass(frozen=True, slots=True)
+class ArchivedBody(Record):
+    """An `ArchivedClaim` and the chain to the header that it is proven under."""
+
+    chain: LightChain
+    claim: Annotated[bytes, AtMost(MAX_PROOF_FILE_BYTES)]
+
+
+@dataclass(frozen=True, slots=True)
 class BalanceClaim(Record):
     """An account is in the state, or isn't."""
 
@@ -115,8 +123,6 @@ class ModelClaim(Record):
     client: AccountId
     settled_state: StateProof
     task_state: StateProof
-    archived: EntryProof | None = None
-    """As in `ResultClaim`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -140,8 +146,6 @@ class ResultClaim(Record):
     number: Unsigned
     settled_state: StateProof
     task_state: StateProof
-    archived: EntryProof | None = None
-    """The round in its task's archive. Then `settled_state` proves the task's summary, which has the archive's root."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -152,13 +156,43 @@ class AnalysisClaim(Record):
     files: Annotated[tuple[Annotated[bytes, AtMost(MAX_PROOF_FILE_BYTES)], ...], AtMost(3)]
 
 
+RoundClaim: TypeAlias = ModelClaim | ResultClaim | AnalysisClaim
+
+_ROUND_CLAIMS: tuple[type[RoundClaim], ...] = (ModelClaim, ResultClaim, AnalysisClaim)
+
+
+@dataclass(frozen=True, slots=True)
+class ArchivedClaim(Record):
+    """A claim about a round that has left the state.
+
+    Attributes:
+        kind: of `claim`: 0 a model, 1 a result, 2 an analysis.
+        claim: its `settled_state` proves the task's summary, which has the root of the task's archive.
+        settled: the round in that archive.
+    """
+
+    kind: Annotated[int, Between(0, len(_ROUND_CLAIMS) - 1)]
+    claim: Annotated[bytes, AtMost(MAX_PROOF_FILE_BYTES)]
+    settled: EntryProof
+
+    @classmethod
+    def of(cls, claim: RoundClaim, settled: EntryProof) -> "ArchivedClaim":
+        """Wrap a claim of any of the three kinds."""
+        return cls(_ROUND_CLAIMS.index(type(claim)), claim.to_bytes(), settled)
+
+
 RecordType = TypeVar("RecordType", bound=Record)
 
-Claim: TypeAlias = BalanceClaim | ModelClaim | TransactionClaim | ResultClaim | AnalysisClaim
+Claim: TypeAlias = BalanceClaim | ModelClaim | TransactionClaim | ResultClaim | AnalysisClaim | ArchivedClaim
 
-Body: TypeAlias = ProofBody | ResultBody | AnalysisBody
+Body: TypeAlias = ProofBody | ResultBody | AnalysisBody | ArchivedBody
 
-_BODIES: dict[int, type[Body]] = {VERSION: ProofBody, RESULT_VERSION: ResultBody, ANALYSIS_VERSION: AnalysisBody}
+_BODIES: dict[int, type[Body]] = {
+    VERSION: ProofBody,
+    RESULT_VERSION: ResultBody,
+    ANALYSIS_VERSION: AnalysisBody,
+    ARCHIVE_VERSION: ArchivedBody,
+}
 
 CLAIMS: dict[ClaimKind, type[BalanceClaim] | type[ModelClaim] | type[TransactionClaim]] = {
     ClaimKind.BALANCE: BalanceClaim,
@@ -249,13 +283,8 @@ class CheckedProof:
 
 def encode_proof(chain: LightChain, claim: Claim) -> bytes:
     """The bytes of a proof file."""
-    about = claim.result if isinstance(claim, AnalysisClaim) else claim
-    is_archived = isinstance(about, ModelClaim | ResultClaim) and about.archived is not None
-    file = _encode_file(chain, claim)
-    return ProofFile(MAGIC, ARCHIVE_VERSION, file).to_bytes() if is_archived else file
-
-
-def _encode_file(chain: LightChain, claim: Claim) -> bytes:
+    if isinstance(claim, ArchivedClaim):
+        return ProofFile(MAGIC, ARCHIVE_VERSION, ArchivedBody(chain, claim.to_bytes()).to_bytes()).to_bytes()
     if isinstance(claim, AnalysisClaim):
         return ProofFile(MAGIC, ANALYSIS_VERSION, AnalysisBody(chain, claim.to_bytes()).to_bytes()).to_bytes()
     if isinstance(claim, ResultClaim):
@@ -273,10 +302,8 @@ def decode_proof(data: bytes) -> Body:
     if not data.startswith(BEGINNING):
         raise Rejection(Reason.MALFORMED, fault="this is not a proof file")
     file = ProofFile.from_bytes(data, max_bytes=MAX_PROOF_FILE_BYTES)
-    if file.version == ARCHIVE_VERSION and file.body.startswith(BEGINNING):
-        file = ProofFile.from_bytes(file.body, max_bytes=MAX_PROOF_FILE_BYTES)
     if file.version not in _BODIES:
-        raise Rejection(Reason.UNSUPPORTED, version=file.version, expected=ARCHIVE_VERSION)
+        raise Rejection(Reason.UNSUPPORTED, version=file.version, expected=max(_BODIES))
     return _BODIES[file.version].from_bytes(file.body, max_bytes=MAX_PROOF_FILE_BYTES)
 
 
@@ -289,6 +316,8 @@ def check_proof(body: Body, trust: Trust, clock: Clock) -> CheckedProof:
             if there is no such learning round or common model, WRONG_HASH if an analysis' files are not the chain's.
     """
     verified = verify_light_chain(body.chain, trust, clock)
+    if isinstance(body, ArchivedBody):
+        return CheckedProof(verified, _proven(verified.header, _read(ArchivedClaim, body.claim)))
     if isinstance(body, AnalysisBody):
         return CheckedProof(verified, _proven(verified.header, _read(AnalysisClaim, body.claim)))
     claim_type = ResultClaim if isinstance(body, ResultBody) else CLAIMS[body.kind]
@@ -296,7 +325,10 @@ def check_proof(body: Body, trust: Trust, clock: Clock) -> CheckedProof:
     return CheckedProof(verified, _proven(verified.header, claim))
 
 
-def _proven(header: Header, claim: Claim) -> Proven:
+def _proven(header: Header, claim: Claim, archived: EntryProof | None = None) -> Proven:
+    if isinstance(claim, ArchivedClaim):
+        inner = _ROUND_CLAIMS[claim.kind].from_bytes(claim.claim, max_bytes=len(claim.claim))
+        return _proven(header, inner, claim.settled)
     if isinstance(claim, BalanceClaim):
         value = verify_proof(header.state_root, ACCOUNTS.prefix + claim.account, claim.state)
         return ProvenBalance(claim.account, None if value is None else _read(Account, value))
@@ -304,8 +336,8 @@ def _proven(header: Header, claim: Claim) -> Proven:
         verify_inclusion(leaf_hash(claim.transaction), claim.index, claim.leaves, claim.path, header.transactions_root)
         return ProvenTransaction(Transaction.from_bytes(claim.transaction, max_bytes=len(claim.transaction)))
     if isinstance(claim, AnalysisClaim):
-        return _proven_analysis(header, claim)
-    task, settled = _proven_round(header, claim)
+        return _proven_analysis(header, claim, archived)
+    task, settled = _proven_round(header, claim, archived)
     return (
         describe_result(task, settled)
         if isinstance(claim, ResultClaim)
@@ -313,8 +345,8 @@ def _proven(header: Header, claim: Claim) -> Proven:
     )
 
 
-def _proven_analysis(header: Header, claim: AnalysisClaim) -> ProvenAnalysis:
-    task, settled = _proven_round(header, claim.result)
+def _proven_analysis(header: Header, claim: AnalysisClaim, archived: EntryProof | None) -> ProvenAnalysis:
+    task, settled = _proven_round(header, claim.result, archived)
     if not is_analysis(task.terms):
         raise Rejection(Reason.MALFORMED, fault="the task is not an analysis")
     if tuple(manifest_of([content]).id for content in claim.files) != analysis_files(task, settled):
@@ -330,13 +362,15 @@ def analysis_files(task: Task, settled: SettledRound | None) -> tuple[BlobId, ..
     return tuple(blob for blob in files if blob != NO_BLOB)
 
 
-def _proven_round(header: Header, claim: ModelClaim | ResultClaim) -> tuple[Task, SettledRound]:
+def _proven_round(
+    header: Header, claim: ModelClaim | ResultClaim, archived: EntryProof | None
+) -> tuple[Task, SettledRound]:
     settled_entry = SETTLED.prefix + settled_key(claim.task, claim.number)
-    if claim.archived is None:
+    if archived is None:
         settled_value = verify_proof(header.state_root, settled_entry, claim.settled_state)
     else:
         summary = verify_proof(header.state_root, SUMMARIES.prefix + claim.task, claim.settled_state)
-        settled_value = summary and verify_archived(_read(TaskSummary, summary), settled_entry, claim.archived)
+        settled_value = summary and verify_archived(_read(TaskSummary, summary), settled_entry, archived)
     task_value = verify_proof(header.state_root, TASKS.prefix + claim.task, claim.task_state)
     if settled_value is None or task_value is None:
         raise Rejection(Reason.WRONG_ROUND, fault="no such learning round is settled", number=claim.number)

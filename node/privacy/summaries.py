@@ -6,9 +6,9 @@ from functools import reduce
 from operator import or_
 
 from bflnode.consensus.chain.task import Task
-from bflnode.consensus.chain.terms import is_masked
 from bflnode.consensus.codec.types import AccountId
 from bflnode.consensus.store.archive import ClientSummary, TaskSummary
+from bflnode.node.task_profile import profile_of
 
 
 @dataclass(frozen=True, slots=True)
@@ -31,7 +31,7 @@ def releases_of(task: Task, summary: TaskSummary, keys: Sequence[AccountId]) -> 
     if not (own := summary.clients_among(keys)):
         return None
     is_private = task.terms is not None and task.terms.epsilon_milli > 0
-    if is_masked(task.terms):
+    if profile_of(task).needs_all_updates:  # masks
         summed = _union(*(client.revealed for client in own))
         return Releases(own[0], summed if is_private else 0, summed)
     rounds = _union(summary.repeated, *(client.committed for client in own))

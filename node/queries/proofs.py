@@ -16,17 +16,19 @@ from bflnode.consensus.codec.rejection import Reason, Rejection
 from bflnode.consensus.codec.types import Hash, TransactionId
 from bflnode.consensus.lightclient.proof_file import (
     AnalysisClaim,
+    ArchivedClaim,
     BalanceClaim,
     Claim,
     ModelClaim,
     ResultClaim,
+    RoundClaim,
     TransactionClaim,
     describe_model,
     encode_proof,
 )
 from bflnode.consensus.lightclient.verifier import SignedHeader, make_light_chain
 from bflnode.consensus.store.archive import SUMMARIES, is_archived
-from bflnode.consensus.store.state_proof import EntryProof, StateProof, prove, prove_archived
+from bflnode.consensus.store.state_proof import StateProof, prove, prove_archived
 from bflnode.consensus.store.tables import ACCOUNTS, SETTLED, TASKS, Validators, settled_key
 from bflnode.consensus.store.tree import StateTree
 from bflnode.node.api import chain_types
@@ -86,11 +88,13 @@ def collect(inspector: Inspector, *, kind: str, reference: str, number: str, tas
         case "balance":
             return Collected(kind, _balance(inspector, reference), _head(inspector))
         case "model":
-            return Collected(kind, _model(inspector, reference, number, task), _head(inspector))
+            return Collected(
+                kind, _with_archive(inspector, _model(inspector, reference, number, task)), _head(inspector)
+            )
         case "result":
-            return Collected(kind, _result(inspector, number, task), _head(inspector))
+            return Collected(kind, _with_archive(inspector, _result(inspector, number, task)), _head(inspector))
         case "analysis":
-            return Collected(kind, _analysis(inspector, task), _head(inspector))
+            return Collected(kind, _with_archive(inspector, _analysis(inspector, task)), _head(inspector))
         case "tx":
             return Collected(kind, *_transaction(inspector, reference))
         case _:
@@ -196,13 +200,20 @@ def _analysis(inspector: Inspector, task: str) -> AnalysisClaim:
     return AnalysisClaim(ResultClaim(owner.id, number, *_round_states(inspector, owner.id, number)), files)
 
 
-def _round_states(inspector: Inspector, task: Hash, number: int) -> tuple[StateProof, StateProof, EntryProof | None]:
-    """Proofs of a settled learning round and of its task; for an archived task, of its summary and the round there."""
-    tree, key = _tree(inspector), SETTLED.prefix + settled_key(task, number)
-    if not is_archived(tree, task):
-        return prove(tree, key), prove(tree, TASKS.prefix + task), None
-    archived = prove_archived(inspector.sources.history, task, key)
-    return prove(tree, SUMMARIES.prefix + task), prove(tree, TASKS.prefix + task), archived
+def _round_states(inspector: Inspector, task: Hash, number: int) -> tuple[StateProof, StateProof]:
+    """Proofs of a settled learning round, or of the summary if it is archived, and of its task."""
+    tree = _tree(inspector)
+    key = SUMMARIES.prefix + task if is_archived(tree, task) else SETTLED.prefix + settled_key(task, number)
+    return prove(tree, key), prove(tree, TASKS.prefix + task)
+
+
+def _with_archive(inspector: Inspector, claim: RoundClaim) -> Claim:
+    """Add the round's place in its task's archive, if it has left the state."""
+    about = claim.result if isinstance(claim, AnalysisClaim) else claim
+    if not is_archived(inspector.sources.state, about.task):
+        return claim
+    key = SETTLED.prefix + settled_key(about.task, about.number)
+    return ArchivedClaim.of(claim, prove_archived(inspector.sources.history, about.task, key))
 
 
 def _transaction(inspector: Inspector, reference: str) -> tuple[TransactionClaim, Header]:

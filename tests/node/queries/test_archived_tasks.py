@@ -9,7 +9,7 @@ import pytest
 from bflnode.consensus.chain.terms import NO_BLOB
 from bflnode.consensus.codec.rejection import Reason, Rejection
 from bflnode.consensus.codec.types import BlockId
-from bflnode.consensus.lightclient.proof_file import ResultClaim, check_proof, decode_proof, encode_proof
+from bflnode.consensus.lightclient.proof_file import ArchivedClaim, ResultClaim, check_proof, decode_proof, encode_proof
 from bflnode.consensus.lightclient.verifier import Clock, Trust
 from bflnode.consensus.rounds.sums import sum_outputs
 from bflnode.consensus.store.archive import archived_tasks
@@ -132,16 +132,19 @@ def test_proof_of_an_archived_round_cannot_be_altered(chain):
     def reason(alter):
         def change(data):
             body = decode_proof(data)
-            return encode_proof(body.chain, alter(ResultClaim.from_bytes(body.claim, max_bytes=len(data))))
+            return encode_proof(body.chain, alter(ArchivedClaim.from_bytes(body.claim, max_bytes=len(data))))
 
         with pytest.raises(Rejection) as caught:
             proven(harness, after, change, kind="result", task="1")
         return caught.value.reason
 
+    def inner(claim):
+        return ResultClaim.from_bytes(claim.claim, max_bytes=len(claim.claim))
+
     first = after.sources.history.get(SETTLED.prefix + settled_key(after.resolve_task("1").id, 1))
-    assert reason(lambda claim: replace(claim, archived=replace(claim.archived, value=first))) is Reason.WRONG_ROOT
-    assert reason(lambda claim: replace(claim, number=1)) is Reason.MALFORMED
-    assert reason(lambda claim: replace(claim, archived=None)) in (Reason.MALFORMED, Reason.WRONG_ROOT)
+    assert reason(lambda claim: replace(claim, settled=replace(claim.settled, value=first))) is Reason.WRONG_ROOT
+    assert reason(lambda claim: ArchivedClaim.of(replace(inner(claim), number=1), claim.settled)) is Reason.MALFORMED
+    assert reason(inner) in (Reason.MALFORMED, Reason.WRONG_ROOT)
 
 
 def test_audits_find_the_same_payouts_and_rounds(chain):

@@ -58,7 +58,7 @@ def budget_json(gate: Gate, context: Context, budget: str) -> chain_types.Privac
         "left_epsilon": floor(1000 * left + 1e-9) / 1000 if context.limit else None,
         "tasks_without_noise": list(found.unprotected),
     }
-    masked = (task for task in context.tasks if task.participant and task.is_private and task.is_masked)
+    masked = (task for task in context.tasks if task.participant and task.profile.offers_shared_noise)
     registrations = ((task, last_registration(gate.ledger.entries(task.key))) for task in masked)
     tasks = (task for task, entry in registrations if entry is None or entry.budget == budget)
     if shared := shared_noise_json(gate, tasks, found.spent, found.delta):

@@ -138,7 +138,7 @@ def _founded(agreement: Agreement, members: tuple[SignedMember, ...], beacon: Ha
         tasks=(GenesisTask(specification, treasury, escrow, task.body.terms),),
         beacon=beacon,
         edition=edition,
-        members=tuple(accounts) if rules.has_member_votes else (),
+        members=tuple(accounts) if network.validators else (),
         has_fixed_validators=bool(network.validators),
     )
     if genesis.supply > MAX_SUPPLY:

@@ -404,7 +404,7 @@ def _make_genesis(
         tasks=(GenesisTask(specification, accounts[0], specification.reward * specification.rounds, terms),),
         beacon=tagged_hash("first-beacon", options.seed.to_bytes(8, "big")),
         edition=options.edition,
-        members=tuple(accounts) if rules_of(options.edition).has_member_votes else (),
+        members=tuple(accounts) if options.clients else (),
         has_fixed_validators=options.clients > 0,
     )
     if genesis.supply > MAX_SUPPLY:

@@ -48,7 +48,7 @@ def decision() -> None:
     """Change members, validators and keys, grant tokens and stop tasks.
 
     One member drafts a decision, more than two thirds of the members approve it, and any member applies it. A chain
-    that began before edition 5 counts stake instead, until a decision with --member-votes. Decisions need edition 4:
+    without named validators counts stake instead, until a decision with --member-votes. Decisions need edition 4:
     see `bflnode chain upgrade`.
     """
 

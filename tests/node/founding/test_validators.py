@@ -39,14 +39,14 @@ def founded(folder: Path, founders: object = THREE, more: str = "", outbound: st
     return found(agreed, members, edition)
 
 
-def test_all_founders_vote_and_only_the_named_ones_validate(tmp_path: Path) -> None:
+def test_naming_validators_gives_each_founder_a_vote_and_closes_bonding(tmp_path: Path) -> None:
     default, named = (founded(tmp_path, more=more).genesis for more in ("", 'validators = ["south"]'))
     everybody = tuple(sorted(key_of(name).account for name in THREE))
 
     for genesis, validators, is_closed in ((default, everybody, False), (named, (key_of("south").account,), True)):
         state = genesis_state(genesis)
         assert tuple(one.account for one in genesis.validators) == validators
-        assert (voting_members(state), is_bonding_closed(state)) == (everybody, is_closed)
+        assert (voting_members(state), is_bonding_closed(state)) == (everybody if is_closed else None, is_closed)
 
 
 @pytest.mark.parametrize(

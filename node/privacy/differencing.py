@@ -127,7 +127,7 @@ def warnings(store: DatasetStore, context: Context, task: TaskView, entry: Entry
     return found
 
 
-def _is_analysis(task: TaskView) -> bool:
+def _has_statistics(task: TaskView) -> bool:
     return task.profile.counts_in_pins and not task.profile.has_model
 
 
@@ -138,7 +138,7 @@ class _Check:
         self._store, self._context, self._task, self._entry = store, context, task, entry
         self.use: Use = use_of(store, task, entry.dataset)
         self.min_cell = store.policy(entry.dataset).min_cell
-        others = filter(_is_analysis, other_analyses(store, context, task, entry.budget))
+        others = filter(_has_statistics, other_analyses(store, context, task, entry.budget))
         self.others = [one for one in others if not is_evaluation(one)]
         self._pins: dict[str, Pin | None] = {}
 
@@ -233,7 +233,7 @@ class _Check:
         return self._pins[key]
 
     def _is_open_analysis(self, other: TaskView) -> bool:
-        return other.is_open and _is_analysis(other) and other.id != self._task.id
+        return other.is_open and _has_statistics(other) and other.id != self._task.id
 
     def _included(self, other: TaskView) -> tuple[int, ...] | None:
         """An open task is included once it has reached its own matrix; before that, its matrix includes this task."""
@@ -247,7 +247,7 @@ class _Check:
         return [
             other
             for other in self._context.tasks[: sent.tasks]
-            if _is_analysis(other) and other.id != self._task.id and sent.open.get(other.key, ()) is not None
+            if _has_statistics(other) and other.id != self._task.id and sent.open.get(other.key, ()) is not None
             if other.key in sent.open or released_cohort(self._store, other)
         ]
 
